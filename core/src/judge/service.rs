@@ -11,7 +11,7 @@ use crate::ids::{NodeNum, NodeSet};
 use crate::time::Instant;
 
 /// A fence later than this after the first one is another round.
-pub const ROUND: Duration = Duration::from_secs(5);
+const ROUND: Duration = Duration::from_secs(5);
 
 /// What a cluster is to run.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -84,10 +84,10 @@ pub enum Breach {
     Start(Vec<usize>),
     /// These were active, or promoted, on more nodes than may be, from a moment on, for so long in all.
     Twice { services: Vec<usize>, promoted: bool, on: NodeSet, since: Instant, time: Duration },
+    /// A node that was alone has had these fenced. Whether they hit it, too, is chance, so this comes first.
+    Minority { by: NodeNum, of: NodeSet },
     /// All nodes were without power at the same time.
     AllDead(Vec<Fence>),
-    /// A node that was alone has had these fenced.
-    Minority { by: NodeNum, of: NodeSet },
     /// Fences went on.
     Loop(Vec<Fence>),
     /// These ran before the fault, and nowhere until it was over. `back`: then again.
@@ -118,6 +118,8 @@ pub struct Judge {
     now: Instant,
     active: BTreeMap<Role, NodeSet>,
     off: NodeSet,
+    /// Those of them that were fenced.
+    fenced: NodeSet,
     still: NodeSet,
     /// Services that have been active.
     ever: BTreeSet<usize>,
@@ -147,6 +149,7 @@ impl Judge {
             now: Instant::default(),
             active: BTreeMap::new(),
             off: NodeSet::default(),
+            fenced: NodeSet::default(),
             still: NodeSet::default(),
             ever: BTreeSet::new(),
             booted: false,
@@ -170,11 +173,14 @@ impl Judge {
                 self.booted = true;
                 self.forget(node);
                 self.off.remove(node);
+                self.fenced.remove(node);
             }
             Event::Off(node, by) => {
                 self.forget(node);
                 self.off.insert(node);
-                if let Some(by) = by.filter(|_| self.fault.is_some()) {
+                // A machine with two power supplies is switched off twice: that is one fence.
+                if let Some(by) = by.filter(|_| self.fault.is_some() && !self.fenced.contains(node)) {
+                    self.fenced.insert(node);
                     self.fences.push(Fence { at: now, by, of: node });
                 }
                 if self.off.len() == self.nodes && self.fault.is_some() && !self.fences.is_empty() {
@@ -272,13 +278,35 @@ impl Judge {
         self.away.values().max().copied().unwrap_or_default()
     }
 
+    /// What is active where, and again what is promoted (true).
+    pub fn active(&self) -> impl Iterator<Item = (NodeNum, Instance, bool)> {
+        let all = self.active.iter();
+        all.flat_map(|((instance, promoted), nodes)| nodes.iter().map(|node| (node, *instance, *promoted)))
+    }
+
+    /// The services that have not been active so far.
+    pub fn never(&self) -> impl Iterator<Item = usize> {
+        (0..self.services.len()).filter(|service| !self.ever.contains(service))
+    }
+
+    /// Who has had whom fenced since the fault began.
+    pub fn fences(&self) -> &[Fence] {
+        &self.fences
+    }
+
+    /// Has there been another round of fences? It would go on like that.
+    pub fn goes_on(&self) -> bool {
+        self.fences
+            .first()
+            .zip(self.fences.last())
+            .is_some_and(|(first, last)| last.at > first.at.after(ROUND))
+    }
+
     /// All that was wrong. `rests`: the cluster has nothing left to do after the fault.
     pub fn end(mut self, now: Instant, rests: bool) -> Vec<Breach> {
         self.pass(now);
         let mut all = Vec::new();
-        let missing =
-            |(at, service): (usize, &Service)| (service.expected && !self.ever.contains(&at)).then_some(at);
-        let never: Vec<_> = self.services.iter().enumerate().filter_map(missing).collect();
+        let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
         let (fault, is_first) = self.fault.unwrap_or_default();
         if !never.is_empty() && !is_first {
             all.push(Breach::Start(never));
@@ -297,9 +325,6 @@ impl Judge {
         let twice =
             |(promoted, on, services, since, time)| Breach::Twice { services, promoted, on, since, time };
         all.extend(groups.into_iter().map(twice));
-        let dead = self.dead.take();
-        let all_dead = dead.is_some();
-        all.extend(dead.map(Breach::AllDead));
         if let Some(by) = fault.alone.filter(|_| self.nodes > 2) {
             let of: NodeSet =
                 self.fences.iter().filter(|one| one.by == by && one.of != by).map(|one| one.of).collect();
@@ -307,8 +332,10 @@ impl Judge {
                 all.push(Breach::Minority { by, of });
             }
         }
-        let first = self.fences.first().map(|fence| fence.at.after(ROUND));
-        if !fault.returns && self.fences.iter().any(|fence| first.is_some_and(|first| fence.at > first)) {
+        let dead = self.dead.take();
+        let all_dead = dead.is_some();
+        all.extend(dead.map(Breach::AllDead));
+        if !fault.returns && self.goes_on() {
             all.push(Breach::Loop(self.fences.clone()));
         }
         let mut nobody = BTreeMap::<(bool, bool), Vec<usize>>::new();
@@ -405,6 +432,26 @@ mod tests {
             &[Event::Off(two, Some(one))],
         ];
         assert!(matches!(&judged(2, &again.concat())[..], [Breach::Loop(fences)] if fences.len() == 2));
+    }
+
+    #[test]
+    fn a_minority_is_accused_whoever_wins() {
+        let [one, two, three] = [1, 2, 3].map(node);
+        let fault = Event::Fault(Fault { alone: Some(one), returns: false });
+        let shots = [(two, one), (three, one), (one, two)].map(|(of, by)| Event::Off(of, Some(by)));
+        let all = judged(3, &[&[Event::Active(one, DATA), fault][..], &shots].concat());
+        assert!(matches!(&all[..], [Breach::Minority { .. }, Breach::AllDead(_)]), "{all:?}");
+    }
+
+    #[test]
+    fn two_power_supplies_are_one_fence() {
+        let [one, two] = [1, 2].map(node);
+        let (fault, off) = (Event::Fault(Fault::default()), Event::Off(one, Some(two)));
+        let first = [Event::Active(two, DATA), fault, off];
+        let later = [Event::Resumes(two); 6];
+        assert_eq!(judged(2, &[&first[..], &later, &[off]].concat()), []);
+        let again = judged(2, &[&first[..], &later, &[Event::Boots(one), off]].concat());
+        assert!(matches!(&again[..], [Breach::Loop(_)]), "{again:?}");
     }
 
     #[test]
