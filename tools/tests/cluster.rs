@@ -4,10 +4,11 @@
 mod common;
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use common::labs::{Labs, can_part};
-use common::{has, text};
+use common::{has, has_all, text};
 use uo2cb::protocol::Checked;
 
 /// The example: two nodes with a service, and a fence device for each.
@@ -15,8 +16,8 @@ const CIB: &str = include_str!("../examples/cib.xml");
 const CONF: &str = include_str!("../examples/corosync.conf");
 
 /// Plays it in a folder with a blank in its name, as people have them.
-fn check(labs: &Labs, cib: &str, options: &str) -> (Option<i32>, String, String) {
-    fs::write(labs.at("corosync.conf"), CONF).unwrap();
+fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, String, String) {
+    fs::write(labs.at("corosync.conf"), conf).unwrap();
     fs::write(labs.at("cib.xml"), cib).unwrap();
     let words = format!("lab check --pacemaker cib.xml --corosync corosync.conf {options}");
     let output = labs.command(&words).args(["--output", "my check"]).output().unwrap();
@@ -33,8 +34,7 @@ fn labs(nobody: bool) -> Option<Labs> {
 #[test]
 fn two_nodes_fence_each_other_unless_one_waits() {
     let Some(labs) = labs(false) else { return };
-    let (status, said, errors) =
-        check(&labs, &CIB.replace("secret", "top-secret"), "--faults cut,power --junit tests.xml --json");
+    let (status, said, errors) = check(&labs, [CONF, CIB], "--faults cut,power --junit tests.xml --json");
     assert_eq!(status, Some(1), "{said}{errors}");
     let checked: Checked = serde_json::from_str(&said).unwrap();
     let [broken] = &checked.broken[..] else { panic!("{said}") };
@@ -51,12 +51,42 @@ fn two_nodes_fence_each_other_unless_one_waits() {
         tests.contains("tests=\"2\" failures=\"1\"") && tests.contains("nord loses its power"),
         "{tests}"
     );
+    assert!(tests.contains("why: no fence device has a delay"), "{tests}");
+}
+
+/// Each of these was an accusation once, or has let something of the cluster act on this machine.
+#[test]
+fn a_cluster_with_all_that_people_add_is_right_and_stays_in_the_lab() {
+    let Some(labs) = labs(false) else { return };
+    let (alert, ran) = (labs.at("alert"), tempfile::NamedTempFile::new_in("/var/tmp").unwrap());
+    fs::write(&alert, format!("#!/bin/sh\necho ran >>{}\n", ran.path().display())).unwrap();
+    for (path, mode) in [(&*alert, 0o755), (ran.path(), 0o666), (&labs.at(""), 0o755)] {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+    let cib = include_str!("cluster/grown.xml").replace("/usr/local/bin/alert", alert.to_str().unwrap());
+    let (status, said, errors) =
+        check(&labs, [include_str!("cluster/grown.conf"), &cib], "--faults cut --keep");
+    assert_eq!(status, Some(0), "{said}{errors}");
+    has_all(
+        &said,
+        &[
+            "n2, n1.example.org: shop (3 resources), 3 fence devices\nright  the network of ",
+            "the delays are random: in 25 % of such faults both nodes fence each other\n",
+            "not tested: crash dumps: dump saw none\n",
+            "not tested: shop-cache and shop-web, which never started: target-role=Stopped (cib.xml:14)\n",
+        ],
+    );
+    assert_eq!(fs::read_to_string(ran.path()).unwrap(), "", "no real agent runs");
     let secrets = Command::new("grep")
         .args(["-r", "top-secret", "my check"])
         .current_dir(labs.at(""))
         .output()
         .unwrap();
-    assert_eq!(text(&secrets.stdout), "", "passwords stay where they are");
+    assert_eq!(
+        (secrets.status.code(), &*text(&secrets.stdout)),
+        (Some(1), ""),
+        "passwords stay where they are"
+    );
 }
 
 #[test]
@@ -65,10 +95,16 @@ fn without_fencing_a_service_runs_twice_also_for_an_ordinary_user() {
     let off =
         CIB.replace("name=\"stonith-enabled\" value=\"true\"", "name=\"stonith-enabled\" value=\"false\"");
     assert_ne!(off, CIB);
-    let (status, said, errors) = check(&labs, &off, "--faults cut --no-shrink");
+    let (status, said, errors) = check(&labs, [CONF, &off], "--faults cut --no-shrink");
     assert_eq!(status, Some(1), "{said}{errors}");
     assert!(said.starts_with("nord, sued: shop (2 resources), 2 fence devices\n"), "{said}");
     assert!(said.contains(" is cut: shop was active on nord and sued at once, for "), "{said}");
+    assert!(
+        said.contains(
+            " s: that can destroy data\n       why: fencing is off: stonith-enabled=false (cib.xml:6)\n"
+        ),
+        "{said}"
+    );
     assert!(said.ends_with("not tested: the fence devices, agents and disks themselves\n"), "{said}");
 }
 
@@ -83,5 +119,22 @@ fn what_cannot_be_played_is_refused_at_once() {
         ("--pacemaker cib.xml --corosync corosync.conf --faults kill", "--faults kill: not with --pacemaker"),
     ] {
         labs.fails(&format!("lab check {words}"), why);
+    }
+    let token = CONF.replace("version: 2", "token: 5s");
+    let old = CONF.replace("knet", "udpu");
+    let invalid = CIB.replace("<group id", "<group colour=\"red\" id");
+    for (files, why) in [
+        (
+            [&*token, CIB],
+            "the cluster does not start: Value of key \"totem.token\" is expected to be integer",
+        ),
+        ([&old, CIB], "crypto_cipher & crypto_hash are only valid for the Knet transport"),
+        ([CONF, &invalid], "cib.xml: Pacemaker does not take it: line 11: "),
+    ] {
+        let (status, _, errors) = check(&labs, files, "--faults cold");
+        assert!(
+            status == Some(3) && errors.contains(why) && errors.lines().count() == 1,
+            "{status:?}: {errors}"
+        );
     }
 }

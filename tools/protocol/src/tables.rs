@@ -563,6 +563,8 @@ tables! {
         notice_ms: Option<u64>,
         runs: usize,
         unlinks: usize,
+        /// With `--pacemaker`: what was not played as the cluster has it.
+        untested: Option<Vec<String>> | missing,
         waited: usize,
     }
 

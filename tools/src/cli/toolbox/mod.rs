@@ -2,6 +2,7 @@
 
 pub(crate) mod arguments;
 pub(crate) mod background;
+mod busy;
 mod fail;
 pub(crate) mod lifeline;
 pub(crate) mod others;
@@ -15,6 +16,7 @@ pub(crate) mod slots;
 pub(crate) mod watcher;
 
 pub(crate) use arguments::Which;
+pub(crate) use busy::waited;
 pub(crate) use fail::{Fail, spawn};
 pub(crate) use output::{line, lost, replace, say, wrapped};
 pub(crate) use progress::Progress;

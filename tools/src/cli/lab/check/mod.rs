@@ -64,11 +64,10 @@ impl Check {
             self.write_junit(&report, Some("the check was ended before its result")).map_err(not_judged)?;
         }
         if self.pacemaker.is_some() {
-            let unknown = |fail: Fail| {
+            return self.run_cluster().map_err(|fail| {
                 let written = self.write_junit(&report, Some(&fail.message));
                 not_judged(written.err().unwrap_or(fail))
-            };
-            return self.run_cluster().map_err(unknown)?;
+            })?;
         }
         let played = self.play_and_report(&mut report);
         match played {

@@ -27,6 +27,9 @@ const BOOT: Duration = Duration::from_secs(4);
 /// Nobody notices a death sooner than that, if it is not known how long it takes.
 const NOTICE: Duration = Duration::from_millis(1_500);
 
+/// Options that say nothing about somebody's own cluster.
+const FOR_STACKS: [&str; 8] = ["command", "vm", "seed", "nodes", "runs", "notice", "at_most", "without"];
+
 /// Check whether a cluster stack keeps the rules, whatever fails
 ///
 /// Starts COMMAND on each node of a lab, as at boot. First it kills one node, to see how long the others need to notice that. Then it makes
@@ -79,13 +82,13 @@ pub(crate) struct Check {
     /// How long the stack may take until all agree [default: 30s at the start and 60s after faults, or 300s with --vm]. It may take longer
     /// while the processors have no time for it
     #[arg(long, value_name = "TIME", value_parser = arguments::time)]
-    within: Option<Duration>,
+    pub(super) within: Option<Duration>,
     /// Rules that do not count: `survivors` for a stack that is to stop when a node dies
     #[arg(long, value_name = "RULES", value_delimiter = ',', value_parser = RULES)]
     pub(super) without: Vec<String>,
     /// How long a node takes to boot that the stack has fenced [default: 4s, or longer if the stack notices a death later]
     #[arg(long, value_name = "TIME", value_parser = arguments::time)]
-    boot: Option<Duration>,
+    pub(super) boot: Option<Duration>,
     /// How many labs run side by side, while the processors have time for them [default: 8 for each, or 1 with --vm]
     #[arg(long, value_name = "LABS")]
     pub(super) jobs: Option<usize>,
@@ -111,7 +114,7 @@ pub(crate) struct Check {
     #[arg(id = "dir", long = "dir", hide = true)]
     _dir: Option<PathBuf>,
     /// Play your own Pacemaker cluster instead: its configuration, as from `pcs cluster cib` [default: that of this machine]
-    #[arg(long, value_name = "CIB", num_args = 0..=1, value_hint = ValueHint::FilePath, conflicts_with_all = ["command", "vm", "seed"])]
+    #[arg(long, value_name = "CIB", num_args = 0..=1, value_hint = ValueHint::FilePath, conflicts_with_all = FOR_STACKS)]
     pub(super) pacemaker: Option<Option<PathBuf>>,
     /// Its corosync.conf [default: that of this machine]
     #[arg(long, value_name = "FILE", requires = "pacemaker", value_hint = ValueHint::FilePath)]

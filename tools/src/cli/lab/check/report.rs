@@ -174,7 +174,9 @@ pub(super) fn junit(
     let test = |(name, took, broken): &(String, Duration, Option<BrokenRule>)| {
         let failure = broken.as_ref().map_or_else(String::new, |broken| {
             let (rule, what, folder) = (&broken.rule, escaped(&broken.text), escaped(&broken.folder));
-            format!("<failure type=\"{rule}\" message=\"{what}\">see {folder}/{PAGE}</failure>")
+            let why: String =
+                broken.why.iter().flatten().map(|why| format!("why: {}\n", escaped(why))).collect();
+            format!("<failure type=\"{rule}\" message=\"{what}\">{why}see {folder}/{PAGE}</failure>")
         });
         let (name, took) = (escaped(name), took.as_secs_f64());
         format!("<testcase classname=\"stack\" name=\"{name}\" time=\"{took:.1}\">{failure}</testcase>\n")

@@ -7,7 +7,6 @@
 //! A node gives up a watch that takes too long, as when this process stood still. Then nothing is judged until its links are known again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -24,7 +23,7 @@ use uo2cb::protocol::{self, Blind, Broken, Edge, Request, Time, make};
 use super::words::words;
 use crate::cli::lab::family::{self, has_ended};
 use crate::cli::lab::order::{Fence, Goal, Seen};
-use crate::cli::toolbox::{Fail, spawn};
+use crate::cli::toolbox::{Fail, spawn, waited};
 
 /// How long a process may take to end after it has closed its connections.
 const END: Duration = Duration::from_secs(5);
@@ -34,8 +33,6 @@ const SOON: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_millis(200);
 /// So many broken rules and fences are kept: a stack may do the same again and again, and the first one is the cause.
 pub(super) const KEPT: usize = 100;
-/// This says for how long processes have waited for a processor.
-const PRESSURE: &str = "/proc/pressure/cpu";
 
 pub(super) struct Truth {
     begun: Instant,
@@ -95,13 +92,6 @@ impl State {
             None => keep(&mut self.seen.blind, make!(Blind { from: since, nodes: vec![name] })),
         }
     }
-}
-
-/// For how long processes have waited for a processor while others ran, since the system began. Zero if it does not say so.
-fn waited() -> Duration {
-    let text = fs::read_to_string(PRESSURE).unwrap_or_default();
-    let total = text.split("total=").nth(1).and_then(|rest| rest.split_whitespace().next()?.parse().ok());
-    Duration::from_micros(total.unwrap_or_default())
 }
 
 /// All links of a node, each with its region.

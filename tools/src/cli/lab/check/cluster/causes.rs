@@ -1,17 +1,16 @@
 //! Which setting explains what went wrong, and the change that proves it.
 
-use std::collections::BTreeSet;
-
-use roxmltree::{Document, Node};
-use uo2cb::control::shown;
+use roxmltree::Node;
 use uo2cb::core::judge::service::Breach;
 
-use super::cib::{
-    Edits, all, children, escaped, is_true, line, named, option, pair, pairs, set_option, set_parameter,
-    value,
-};
-use super::files::Files;
+use super::cib::{Cib, INFINITY, Setting, id, names, score};
+use super::conf::Section;
+use super::devices::{self, AMPLE};
+use super::edits::{Edits, parameters};
+use super::files::{Files, name};
 use super::plan::Plan;
+use super::stand_in::refuses;
+use super::words::both;
 
 /// A setting, and the same settings without it.
 pub(super) struct Cause {
@@ -28,329 +27,490 @@ pub(super) struct Case<'a> {
     pub(super) breach: &'a Breach,
     /// The node that the fault has hit.
     pub(super) hit: usize,
-    /// A resource could not be stopped.
-    pub(super) cannot_stop: bool,
+    /// The resource that could not be stopped.
+    pub(super) victim: Option<usize>,
+    /// The nodes have never heard each other.
+    pub(super) cold: bool,
 }
 
 impl Case<'_> {
-    /// The settings that explain it, the most likely one first.
-    pub(super) fn causes(&self) -> Vec<Cause> {
-        let Ok(document) = Document::parse(&self.files.cib) else { return Vec::new() };
-        let view = View { case: self, document: &document };
-        match self.breach {
-            Breach::Twice { services, .. } => view.twice(services),
-            Breach::AllDead(_) => view.race().into_iter().chain(view.alone()).collect(),
-            Breach::Loop(_) | Breach::Minority { .. } => {
-                view.alone().into_iter().chain(view.race()).collect()
-            }
-            Breach::Start(_) | Breach::Nobody { .. } => view.nobody(),
+    /// The most likely setting that explains it, but for those whose remedies were tried.
+    pub(super) fn cause(&self, tried: &[String]) -> Option<Cause> {
+        let cib = self.files.parse().ok()?;
+        let view = View { case: self, files: self.files, cib: &cib };
+        let alone = || [view.boots_alone(), view.ignores_quorum(), view.votes()];
+        let all: Vec<_> = match self.breach {
+            Breach::Twice { services, .. } => view.twice(services).into_iter().chain(alone()).collect(),
+            // Nobody has shot at another one.
+            Breach::AllDead(fences) if fences.iter().all(|fence| fence.by == fence.of) => view.nobody(&[]),
+            Breach::AllDead(_) => [view.race()].into_iter().chain(alone()).collect(),
+            Breach::Loop(_) | Breach::Minority { .. } => alone().into_iter().chain([view.race()]).collect(),
+            Breach::Start(services) => view.start(services),
+            Breach::Nobody { services, .. } => view.nobody(services),
             Breach::Rest => Vec::new(),
-        }
-    }
-}
-
-struct View<'a, 'input> {
-    case: &'a Case<'a>,
-    document: &'a Document<'input>,
-}
-
-impl<'a, 'input> View<'a, 'input> {
-    fn nodes(&self) -> &'a [String] {
-        &self.case.plan.nodes
-    }
-
-    fn value(&self, name: &str) -> Option<&'a str> {
-        option(self.document, name).and_then(|pair| pair.attribute("value"))
-    }
-
-    /// Where a setting stands, for people.
-    fn at(&self, node: Node<'_, '_>) -> String {
-        format!("{}:{}", name(&self.case.files.names[1]), line(node))
-    }
-
-    fn cause(
-        &self,
-        why: impl Into<String>,
-        remedy: impl Into<String>,
-        change: impl FnOnce(&mut Files),
-    ) -> Cause {
-        let mut files = self.case.files.clone();
-        change(&mut files);
-        Cause { why: why.into(), remedy: remedy.into(), files }
-    }
-
-    fn has_fences(&self) -> bool {
-        self.value("stonith-enabled").is_none_or(is_true)
-    }
-
-    fn devices(&self) -> impl Iterator<Item = Node<'a, 'input>> {
-        all(self.document, "primitive").filter(|one| one.attribute("class") == Some("stonith"))
-    }
-
-    /// The devices that may fence this node.
-    fn devices_of(&self, node: &str) -> Vec<Node<'a, 'input>> {
-        let may = |device: &Node<'_, '_>| {
-            let says = |name| value(*device, "instance_attributes", name);
-            let map = says("pcmk_host_map").map(|map| {
-                map.split(';').filter_map(|one| one.split(':').next()).collect::<Vec<_>>().join(" ")
-            });
-            let own = says("hostname").or_else(|| says("hostlist"));
-            let list = says("pcmk_host_list").map(str::to_owned).or(map).or_else(|| own.map(str::to_owned));
-            list.is_none_or(|list| list.split([' ', ',', ';']).any(|word| word == node))
         };
-        self.devices().filter(may).collect()
+        all.into_iter().flatten().find(|cause| !tried.contains(&cause.remedy))
+    }
+}
+
+/// Each method is one cause, if the files have it.
+struct View<'a> {
+    case: &'a Case<'a>,
+    files: &'a Files,
+    cib: &'a Cib<'a>,
+}
+
+impl<'a> View<'a> {
+    fn twice(&self, services: &[usize]) -> Vec<Option<Cause>> {
+        let ignored = self.on_failed_stop(&["ignore"], "counts as done");
+        vec![
+            self.fencing_is_off(""),
+            ignored,
+            self.hasty(services),
+            self.trusts_unseen(),
+            self.only_watchdogs(),
+        ]
     }
 
-    /// A fence device for each node that has none; the first of two waits.
-    fn fence(&self, why: String) -> Cause {
-        let missing: Vec<_> = self
-            .nodes()
-            .iter()
-            .filter(|node| {
-                self.devices_of(node).is_empty() || !self.has_fences() && self.devices().next().is_none()
-            })
-            .cloned()
-            .collect();
-        let two = self.nodes().len() == 2;
-        let first = self.nodes().first().cloned().unwrap_or_default();
-        self.cause(why, "with a fence device for each node", |files| {
-            files.cib = set_option(&files.cib, "stonith-enabled", Some("true"));
-            let Ok(document) = Document::parse(&files.cib) else { return };
-            let device = |node: &String| {
-                let delay = if two && *node == first { pair(node, "pcmk_delay_base", "10s") } else { String::new() };
-                let (id, host) = (escaped(&format!("power-{node}")), pair(node, "pcmk_host_list", node));
-                format!("<primitive id=\"{id}\" class=\"stonith\" type=\"fence_lab\"><instance_attributes id=\"{id}-lab\">{host}{delay}</instance_attributes></primitive>")
-            };
-            let mut edits = Edits::new(&files.cib);
-            if let Some(resources) = all(&document, "resources").next() {
-                edits.add(resources, &missing.iter().map(device).collect::<String>());
-            }
-            let new = edits.done();
-            files.cib = new;
+    fn start(&self, services: &[usize]) -> Vec<Option<Cause>> {
+        let needs = self.primitives(services).find(|one| refuses(self.cib, *one));
+        let refused =
+            needs.and_then(|one| self.fencing_is_off(&format!("{} refuses to start, as ", id(one))));
+        vec![self.no_device(), refused, self.votes(), self.banned(services, None), self.standby(None)]
+    }
+
+    fn nobody(&self, services: &[usize]) -> Vec<Option<Cause>> {
+        let hit = &self.nodes()[self.case.hit];
+        let stays = self
+            .case
+            .victim
+            .and_then(|_| self.fencing_is_off("what cannot be stopped on a node stays there for good, as "));
+        let blocked = self.on_failed_stop(&["block", "stop"], "leaves it where it is");
+        let fences = [self.no_device(), self.unfenced(hit)];
+        let places =
+            [self.no_majority(), self.votes(), self.banned(services, Some(hit)), self.standby(Some(hit))];
+        [stays, blocked].into_iter().chain(fences).chain(places).collect()
+    }
+
+    fn nodes(&self) -> &'a [String] {
+        self.case.plan.nodes()
+    }
+
+    fn primitives(&self, services: &[usize]) -> impl Iterator<Item = Node<'a, 'a>> {
+        services.iter().filter_map(|at| self.cib.by_id(&self.case.plan.resources.get(*at)?.name))
+    }
+
+    /// A cause in the CIB.
+    fn edit(
+        &self,
+        why: String,
+        remedy: impl Into<String>,
+        change: impl FnOnce(&mut Edits<'_>),
+    ) -> Option<Cause> {
+        let mut edits = Edits::new(&self.files.cib);
+        change(&mut edits);
+        Some(Cause { why, remedy: remedy.into(), files: Files { cib: edits.done(), ..self.files.clone() } })
+    }
+
+    /// A setting that should have another value.
+    fn instead(&self, what: &str, setting: Setting<'_>, value: &str) -> Option<Cause> {
+        let (why, remedy) =
+            (format!("{what}: {}", self.files.quote(setting)), format!("with {}={value}", setting.name));
+        self.edit(why, remedy, |edits| edits.change(setting, value))
+    }
+
+    /// A line of corosync.conf that should not be there.
+    fn without(&self, what: &str, key: &str, (value, line): (&str, usize)) -> Option<Cause> {
+        let mut files = self.files.clone();
+        files.conf.leave_out(&|name| name == key);
+        let why = format!("{what}: {key}: {value} ({}:{line})", name(&files.conf_path));
+        Some(Cause { why, remedy: format!("without {key}: {value}"), files })
+    }
+
+    /// Fencing is on, with a device for each node that has none; the first of two waits. `more`: another change.
+    fn fence(&self, why: String, more: impl FnOnce(&mut Edits<'_>)) -> Option<Cause> {
+        let device = |(at, node): (usize, &String)| {
+            let mut all = vec![("pcmk_host_list", node.clone())];
+            all.extend(
+                (self.nodes().len() == 2 && at == 0).then(|| ("pcmk_delay_base", format!("{AMPLE}s"))),
+            );
+            let id = format!("new-fence-{node}");
+            format!(
+                "<primitive id=\"{id}\" class=\"stonith\" type=\"fence_lab\">{}</primitive>",
+                parameters(&id, "new", &all)
+            )
+        };
+        let missing =
+            self.nodes().iter().enumerate().filter(|(_, node)| devices::of(self.cib, node).is_empty());
+        let (new, resources): (String, _) = (missing.map(device).collect(), self.cib.section("resources")?);
+        let remedy = if new.is_empty() { "with fencing" } else { "with a fence device for each node" };
+        self.edit(why, remedy, |edits| {
+            edits.set_option(self.cib, "stonith-enabled", "true");
+            edits.add(resources, &new);
+            more(edits);
         })
     }
 
-    fn fencing_is_off(&self) -> String {
-        let at = option(self.document, "stonith-enabled")
-            .map(|pair| format!(" ({})", self.at(pair)))
-            .unwrap_or_default();
-        format!("fencing is off: stonith-enabled=false{at}")
+    fn fencing_is_off(&self, before: &str) -> Option<Cause> {
+        let setting = self.cib.option("stonith-enabled").filter(|fencing| !fencing.is_true())?;
+        self.fence(format!("{before}fencing is off: {}", self.files.quote(setting)), |_| ())
     }
 
-    fn twice(&self, services: &[usize]) -> Vec<Cause> {
-        let mut causes = Vec::new();
-        if !self.has_fences() {
-            causes.push(self.fence(self.fencing_is_off()));
+    fn no_device(&self) -> Option<Cause> {
+        let lacks = self.cib.has_fences() && self.case.plan.devices == 0 && !self.case.plan.sbd;
+        self.fence(lacks.then(|| "fencing is on, and there is no fence device".into())?, |_| ())
+    }
+
+    fn only_watchdogs(&self) -> Option<Cause> {
+        let watchdog =
+            self.cib.watchdog().filter(|_| self.files.conf.value("quorum two_node") == Some("1"))?;
+        let why = format!(
+            "both nodes keep their quorum, and each counts on the other's watchdog: {}",
+            self.files.quote(watchdog)
+        );
+        self.fence(why, |edits| edits.change(watchdog, "0"))
+    }
+
+    /// Nobody can fence this node.
+    fn unfenced(&self, node: &str) -> Option<Cause> {
+        let cib = Some(self.cib).filter(|cib| cib.has_fences() && cib.watchdog().is_none())?;
+        let own = devices::of(cib, node);
+        if own.is_empty() {
+            // Mostly the node has another name there.
+            let lists = cib
+                .all("primitive")
+                .filter(|one| cib.is_device(*one))
+                .filter_map(|one| devices::hosts(cib, one));
+            let is_stray = |list: &Setting<'_>| {
+                self.nodes().iter().all(|node| devices::entry(list.value, node).is_none())
+            };
+            let stray = lists
+                .into_iter()
+                .find(is_stray)
+                .map(|list| format!(": {} names no node", self.files.quote(list)));
+            return self.fence(format!("no fence device is for {node}{}", stray.unwrap_or_default()), |_| ());
         }
-        for service in services {
-            let Some(resource) = self.case.plan.resources.get(*service) else { continue };
-            let found =
-                all(self.document, "primitive").find(|one| one.attribute("id") == Some(&resource.name));
-            let Some(primitive) = found else { continue };
-            for one in primitive.ancestors() {
-                let requires = named(pairs(one, "meta_attributes"), "requires");
-                let wrong =
-                    requires.filter(|pair| matches!(pair.attribute("value"), Some("nothing" | "quorum")));
-                if let Some(pair) = wrong {
-                    let (id, value) = (
-                        one.attribute("id").unwrap_or_default(),
-                        pair.attribute("value").unwrap_or_default(),
-                    );
-                    let why = format!("{id} does not wait for fences: requires={value} ({})", self.at(pair));
-                    causes.push(self.cause(why, "without requires", |files| {
-                        files.cib = without(&files.cib, |node| {
-                            node.has_tag_name("nvpair") && node.attribute("name") == Some("requires")
-                        });
-                    }));
-                }
-            }
-            let stops = children(primitive, "operations").flat_map(|all| children(all, "op"));
-            let ignored = stops
-                .filter(|op| op.attribute("name") == Some("stop"))
-                .find(|op| op.attribute("on-fail") == Some("ignore"));
-            if let Some(stop) = ignored {
-                let why = format!(
-                    "a stop of {} that fails counts as done: on-fail=ignore ({})",
-                    resource.name,
-                    self.at(stop)
-                );
-                causes.push(self.cause(why, "without that on-fail", |files| {
-                    let Ok(document) = Document::parse(&files.cib) else { return };
-                    let mut edits = Edits::new(&files.cib);
-                    let ignored = all(&document, "op").filter(|op| op.attribute("on-fail") == Some("ignore"));
-                    ignored.for_each(|op| edits.set(op, "on-fail", None));
-                    let new = edits.done();
-                    files.cib = new;
-                }));
-            }
+        let list = both(&own.iter().map(|device| id(*device).to_owned()).collect::<Vec<_>>());
+        if let Some(stopped) = own.iter().map(|device| cib.stopped(*device)).collect::<Option<Vec<_>>>() {
+            return self.instead(&format!("{list}, which fences {node}, is disabled"), stopped[0], "Started");
         }
-        causes
+        let is_kept_from =
+            |device: &Node<'a, 'a>, other: &str| self.bans(*device).any(|(_, from)| from == other);
+        let mut others = self.nodes().iter().filter(|other| *other != node);
+        if others.any(|other| own.iter().any(|device| !is_kept_from(device, other))) {
+            return None;
+        }
+        let (ban, _) = self.bans(own[0]).find(|(_, from)| *from != node)?;
+        let why = format!("only {node} itself may use {list}, which fences it ({})", self.files.place(ban));
+        self.edit(why, "without these constraints", |edits| {
+            let all = cib.all("primitive").filter(|one| cib.is_device(*one));
+            all.flat_map(|device| self.bans(device)).for_each(|(ban, _)| edits.remove(ban));
+        })
+    }
+
+    /// The constraints that keep a resource from a node, and the node.
+    fn bans(&self, primitive: Node<'a, 'a>) -> impl Iterator<Item = (Node<'a, 'a>, &'a str)> {
+        let is_never = |one: &Node<'_, '_>| one.attribute("score").map(score) == Some(-INFINITY);
+        let is_own =
+            move |one: &Node<'_, '_>| names(primitive).any(|name| one.attribute("rsc") == Some(name));
+        let own = self.cib.section("constraints").into_iter().flat_map(|all| all.children()).filter(is_own);
+        let nodes = self.nodes();
+        own.filter(|one| one.has_tag_name("rsc_location")).flat_map(move |one| {
+            let by_rule = move |node: &str| {
+                one.children().filter(is_never).flat_map(|rule| rule.children()).any(|part| {
+                    let [name, how, value] =
+                        ["attribute", "operation", "value"].map(|key| part.attribute(key));
+                    name == Some("#uname") && how == Some(if value == Some(node) { "eq" } else { "ne" })
+                })
+            };
+            let is_from =
+                move |node: &&String| is_never(&one) && one.attribute("node") == Some(node) || by_rule(node);
+            nodes.iter().filter(is_from).map(move |node| (one, node.as_str()))
+        })
+    }
+
+    /// A resource may not run on a node that is left.
+    fn banned(&self, services: &[usize], hit: Option<&str>) -> Option<Cause> {
+        let mut all = self.primitives(services).flat_map(|primitive| self.bans(primitive));
+        let (ban, node) = all.find(|(_, node)| Some(*node) != hit)?;
+        let why = format!(
+            "{} may not run on {node}: {} ({})",
+            ban.attribute("rsc")?,
+            id(ban),
+            self.files.place(ban)
+        );
+        self.edit(why, format!("without {}", id(ban)), |edits| edits.remove(ban))
+    }
+
+    fn standby(&self, hit: Option<&str>) -> Option<Cause> {
+        self.cib.nodes().filter(|node| node.attribute("uname") != hit).find_map(|node| {
+            let says = |name| self.cib.own(node, "instance_attributes", name).filter(|one| one.is_true());
+            let what = format!("{} takes no resources", node.attribute("uname")?);
+            self.instead(&what, says("standby").or_else(|| says("maintenance"))?, "off")
+        })
+    }
+
+    fn hasty(&self, services: &[usize]) -> Option<Cause> {
+        let found = |primitive| Some((primitive, self.cib.hasty(primitive)?));
+        let all: Vec<_> = self.primitives(services).filter_map(found).collect();
+        let (primitive, setting) = *all.first()?;
+        // It may be said of a whole group, or of all.
+        let owner =
+            setting.node.ancestors().nth(2).and_then(|one| one.attribute("id")).unwrap_or(id(primitive));
+        let why = format!("{owner} does not wait for fences: {}", self.files.quote(setting));
+        self.edit(why, "with requires=fencing", |edits| {
+            all.iter().for_each(|(_, one)| edits.change(*one, "fencing"))
+        })
+    }
+
+    fn on_failed_stop(&self, values: &[&str], then: &str) -> Option<Cause> {
+        let victim = self.primitives(self.case.victim.as_slice()).next()?;
+        let setting = self.cib.on_fail(victim, "stop").filter(|what| values.contains(&what.value))?;
+        self.instead(&format!("a stop of {} that fails {then}", id(victim)), setting, "fence")
+    }
+
+    fn trusts_unseen(&self) -> Option<Cause> {
+        let setting =
+            self.cib.option("startup-fencing").filter(|fencing| self.case.cold && !fencing.is_true())?;
+        self.instead("a node that was never seen counts as off", setting, "true")
     }
 
     /// Two nodes fence each other at the same time.
-    fn race(&self) -> Vec<Cause> {
-        let [one, other] = self.nodes() else { return Vec::new() };
-        let delay = |node: &str| {
-            self.devices_of(node).iter().map(|device| delay(*device, node)).max().unwrap_or_default()
-        };
-        let (wait, both) = (option(self.document, "priority-fencing-delay"), [delay(one), delay(other)]);
-        let has_priority = all(self.document, "nvpair").any(|pair| {
-            pair.attribute("name") == Some("priority") && !matches!(pair.attribute("value"), None | Some("0"))
-        });
-        let why = match wait.filter(|_| !has_priority) {
-            Some(wait) => format!(
-                "priority-fencing-delay={} does nothing, as no resource has a priority ({})",
-                wait.attribute("value").unwrap_or_default(),
-                self.at(wait)
-            ),
-            None if both[0] > 0 && both[0] == both[1] => {
-                format!("both fence devices have the same delay, {} s", both[0])
+    fn race(&self) -> Option<Cause> {
+        let (delays, hit, nodes) = (self.case.plan.race?.delays, self.case.hit, self.nodes());
+        let own = [0, 1].map(|at| devices::of(self.cib, &nodes[at])[0]);
+        let says = |name| own.into_iter().filter_map(move |device| self.cib.parameter(device, name));
+        let mut settings: Vec<_> =
+            ["pcmk_delay_base", "delay", "pcmk_delay_max"].into_iter().flat_map(says).collect();
+        settings.dedup_by_key(|setting| setting.node);
+        let quoted = both(&settings.iter().map(|setting| self.files.quote(*setting)).collect::<Vec<_>>());
+        let by_priority =
+            self.cib.option("priority-fencing-delay").filter(|delay| !delay.value.starts_with('0'));
+        let has_priority = self.case.plan.resources.iter().any(|resource| resource.priority != 0);
+        let why = match by_priority.map(|delay| self.files.quote(delay)) {
+            Some(delay) if !has_priority => format!("{delay} does nothing, as no resource has a priority"),
+            Some(delay) if self.case.cold => format!("{delay} does nothing while no resource runs"),
+            Some(delay) => format!("{delay} spares neither node for long enough"),
+            None if settings.is_empty() => "no fence device has a delay".to_owned(),
+            None if delays.iter().any(|delay| delay.random > 0.0) => {
+                format!("the random delays are too short: {quoted}")
             }
-            None => "no fence device has a delay".to_owned(),
+            None if delays[0] == delays[1] => format!("both nodes are fenced after the same delay: {quoted}"),
+            None => format!("the delays differ by less than a machine takes to go off: {quoted}"),
         };
-        let hit = self.nodes()[self.case.hit].clone();
-        let Some(device) = self.devices_of(&hit).first().and_then(|device| device.attribute("id")) else {
-            return Vec::new();
-        };
-        let more = both[0].max(both[1]) + 10;
+        let other = delays[1 - hit];
+        let more = (other.fixed + other.random + AMPLE).ceil();
         // One device may be for both nodes.
-        let for_all = self.devices_of(one) == self.devices_of(other);
-        let value = if for_all {
-            let rest = if hit == *one { other } else { one };
-            format!("{hit}:{more}s;{rest}:0s")
-        } else {
-            format!("{more}s")
+        let value = match own[0] == own[1] {
+            true => format!("{}:{more}s;{}:0s", nodes[hit], nodes[1 - hit]),
+            false => format!("{more}s"),
         };
-        let device = device.to_owned();
-        vec![self.cause(why, format!("with pcmk_delay_base={value} on {device}"), |files| {
-            files.cib = set_parameter(&files.cib, &device, "pcmk_delay_base", &value);
-        })]
+        let most = self.cib.parameter(own[hit], "pcmk_delay_max");
+        let instead = if most.is_some() { " instead of pcmk_delay_max" } else { "" };
+        self.edit(why, format!("with pcmk_delay_base={value} on {}{instead}", id(own[hit])), |edits| {
+            edits.set_parameter(own[hit], "pcmk_delay_base", &value);
+            most.into_iter().for_each(|most| edits.change(most, "0"));
+        })
     }
 
-    /// A node that is alone acts for all.
-    fn alone(&self) -> Vec<Cause> {
-        let mut causes = Vec::new();
-        if let Some((value, line)) =
-            self.case.files.conf.find("quorum wait_for_all").filter(|(value, _)| *value == "0")
-        {
-            let at = format!("{}:{line}", name(&self.case.files.names[0]));
-            let why =
-                format!("a node that boots alone goes on without the others: wait_for_all: {value} ({at})");
-            causes.push(self.cause(why, "without wait_for_all: 0", |files| {
-                files.conf.at(&["quorum"]).set("wait_for_all", None);
-            }));
-        }
-        if let Some(policy) =
-            option(self.document, "no-quorum-policy").filter(|pair| pair.attribute("value") == Some("ignore"))
-        {
-            let why = format!(
-                "a node that is alone goes on as if it had the majority: no-quorum-policy=ignore ({})",
-                self.at(policy)
-            );
-            causes.push(self.cause(why, "with no-quorum-policy=stop", |files| {
-                files.cib = set_option(&files.cib, "no-quorum-policy", Some("stop"));
-            }));
-        }
-        causes
+    fn boots_alone(&self) -> Option<Cause> {
+        let found = self.files.conf.find("quorum wait_for_all").filter(|(value, _)| *value == "0");
+        // Only two nodes have it without a word.
+        let found = found.filter(|_| self.files.conf.value("quorum two_node") == Some("1"))?;
+        self.without("a node that boots alone goes on without the others", "wait_for_all", found)
     }
 
-    fn nobody(&self) -> Vec<Cause> {
-        let mut causes = Vec::new();
-        if !self.has_fences() && self.case.cannot_stop {
-            let why = format!(
-                "what cannot be stopped on a node stays there for good, as {}",
-                self.fencing_is_off()
-            );
-            causes.push(self.fence(why));
+    fn ignores_quorum(&self) -> Option<Cause> {
+        let policy = self.cib.option("no-quorum-policy").filter(|policy| policy.is("ignore"))?;
+        self.instead("a node that is alone goes on as if it had the majority", policy, "stop")
+    }
+
+    /// The majority is not that of the nodes.
+    fn votes(&self) -> Option<Cause> {
+        let (conf, network) = (&self.files.conf, &self.case.plan.network);
+        let odd = |member: &'a Section| member.find("quorum_votes").filter(|(votes, _)| *votes != "1");
+        if let Some(votes) = conf.members().into_iter().find_map(odd) {
+            return self.without("not all nodes have one vote", "quorum_votes", votes);
         }
-        if self.has_fences() && self.devices().next().is_none() {
-            causes.push(self.fence("fencing is on, and there is no fence device".into()));
-        } else if self.has_fences() {
-            for node in self.nodes() {
-                let devices = self.devices_of(node);
-                if devices.is_empty() {
-                    causes.push(self.fence(format!("no fence device is for {node}")));
-                    break;
-                }
-                let is_banned = |device: Node<'_, '_>, from: &str| {
-                    all(self.document, "rsc_location").any(|one| {
-                        one.attribute("rsc") == device.attribute("id")
-                            && one.attribute("node") == Some(from)
-                            && one
-                                .attribute("score")
-                                .is_some_and(|score| score.eq_ignore_ascii_case("-infinity"))
-                    })
-                };
-                let others = self.nodes().iter().filter(|other| *other != node);
-                if others.clone().any(|other| devices.iter().any(|device| !is_banned(*device, other))) {
-                    continue;
-                }
-                let names: BTreeSet<_> =
-                    devices.iter().filter_map(|device| device.attribute("id")).map(str::to_owned).collect();
-                let ban = all(self.document, "rsc_location")
-                    .find(|one| one.attribute("rsc").is_some_and(|id| names.contains(id)));
-                let at = ban.map(|ban| format!(" ({})", self.at(ban))).unwrap_or_default();
-                let list = names.iter().cloned().collect::<Vec<_>>().join(" and ");
-                let all_devices: BTreeSet<_> =
-                    self.devices().filter_map(|device| device.attribute("id")).map(str::to_owned).collect();
-                causes.push(self.cause(
-                    format!("only {node} itself may use {list}, which fences it{at}"),
-                    "without these constraints",
-                    |files| {
-                        files.cib = without(&files.cib, |node| {
-                            node.has_tag_name("rsc_location")
-                                && node.attribute("rsc").is_some_and(|id| all_devices.contains(id))
-                        });
-                    },
-                ));
-                break;
-            }
+        let count = network.nodes.len();
+        let is_odd = |votes: usize| votes < count || votes > count && !network.quorum_device;
+        let expected =
+            conf.find("quorum expected_votes").filter(|(votes, _)| votes.parse().is_ok_and(is_odd))?;
+        self.without(&format!("the majority is not that of the {count} nodes"), "expected_votes", expected)
+    }
+
+    fn no_majority(&self) -> Option<Cause> {
+        let has_one =
+            self.files.conf.value("quorum two_node") == Some("1") || self.case.plan.network.quorum_device;
+        if self.nodes().len() != 2 || has_one || self.ignores_quorum().is_some() {
+            return None;
         }
-        let conf = &self.case.files.conf;
-        let has_majority =
-            conf.value("quorum two_node") == Some("1") || conf.value("quorum device model").is_some();
-        if self.nodes().len() == 2 && !has_majority && self.value("no-quorum-policy") != Some("ignore") {
-            let why = format!(
-                "one of two nodes has no majority: {} has no two_node: 1",
-                name(&self.case.files.names[0])
-            );
-            causes.push(self.cause(why, "with two_node: 1", |files| {
-                files.conf.at(&["quorum"]).set("two_node", Some("1"));
-            }));
-        }
-        causes
+        let mut files = self.files.clone();
+        files.conf.leave_out(&|name| ["two_node", "auto_tie_breaker"].contains(&name));
+        files.conf.at(&["quorum"]).set("two_node", Some("1"));
+        let why = format!("one of two nodes has no majority: {} has no two_node: 1", name(&files.conf_path));
+        Some(Cause { why, remedy: "with two_node: 1".into(), files })
     }
 }
 
-fn name(path: &std::path::Path) -> String {
-    shown(std::path::Path::new(path.file_name().unwrap_or_default()))
-}
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
 
-/// Without some elements.
-fn without(text: &str, is_wrong: impl Fn(&Node<'_, '_>) -> bool) -> String {
-    let Ok(document) = Document::parse(text) else { return text.into() };
-    let mut edits = Edits::new(text);
-    document.descendants().filter(is_wrong).for_each(|node| edits.remove(node));
-    edits.done()
-}
+    use uo2cb::core::judge::service::Fence;
+    use uo2cb::core::{Instant, NodeNum};
 
-/// For how many seconds a device waits before it fences a node.
-fn delay(device: Node<'_, '_>, node: &str) -> u64 {
-    let says = |name| value(device, "instance_attributes", name);
-    let of_node = |value: &str| {
-        let own = value.split(';').find_map(|one| one.split_once(':').filter(|(name, _)| *name == node));
-        own.map_or_else(|| if value.contains(':') { 0 } else { seconds(value) }, |(_, value)| seconds(value))
-    };
-    says("pcmk_delay_base").map(of_node).unwrap_or_default() + says("delay").map(seconds).unwrap_or_default()
-}
+    use super::super::testing::{CONF, files, plan, set, with};
+    use super::*;
 
-/// `15`, `15s`, `2min`
-pub(super) fn seconds(text: &str) -> u64 {
-    let digits = text.chars().take_while(char::is_ascii_digit).count();
-    let number = text[..digits].parse().unwrap_or(0_u64);
-    match text[digits..].trim() {
-        "ms" | "msec" => number / 1_000,
-        "m" | "min" => number * 60,
-        _ => number,
+    /// Reason and remedy. The remedy must leave files that can be played, and in which that reason is gone.
+    fn explained(breach: &Breach, conf: &str, cib: &str) -> String {
+        let cause = |files: &Files| {
+            let victim = cib.contains("on-fail").then_some(0);
+            Case { files, plan: &plan(files), breach, hit: 0, victim, cold: cib.contains("startup") }
+                .cause(&[])
+        };
+        let Some(first) = cause(&files(conf, cib)) else { return String::new() };
+        assert_ne!(cause(&first.files).map(|next| next.why).as_ref(), Some(&first.why));
+        format!("{} / {}", first.why, first.remedy)
+    }
+
+    fn quorum(line: &str) -> String {
+        CONF.replace("two_node: 1", line)
+    }
+
+    #[test]
+    fn why_a_service_ran_twice() {
+        let (on, since, time) = (Default::default(), Instant::default(), Duration::ZERO);
+        let twice = Breach::Twice { services: vec![0], promoted: false, on, since, time };
+        for (place, block, settings, expected) in [
+            ("options", "", "", ""),
+            (
+                "options",
+                "",
+                "fencing-enabled=no",
+                "fencing is off: fencing-enabled=no (cib.xml:5) / with fencing",
+            ),
+            (
+                "shop",
+                "meta_attributes",
+                "requires=nothing",
+                "shop does not wait for fences: requires=nothing (cib.xml:11) / with requires=fencing",
+            ),
+            (
+                "configuration",
+                "rsc_defaults meta_attributes",
+                "requires=quorum",
+                "shop-fs does not wait for fences: requires=quorum (cib.xml:33) / with requires=fencing",
+            ),
+            (
+                "configuration",
+                "op_defaults meta_attributes",
+                "on-fail=ignore",
+                "a stop of shop-fs that fails counts as done: on-fail=ignore (cib.xml:33) / with on-fail=fence",
+            ),
+            (
+                "options",
+                "",
+                "startup-fencing=false",
+                "a node that was never seen counts as off: startup-fencing=false (cib.xml:5) / with startup-fencing=true",
+            ),
+            (
+                "options",
+                "",
+                "stonith-watchdog-timeout=10",
+                "both nodes keep their quorum, and each counts on the other's watchdog: stonith-watchdog-timeout=10 (cib.xml:5) / with fencing",
+            ),
+        ] {
+            assert_eq!(explained(&twice, CONF, &with(&[(place, &set(block, settings))])), expected);
+        }
+    }
+
+    #[test]
+    fn why_nodes_shot_each_other() {
+        let [by, of] = [1, 2].map(|node| NodeNum::new(node).unwrap());
+        let fences = vec![Fence { at: Instant::default(), by, of }];
+        for (nord, sued, option, expected) in [
+            ("", "", "", "no fence device has a delay / with pcmk_delay_base=10s on power-nord"),
+            (
+                "delay=5",
+                "pcmk_delay_base=5s",
+                "",
+                "both nodes are fenced after the same delay: pcmk_delay_base=5s (cib.xml:27) and delay=5 (cib.xml:21) / with pcmk_delay_base=15s on power-nord",
+            ),
+            (
+                "pcmk_delay_base=1",
+                "",
+                "",
+                "the delays differ by less than a machine takes to go off: pcmk_delay_base=1 (cib.xml:21) / with pcmk_delay_base=10s on power-nord",
+            ),
+            (
+                "pcmk_delay_max=3",
+                "",
+                "",
+                "the random delays are too short: pcmk_delay_max=3 (cib.xml:21) / with pcmk_delay_base=10s on power-nord instead of pcmk_delay_max",
+            ),
+        ] {
+            let [nord, sued, option] = [nord, sued, option].map(|settings| set("", settings));
+            let cib = with(&[
+                ("power-nord-attributes", &nord),
+                ("power-sued-attributes", &sued),
+                ("options", &option),
+            ]);
+            assert_eq!(explained(&Breach::AllDead(fences.clone()), CONF, &cib), expected);
+        }
+        for (line, expected) in [
+            (
+                "two_node: 1\nwait_for_all: 0",
+                "a node that boots alone goes on without the others: wait_for_all: 0 (corosync.conf:23) / without wait_for_all: 0",
+            ),
+            (
+                "expected_votes: 1",
+                "the majority is not that of the 2 nodes: expected_votes: 1 (corosync.conf:22) / without expected_votes: 1",
+            ),
+        ] {
+            assert_eq!(explained(&Breach::Loop(fences.clone()), &quorum(line), &with(&[])), expected);
+        }
+    }
+
+    #[test]
+    fn why_a_service_ran_nowhere() {
+        let nobody = Breach::Nobody { services: vec![1], promoted: false, back: true };
+        let ban =
+            |what, from| format!("<rsc_location id='ban' rsc='{what}' node='{from}' score='-INFINITY'/>");
+        let rule = "<rsc_location id='only' rsc='shop'><rule score='-INFINITY'><expression attribute='#uname' operation='ne' value='nord'/></rule></rsc_location>";
+        let standby = format!("<node uname='sued'>{}</node>", set("instance_attributes", "standby=on"));
+        for (place, more, expected) in [
+            ("constraints", ban("shop", "nord"), ""),
+            ("constraints", ban("power-nord", "nord"), ""),
+            ("constraints", ban("shop", "sued"), "shop may not run on sued: ban (cib.xml:32) / without ban"),
+            ("constraints", rule.into(), "shop may not run on sued: only (cib.xml:32) / without only"),
+            (
+                "constraints",
+                ban("power-nord", "sued"),
+                "only nord itself may use power-nord, which fences it (cib.xml:32) / without these constraints",
+            ),
+            ("nodes", standby, "sued takes no resources: standby=on (cib.xml:9) / with standby=off"),
+            (
+                "power-nord",
+                set("meta_attributes", "target-role=Stopped"),
+                "power-nord, which fences nord, is disabled: target-role=Stopped (cib.xml:20) / with target-role=Started",
+            ),
+            (
+                "operations",
+                "<op name='stop' on-fail='block'/>".into(),
+                "a stop of shop-fs that fails leaves it where it is: on-fail=block (cib.xml:16) / with on-fail=fence",
+            ),
+        ] {
+            assert_eq!(explained(&nobody, CONF, &with(&[(place, &more)])), expected);
+        }
+        assert_eq!(
+            explained(&nobody, &CONF.replace("nord", "nord.example.org"), &with(&[])),
+            "no fence device is for nord.example.org: pcmk_host_list=nord (cib.xml:22) names no node / with a fence device for each node"
+        );
+        assert_eq!(
+            explained(&nobody, &quorum(""), &with(&[])),
+            "one of two nodes has no majority: corosync.conf has no two_node: 1 / with two_node: 1"
+        );
     }
 }

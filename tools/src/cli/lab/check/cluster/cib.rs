@@ -1,169 +1,229 @@
-//! Pacemaker's configuration as a text of XML that is changed in places, so that the rest stays as somebody has written it.
+//! What Pacemaker's configuration says: of the cluster, and of a resource with its template, its group or clone, and the defaults.
 
-use std::ops::Range;
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
-use roxmltree::{Document, Node};
+use roxmltree::{Document, Node, NodeId};
 
-/// Changes of a text, each at a place of the original.
-pub(super) struct Edits<'a> {
-    text: &'a str,
-    changes: Vec<(Range<usize>, String)>,
+/// Properties that Pacemaker 3 has renamed: the name that all versions take, and the new one.
+pub(super) const RENAMED: [(&str, &str); 6] = [
+    ("stonith-enabled", "fencing-enabled"),
+    ("stonith-action", "fencing-action"),
+    ("stonith-timeout", "fencing-timeout"),
+    ("stonith-watchdog-timeout", "fencing-watchdog-timeout"),
+    ("stonith-max-attempts", "fencing-max-attempts"),
+    ("fence-reaction", "fencing-reaction"),
+];
+
+pub(super) struct Cib<'input> {
+    document: Document<'input>,
+    ids: HashMap<String, NodeId>,
 }
 
-impl<'a> Edits<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
-        Self { text, changes: Vec::new() }
+/// Something that is set, in the words of the file.
+#[derive(Clone, Copy)]
+pub(super) struct Setting<'a> {
+    pub(super) name: &'a str,
+    pub(super) value: &'a str,
+    /// The element and its attribute in which the value stands.
+    pub(super) node: Node<'a, 'a>,
+    pub(super) attribute: &'a str,
+}
+
+impl Setting<'_> {
+    pub(super) fn is_true(self) -> bool {
+        ["true", "yes", "on", "1", "y"].iter().any(|word| self.value.eq_ignore_ascii_case(word))
     }
 
-    pub(super) fn remove(&mut self, element: Node<'_, '_>) {
-        self.changes.push((element.range(), String::new()));
+    pub(super) fn is(self, value: &str) -> bool {
+        self.value.eq_ignore_ascii_case(value)
+    }
+}
+
+impl<'input> Cib<'input> {
+    pub(super) fn parse(text: &'input str) -> Result<Self, roxmltree::Error> {
+        let mut cib = Self { document: Document::parse(text)?, ids: HashMap::new() };
+        // These have an id to name another element.
+        let is_own = |node: &Node<'_, '_>| !["resource_ref", "obj_ref"].contains(&node.tag_name().name());
+        let all = cib.everything().filter(is_own);
+        cib.ids = all.filter_map(|node| Some((node.attribute("id")?.to_owned(), node.id()))).collect();
+        Ok(cib)
     }
 
-    /// Sets an attribute, or takes it away.
-    pub(super) fn set(&mut self, element: Node<'_, '_>, name: &str, value: Option<&str>) {
-        let new = value.map_or_else(String::new, |value| format!("{name}=\"{}\"", escaped(value)));
-        match element.attributes().find(|attribute| attribute.name() == name) {
-            Some(attribute) => self.changes.push((attribute.range(), new)),
-            None => {
-                let at = element.range().start + 1 + element.tag_name().name().len();
-                self.changes.push((at..at, format!(" {new}")));
-            }
-        }
+    pub(super) fn root(&self) -> Node<'_, '_> {
+        self.document.root_element()
     }
 
-    /// Adds elements as the first ones in another one. Only once for each.
-    pub(super) fn add(&mut self, element: Node<'_, '_>, inner: &str) {
-        let (range, tag) = (element.range(), element.tag_name().name());
-        let own = &self.text[range.clone()];
-        self.changes.push(match element.first_child() {
-            Some(child) => (child.range().start..child.range().start, inner.to_owned()),
-            None if own.ends_with("/>") => (range.end - 2..range.end, format!(">{inner}</{tag}>")),
-            None => {
-                let at = range.start + own.rfind("</").unwrap_or(own.len());
-                (at..at, inner.to_owned())
-            }
+    /// All that is configured. What the cluster has written down in its status is not.
+    pub(super) fn everything(&self) -> impl Iterator<Item = Node<'_, '_>> {
+        children(self.root(), "configuration").flat_map(|all| all.descendants())
+    }
+
+    pub(super) fn all(&self, name: &'static str) -> impl Iterator<Item = Node<'_, '_>> {
+        self.everything().filter(move |node| node.has_tag_name(name))
+    }
+
+    pub(super) fn section(&self, name: &'static str) -> Option<Node<'_, '_>> {
+        children(self.root(), "configuration").find_map(|all| children(all, name).next())
+    }
+
+    pub(super) fn by_id(&self, id: &str) -> Option<Node<'_, '_>> {
+        self.document.get_node(*self.ids.get(id)?)
+    }
+
+    /// The element itself, or the one that it stands for.
+    fn meant<'a>(&'a self, node: Node<'a, 'a>) -> Node<'a, 'a> {
+        node.attribute("id-ref").and_then(|id| self.by_id(id)).unwrap_or(node)
+    }
+
+    /// What an element says in blocks such as `meta_attributes`: the block with the highest score counts.
+    pub(super) fn own<'a>(
+        &'a self,
+        node: Node<'a, 'a>,
+        blocks: &'static str,
+        name: &str,
+    ) -> Option<Setting<'a>> {
+        let mut blocks: Vec<_> = children(node, blocks).map(|block| self.meant(block)).collect();
+        blocks.sort_by_key(|block| Reverse(block.attribute("score").map_or(0, score)));
+        blocks.into_iter().flat_map(|block| children(block, "nvpair")).find_map(|pair| {
+            let node = self.meant(pair);
+            let name = pair.attribute("name").or(node.attribute("name")).filter(|found| *found == name)?;
+            Some(Setting { name, value: node.attribute("value")?, node, attribute: "value" })
+        })
+    }
+
+    /// A property of the cluster.
+    pub(super) fn option(&self, name: &str) -> Option<Setting<'_>> {
+        let new = RENAMED.iter().find(|(old, _)| *old == name).map(|(_, new)| *new);
+        let config = self.section("crm_config")?;
+        new.into_iter().chain([name]).find_map(|name| self.own(config, "cluster_property_set", name))
+    }
+
+    pub(super) fn says(&self, name: &str) -> Option<&str> {
+        self.option(name).map(|setting| setting.value)
+    }
+
+    pub(super) fn has_fences(&self) -> bool {
+        self.option("stonith-enabled").is_none_or(Setting::is_true)
+    }
+
+    /// The property by which nodes trust that a lost one is reset by its watchdog.
+    pub(super) fn watchdog(&self) -> Option<Setting<'_>> {
+        self.option("stonith-watchdog-timeout").filter(|time| !time.value.starts_with('0'))
+    }
+
+    /// A resource, and its template.
+    fn with_template<'a>(&'a self, primitive: Node<'a, 'a>) -> impl Iterator<Item = Node<'a, 'a>> {
+        [primitive].into_iter().chain(primitive.attribute("template").and_then(|id| self.by_id(id)))
+    }
+
+    /// The class, provider or type of a resource.
+    pub(super) fn agent<'a>(&'a self, primitive: Node<'a, 'a>, name: &str) -> &'a str {
+        self.with_template(primitive).find_map(|one| one.attribute(name)).unwrap_or_default()
+    }
+
+    pub(super) fn is_device(&self, primitive: Node<'_, '_>) -> bool {
+        self.agent(primitive, "class") == "stonith"
+    }
+
+    pub(super) fn parameter<'a>(&'a self, primitive: Node<'a, 'a>, name: &str) -> Option<Setting<'a>> {
+        let mut all = self.with_template(primitive).chain(around(primitive));
+        all.find_map(|one| self.own(one, "instance_attributes", name))
+    }
+
+    /// All that is said of a meta attribute of a resource, the nearest first.
+    pub(super) fn metas<'a>(
+        &'a self,
+        primitive: Node<'a, 'a>,
+        name: &str,
+    ) -> impl Iterator<Item = Setting<'a>> {
+        let all = self.with_template(primitive).chain(around(primitive));
+        let mut own = all.filter_map(move |one| self.own(one, "meta_attributes", name)).peekable();
+        let defaults = self.section("rsc_defaults").filter(|_| own.peek().is_none());
+        own.chain(defaults.and_then(|defaults| self.own(defaults, "meta_attributes", name)))
+    }
+
+    pub(super) fn meta<'a>(&'a self, primitive: Node<'a, 'a>, name: &str) -> Option<Setting<'a>> {
+        self.metas(primitive, name).next()
+    }
+
+    pub(super) fn is_promotable(&self, primitive: Node<'_, '_>) -> bool {
+        let says = self.meta(primitive, "promotable").is_some_and(Setting::is_true);
+        around(primitive).any(|one| one.has_tag_name("master") || says && one.has_tag_name("clone"))
+    }
+
+    /// The setting by which a resource is not to run.
+    pub(super) fn stopped<'a>(&'a self, primitive: Node<'a, 'a>) -> Option<Setting<'a>> {
+        self.metas(primitive, "target-role").find(|role| role.is("stopped"))
+    }
+
+    /// The setting by which a resource starts without waiting for fences.
+    pub(super) fn hasty<'a>(&'a self, primitive: Node<'a, 'a>) -> Option<Setting<'a>> {
+        self.meta(primitive, "requires").filter(|what| what.is("nothing") || what.is("quorum"))
+    }
+
+    /// What is to happen if an action of a resource fails.
+    pub(super) fn on_fail<'a>(&'a self, primitive: Node<'a, 'a>, action: &str) -> Option<Setting<'a>> {
+        let name = "on-fail";
+        let lists = self.with_template(primitive).flat_map(|one| children(one, "operations"));
+        let all = lists.flat_map(|list| children(self.meant(list), "op"));
+        let own = all.filter(|op| op.attribute("name") == Some(action)).find_map(|node| {
+            let direct = node.attribute(name).map(|value| Setting { name, value, node, attribute: name });
+            direct.or_else(|| self.own(node, "meta_attributes", name))
         });
+        own.or_else(|| self.own(self.section("op_defaults")?, "meta_attributes", name))
     }
 
-    pub(super) fn done(mut self) -> String {
-        self.changes.sort_by_key(|(range, _)| (range.start, range.end));
-        let (mut text, mut at) = (String::new(), 0);
-        for (range, new) in self.changes {
-            // What is in a removed element is gone already.
-            if range.start >= at {
-                text += &self.text[at..range.start];
-                text += &new;
-                at = range.end;
-            }
-        }
-        text + &self.text[at..]
+    /// The nodes that Pacemaker knows.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = Node<'_, '_>> {
+        self.section("nodes").into_iter().flat_map(|nodes| children(nodes, "node"))
     }
 }
 
-pub(super) fn escaped(value: &str) -> String {
-    value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;")
+/// The group and the clone in which a resource is.
+pub(super) fn around<'a>(primitive: Node<'a, 'a>) -> impl Iterator<Item = Node<'a, 'a>> {
+    primitive.ancestors().filter(|one| ["group", "clone", "master"].contains(&one.tag_name().name()))
 }
 
-/// `<nvpair .../>` of a resource or option that is added here.
-pub(super) fn pair(of: &str, name: &str, value: &str) -> String {
-    let (id, value) = (escaped(&format!("lab-{of}-{name}")), escaped(value));
-    format!("<nvpair id=\"{id}\" name=\"{name}\" value=\"{value}\"/>")
+/// What constraints may call a resource: itself, its group and clone, and its template.
+pub(super) fn names<'a>(primitive: Node<'a, 'a>) -> impl Iterator<Item = &'a str> {
+    [primitive].into_iter().chain(around(primitive)).map(id).chain(primitive.attribute("template"))
 }
 
-/// All elements of this name.
-pub(super) fn all<'a, 'input>(
-    document: &'a Document<'input>,
-    name: &'static str,
-) -> impl Iterator<Item = Node<'a, 'input>> {
-    document.descendants().filter(move |node| node.has_tag_name(name))
-}
-
-pub(super) fn children<'a, 'input>(
-    node: Node<'a, 'input>,
-    name: &'static str,
-) -> impl Iterator<Item = Node<'a, 'input>> {
+pub(super) fn children<'a>(node: Node<'a, 'a>, name: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
     node.children().filter(move |child| child.has_tag_name(name))
 }
 
-/// The `nvpair` elements of a resource, in blocks such as `meta_attributes`.
-pub(super) fn pairs<'a, 'input>(
-    node: Node<'a, 'input>,
-    blocks: &'static str,
-) -> impl Iterator<Item = Node<'a, 'input>> {
-    children(node, blocks).flat_map(|block| children(block, "nvpair"))
-}
-
-/// What such an element says of this name.
-pub(super) fn named<'a, 'input>(
-    mut pairs: impl Iterator<Item = Node<'a, 'input>>,
-    name: &str,
-) -> Option<Node<'a, 'input>> {
-    pairs.find(|pair| pair.attribute("name") == Some(name))
-}
-
-/// The value of a parameter or meta attribute of a resource.
-pub(super) fn value<'a>(node: Node<'a, '_>, blocks: &'static str, name: &str) -> Option<&'a str> {
-    named(pairs(node, blocks), name)?.attribute("value")
-}
-
-/// A property of the cluster.
-pub(super) fn option<'a, 'input>(document: &'a Document<'input>, name: &str) -> Option<Node<'a, 'input>> {
-    let sets = all(document, "crm_config").flat_map(|config| children(config, "cluster_property_set"));
-    named(sets.flat_map(|set| children(set, "nvpair")), name)
-}
-
-pub(super) fn is_true(value: &str) -> bool {
-    ["true", "yes", "on", "1", "y"].contains(&value.to_lowercase().as_str())
+pub(super) fn id<'a>(node: Node<'a, 'a>) -> &'a str {
+    node.attribute("id").unwrap_or_default()
 }
 
 /// The line on which an element stands.
-pub(super) fn line(node: Node<'_, '_>) -> usize {
-    node.document().text_pos_at(node.range().start).row as usize
+pub(super) fn line(node: Node<'_, '_>) -> u32 {
+    node.document().text_pos_at(node.range().start).row
 }
 
-/// Sets a property, or takes it away.
-pub(super) fn set_option(text: &str, name: &str, value: Option<&str>) -> String {
-    let Ok(document) = Document::parse(text) else { return text.into() };
-    let mut edits = Edits::new(text);
-    let sets = all(&document, "crm_config").flat_map(|config| children(config, "cluster_property_set"));
-    for pair in
-        sets.flat_map(|set| children(set, "nvpair")).filter(|pair| pair.attribute("name") == Some(name))
-    {
-        edits.remove(pair);
-    }
-    if let Some((config, value)) = all(&document, "crm_config").next().zip(value) {
-        match children(config, "cluster_property_set").next() {
-            Some(set) => edits.add(set, &pair("option", name, value)),
-            None => {
-                let set = format!(
-                    "<cluster_property_set id=\"lab-options\">{}</cluster_property_set>",
-                    pair("option", name, value)
-                );
-                edits.add(config, &set);
-            }
+/// What Pacemaker takes for infinite.
+pub(super) const INFINITY: i64 = 1_000_000;
+
+/// `100`, `-INFINITY`
+pub(super) fn score(text: &str) -> i64 {
+    let number = text.to_uppercase().replace("INFINITY", "1000000").parse().unwrap_or(0_i64);
+    number.clamp(-INFINITY, INFINITY)
+}
+
+/// `15`, `15s`, `1500ms`, `2min`, `PT15S`
+pub(super) fn seconds(text: &str) -> f64 {
+    let text = text.trim().trim_start_matches("PT").to_lowercase();
+    let (number, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit()).unwrap_or(text.len()));
+    f64::from(number.parse().unwrap_or(0_u32))
+        * match unit.trim() {
+            "us" | "usec" => 0.000_001,
+            "ms" | "msec" => 0.001,
+            "m" | "min" => 60.0,
+            "h" | "hr" => 3_600.0,
+            _ => 1.0,
         }
-    }
-    edits.done()
-}
-
-/// Sets a parameter of a resource.
-pub(super) fn set_parameter(text: &str, resource: &str, name: &str, value: &str) -> String {
-    let Ok(document) = Document::parse(text) else { return text.into() };
-    let mut edits = Edits::new(text);
-    for primitive in all(&document, "primitive").filter(|one| one.attribute("id") == Some(resource)) {
-        pairs(primitive, "instance_attributes")
-            .filter(|pair| pair.attribute("name") == Some(name))
-            .for_each(|pair| edits.remove(pair));
-        let id = escaped(&format!("lab-{resource}-{name}-set"));
-        edits.add(
-            primitive,
-            &format!(
-                "<instance_attributes id=\"{id}\">{}</instance_attributes>",
-                pair(resource, name, value)
-            ),
-        );
-    }
-    edits.done()
 }
 
 #[cfg(test)]
@@ -171,30 +231,55 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_stays_as_it_was() {
-        let text = "<cib a=\"1\"><!-- mine --><crm_config/><x><primitive id=\"p\"/></x></cib>";
-        let set = set_option(text, "stonith-enabled", Some("true"));
-        assert!(set.starts_with("<cib a=\"1\"><!-- mine --><crm_config><cluster_property_set id="), "{set}");
-        let document = Document::parse(&set).unwrap();
-        assert_eq!(
-            option(&document, "stonith-enabled").and_then(|pair| pair.attribute("value")),
-            Some("true")
-        );
-        let again = set_option(&set, "stonith-enabled", Some("a\"<b"));
-        assert_eq!(again.matches("stonith-enabled\" value").count(), 1, "{again}");
+    fn the_nearest_setting_counts() {
+        let text = "<cib><configuration>
+            <crm_config><cluster_property_set id='c'><nvpair name='fencing-enabled' value='No'/></cluster_property_set></crm_config>
+            <resources>
+              <template id='t' class='stonith'>
+                <instance_attributes id='i'><nvpair id='p' name='delay' value='5'/></instance_attributes>
+                <operations><op name='stop' on-fail='block'/></operations>
+              </template>
+              <primitive id='a' template='t'/>
+              <group id='g'>
+                <meta_attributes><nvpair name='requires' value='nothing'/></meta_attributes>
+                <meta_attributes score='INFINITY'><nvpair name='requires' value='quorum'/></meta_attributes>
+                <primitive id='b'><instance_attributes id-ref='i'/></primitive>
+                <primitive id='d'><instance_attributes><nvpair id-ref='p' name='wait'/></instance_attributes></primitive>
+              </group>
+            </resources>
+            <rsc_defaults><meta_attributes><nvpair name='requires' value='fencing'/></meta_attributes></rsc_defaults>
+            <op_defaults><meta_attributes><nvpair name='on-fail' value='ignore'/></meta_attributes></op_defaults>
+          </configuration><status><primitive id='gone'/></status></cib>";
+        let cib = Cib::parse(text).unwrap();
+        let [a, b, d] = ["a", "b", "d"].map(|id| cib.by_id(id).unwrap());
+        let found =
+            |setting: Option<Setting<'_>>| setting.map(|one| format!("{}:{}", one.value, line(one.node)));
         assert!(
-            option(
-                &Document::parse(&set_option(&again, "stonith-enabled", None)).unwrap(),
-                "stonith-enabled"
-            )
-            .is_none()
+            cib.is_device(a) && !cib.is_device(b) && !cib.has_fences() && cib.all("primitive").count() == 3
         );
-        let delayed = set_parameter(&set_parameter(text, "p", "delay", "1s"), "p", "delay", "2s");
-        assert!(delayed.contains("value=\"2s\"") && !delayed.contains("value=\"1s\""), "{delayed}");
-        let mut edits = Edits::new(text);
-        let document = Document::parse(text).unwrap();
-        edits.set(document.root_element(), "a", None);
-        edits.set(document.root_element(), "b", Some("2"));
-        assert!(edits.done().starts_with("<cib b=\"2\" ><!-- mine"));
+        for (setting, expected) in [
+            (cib.parameter(a, "delay"), Some("5:5")),
+            (cib.parameter(b, "delay"), Some("5:5")),
+            (cib.parameter(d, "wait"), Some("5:5")),
+            (cib.parameter(d, "delay"), None),
+            (cib.meta(a, "requires"), Some("fencing:16")),
+            (cib.meta(b, "requires"), Some("quorum:11")),
+            (cib.on_fail(a, "stop"), Some("block:6")),
+            (cib.on_fail(b, "stop"), Some("ignore:17")),
+        ] {
+            assert_eq!(found(setting).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn times_and_scores() {
+        assert_eq!(
+            ["15", "15s", "1500ms", "2 min", "PT15S", "x"].map(seconds),
+            [15., 15., 1.5, 120., 15., 0.]
+        );
+        assert_eq!(
+            ["-INFINITY", "+infinity", "-2000000", "5"].map(score),
+            [-INFINITY, INFINITY, -INFINITY, 5]
+        );
     }
 }

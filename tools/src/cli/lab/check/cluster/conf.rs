@@ -1,6 +1,10 @@
 //! corosync.conf: sections in braces, with lines of `name: value`.
 
 use std::fmt::Write;
+use std::mem;
+
+/// Corosync has sections within three others.
+const DEPTH: usize = 8;
 
 /// What stands in a section, in its order.
 #[derive(Clone, Debug, Default)]
@@ -14,27 +18,38 @@ pub(super) enum Entry {
 }
 
 impl Section {
-    /// Reads a whole file. Corosync itself says later what it does not take.
-    pub(super) fn parse(text: &str) -> Self {
-        let mut open = vec![(String::new(), Self::default())];
-        for (number, line) in text.lines().enumerate() {
-            let line = line.trim();
-            if line.starts_with('#') {
+    /// Reads a whole file. What the values mean is for Corosync to say.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // The sections around the one that is being read, each with the name and line of the next one.
+        let (mut outer, mut inner) = (Vec::<(Self, &str, usize)>::new(), Self::default());
+        for (line, number) in text.lines().map(str::trim).zip(1..) {
+            let wrong = |why| Err(format!("line {number}: {why}; Corosync would not start"));
+            if line.is_empty() || line.starts_with('#') {
                 continue;
-            }
-            if let Some(name) = line.strip_suffix('{') {
-                open.push((name.trim().to_owned(), Self::default()));
-            } else if line == "}" && open.len() > 1 {
-                let closed = open.pop().map(|(name, section)| (name, Entry::Section(section)));
-                open.last_mut().into_iter().for_each(|(_, outer)| outer.0.extend(closed.clone()));
+            } else if let Some((name, rest)) = line.split_once('{') {
+                if !rest.is_empty() {
+                    return wrong("nothing may stand behind a {");
+                } else if outer.len() == DEPTH {
+                    return wrong("too many sections within each other");
+                }
+                outer.push((mem::take(&mut inner), name.trim_end_matches([':', ' ', '\t']), number));
             } else if let Some((name, value)) = line.split_once(':') {
-                let entry = Entry::Value(value.trim().to_owned(), number + 1);
-                open.last_mut()
-                    .into_iter()
-                    .for_each(|(_, inner)| inner.0.push((name.trim().to_owned(), entry.clone())));
+                inner.0.push((name.trim().to_owned(), Entry::Value(value.trim().to_owned(), number)));
+            } else if line != "}" {
+                return wrong("neither `name: value`, nor `name {`, nor `}`");
+            } else if let Some((around, name, _)) = outer.pop() {
+                let closed = mem::replace(&mut inner, around);
+                inner.0.push((name.to_owned(), Entry::Section(closed)));
+            } else {
+                return wrong("this } closes nothing");
             }
         }
-        open.swap_remove(0).1
+        match outer.last() {
+            Some((_, name, number)) => {
+                Err(format!("line {number}: {name} {{ has no }}; Corosync would not start"))
+            }
+            None => Ok(inner),
+        }
     }
 
     /// The sections of this name.
@@ -45,20 +60,35 @@ impl Section {
         })
     }
 
-    /// A value, and its line: `quorum two_node`.
+    /// The same, to change them.
+    pub(super) fn all_mut<'a>(&'a mut self, name: &str) -> impl Iterator<Item = &'a mut Self> {
+        self.0.iter_mut().filter(move |(found, _)| found == name).filter_map(|(_, entry)| match entry {
+            Entry::Section(section) => Some(section),
+            Entry::Value(..) => None,
+        })
+    }
+
+    /// The nodes of the cluster.
+    pub(super) fn members(&self) -> Vec<&Self> {
+        self.all("nodelist").flat_map(|list| list.all("node")).collect()
+    }
+
+    /// A value, and its line: `quorum two_node`. The last one counts.
     pub(super) fn find(&self, path: &str) -> Option<(&str, usize)> {
-        let mut words = path.split(' ').peekable();
-        let mut section = self;
-        loop {
-            let word = words.next()?;
-            if words.peek().is_some() {
-                section = section.all(word).next()?;
-                continue;
+        let (word, rest) = path.split_once(' ').unwrap_or((path, ""));
+        self.0.iter().rev().filter(|(name, _)| name == word).find_map(|(_, entry)| match entry {
+            Entry::Value(value, line) => rest.is_empty().then_some((value.as_str(), *line)),
+            Entry::Section(section) => section.find(rest),
+        })
+    }
+
+    /// Leaves out values and sections by their names, wherever they are.
+    pub(super) fn leave_out(&mut self, is_it: &impl Fn(&str) -> bool) {
+        self.0.retain(|(name, _)| !is_it(name));
+        for (_, entry) in &mut self.0 {
+            if let Entry::Section(section) = entry {
+                section.leave_out(is_it);
             }
-            return section.0.iter().rev().find_map(|(name, entry)| match entry {
-                Entry::Value(value, line) if name == word => Some((value.as_str(), *line)),
-                _ => None,
-            });
         }
     }
 
@@ -113,14 +143,27 @@ mod tests {
     #[test]
     fn sections_are_read_and_written() {
         let text = "# x\ntotem {\n    token: 5000\n}\nnodelist {\n    node {\n        name: a\n    }\n    node {\n        name: b\n    }\n}\n";
-        let mut conf = Section::parse(&text.replace('\n', "\r\n").replace("    ", "\t"));
+        let mut conf = Section::parse(&text.replace('\n', "\r\n").replace("    ", "\t")).unwrap();
         assert_eq!(conf.find("totem token"), Some(("5000", 3)));
         assert_eq!(conf.text(), text.replace("# x\n", ""));
-        let names: Vec<_> =
-            conf.all("nodelist").flat_map(|list| list.all("node")).map(|node| node.value("name")).collect();
+        let names: Vec<_> = conf.members().iter().map(|node| node.value("name")).collect();
         assert_eq!(names, [Some("a"), Some("b")]);
         conf.at(&["quorum"]).set("two_node", Some("1"));
         conf.at(&["totem"]).set("token", None);
         assert_eq!((conf.value("quorum two_node"), conf.value("totem token")), (Some("1"), None));
+    }
+
+    #[test]
+    fn what_corosync_cannot_read_is_refused_by_its_line() {
+        for (text, why) in [
+            ("totem {\n}\nquorum {\n two_node: 1\n", "line 3: quorum { has no }"),
+            ("quorum {\n two_node = 1\n}", "line 2: neither"),
+            ("quorum { two_node: 1 }", "line 1: nothing may stand behind"),
+            ("a {\n}\n}", "line 3: this } closes nothing"),
+            (&"a {\n".repeat(100_000), "line 9: too many"),
+        ] {
+            let said = Section::parse(text).unwrap_err();
+            assert!(said.starts_with(why), "{said}");
+        }
     }
 }

@@ -1,9 +1,16 @@
 #!/bin/bash
 # Stands for any fence device of somebody's cluster. Pacemaker says what to do by lines such as `action=reboot`, or by `-o metadata`.
-run=@RUN@
+run=$LAB_RUN
 [ "${1:-}" = -o ] && action=$2 || while IFS='=' read -r name value; do
-    case $name in action | option) action=$value ;; nodename) node=$value ;; port | plug) port=$value ;; delay) delay=$value ;; esac
+    case $name in
+    action | option) action=$value ;;
+    nodename) node=$value ;;
+    delay) delay=$value ;;
+    lab_does) does=$value ;;
+    lab_random) random=$value ;;
+    esac
 done
+while read -r name number; do [ "${name,,}" != "${node,,}" ] || target=$number; done <"$run/names"
 case $action in
 metadata)
     echo '<?xml version="1.0"?><resource-agent name="fence_lab" shortdesc="Stands for any device"><longdesc/><parameters><parameter name="port"><content type="string"/></parameter></parameters>
@@ -11,13 +18,14 @@ metadata)
     ;;
 list) cut -d' ' -f1 "$run/names" | sed 's/$/,/' ;;
 off | reboot)
-    target=$(sed -n "s/^${node:-$port} //p" "$run/names")
-    [ -n "$target" ] || target=$(sed -n "s/^$port //p" "$run/names")
-    [ -z "$delay" ] || sleep "$delay"
-    if [ -e "$run/fail/fence" ]; then sleep 5; exit 1; fi # nobody reaches it
+    [ "$does" != agree ] || exit 0
+    [ "$does" != fail ] && [ -n "$target" ] || exit 1
+    [ -z "$random" ] || [ ! -e "$run/random.$target" ] || sleep "$(<"$run/random.$target")"
+    [ -z "$delay" ] || sleep -- "$delay"
     [ "$action" != off ] || : >"$run/off.$target"
     # Machines take their time to go off, and do it even if who wants it dies meanwhile.
     exec "$run/uo2cb" lab kill --after 2s "$target"
     ;;
+on) rm -f "$run/off.$target" ;;
 esac
 exit 0

@@ -1,18 +1,27 @@
 //! The two files as people have them.
 
-use std::fs;
+use std::fs::File;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use roxmltree::Document;
+use roxmltree::Node;
 use uo2cb::control::shown;
 
-use super::cib::{all, line};
+use super::cib::{Cib, Setting, line};
 use super::conf::Section;
+use super::edits::line_ends;
 use crate::cli::toolbox::Fail;
+use crate::cli::toolbox::arguments::quoted;
 
 /// Where they are on a node of a cluster.
 pub(super) const COROSYNC: &str = "/etc/corosync/corosync.conf";
 pub(super) const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
+/// The longest file, in MiB.
+const LONGEST: u64 = 16;
+/// So many resources and fence devices can be played.
+const RESOURCES: usize = 1_000;
+/// How to get the configuration from a cluster.
+const GET: &str = "get it with `pcs cluster cib`, `crm configure show xml` or `cibadmin -Q` on a node";
 
 /// Settings that can be tried: those of the person, or with changes.
 #[derive(Clone, Debug)]
@@ -20,114 +29,243 @@ pub(super) struct Files {
     pub(super) conf: Section,
     pub(super) cib: String,
     /// The names of the files, for who looks for a setting there.
-    pub(super) names: [PathBuf; 2],
+    pub(super) conf_path: PathBuf,
+    pub(super) cib_path: PathBuf,
 }
 
 impl Files {
     pub(super) fn read(corosync: &Path, cib: &Path) -> Result<Self, Fail> {
-        let (conf, text) = (read(corosync)?, read(cib)?);
-        if let Some(how) = other_form(&text) {
-            return Err(Fail::at(cib, format!("no XML; {how}")));
+        let text = read(cib)?;
+        Self::of(corosync, &read(corosync)?, cib, &text)
+    }
+
+    pub(super) fn of(conf_path: &Path, conf: &str, cib_path: &Path, cib: &str) -> Result<Self, Fail> {
+        let cib = xml(cib, cib_path).map_err(|why| Fail::at(cib_path, why))?;
+        if conf.trim_start().starts_with('<') {
+            return Err(Fail::at(
+                conf_path,
+                format!("XML, and no corosync.conf: that is {COROSYNC} on a node"),
+            ));
         }
-        let document = Document::parse(&text).map_err(|error| Fail::at(cib, format!("no XML: {error}")))?;
-        if !document.root_element().has_tag_name("cib") {
-            return Err(Fail::at(cib, "no configuration of Pacemaker: get it with: pcs cluster cib"));
+        let conf = Section::parse(conf).map_err(|why| Fail::at(conf_path, why))?;
+        let files = Self { conf, cib, conf_path: conf_path.into(), cib_path: cib_path.into() };
+        files.refuse()?;
+        Ok(files)
+    }
+
+    pub(super) fn parse(&self) -> Result<Cib<'_>, Fail> {
+        Cib::parse(&self.cib).map_err(|error| Fail::at(&self.cib_path, format!("no XML: {error}")))
+    }
+
+    /// Fails with what cannot be played.
+    fn refuse(&self) -> Result<(), Fail> {
+        let cib = self.parse()?;
+        if !cib.root().has_tag_name("cib") || cib.section("resources").is_none() {
+            return Err(Fail::at(&self.cib_path, format!("not the whole configuration of Pacemaker: {GET}")));
         }
-        let refuse = |what: &str, node| Err(Fail::at(cib, format!("line {}: {what}", line(node))));
-        if let Some(bundle) = all(&document, "bundle").next() {
+        let refuse = |what: &str, node| Err(Fail::at(&self.cib_path, format!("line {}: {what}", line(node))));
+        if let Some(bundle) = cib.all("bundle").next() {
             return refuse("bundles cannot be played: leave it out", bundle);
         }
-        let is_remote = |node: &roxmltree::Node<'_, '_>| {
+        if let Some(more) = cib.all("primitive").nth(RESOURCES) {
+            return refuse(
+                &format!("more than {RESOURCES} resources cannot be played: leave some out"),
+                more,
+            );
+        }
+        let is_remote = |node: &Node<'_, '_>| {
             node.attribute("type") == Some("remote") || node.attribute("name") == Some("remote-node")
         };
-        if let Some(remote) = document.descendants().find(is_remote) {
-            return refuse("remote nodes cannot be played: leave them out", remote);
+        match cib.everything().find(is_remote) {
+            Some(remote) => refuse("remote nodes cannot be played: leave them out", remote),
+            None => Ok(()),
         }
-        let conf = Section::parse(&conf);
-        if conf.all("nodelist").flat_map(|list| list.all("node")).next().is_none() {
-            return Err(Fail::at(corosync, "has no nodelist with the nodes of the cluster"));
-        }
-        Ok(Self { conf, cib: text, names: [corosync.into(), cib.into()] })
+    }
+
+    /// `cib.xml:5`
+    pub(super) fn place(&self, node: Node<'_, '_>) -> String {
+        format!("{}:{}", name(&self.cib_path), line(node))
+    }
+
+    /// `stonith-enabled=false (cib.xml:5)`
+    pub(super) fn quote(&self, setting: Setting<'_>) -> String {
+        format!("{}={} ({})", setting.name, setting.value, self.place(setting.node))
     }
 }
 
-/// How to get XML from what it is instead.
-fn other_form(text: &str) -> Option<&'static str> {
-    let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'))?;
-    let word = first.split_whitespace().next()?;
-    if first.starts_with('<') {
-        return None;
+/// A file without its folder.
+pub(super) fn name(path: &Path) -> String {
+    shown(Path::new(path.file_name().unwrap_or_default()))
+}
+
+/// The configuration in a text, as a whole document in UTF-8 whose lines are where they were.
+fn xml(text: &str, path: &Path) -> Result<String, String> {
+    // Who copies from a terminal has prompts around it.
+    let begins =
+        |line: &str| ["<?xml", "<!--", "<cib", "<configuration"].iter().any(|tag| line.starts_with(tag));
+    let before = text.split_inclusive('\n').take_while(|line| !begins(line.trim_start()));
+    let (before, rest) = text.split_at(before.map(str::len).sum());
+    if rest.is_empty() {
+        return Err(other_form(text, path));
     }
-    Some(match word {
-        "node" | "primitive" | "property" | "group" | "clone" | "ms" | "rsc_defaults" | "op_defaults"
-        | "location" => {
-            "this is what crmsh shows. Convert it where crmsh is: cibadmin --empty > new.xml; CIB_file=new.xml crm -F configure load replace FILE"
-        }
-        "pcs" => "these are commands. Play them into a file: cibadmin --empty > new.xml; pcs -f new.xml ...",
-        "Cluster" => {
-            "this is what `pcs config` shows, which nothing reads back: use `pcs cluster cib` on a node"
-        }
-        _ => "get it with `pcs cluster cib`, `crm configure show xml` or `cibadmin -Q` on a node",
+    let last = ["</cib>", "</configuration>"].iter().find_map(|tag| Some(rest.rfind(tag)? + tag.len()));
+    let rest = &rest[..last.unwrap_or(rest.len())];
+    // The declaration may name an encoding that is no longer true.
+    let end = rest.find("?>").filter(|_| rest.trim_start().starts_with("<?xml"));
+    let (declaration, rest) = rest.split_at(end.map_or(0, |end| end + 2));
+    let empty = line_ends(before) + &line_ends(declaration);
+    Ok(match rest.trim_start().starts_with("<configuration") {
+        // As from `pcs cluster cib --config`.
+        true => format!("{empty}<cib admin_epoch=\"0\" epoch=\"1\" num_updates=\"0\">{rest}</cib>"),
+        false => empty + rest,
     })
+}
+
+/// What a text is instead, and how to get XML from it.
+fn other_form(text: &str, path: &Path) -> String {
+    let form = |line: &str| {
+        let mut words = line.split_whitespace().skip_while(|word| ["sudo", "$"].contains(word));
+        let crmsh = |what| format!("{what}: cibadmin --empty > new.xml; CIB_file=new.xml crm");
+        Some(match (words.next()?, words.next()?) {
+            ("totem" | "nodelist" | "quorum", "{") => "this is a corosync.conf: name it with --corosync".into(),
+            ("node" | "primitive" | "property" | "group" | "clone" | "ms" | "rsc_defaults", _) => {
+                let convert = crmsh("this is what crmsh shows. Convert it where crmsh is");
+                format!("{convert} -F configure load replace {}", quoted([path]))
+            }
+            ("crm", "configure") => crmsh("these are commands. Play them into a file") + " configure ...",
+            ("pcs", _) => {
+                "these are commands. Play them into a file, but for `pcs cluster`: cibadmin --empty > new.xml; pcs -f new.xml ...".into()
+            }
+            ("Cluster", "Name:") => {
+                "this is what `pcs config` shows, which nothing reads back: use `pcs cluster cib` on a node".into()
+            }
+            _ => return None,
+        })
+    };
+    match text.trim_start().chars().next() {
+        None => format!("is empty: {GET}"),
+        Some('<') => format!("not the whole configuration of Pacemaker: {GET}"),
+        Some(_) => format!("no XML; {}", text.lines().find_map(form).unwrap_or_else(|| GET.into())),
+    }
 }
 
 /// Reads a text in whatever way it was saved.
 fn read(path: &Path) -> Result<String, Fail> {
-    let bytes = fs::read(path).map_err(|error| Fail::at(path, error))?;
-    let units = |of: fn([u8; 2]) -> u16| {
-        let units: Vec<_> = bytes[2..].chunks_exact(2).map(|pair| of([pair[0], pair[1]])).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let program = match bytes[..] {
-        [0xff, 0xfe, ..] => return Ok(units(u16::from_le_bytes)),
-        [0xfe, 0xff, ..] => return Ok(units(u16::from_be_bytes)),
-        [0x1f, 0x8b, ..] | [b'B', b'Z', b'h', ..] | [0xfd, b'7', b'z', ..] => Some("tar xf"),
-        _ if bytes.get(257..262) == Some(b"ustar") => Some("tar xf"),
+    const BOTH: &str = "name the two files in there, cib.xml and corosync.conf";
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take((LONGEST << 20) + 1).read_to_end(&mut bytes));
+    read.map_err(|error| match error.kind() {
+        ErrorKind::IsADirectory => Fail::at(path, format!("is a folder: {BOTH}")),
+        ErrorKind::NotFound | ErrorKind::PermissionDenied if path.ends_with(&CIB[1..]) => {
+            Fail::at(path, format!("{error}; name a file behind --pacemaker: {GET}"))
+        }
+        ErrorKind::NotFound if path.ends_with(&COROSYNC[1..]) => {
+            Fail::at(path, format!("{error}; name that of your cluster with --corosync"))
+        }
+        _ => Fail::at(path, error),
+    })?;
+    let compressed = match bytes[..] {
+        [0x1f, 0x8b, ..] => Some("gunzip -k"),
+        [b'B', b'Z', b'h', ..] => Some("bunzip2 -k"),
+        [0xfd, b'7', b'z', ..] => Some("unxz -k"),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => Some("unzstd"),
         _ => None,
     };
-    if let Some(program) = program {
-        let name = shown(path);
-        let why = format!(
-            "an archive: unpack it with `{program} {name}`, and name the two files in there (cib.xml, corosync.conf)"
-        );
-        return Err(Fail::at(path, why));
+    let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| name(path).contains(end));
+    let unpack = |what, how, then| {
+        Err(Fail::at(path, format!("{what}: unpack it with `{how} {}`{then}", quoted([path]))))
+    };
+    if bytes.get(257..262) == Some(b"ustar") || is_tar && compressed.is_some() {
+        return unpack("an archive", "tar xf", format!(", and {BOTH}"));
+    } else if bytes.starts_with(b"PK\x03\x04") {
+        return unpack("an archive", "unzip", format!(", and {BOTH}"));
+    } else if let Some(how) = compressed {
+        return unpack("compressed", how, String::new());
+    } else if bytes.len() as u64 > LONGEST << 20 {
+        return Err(Fail::at(
+            path,
+            format!("is longer than {LONGEST} MiB; `pcs cluster cib --config` leaves out the status"),
+        ));
     }
-    let text = String::from_utf8_lossy(&bytes);
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned())
+    let units = |of: fn([u8; 2]) -> u16| {
+        let units: Vec<_> = bytes.chunks_exact(2).map(|pair| of([pair[0], pair[1]])).collect();
+        String::from_utf16_lossy(&units)
+    };
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => units(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => units(u16::from_be_bytes),
+        // What is no UTF-8 is mostly Latin-1, in comments.
+        _ => String::from_utf8(bytes)
+            .unwrap_or_else(|other| other.as_bytes().iter().copied().map(char::from).collect()),
+    };
+    let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\0', '\x1a']);
+    // Pages on the web indent with spaces that do not break.
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " "))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
-    #[test]
-    fn what_is_no_xml_says_what_it_is() {
+    const CONFIGURATION: &str =
+        "<configuration>\n<resources><primitive id='grün'/></resources></configuration>";
+
+    fn files(name: &str, bytes: &[u8]) -> Result<Files, String> {
         let folder = tempfile::tempdir().unwrap();
-        let [conf, cib] = ["corosync.conf", "cib.xml"].map(|name| folder.path().join(name));
-        fs::write(&conf, "nodelist {\n node {\n  name: a\n }\n}\n").unwrap();
-        for (text, why) in [
-            (&b"node 1: a\nprimitive x Dummy\n"[..], "what crmsh shows"),
-            (b"Cluster Name: x\n", "`pcs config`"),
-            (b"pcs resource create x\n", "these are commands"),
-            (b"\x1f\x8b\x08", "an archive"),
-            (b"<a/>", "no configuration of Pacemaker"),
-            (b"<cib><a></cib>", "no XML: "),
-            (b"<cib>\n<bundle id=\"x\"/></cib>", "line 2: bundles"),
-            (b"<cib><primitive type=\"remote\"/></cib>", "line 1: remote nodes"),
+        let [conf, cib] = ["corosync.conf", name].map(|name| folder.path().join(name));
+        fs::write(&conf, "totem {\n}\n").unwrap();
+        fs::write(&cib, bytes).unwrap();
+        Files::read(&conf, &cib).map_err(|fail| fail.message)
+    }
+
+    #[test]
+    fn what_is_no_configuration_says_what_it_is() {
+        let within =
+            |inner: &str| format!("<cib><configuration><resources>{inner}</resources></configuration></cib>");
+        for (name, text, why) in [
+            ("a", &b"[root@a]$ crm configure show\nnode 1: a\n"[..], "what crmsh shows"),
+            ("a", b"Cluster Name: x\n", "`pcs config`"),
+            ("a", b"#!/bin/sh\nset -e\nsudo pcs resource create x\n", "pcs -f new.xml"),
+            ("a", b"totem {\n}\n", "name it with --corosync"),
+            ("a", b"\n", "is empty"),
+            ("report.tar.gz", b"\x1f\x8b\x08", "an archive: unpack it with `tar xf "),
+            ("pe-input-1.bz2", b"BZh9", "compressed: unpack it with `bunzip2 -k "),
+            ("a", b"PK\x03\x04", "`unzip "),
+            ("a", b"<resources/>", "not the whole configuration"),
+            ("a", b"<cib/>", "not the whole configuration"),
+            ("a", b"<cib><a></cib>", "no XML: "),
+            ("a", within("\n<bundle id='x'/>").as_bytes(), "line 2: bundles"),
+            ("a", within("<primitive type='remote'/>").as_bytes(), "line 1: remote nodes"),
+            ("a", within(&"<primitive/>".repeat(1_001)).as_bytes(), "more than 1000 resources"),
+            ("a", within(&"<a>".repeat(100_000)).as_bytes(), "no XML: "),
         ] {
-            fs::write(&cib, text).unwrap();
-            let said = Files::read(&conf, &cib).unwrap_err().message;
+            let said = files(name, text).unwrap_err();
             assert!(said.contains(why), "{said}");
         }
-        let utf16: Vec<_> = "\u{feff}<cib/>\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        fs::write(&cib, utf16).unwrap();
-        assert_eq!(Files::read(&conf, &cib).unwrap().cib, "<cib/>\r\n");
-        fs::write(&conf, "totem {\n}\n").unwrap();
-        assert!(
-            Files::read(&conf, &cib)
-                .unwrap_err()
-                .message
-                .ends_with("has no nodelist with the nodes of the cluster")
-        );
+        let said = read(Path::new("/dev/zero")).unwrap_err().message;
+        assert!(said.starts_with("/dev/zero: is longer than 16 MiB"), "{said}");
+    }
+
+    #[test]
+    fn files_as_people_save_them_read_alike() {
+        let plain = format!("\n<cib>{CONFIGURATION}</cib>");
+        let declared = |name| format!("<?xml version='1.0' encoding='{name}'?>{plain}");
+        let utf16 =
+            |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        for bytes in [
+            format!("\u{feff}{}\x1a", plain.replace('\n', "\r\n")).into_bytes(),
+            plain.replace('\n', "\r").replace(' ', "\u{a0}").into_bytes(),
+            format!("[root@a ~]# cibadmin -Q{plain}\n[root@a ~]# ").into_bytes(),
+            format!("\n{CONFIGURATION}\n").into_bytes(),
+            utf16(&format!("\u{feff}{}", declared("UTF-16")), u16::to_le_bytes),
+            utf16(&plain, u16::to_be_bytes),
+            declared("ISO-8859-1").chars().map(|char| char as u8).collect(),
+        ] {
+            let files = files("cib.xml", &bytes).unwrap();
+            assert_eq!(files.place(files.parse().unwrap().by_id("grün").unwrap()), "cib.xml:3");
+            assert!(!files.cib.contains("encoding"), "{}", files.cib);
+        }
     }
 }

@@ -4,7 +4,7 @@
 run=$1 me=n$2 root=${3:-}
 if [ -z "${LAB_OWN:-}" ]; then
     # Pacemaker restarts the machine when it panics. /proc/sysrq-trigger is read-only here, and nothing below may call reboot(2).
-    export LAB_OWN=1 LAB_TREE=/sys/kernel/config/cluster/c
+    export LAB_OWN=1 LAB_RUN=$run LAB_NODE=$me PATH=$PATH:/usr/sbin:/sbin LAB_TREE=/sys/kernel/config/cluster/c
     exec unshare --uts --mount --propagation private setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot bash "$0" "$@"
 fi
 if [ -n "$root" ] && [ "$LAB_OWN" = 1 ]; then # other versions of the programs
@@ -30,7 +30,7 @@ done
 while read -r node address; do
     [ "$node" != "$me" ] || ip address add "$address" dev eth0 2>/dev/null
 done <"$run/addresses"
-cat /etc/hosts "$run/hosts" >/run/hosts && mount --bind /run/hosts /etc/hosts
+cp "$run/hosts" /run/hosts && mount --bind /run/hosts /etc/hosts || exit
 name=$(sed -n "s/ $me\$//p" "$run/names")
 mkdir -p /run/agents /run/crm /run/resource-agents
 # Later commands enter this node's mounts by this process.
@@ -95,7 +95,7 @@ while :; do # as systemd does it
     start
     if [ ! -e "$run/ready.$me" ]; then # as `pcs cluster start --all` does it
         all=$(wc -l <"$run/names") end=$((SECONDS + 60))
-        until [ ! -s "$run/together" ] || [ "$(corosync-quorumtool -l 2>/dev/null | grep -c '^ *[0-9]')" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.2; done
+        until [ ! -e "$run/together" ] || [ "$(corosync-quorumtool -l 2>/dev/null | grep -c '^ *[0-9]')" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.2; done
         : >"$run/ready.$me"
         until [ "$(ls "$run" | grep -c '^ready')" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.1; done
     fi

@@ -1,72 +1,107 @@
-//! Writes what the nodes of a play need into its folder.
+//! Makes sure that this Pacemaker can play a plan, and writes what the nodes of a play need into its folder.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+
+use uo2cb_fusefs::programs;
 
 use super::super::faults::Kind;
-use super::cib::set_option;
+use super::cib::Cib;
+use super::edits::Edits;
+use super::files::Files;
 use super::plan::Plan;
 use crate::cli::toolbox::Fail;
-use crate::cli::toolbox::arguments::quoted;
 
-pub(super) fn prepare(root: Option<&Path>, plan: &Plan, fault: Kind, dir: &Path) -> Result<(), Fail> {
-    let script = |text: &str| text.replace("@RUN@", &quoted([dir]));
-    let names: String =
-        plan.nodes.iter().enumerate().map(|(at, name)| format!("{name} n{}\n", at + 1)).collect();
-    // All start at the same moment, so that nobody waits for another one. The person's own value comes before the fault.
-    let cib =
-        if fault == Kind::Cold { plan.cib.clone() } else { set_option(&plan.cib, "dc-deadtime", Some("2s")) };
-    // Pacemaker starts everywhere at the same moment: but for a cold start when the Corosyncs have found each other.
-    let together = if fault == Kind::Cold { "" } else { "all\n" };
-    for (name, text) in [
-        ("node.sh", include_str!("node.sh").to_owned()),
-        ("resource.sh", script(include_str!("resource.sh"))),
-        ("fence.sh", script(include_str!("fence.sh"))),
-        ("corosync.conf", plan.corosync.clone()),
-        ("cib.xml", cib),
-        ("addresses", plan.addresses.clone()),
-        ("hosts", plan.hosts.clone()),
-        ("names", names),
-        ("events", String::new()),
-        ("together", together.to_owned()),
-    ] {
-        fs::write(dir.join(name), text).map_err(|error| Fail::at(&dir.join(name), error))?;
+/// The plan for these files, in the form that the Pacemaker of that system knows. Fails with its words if it does not take them.
+pub(super) fn playable(files: &Files, root: Option<&Path>) -> Result<Plan, Fail> {
+    let plan = Plan::new(files, root.unwrap_or(Path::new("/")))?;
+    check_programs(&plan, root)?;
+    let folder = root.map_or_else(std::env::temp_dir, |root| root.join("var/tmp"));
+    // Pacemaker writes more files beside it.
+    let folder = tempfile::tempdir_in(&folder).map_err(|error| Fail::at(&folder, error))?;
+    let copy = folder.path().join("cib.xml");
+    fs::write(&copy, &plan.cib).map_err(|error| Fail::at(&copy, error))?;
+    let inside = Path::new("/").join(root.and_then(|root| copy.strip_prefix(root).ok()).unwrap_or(&copy));
+    let run = |program: &str, words: [&str; 2]| {
+        let mut command = programs::command(if root.is_some() { "chroot" } else { program });
+        if let Some(root) = root {
+            command.arg(root).arg(program);
+        }
+        let done = command.args(words).env("CIB_file", &inside).stdin(Stdio::null()).output();
+        done.map_err(|error| Fail::new(format!("{program}: {error}")))
+    };
+    if !run("cibadmin", ["--upgrade", "--force"])?.status.success() {
+        let inside = inside.to_string_lossy();
+        let said = run("crm_verify", ["-Vx", &inside])?.stderr;
+        let said = String::from_utf8_lossy(&said).replace(&format!("{inside}:"), "line ");
+        let first =
+            said.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or("it cannot be upgraded");
+        return Err(Fail::at(&files.cib_path, format!("Pacemaker does not take it: {first}")));
     }
-    if plan.sbd {
-        File::create(dir.join("sbd")).map_err(|error| Fail::at(dir, error))?;
+    Ok(Plan { cib: fs::read_to_string(&copy).map_err(|error| Fail::at(&copy, error))?, ..plan })
+}
+
+/// Fails if a program is missing that the nodes need.
+fn check_programs(plan: &Plan, root: Option<&Path>) -> Result<(), Fail> {
+    let all = [
+        ("pacemakerd", "pacemaker"),
+        ("cibadmin", "pacemaker-cli-utils"),
+        ("corosync", "corosync"),
+        ("ip", "iproute2"),
+    ];
+    let device = [("corosync-qnetd", "corosync-qnetd"), ("corosync-qdevice", "corosync-qdevice")];
+    let needed = all.into_iter().chain(device.into_iter().filter(|_| plan.network.quorum_device));
+    let is_there = |name: &str| match root {
+        // A link may lead somewhere only from within.
+        Some(root) => ["usr/sbin", "usr/bin", "sbin", "bin"]
+            .iter()
+            .any(|folder| root.join(folder).join(name).symlink_metadata().is_ok()),
+        None => programs::find(name).is_some(),
+    };
+    let (programs, packages): (Vec<_>, Vec<_>) = needed.filter(|(program, _)| !is_there(program)).unzip();
+    if programs.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "there is no {}: apt install {}; nothing has to be set up",
+        programs.join(", no "),
+        packages.join(" ")
+    );
+    Err(root.map_or_else(|| Fail::new(&why), |root| Fail::at(root, &why)))
+}
+
+pub(super) fn prepare(plan: &Plan, fault: Kind, dir: &Path) -> Result<(), Fail> {
+    let names: String =
+        plan.nodes().iter().zip(1..).map(|(name, number)| format!("{name} n{number}\n")).collect();
+    let mut cib = Edits::new(&plan.cib);
+    // Pacemaker starts everywhere at the same moment: but for a cold start when the Corosyncs have found each other. So nobody
+    // need wait for another one. The person's own time comes before the fault.
+    let together = fault != Kind::Cold;
+    if together {
+        cib.set_option(&Cib::parse(&plan.cib).map_err(|error| Fail::at(dir, error))?, "dc-deadtime", "2s");
+    }
+    let flags = [("together", together), ("sbd", plan.sbd)].into_iter().filter(|(_, is_set)| *is_set);
+    for (name, text) in [
+        ("node.sh", include_str!("node.sh")),
+        ("resource.sh", include_str!("resource.sh")),
+        ("fence.sh", include_str!("fence.sh")),
+        ("corosync.conf", &plan.network.corosync),
+        ("cib.xml", &cib.done()),
+        ("addresses", &plan.network.addresses),
+        ("hosts", &plan.network.hosts()),
+        ("names", &names),
+        ("events", ""),
+    ]
+    .into_iter()
+    .chain(flags.map(|(name, _)| (name, "")))
+    {
+        fs::write(dir.join(name), text).map_err(|error| Fail::at(&dir.join(name), error))?;
     }
     // Not a link to its path, which may lead nowhere in another root.
     let program = std::env::current_exe().map_err(|error| Fail::new(error.to_string()))?;
     let own = dir.join("uo2cb");
     // Its file may have been replaced meanwhile, as by an upgrade.
     let linked = fs::hard_link(&program, &own).or_else(|_| fs::copy("/proc/self/exe", &own).map(drop));
-    linked.map_err(|error| Fail::at(&own, error))?;
-    upgrade(root, &dir.join("cib.xml"), &format!("lab-{}-{}.xml", std::process::id(), fault.name()))
-}
-
-/// Older files take the form that this Pacemaker knows. In another root it works on a copy of that name.
-fn upgrade(root: Option<&Path>, cib: &Path, copy: &str) -> Result<(), Fail> {
-    let Some(root) = root else { return upgrade_at(Command::new("cibadmin"), cib) };
-    let inside = PathBuf::from("/var/tmp").join(copy);
-    let place = root.join("var/tmp").join(copy);
-    fs::copy(cib, &place).map_err(|error| Fail::at(&place, error))?;
-    let mut command = Command::new("chroot");
-    command.arg(root).arg("cibadmin");
-    let upgraded = upgrade_at(command, &inside);
-    let back = fs::copy(&place, cib).and_then(|_| fs::remove_file(&place));
-    back.map_err(|error| Fail::at(&place, error))?;
-    upgraded
-}
-
-fn upgrade_at(mut cibadmin: Command, cib: &Path) -> Result<(), Fail> {
-    let done = cibadmin.args(["--upgrade", "--force"]).env("CIB_file", cib).stdin(Stdio::null()).output();
-    let done = done.map_err(|error| {
-        Fail::new(format!("cibadmin: {error}: install the package pacemaker, or say --root"))
-    })?;
-    if done.status.success() {
-        return Ok(());
-    }
-    let said = String::from_utf8_lossy(&done.stderr).trim().replace('\n', "; ");
-    Err(Fail::new(format!("Pacemaker does not take the configuration: {said}")))
+    linked.map_err(|error| Fail::at(&own, error))
 }

@@ -1,9 +1,11 @@
 #!/bin/bash
 # Stands for any resource of somebody's cluster: says in FOLDER/events when it is active, and when it is promoted.
-run=@RUN@ me=$(sed -n "s/^$(hostname) //p" "$run/names")
+run=$LAB_RUN me=$LAB_NODE
 name=$OCF_RESOURCE_INSTANCE state=/run/resource.$OCF_RESOURCE_INSTANCE
 plain=${name%%:*}
-own=$LAB_TREE/heartbeat/$plain/$(hostname)
+region=$name
+[ ${#name} -le 32 ] || region=${name:0:15}...${name: -14}
+own=$LAB_TREE/heartbeat/$region/$HOSTNAME
 say() {
     echo "$EPOCHREALTIME $me $1 $name" >>"$run/events"
     # For the picture: the node is up in a region with the name of the resource.
@@ -13,27 +15,27 @@ say() {
     down | demoted) rm -f "$own" ;;
     esac
 }
-link() { mkdir -p "${own%/*}" && ln -s "$LAB_TREE/node/$(hostname)" "$own"; } 2>/dev/null
+link() { mkdir -p "${own%/*}" && ln -s "$LAB_TREE/node/$HOSTNAME" "$own"; } 2>/dev/null
 fails() { [ -e "$run/fail/$1.$plain.$me" ]; }
 case $1 in
 start)
     [ -z "$OCF_RESKEY_lab_refuses" ] || exit 6
-    fails start && exit 1
+    fails stop && [ -e "$state" ] && exit 1 # what could not be stopped is in the way
     [ -e "$state" ] || { echo started >"$state"; say up; }
-    case $OCF_RESKEY_lab_type in
-    *:ping | *:pingd) attrd_updater -n "${OCF_RESKEY_name:-pingd}" -U 1000 -d 0 2>/dev/null ;;
-    esac
-    [ -z "$OCF_RESKEY_lab_promotable" ] || crm_attribute --promotion -l reboot -v 10 2>/dev/null
+    [ -z "$OCF_RESKEY_lab_attribute" ] || attrd_updater -n "$OCF_RESKEY_lab_attribute" -U "$OCF_RESKEY_lab_value" -d 0
+    # Pacemaker 2.0 has only the second one.
+    [ -z "$OCF_RESKEY_lab_promotable" ] || crm_attribute --promotion -l reboot -v 10 2>/dev/null || crm_master -l reboot -v 10
     ;;
-promote) fails promote && exit 1; echo promoted >"$state"; say promoted ;;
+promote) echo promoted >"$state"; say promoted ;;
 demote) [ ! -e "$state" ] || { echo started >"$state"; say demoted; } ;;
 stop)
-    fails stop && exit 1
+    fails stop && { say stuck; exit 1; }
     [ ! -e "$state" ] || { sleep 1; rm -f "$state"; say down; } # a real one takes its time
     ;;
 monitor)
     fails monitor && [ -e "$state" ] && exit 1
-    case $(cat "$state" 2>/dev/null) in promoted) exit 8 ;; started) exit 0 ;; *) exit 7 ;; esac
+    [ ! -e "$state" ] || read -r role <"$state"
+    case $role in promoted) exit 8 ;; started) exit 0 ;; *) exit 7 ;; esac
     ;;
 migrate_to) rm -f "$state"; say down ;; # what runs is handed over in one moment
 migrate_from) echo started >"$state"; say up ;;

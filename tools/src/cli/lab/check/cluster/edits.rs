@@ -1,0 +1,150 @@
+//! Changes XML in places, so that the rest stays as somebody has written it.
+
+use std::ops::Range;
+
+use roxmltree::Node;
+
+use super::cib::{Cib, Setting, children};
+use crate::cli::timeline::escaped;
+
+/// Changes of a text, each at a place of the original.
+pub(super) struct Edits<'a> {
+    text: &'a str,
+    changes: Vec<(Range<usize>, String)>,
+}
+
+impl<'a> Edits<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        Self { text, changes: Vec::new() }
+    }
+
+    /// Its lines stay, so that what Pacemaker says of a line is true of the person's file.
+    pub(super) fn remove(&mut self, element: Node<'_, '_>) {
+        self.changes.push((element.range(), line_ends(&self.text[element.range()])));
+    }
+
+    /// Sets an attribute, or takes it away.
+    pub(super) fn set(&mut self, element: Node<'_, '_>, name: &str, value: Option<&str>) {
+        let new = value.map_or_else(String::new, |value| format!("{name}=\"{}\"", escaped(value)));
+        match element.attributes().find(|attribute| attribute.name() == name) {
+            Some(attribute) => self.changes.push((attribute.range(), new)),
+            None if new.is_empty() => {}
+            None => {
+                let at = element.range().start + 1 + element.tag_name().name().len();
+                self.changes.push((at..at, format!(" {new}")));
+            }
+        }
+    }
+
+    /// Adds elements as the first ones in another one. Only once for each.
+    pub(super) fn add(&mut self, element: Node<'_, '_>, inner: &str) {
+        let (range, tag) = (element.range(), element.tag_name().name());
+        let own = &self.text[range.clone()];
+        self.changes.push(match element.first_child() {
+            Some(child) => (child.range().start..child.range().start, inner.to_owned()),
+            None if own.ends_with("/>") => (range.end - 2..range.end, format!(">{inner}</{tag}>")),
+            None => {
+                let at = range.start + own.rfind("</").unwrap_or(own.len());
+                (at..at, inner.to_owned())
+            }
+        });
+    }
+
+    pub(super) fn done(mut self) -> String {
+        self.changes.sort_by_key(|(range, _)| (range.start, range.end));
+        let (mut text, mut at) = (String::new(), 0);
+        for (range, new) in self.changes {
+            // What is in a removed element is gone already.
+            if range.start >= at {
+                text += &self.text[at..range.start];
+                text += &new;
+                at = range.end;
+            }
+        }
+        text + &self.text[at..]
+    }
+}
+
+/// What is left of a text whose lines are emptied.
+pub(super) fn line_ends(text: &str) -> String {
+    text.matches('\n').collect()
+}
+
+/// A block with parameters for a resource. Its ids begin with `lab-`, and with one `purpose` for each block of a resource.
+pub(super) fn parameters(resource: &str, purpose: &str, all: &[(&str, String)]) -> String {
+    let id = escaped(&format!("lab-{purpose}-{resource}"));
+    let pairs: String = all.iter().map(|(name, value)| pair(&id, name, value)).collect();
+    format!("<instance_attributes id=\"{id}\">{pairs}</instance_attributes>")
+}
+
+fn pair(id: &str, name: &str, value: &str) -> String {
+    format!("<nvpair id=\"{id}-{name}\" name=\"{name}\" value=\"{}\"/>", escaped(value))
+}
+
+impl Edits<'_> {
+    /// Gives a setting another value.
+    pub(super) fn change(&mut self, setting: Setting<'_>, value: &str) {
+        self.set(setting.node, setting.attribute, Some(value));
+    }
+
+    /// Sets a property of the cluster.
+    pub(super) fn set_option(&mut self, cib: &Cib<'_>, name: &str, value: &str) {
+        if let Some(setting) = cib.option(name) {
+            self.change(setting, value);
+        } else if let Some(config) = cib.section("crm_config") {
+            let pair = pair("lab", name, value);
+            match children(config, "cluster_property_set").find(|set| !set.has_attribute("id-ref")) {
+                Some(set) => self.add(set, &pair),
+                None => self
+                    .add(config, &format!("<cluster_property_set id=\"lab\">{pair}</cluster_property_set>")),
+            }
+        }
+    }
+
+    /// Sets a parameter of one resource, whatever its template says.
+    pub(super) fn set_parameter(&mut self, primitive: Node<'_, '_>, name: &str, value: &str) {
+        let own = children(primitive, "instance_attributes").flat_map(|block| children(block, "nvpair"));
+        match own.into_iter().find(|pair| pair.attribute("name") == Some(name) && pair.has_attribute("value"))
+        {
+            Some(pair) => self.set(pair, "value", Some(value)),
+            None => {
+                let id = primitive.attribute("id").unwrap_or_default();
+                self.add(primitive, &parameters(id, name, &[(name, value.to_owned())]));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn edited(text: &str, change: impl FnOnce(&Cib<'_>, &mut Edits<'_>)) -> String {
+        let mut edits = Edits::new(text);
+        change(&Cib::parse(text).unwrap(), &mut edits);
+        edits.done()
+    }
+
+    #[test]
+    fn the_rest_stays_as_it_was() {
+        let text = "<cib a='1'><!-- mine --><configuration><crm_config/><x>\n<primitive id='p'/></x></configuration></cib>";
+        let option = |text: &str, value| edited(text, |cib, edits| edits.set_option(cib, "o", value));
+        let set = option(&option(text, "1"), "a\"<b");
+        assert!(set.starts_with("<cib a='1'><!-- mine --><configuration><crm_config><cluster_property_set"));
+        assert_eq!((Cib::parse(&set).unwrap().says("o"), set.matches("<nvpair").count()), (Some("a\"<b"), 1));
+        let delay = |text: &str, value| {
+            edited(text, |cib, edits| edits.set_parameter(cib.by_id("p").unwrap(), "delay", value))
+        };
+        let delayed = delay(&delay(text, "1s"), "2s");
+        assert!(delayed.contains("value=\"2s\"") && !delayed.contains("value=\"1s\""), "{delayed}");
+        let changed = edited(text, |cib, edits| {
+            edits.set(cib.root(), "a", None);
+            edits.set(cib.root(), "b", Some("2"));
+            edits.remove(cib.section("x").unwrap());
+        });
+        assert_eq!(
+            changed,
+            "<cib b=\"2\" ><!-- mine --><configuration><crm_config/>\n</configuration></cib>"
+        );
+    }
+}
