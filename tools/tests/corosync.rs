@@ -44,9 +44,9 @@ impl Cluster {
         let gone = self.hears(1, "down n3");
         let after = between(died, gone);
         println!("{why}: n1 has unlinked n3 {after} ms after it missed it");
-        // Nobody confirms the fence: the link stays for the 8 s in which n3 must have given up. On a busy machine the bridge may have
+        // Nobody confirms the fence: the link stays for the 12 s in which n3 must have given up. On a busy machine the bridge may have
         // said late that it has missed n3.
-        assert!(self.fence == "confirm" || after >= 5000, "{why}: {after} ms");
+        assert!(self.fence == "confirm" || after >= 9000, "{why}: {after} ms");
         // The holders on the others were told once each time that n3 went or came, and of nobody else.
         for node in [1, 2] {
             let told = self.told(node);
@@ -133,7 +133,7 @@ fn nobody_has_quorum(cluster: &mut Cluster) {
     if cluster.fence != "confirm" {
         // A node that waits for quorum goes on waiting even after the time for which others wait for the dead.
         cluster.on(1, "kill $HOLDER; wait $HOLDER");
-        let waited = cluster.on(1, "uo2cb bridge join R --timeout 11s 2>&1");
+        let waited = cluster.on(1, "uo2cb bridge join R --timeout 15s 2>&1");
         assert_eq!(waited, "uo2cb: region R: no quorum");
     }
     cluster.order("heal");
@@ -240,7 +240,8 @@ fn failures_with_confirmed_fences() {
 
 #[test]
 fn failures_without_fences_and_without_root() {
-    failures(true, "wait=8s");
+    // A new ring takes 6.6 s there, and the last echo may be an eighth of this time old: the rest is for a busy machine.
+    failures(true, "wait=12s");
 }
 
 /// What `uo2cb lab check` says of the bridge, as users start it.
