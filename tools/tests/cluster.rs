@@ -20,7 +20,9 @@ fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, St
     fs::write(labs.at("corosync.conf"), conf).unwrap();
     fs::write(labs.at("cib.xml"), cib).unwrap();
     let words = format!("lab check --pacemaker cib.xml --corosync corosync.conf {options}");
-    let output = labs.command(&words).args(["--output", "my check"]).output().unwrap();
+    // Those who configure clusters may have these set.
+    let variables = [("HOSTNAME", "desk"), ("CIB_file", "/nowhere"), ("CIB_shadow", "draft")];
+    let output = labs.command(&words).args(["--output", "my check"]).envs(variables).output().unwrap();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
@@ -46,6 +48,7 @@ fn two_nodes_fence_each_other_unless_one_waits() {
     assert_eq!(broken.why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
     let page = fs::read_to_string(labs.at("my check/cut/timeline.html")).unwrap();
     assert!(page.contains("nord had sued fenced") && page.contains("seen by nord"));
+    assert!(page.contains("up in region shop-web"), "it shows what ran where");
     let tests = fs::read_to_string(labs.at("tests.xml")).unwrap();
     assert!(
         tests.contains("tests=\"2\" failures=\"1\"") && tests.contains("nord loses its power"),

@@ -70,11 +70,11 @@ pub(super) fn line_ends(text: &str) -> String {
     text.matches('\n').collect()
 }
 
-/// A block with parameters for a resource. Its ids begin with `lab-`, and with one `purpose` for each block of a resource.
+/// A block with parameters that count before all others of a resource. `purpose` tells its blocks apart.
 pub(super) fn parameters(resource: &str, purpose: &str, all: &[(&str, String)]) -> String {
     let id = escaped(&format!("lab-{purpose}-{resource}"));
     let pairs: String = all.iter().map(|(name, value)| pair(&id, name, value)).collect();
-    format!("<instance_attributes id=\"{id}\">{pairs}</instance_attributes>")
+    format!("<instance_attributes id=\"{id}\" score=\"INFINITY\">{pairs}</instance_attributes>")
 }
 
 fn pair(id: &str, name: &str, value: &str) -> String {

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Stands for any fence device of somebody's cluster. Pacemaker says what to do by lines such as `action=reboot`, or by `-o metadata`.
 run=$LAB_RUN
+unset action node delay does random target
 [ "${1:-}" = -o ] && action=$2 || while IFS='=' read -r name value; do
     case $name in
     action | option) action=$value ;;

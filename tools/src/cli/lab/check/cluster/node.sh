@@ -4,6 +4,7 @@
 run=$1 me=n$2 root=${3:-}
 if [ -z "${LAB_OWN:-}" ]; then
     # Pacemaker restarts the machine when it panics. /proc/sysrq-trigger is read-only here, and nothing below may call reboot(2).
+    unset "${!CIB_@}" "${!PCMK_@}" # they are for the caller's own cluster
     export LAB_OWN=1 LAB_RUN=$run LAB_NODE=$me PATH=$PATH:/usr/sbin:/sbin LAB_TREE=/sys/kernel/config/cluster/c
     exec unshare --uts --mount --propagation private setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot bash "$0" "$@"
 fi
@@ -40,6 +41,7 @@ if [ -z "$name" ]; then # the host of the quorum device
     exec corosync-qnetd -f -s off
 fi
 hostname "$name"
+export HOSTNAME=$name
 cp "$run/corosync.conf" /etc/corosync/
 printf %0256d 0 >/etc/corosync/authkey # need not be secret here
 chmod 400 /etc/corosync/authkey
@@ -82,7 +84,7 @@ fi
 start() {
     until corosync-cfgtool -s >/dev/null 2>&1; do
         if ! kill -0 "${corosync:-0}" 2>/dev/null || [ -z "${corosync:-}" ]; then
-            [ -z "${corosync:-}" ] || { say corosync-ended; sleep 2; }
+            [ -z "${corosync:-}" ] || { say ended corosync; sleep 2; }
             corosync -f &
             corosync=$!
         fi
@@ -108,7 +110,7 @@ while :; do # as systemd does it
     ) &
     pacemakerd >/dev/null 2>&1
     status=$?
-    say pacemaker-ended $status
+    say ended pacemaker $status
     [ $status != 101 ] || reset panic
     # "We were allegedly just fenced": then it is not started again, and Corosync stays.
     [ $status != 100 ] || exec sleep infinity

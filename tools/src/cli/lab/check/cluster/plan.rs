@@ -13,6 +13,10 @@ use super::network::Network;
 use super::{idle, stand_in};
 use crate::cli::toolbox::Fail;
 
+/// But for a cold start, a cluster has these properties until all nodes have joined: nobody waits long for another one, and one that is
+/// late on a busy machine is not fenced, and gets its resources all the same.
+pub(super) const GATHER: [(&str, &str); 3] =
+    [("dc-deadtime", "2s"), ("startup-fencing", "false"), ("stop-all-resources", "true")];
 /// Settings that make a cluster wait, in seconds.
 const WAITS: [&str; 8] = [
     "dc-deadtime",
@@ -60,7 +64,8 @@ pub(super) struct Plan {
     pub(super) sbd: bool,
     /// How long the cluster may wait by its own settings while nothing is wrong.
     pub(super) waits: Duration,
-    pub(super) deadtime: Option<String>,
+    /// What the cluster itself says instead of [`GATHER`].
+    pub(super) own: [Option<String>; 3],
 }
 
 impl Plan {
@@ -91,7 +96,7 @@ impl Plan {
             notes,
             sbd,
             waits: waits(&cib),
-            deadtime: cib.says("dc-deadtime").map(str::to_owned),
+            own: GATHER.map(|(name, _)| cib.says(name).map(str::to_owned)),
             network,
         })
     }

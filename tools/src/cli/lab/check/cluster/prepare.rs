@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use uo2cb_fusefs::programs;
 
@@ -10,7 +10,7 @@ use super::super::faults::Kind;
 use super::cib::Cib;
 use super::edits::Edits;
 use super::files::Files;
-use super::plan::Plan;
+use super::plan::{GATHER, Plan};
 use crate::cli::toolbox::Fail;
 
 /// The plan for these files, in the form that the Pacemaker of that system knows. Fails with its words if it does not take them.
@@ -28,7 +28,8 @@ pub(super) fn playable(files: &Files, root: Option<&Path>) -> Result<Plan, Fail>
         if let Some(root) = root {
             command.arg(root).arg(program);
         }
-        let done = command.args(words).env("CIB_file", &inside).stdin(Stdio::null()).output();
+        let done =
+            own_cluster(&mut command).args(words).env("CIB_file", &inside).stdin(Stdio::null()).output();
         done.map_err(|error| Fail::new(format!("{program}: {error}")))
     };
     if !run("cibadmin", ["--upgrade", "--force"])?.status.success() {
@@ -40,6 +41,11 @@ pub(super) fn playable(files: &Files, root: Option<&Path>) -> Result<Plan, Fail>
         return Err(Fail::at(&files.cib_path, format!("Pacemaker does not take it: {first}")));
     }
     Ok(Plan { cib: fs::read_to_string(&copy).map_err(|error| Fail::at(&copy, error))?, ..plan })
+}
+
+/// Without the variables by which Pacemaker's tools would ask another cluster, or a file of the person.
+pub(super) fn own_cluster(command: &mut Command) -> &mut Command {
+    ["CIB_file", "CIB_shadow", "CIB_port"].into_iter().fold(command, Command::env_remove)
 }
 
 /// Fails if a program is missing that the nodes need.
@@ -74,12 +80,11 @@ fn check_programs(plan: &Plan, root: Option<&Path>) -> Result<(), Fail> {
 pub(super) fn prepare(plan: &Plan, fault: Kind, dir: &Path) -> Result<(), Fail> {
     let names: String =
         plan.nodes().iter().zip(1..).map(|(name, number)| format!("{name} n{number}\n")).collect();
-    let mut cib = Edits::new(&plan.cib);
-    // Pacemaker starts everywhere at the same moment: but for a cold start when the Corosyncs have found each other. So nobody
-    // need wait for another one. The person's own time comes before the fault.
-    let together = fault != Kind::Cold;
-    if together {
-        cib.set_option(&Cib::parse(&plan.cib).map_err(|error| Fail::at(dir, error))?, "dc-deadtime", "2s");
+    let (mut cib, together) = (plan.cib.clone(), fault != Kind::Cold);
+    for (name, value) in GATHER.into_iter().filter(|_| together) {
+        let mut edits = Edits::new(&cib);
+        edits.set_option(&Cib::parse(&cib).map_err(|error| Fail::at(dir, error))?, name, value);
+        cib = edits.done();
     }
     let flags = [("together", together), ("sbd", plan.sbd)].into_iter().filter(|(_, is_set)| *is_set);
     for (name, text) in [
@@ -87,7 +92,7 @@ pub(super) fn prepare(plan: &Plan, fault: Kind, dir: &Path) -> Result<(), Fail> 
         ("resource.sh", include_str!("resource.sh")),
         ("fence.sh", include_str!("fence.sh")),
         ("corosync.conf", &plan.network.corosync),
-        ("cib.xml", &cib.done()),
+        ("cib.xml", &cib),
         ("addresses", &plan.network.addresses),
         ("hosts", &plan.network.hosts()),
         ("names", &names),

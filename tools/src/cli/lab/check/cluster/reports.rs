@@ -37,6 +37,8 @@ pub(super) fn event(line: &str, plan: &Plan) -> Option<(Duration, Option<Event>)
 #[derive(PartialEq, Eq, Debug, Default)]
 pub(super) struct Calm {
     online: Vec<String>,
+    /// The node that decides.
+    pub(super) dc: String,
     /// It waits for a fence, and may try again.
     pub(super) unclean: bool,
 }
@@ -53,10 +55,10 @@ pub(super) fn calm(said: &str, expected: &[&String]) -> Option<Calm> {
         one.has_tag_name("resource") && one.has_attribute("pending")
             || one.has_tag_name("fence_event") && is(&one, "status", "pending")
     };
+    let dc = document.descendants().find(|one| one.has_tag_name("current_dc"))?.attribute("name")?.to_owned();
     let is_calm = expected.iter().all(|name| online.contains(&name.to_lowercase()))
-        && document.descendants().any(|one| one.has_tag_name("current_dc") && is(&one, "present", "true"))
         && !document.descendants().any(is_pending);
-    is_calm.then(|| Calm { online, unclean: nodes().any(|node| is(&node, "unclean", "true")) })
+    is_calm.then(|| Calm { online, dc, unclean: nodes().any(|node| is(&node, "unclean", "true")) })
 }
 
 /// The first error of Corosync or Pacemaker in a node's output, without its time and its place in the lab's files.
@@ -90,12 +92,12 @@ mod tests {
 
     #[test]
     fn pacemaker_is_calm_when_all_have_joined_and_nothing_is_pending() {
-        let said = "<r><summary><current_dc present='true'/></summary><nodes>
+        let said = "<r><summary><current_dc name='A'/></summary><nodes>
             <node name='a' online='true' pending='false'/><node name='b' online='false' unclean='true'/></nodes></r>";
         let [a, b] = ["A", "b"].map(String::from);
-        assert_eq!(calm(said, &[&a]), Some(Calm { online: vec!["a".into()], unclean: true }));
+        assert_eq!(calm(said, &[&a]), Some(Calm { online: vec!["a".into()], dc: "A".into(), unclean: true }));
         assert_eq!(calm(said, &[&a, &b]), None);
-        assert_eq!(calm(&said.replace("present='true'", ""), &[&a]), None);
+        assert_eq!(calm(&said.replace("name='A'", "present='false'"), &[&a]), None);
         for more in ["<fence_event status='pending'/></r>", "<resource pending='Starting'/></r>"] {
             assert_eq!(calm(&said.replace("</r>", more), &[&a]), None);
         }

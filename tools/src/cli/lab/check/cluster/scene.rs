@@ -19,8 +19,8 @@ use super::super::options::Check;
 use super::super::player::command;
 use super::super::said::error_in;
 use super::super::stack::{Stack, Start};
-use super::plan::Plan;
-use super::prepare::prepare;
+use super::plan::{GATHER, Plan};
+use super::prepare::{own_cluster, prepare};
 use super::reports::{self, Calm};
 use super::screen::Screen;
 use super::words::{happening, verdict};
@@ -180,21 +180,20 @@ impl<'a> Scene<'a> {
         if self.play.fault == Kind::Cold {
             let groups = self.make(hit)?;
             self.boot_all()?;
-            self.settle(&groups, START)?;
+            self.settle(&groups, START, QUIET)?;
         } else {
             self.boot_all()?;
-            rests = self.settle(&all, START)?;
-            let own = plan.deadtime.as_deref().map_or_else(|| vec!["-D"], |value| vec!["-v", value]);
-            self.on(1, &[&["crm_attribute", "-t", "crm_config", "-n", "dc-deadtime"][..], &own].concat());
+            self.gather()?;
+            rests = self.settle(&all, START, QUIET)?;
             hit = self.busiest();
             let groups = self.make(hit)?;
             self.wait(plan.network.notices + Duration::from_secs(2))?;
-            self.settle(&groups, START)?;
+            self.settle(&groups, START, QUIET)?;
         }
         let chance = self.outcome.chance.filter(|_| !self.judge().fences().is_empty());
         self.heal(hit)?;
         self.wait(plan.network.notices / 2)?;
-        rests &= self.settle(&all, REST)?;
+        rests &= self.settle(&all, REST, QUIET)?;
         let judge = self.judge();
         let (never, fences, away) = (judge.never().collect(), judge.fences().len(), judge.away());
         let (breaches, took) = (judge.end(self.at(now()), rests), self.clock.elapsed());
@@ -207,6 +206,20 @@ impl<'a> Scene<'a> {
             )?;
         }
         Ok(Outcome { breaches, hit: usize::from(hit) - 1, chance, never, fences, away, took, ..self.outcome })
+    }
+
+    /// Waits until all nodes have joined, and gives the cluster its own properties.
+    fn gather(&mut self) -> Result<(), Fail> {
+        if !self.settle(&[self.all()], START, Duration::ZERO)? {
+            return Err(self.refusal());
+        }
+        for ((name, _), own) in GATHER.iter().zip(&self.play.plan.own) {
+            let own = own.as_deref().map_or_else(|| vec!["-D"], |value| vec!["-v", value]);
+            let words = [&["crm_attribute", "-t", "crm_config", "-n", name][..], &own].concat();
+            let done = self.all().into_iter().find_map(|node| self.on(node, &words));
+            done.ok_or_else(|| Fail::new(format!("crm_attribute cannot set {name} in the lab")))?;
+        }
+        Ok(())
     }
 
     /// Writes down what this does to a node.
@@ -248,7 +261,7 @@ impl<'a> Scene<'a> {
             self.seen = seen;
             thread::sleep(LOOK / 5);
         }
-        self.written = fs::read_to_string(self.dir.join("events")).unwrap_or_default();
+        self.written = self.read_events();
         let events = self.events();
         let news = events.last().filter(|_| events.len() > self.shown);
         screen.show(news.map(|(_, event)| format!("{name}: {}", happening(event, plan))));
@@ -284,11 +297,23 @@ impl<'a> Scene<'a> {
         ["fail/power", "off"].iter().any(|why| self.dir.join(format!("{why}.n{node}")).exists())
     }
 
+    fn read_events(&self) -> String {
+        fs::read_to_string(self.dir.join("events")).unwrap_or_default()
+    }
+
+    /// How often the nodes have written that this has happened.
+    fn count(&self, what: &str) -> usize {
+        self.written.lines().filter(|line| line.split(' ').nth(2) == Some(what)).count()
+    }
+
     /// A command beside Pacemaker on a node. Nothing, if it fails.
     fn on(&self, node: u8, words: &[&str]) -> Option<String> {
         let enter = "read -r anchor </run/anchor; PATH=$PATH:/usr/sbin:/sbin exec timeout 30 nsenter -t \"$anchor\" -m -u -r \"$@\"";
         let all: Vec<_> = ["sh", "-c", enter, "in"].iter().chain(words).map(Into::into).collect();
-        let output = self.start.command(node, &[], &all).ok()?.stderr(Stdio::null()).output().ok()?;
+        let output = own_cluster(&mut self.start.command(node, &[], &all).ok()?)
+            .stderr(Stdio::null())
+            .output()
+            .ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -300,22 +325,26 @@ impl<'a> Scene<'a> {
         reports::calm(&self.on(**first, &["crm_mon", "-1", "--output-as=xml"])?, &names)
     }
 
-    /// Waits until nothing is left to do in each group. False: it takes too long, or would never end.
-    fn settle(&mut self, groups: &[Group], usual: Duration) -> Result<bool, Fail> {
+    /// Is the node that decides in a group still at work? On a busy machine nothing else may show that for a while.
+    fn is_at_work(&self, group: &Group, calm: &Calm) -> bool {
+        let node = group.iter().find(|node| self.seen.running.contains_key(node));
+        let state = node.and_then(|node| self.on(*node, &["crmadmin", "-S", &calm.dc]));
+        state.is_some_and(|state| !state.contains("S_IDLE"))
+    }
+
+    /// Waits until nothing has been left to do in each group for the time `calm_for`. False: it takes too long, or would never end.
+    fn settle(&mut self, groups: &[Group], usual: Duration, calm_for: Duration) -> Result<bool, Fail> {
         let Play { check, plan, .. } = self.play;
         let limit = check.within.unwrap_or(usual + plan.waits + plan.network.notices);
         let (begun, before) = (Instant::now(), waited());
         let mut calm: Option<(Vec<Calm>, Instant)> = None;
         while begun.elapsed() < limit + waited().saturating_sub(before).min(limit * (BUSY - 1)) {
             self.look()?;
-            if !self.is_up
-                && self.written.matches("-ended").count() >= plan.nodes().len()
-                && self.seen.fences.is_empty()
-            {
+            if !self.is_up && self.count("ended") >= plan.nodes().len() && self.seen.fences.is_empty() {
                 break;
             }
             let lasts = self.own.iter().all(|(_, event)| *event != Event::Healed);
-            if lasts && (self.judge().goes_on() || self.written.matches(" stuck ").count() >= TRIES) {
+            if lasts && (self.judge().goes_on() || self.count("stuck") >= TRIES) {
                 return Ok(false);
             }
             let boots =
@@ -332,8 +361,13 @@ impl<'a> Scene<'a> {
                 .take()
                 .filter(|(before, _)| *before == states)
                 .map_or_else(Instant::now, |(_, since)| since);
-            if since.elapsed() >= if states.iter().any(|state| state.unclean) { QUIET * 3 } else { QUIET } {
-                return Ok(true);
+            if since.elapsed() >= calm_for * if states.iter().any(|state| state.unclean) { 3 } else { 1 } {
+                let is_idle = !groups.iter().zip(&states).any(|(group, calm)| self.is_at_work(group, calm));
+                // It may just have finished something.
+                if is_idle && self.read_events() == self.written {
+                    return Ok(true);
+                }
+                continue;
             }
             calm = Some((states, since));
             thread::sleep(LOOK);

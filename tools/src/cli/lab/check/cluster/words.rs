@@ -128,7 +128,7 @@ fn harm(all: &[usize], promoted: bool, plan: &Plan) -> &'static str {
     } else if all.iter().any(|at| is(at, &DATA)) {
         ": that can destroy data"
     } else if all.iter().all(|at| is(at, &ADDRESSES)) {
-        ": clients reach either node, but no data is at stake"
+        ": clients reach either node"
     } else {
         ""
     }
