@@ -129,6 +129,7 @@ corosync -f &
 corosync=$!
 log=/run/pacemaker.log
 tail -qF "$log" 2>/dev/null &
-PCMK_logfile=$log pacemakerd >/dev/null 2>&1 || true
+# Pacemaker restarts the machine when it panics: here it may not call reboot(2), and /proc/sysrq-trigger is read-only.
+PCMK_logfile=$log setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot pacemakerd >/dev/null 2>&1 || true
 kill "$corosync" $! || true
 wait "$corosync"
