@@ -41,6 +41,8 @@ pub(super) fn cib(
     lab.version(root);
     lab.nodes();
     lab.secrets();
+    // Pacemaker does one thing at a time on a machine with a high load, but that of this machine is not the cluster's.
+    lab.edits.set_option(cib, "load-threshold", "100000%");
     for one in cib.all("template").chain(cib.all("primitive")) {
         if cib.is_device(one) { lab.device(one) } else { lab.resource(one) }
     }
@@ -290,6 +292,7 @@ mod tests {
         let lab = Cib::parse(&plan.cib).unwrap();
         let says = |id, name| lab.parameter(lab.by_id(id).unwrap(), name).map(|setting| setting.value);
         assert_eq!([says("gate", "lab_attribute"), says("gate", "lab_value")], [Some("pingd"), Some("1000")]);
+        assert_eq!(lab.says("load-threshold"), Some("100000%"));
         let sued = ["pcmk_host_list", "pcmk_delay_max", "lab_random"].map(|name| says("power-sued", name));
         assert_eq!((sued, says("power-nord", "lab_random")), ([Some("sued"), Some("0"), Some("1")], None));
     }
