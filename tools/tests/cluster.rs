@@ -48,7 +48,8 @@ fn two_nodes_fence_each_other_unless_one_waits() {
     assert_eq!(broken.why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
     let page = fs::read_to_string(labs.at("my check/cut/timeline.html")).unwrap();
     assert!(page.contains("nord had sued fenced") && page.contains("seen by nord"));
-    assert!(page.contains("up in region shop-web"), "it shows what ran where");
+    has_all(&page, &["<p>the network of nord is cut (a bar is", "up in region shop-web"]);
+    assert!(!page.contains("clock went back"), "a verdict is written after its moment");
     let tests = fs::read_to_string(labs.at("tests.xml")).unwrap();
     assert!(
         tests.contains("tests=\"2\" failures=\"1\"") && tests.contains("nord loses its power"),

@@ -138,8 +138,9 @@ impl History {
         let Some(at) = at.or(self.range.map(|(_, last)| last)) else { return };
         let (first, last) = self.range.unwrap_or((at, at));
         let before = self.before.unwrap_or(at);
-        // A watch is told of an event after the consumers before it, of which the machine's kernel takes 10 s.
-        let late = matches!(what, What::Node { .. });
+        // A watch is told of an event after the consumers before it, of which the machine's kernel takes 10 s. A verdict may come
+        // at the end of a play.
+        let late = matches!(what, What::Node { .. } | What::Broken | What::Nothing);
         self.before = Some(if late { at.max(before) } else { at });
         if !late && at + BACK < before {
             self.remark(format!(

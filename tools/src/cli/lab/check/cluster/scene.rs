@@ -23,7 +23,7 @@ use super::plan::{GATHER, Plan};
 use super::prepare::{own_cluster, prepare};
 use super::reports::{self, Calm};
 use super::screen::Screen;
-use super::words::{happening, verdict};
+use super::words::{happening, title, verdict};
 use crate::cli::lab::folder::Folder;
 use crate::cli::lab::order::{Follow, LabRequest, Order, Planned, Seen, ask, tell};
 use crate::cli::toolbox::{Fail, waited};
@@ -110,7 +110,13 @@ impl Play<'_> {
             command(&lab, &["down"])?;
             fs::remove_dir_all(&dir).map_err(failed)?;
         } else {
-            let (page, run) = (dir.join(PAGE), format!("lab check, {}", self.name));
+            let what = played
+                .as_ref()
+                .map_or_else(|_| self.name.into(), |one| title(fault, plan, one.hit, one.victim));
+            let (page, run) = (
+                dir.join(PAGE),
+                format!("{what} (a bar is a resource that is active, or promoted, on that node)"),
+            );
             command(&lab, &["down", "--keep", "--timeline", &page.to_string_lossy(), "--run", &run])?;
             fs::remove_file(dir.join("uo2cb")).map_err(failed)?;
         }
