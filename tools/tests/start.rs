@@ -79,9 +79,11 @@ fn slots_have_one_region() {
         mount.args(regions.iter().flat_map(|region| ["--region".as_ref(), *region]));
         mount
     };
-    // Both start at the same time, so the device of the first one may not be known yet.
-    let taken = format!("region S: {}", TAKEN.trim_end_matches(", on disk"));
-    fails(&mut mount(&[&region(b"R"), "S=again".as_ref()]), 1, &taken);
+    let output = mount(&[&region(b"R"), "S=again".as_ref()]).output().unwrap();
+    // Both start at the same time, so the device of the first one may be known already.
+    let said = text(&output.stderr).replace(", on disk-\\xFF", "");
+    let taken = "uo2cb: region S: another region of this node has slots in the same place: R (EBUSY)\n";
+    assert_eq!((output.status.code(), said.as_str()), (Some(1), taken));
     ok(&mut mount(&[&region(b"R")]));
     // Room for more beside it.
     fs::File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();

@@ -24,7 +24,7 @@ const CONNECTION: [(&str, &str); 7] = [
     ("Connection to @ shutdown, state 7", "shutdown"),
     ("Connection to @ shutdown, state 8", "shutdown"),
     ("@ uses a heartbeat timeout of ", "refused"),
-    ("No connection established with node ", "none"),
+    ("No connection established with @ after 5.0 seconds", "none"),
 ];
 
 impl Topic {
@@ -56,7 +56,9 @@ fn life(text: &str) -> Option<(u8, String)> {
 fn connection(text: &str, nodes: &[u8]) -> Option<String> {
     let place = |node: &u8| format!("node n{node} (num {node}) at {}:{PORT}", address(*node));
     let text = text.strip_prefix("o2net: ")?;
-    let text = nodes.iter().fold(text.to_owned(), |text, node| text.replace(&place(node), "@"));
+    let text = nodes.iter().fold(text.to_owned(), |text, node| {
+        text.replace(&place(node), "@").replace(&format!("with node {node} after"), "with @ after")
+    });
     if text.starts_with("listening on ") || text.contains("Connection to @ has been silent for ") {
         return None;
     }
@@ -116,9 +118,10 @@ mod tests {
             "2026-11-25T10:23:33.801Z INFO  last line 1 times more",
             "[   12.5] o2net: No longer connected to node n1 (num 1) at 10.9.0.1:7777",
             "2026-11-25T10:23:33.801Z WARN  o2net: Connection to node n0 (num 0) at 10.9.0.10:7777 has been idle for 5.1 s",
+            "o2net: No connection established with node 1 after 5.0 seconds, check network and cluster configuration.",
             "2026-11-25T10:23:33.801Z INFO  o2net: what else",
         ];
         assert_eq!(words(Topic::Node(1), &log), "up down down");
-        assert_eq!(words(Topic::Connections, &log), "gone idle [what else]");
+        assert_eq!(words(Topic::Connections, &log), "gone idle none [what else]");
     }
 }

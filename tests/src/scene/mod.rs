@@ -21,7 +21,7 @@
 //! | `n1 & n2 part` or `n1 & n2 meet` | the network between them is cut, or all of it healed |
 //!
 //! Before the colon a step may have limits: `in 3..4 beats` of two seconds counts from where the last thing was done, and `then ..5 s`
-//! from what was seen last. `host` is this machine. Its commands run beside the disk `image` and the logs of all nodes, which are
+//! from what was seen last. Everything may be 4 s later than that, and later still if the disk was. `host` is this machine. Its commands run beside the disk `image` and the logs of all nodes, which are
 //! files of their names.
 
 mod log;
@@ -389,29 +389,32 @@ impl Player<'_> {
 
     fn keepalives(&self, name: &str) -> Result<(), Error> {
         let (capture, now) = (self.captured(name)?, SystemTime::UNIX_EPOCH.elapsed()?);
+        let own = address(number(name)?);
+        // When they were said, and whether by the node itself.
         let times = |magic| {
-            let said = capture
-                .said
-                .iter()
-                .filter(move |said| said.header.is_some_and(|header| header.magic == magic));
-            said.map(|said| said.at.as_secs_f64())
+            let fits =
+                capture.said.iter().filter(|said| said.header.is_some_and(|header| header.magic == magic));
+            fits.map(|said| (said.from.0 == own, said.at.as_secs_f64())).collect::<Vec<_>>()
         };
+        let (requests, answers) = (times(KEEP_REQUEST), times(KEEP_ANSWER));
         let (end, time) = (now.as_secs_f64(), self.done.elapsed().as_secs_f64());
         // A node that has heard nothing for the keepalive delay sends a request. The other one has heard something then, and
         // sends none.
-        let asked: Vec<_> = [end - time].into_iter().chain(times(KEEP_REQUEST)).chain([end]).collect();
+        let asked = requests.iter().map(|(_, at)| *at);
+        let asked: Vec<_> = [end - time].into_iter().chain(asked).chain([end]).collect();
         let longest = asked.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
-        let (requests, answers) = (asked.len() - 2, times(KEEP_ANSWER).count());
+        // On each connection, in each direction, a request may not have been answered yet, or an answer belong to one from before.
+        let count = |said: &[(bool, f64)], own| said.iter().filter(|(by, _)| *by == own).count();
+        let open = [true, false].map(|own| count(&requests, own).abs_diff(count(&answers, !own)));
+        let (requests, answers) = (requests.len(), answers.len());
         let (edges, others) = (capture.edges.len(), capture.others().count());
         let said = format!(
             "in {time:.0} s {requests} keepalive requests, at most {longest:.2} s apart, {answers} answers, {others} other messages, \
              {edges} ends of connections"
         );
         println!("{}: {said}", self.name);
-        // On each connection, in each direction, a request may not have been answered yet, or an answer belong to one from before.
-        let right = edges + others == 0
-            && requests.abs_diff(answers) < 2 * self.cluster.nodes.len()
-            && longest < IDLE;
+        let answered = open.iter().all(|open| *open < self.cluster.nodes.len());
+        let right = edges + others == 0 && answered && longest < IDLE;
         if right && requests as f64 >= (time / KEEPALIVES).floor() { Ok(()) } else { Err(said.into()) }
     }
 

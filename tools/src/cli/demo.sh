@@ -4,6 +4,8 @@
 exec 2>&1
 # For the terminal it is in the background, which may be forbidden to write there.
 trap '' TTOU
+# In hundredths of a second.
+now() { read -r now _ </proc/uptime; echo "${now%.*}${now#*.}"; }
 while IFS= read -r line; do
     # If `lab run` cannot run its command, its status is neither of these.
     case $line in
@@ -12,9 +14,9 @@ while IFS= read -r line; do
     *) command=$line status=0 ;;
     esac
     printf '$ %s\n' "$command" || exit
-    begin=$(date +%s)
+    begin=$(now)
     eval "$command" </dev/null
     [ $? = "$status" ] || exit
-    took=$(($(date +%s) - begin))
-    [ $took -lt 3 ] || echo "# after $took s"
+    took=$(($(now) - begin))
+    [ $took -lt 300 ] || echo "# after $((took / 100)).$((took / 10 % 10)) s"
 done

@@ -11,7 +11,7 @@ fn shown(option: &str) -> String {
     common::ok(world.command(&format!("demo {option}")).env("TMPDIR", place.path()))
 }
 
-/// How long a step took, in seconds that may have begun or ended one too late.
+/// How long a step took.
 fn time(out: &str, step: &str) -> f64 {
     let rest = out.split_once(step).unwrap_or_else(|| panic!("{step}: {out}")).1;
     let time = rest.split_once("# after ").and_then(|(_, rest)| rest.split_once(" s\n"));
@@ -25,11 +25,11 @@ pub(super) fn cut_ends_well() {
     }
     let out = shown("--cut");
     let fence = time(&out, "$ uo2cb lab wait quorum decided");
-    assert!((19.4..26.4 + LATE).contains(&fence), "{out}");
+    assert!((20.4..25.4 + LATE).contains(&fence), "{out}");
     // Declared dead 14 to 16 s after its last block, which was written at most 2 s before the fence. On a busy machine the
-    // first step may end late, and the others are shorter then.
-    let dead = fence + time(&out, "$ uo2cb lab wait down n2");
-    assert!((30.3..43.9 + LATE).contains(&dead), "{fence}, {dead}: {out}");
+    // first step may end late, and the other is shorter then. Between the two there is a second to read the heading.
+    let dead = fence + 1.0 + time(&out, "$ uo2cb lab wait down n2");
+    assert!((32.3..41.9 + LATE).contains(&dead), "{fence}, {dead}: {out}");
     common::has_all(
         &out,
         &["half-quorum of 1 out of 2 nodes which doesn't include the lowest active node 1"],
@@ -42,9 +42,9 @@ pub(super) fn ends_well() {
     let first = |words: &str| out.find(words).unwrap_or_else(|| panic!("{words}: {out}"));
     // Steady after 8.0 s, or a beat later for each other node that comes up meanwhile. Dead after 4 equal samples: the last
     // block was up to a beat old at the kill, and read up to a beat after it was written. On a busy machine all that takes
-    // longer.
-    assert!((6.9..13.0 + LATE).contains(&time(&out, "$ uo2cb lab up")), "{out}");
-    assert!((4.9..11.0 + LATE).contains(&time(&out, "$ uo2cb lab wait down n3")), "{out}");
+    // longer. Times are shown in tenths of a second.
+    assert!((7.9..12.0 + LATE).contains(&time(&out, "$ uo2cb lab up")), "{out}");
+    assert!((5.9..10.0 + LATE).contains(&time(&out, "$ uo2cb lab wait down n3")), "{out}");
     let left = &out[first("$ uo2cb lab stop 2")..];
     assert!(left.contains("n2 (2) down, stopped") && left.contains("2     left"), "{left}");
     let order = ["n3 is killed, as by", "n3 (3) down, silent", "n2 (2) down", "nothing is left behind"];
