@@ -6,10 +6,12 @@ mod common;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use std::thread;
 
 use common::labs::{Labs, can_part};
 use common::{has, has_all, text};
 use uo2cb::protocol::Checked;
+use uo2cb_test_support::poll;
 
 /// The example: two nodes with a service, and a fence device for each.
 const CIB: &str = include_str!("../examples/cib.xml");
@@ -91,6 +93,21 @@ fn a_cluster_with_all_that_people_add_is_right_and_stays_in_the_lab() {
         (Some(1), ""),
         "passwords stay where they are"
     );
+}
+
+#[test]
+fn a_play_in_which_the_lab_itself_fails_is_played_again() {
+    let Some(labs) = labs(false) else { return };
+    let (status, said, errors) = thread::scope(|scope| {
+        let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-shrink"));
+        // As if its switch got no processor: these two fence each other then.
+        let runs =
+            || fs::read_to_string(labs.at("my check/power/events")).is_ok_and(|all| all.contains(" up "));
+        poll::until("the service runs", runs);
+        common::ok(labs.command("lab cut 1").args(["--dir", "my check/power/lab"]));
+        checked.join().unwrap()
+    });
+    assert_eq!(status, Some(0), "{said}{errors}");
 }
 
 #[test]

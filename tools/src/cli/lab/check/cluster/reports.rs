@@ -9,6 +9,10 @@ use uo2cb::core::judge::service::{Event, Instance};
 use super::cib::children;
 use super::plan::Plan;
 
+/// What Corosync logs when it has lost another node, and when it has got no processor for nearly as long as that takes.
+pub(super) const LOST: &str = "A processor failed";
+pub(super) const STALLED: &str = "Corosync main process was not scheduled";
+
 /// A line such as `1767225600.5 n1 up web`: when, since 1970, and what has happened, if it is something for the judge.
 pub(super) fn event(line: &str, plan: &Plan) -> Option<(Duration, Option<Event>)> {
     let mut words = line.split(' ');

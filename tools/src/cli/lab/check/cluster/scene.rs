@@ -39,6 +39,8 @@ const REST: Duration = Duration::from_secs(90);
 const BUSY: u32 = 4;
 /// A cluster that has tried so often to stop a resource would go on like that.
 const TRIES: usize = 20;
+/// So often a fault is played if the lab itself fails.
+const PLAYS: usize = 3;
 /// Watchdogs reset a machine that stands still after this time.
 const WATCHDOG: Duration = Duration::from_secs(5);
 /// How long a machine takes at least to boot.
@@ -77,6 +79,14 @@ pub(super) struct Outcome {
 
 impl Play<'_> {
     pub(super) fn run(self) -> Result<Outcome, Fail> {
+        (0..PLAYS).find_map(|_| self.once().transpose()).unwrap_or_else(|| {
+            let why = "the nodes lost each other without a fault: this machine is too busy for their token; try --jobs 1";
+            Err(Fail::new(format!("{}, {PLAYS} times: {why}", self.name)))
+        })
+    }
+
+    /// None: more has happened than the fault, so nothing can be said of it.
+    fn once(self) -> Result<Option<Outcome>, Fail> {
         let Self { check, plan, fault, .. } = self;
         check.go_on()?;
         let place = check.output.join(self.name);
@@ -106,7 +116,8 @@ impl Play<'_> {
             Err(fail) => Err(Fail::new(&fail.message)),
         };
         let is_right = played.as_ref().is_ok_and(|outcome| outcome.breaches.is_empty());
-        if !check.keep && (is_right || played.is_err() && check.go_on().is_err()) {
+        let is_void = scene.as_ref().is_ok_and(|scene| scene.is_void);
+        if is_void || !check.keep && (is_right || played.is_err() && check.go_on().is_err()) {
             command(&lab, &["down"])?;
             fs::remove_dir_all(&dir).map_err(failed)?;
         } else {
@@ -120,7 +131,7 @@ impl Play<'_> {
             command(&lab, &["down", "--keep", "--timeline", &page.to_string_lossy(), "--run", &run])?;
             fs::remove_file(dir.join("uo2cb")).map_err(failed)?;
         }
-        played
+        if is_void { Ok(None) } else { played.map(Some) }
     }
 }
 
@@ -147,6 +158,8 @@ struct Scene<'a> {
     shown: usize,
     /// Pacemaker has been ready on a node.
     is_up: bool,
+    /// The lab has got no processor for so long that Corosync has noticed it.
+    is_void: bool,
     outcome: Outcome,
 }
 
@@ -167,6 +180,7 @@ impl<'a> Scene<'a> {
             written: String::new(),
             shown: 0,
             is_up: false,
+            is_void: false,
             outcome: Outcome::default(),
             folder,
         };
@@ -203,6 +217,9 @@ impl<'a> Scene<'a> {
         let judge = self.judge();
         let (never, fences, away) = (judge.never().collect(), judge.fences().len(), judge.away());
         let (breaches, took) = (judge.end(self.at(now()), rests), self.clock.elapsed());
+        let mut awake = self.all();
+        awake.retain(|node| self.play.fault != Kind::Pause || *node != hit);
+        self.is_void = !breaches.is_empty() && self.has_logged(&awake, reports::STALLED);
         for breach in &breaches {
             let (rule, text) = verdict(breach, plan, self.outcome.at);
             let time = (self.begun + breach.at().map_or(self.outcome.at, core::Instant::since_start)).into();
@@ -307,6 +324,15 @@ impl<'a> Scene<'a> {
         fs::read_to_string(self.dir.join("events")).unwrap_or_default()
     }
 
+    /// The logs of Corosync and Pacemaker on a node.
+    fn log(&self, node: u8) -> String {
+        String::from_utf8_lossy(&fs::read(output(self.dir, node)).unwrap_or_default()).into_owned()
+    }
+
+    fn has_logged(&self, nodes: &Group, words: &str) -> bool {
+        nodes.iter().any(|node| self.log(*node).contains(words))
+    }
+
     /// How often the nodes have written that this has happened.
     fn count(&self, what: &str) -> usize {
         self.written.lines().filter(|line| line.split(' ').nth(2) == Some(what)).count()
@@ -346,6 +372,11 @@ impl<'a> Scene<'a> {
         let mut calm: Option<(Vec<Calm>, Instant)> = None;
         while begun.elapsed() < limit + waited().saturating_sub(before).min(limit * (BUSY - 1)) {
             self.look()?;
+            // Before the fault.
+            if self.own.is_empty() && self.has_logged(&self.all(), reports::LOST) {
+                self.is_void = true;
+                return Err(Fail::new("the nodes have lost each other"));
+            }
             if !self.is_up && self.count("ended") >= plan.nodes().len() && self.seen.fences.is_empty() {
                 break;
             }
@@ -384,9 +415,8 @@ impl<'a> Scene<'a> {
 
     /// Why nothing but boots has happened: mostly Corosync or Pacemaker does not take a setting.
     fn refusal(&self) -> Fail {
-        let outputs: Vec<_> = self.all().iter().map(|node| output(self.dir, *node)).collect();
-        let said = |path| Some(reports::refusal(&String::from_utf8_lossy(&fs::read(path).ok()?))?.to_owned());
-        let why = outputs.iter().find_map(said).unwrap_or_else(|| error_in(&outputs[0]));
+        let said = |node| reports::refusal(&self.log(node)).map(str::to_owned);
+        let why = self.all().into_iter().find_map(said).unwrap_or_else(|| error_in(&output(self.dir, 1)));
         let folder = shown(&self.play.check.output.join(self.play.name));
         Fail::new(format!("the cluster does not start: {}; see {folder}/n1.out", why.trim_end_matches('.')))
     }
