@@ -76,7 +76,14 @@ impl<'a> View<'a> {
         let needs = self.primitives(services).find(|one| refuses(self.cib, *one));
         let refused =
             needs.and_then(|one| self.fencing_is_off(&format!("{} refuses to start, as ", id(one))));
-        vec![self.no_device(), refused, self.votes(), self.banned(services, None), self.standby(None)]
+        vec![
+            self.no_device(),
+            refused,
+            self.votes(),
+            self.banned(services, None),
+            self.standby(None),
+            self.opts_in(),
+        ]
     }
 
     fn nobody(&self, services: &[usize]) -> Vec<Option<Cause>> {
@@ -89,7 +96,7 @@ impl<'a> View<'a> {
         let fences = [self.no_device(), self.unfenced(hit)];
         let places =
             [self.no_majority(), self.votes(), self.banned(services, Some(hit)), self.standby(Some(hit))];
-        [stays, blocked].into_iter().chain(fences).chain(places).collect()
+        [stays, blocked].into_iter().chain(fences).chain(places).chain([self.opts_in()]).collect()
     }
 
     fn nodes(&self) -> &'a [String] {
@@ -248,6 +255,11 @@ impl<'a> View<'a> {
             let what = format!("{} takes no resources", node.attribute("uname")?);
             self.instead(&what, says("standby").or_else(|| says("maintenance"))?, "off")
         })
+    }
+
+    fn opts_in(&self) -> Option<Cause> {
+        let setting = self.cib.option("symmetric-cluster").filter(|anywhere| !anywhere.is_true())?;
+        self.instead("resources run only where a constraint lets them", setting, "true")
     }
 
     fn hasty(&self, services: &[usize]) -> Option<Cause> {
@@ -481,6 +493,11 @@ mod tests {
         let rule = "<rsc_location id='only' rsc='shop'><rule score='-INFINITY'><expression attribute='#uname' operation='ne' value='nord'/></rule></rsc_location>";
         let standby = format!("<node uname='sued'>{}</node>", set("instance_attributes", "standby=on"));
         for (place, more, expected) in [
+            (
+                "options",
+                set("", "symmetric-cluster=no"),
+                "resources run only where a constraint lets them: symmetric-cluster=no (cib.xml:5) / with symmetric-cluster=true",
+            ),
             ("constraints", ban("shop", "nord"), ""),
             ("constraints", ban("power-nord", "nord"), ""),
             ("constraints", ban("shop", "sued"), "shop may not run on sued: ban (cib.xml:32) / without ban"),
