@@ -40,9 +40,7 @@ pub(super) fn event(line: &str, plan: &Plan) -> Option<(Duration, Option<Event>)
 /// What Pacemaker sees while it has nothing to do.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub(super) struct Calm {
-    online: Vec<String>,
-    /// The node that decides.
-    pub(super) dc: String,
+    pub(super) online: Vec<String>,
     /// It waits for a fence, and may try again.
     pub(super) unclean: bool,
 }
@@ -53,16 +51,23 @@ pub(super) fn calm(said: &str, expected: &[&String]) -> Option<Calm> {
     let is = |node: &Node<'_, '_>, name, value| node.attribute(name) == Some(value);
     let nodes = || children(document.root_element(), "nodes").flat_map(|all| children(all, "node"));
     let online = nodes().filter(|node| is(node, "online", "true") && is(node, "pending", "false"));
-    let online: Vec<_> = online.filter_map(|node| node.attribute("name")).map(str::to_lowercase).collect();
+    let online: Vec<_> = online.filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
     // A fence may wait for its delay.
     let is_pending = |one: Node<'_, '_>| {
         one.has_tag_name("resource") && one.has_attribute("pending")
             || one.has_tag_name("fence_event") && is(&one, "status", "pending")
     };
-    let dc = document.descendants().find(|one| one.has_tag_name("current_dc"))?.attribute("name")?.to_owned();
-    let is_calm = expected.iter().all(|name| online.contains(&name.to_lowercase()))
+    let has_dc =
+        document.descendants().any(|one| one.has_tag_name("current_dc") && is(&one, "present", "true"));
+    let is_calm = has_dc
+        && expected.iter().all(|name| online.iter().any(|one| one.eq_ignore_ascii_case(name)))
         && !document.descendants().any(is_pending);
-    is_calm.then(|| Calm { online, dc, unclean: nodes().any(|node| is(&node, "unclean", "true")) })
+    is_calm.then(|| Calm { online, unclean: nodes().any(|node| is(&node, "unclean", "true")) })
+}
+
+/// Reads what `crmadmin -S` says of some nodes. Ask all: when two halves have joined, `crm_mon` may still name the DC of one.
+pub(super) fn is_at_work(said: &str) -> bool {
+    said.split(" S_").skip(1).any(|state| !state.starts_with("IDLE") && !state.starts_with("NOT_DC"))
 }
 
 /// The first error of Corosync or Pacemaker in a node's output, without its time and its place in the lab's files.
@@ -95,13 +100,20 @@ mod tests {
     }
 
     #[test]
+    fn only_the_dc_has_work() {
+        let said =
+            |state| format!("Controller on a in state S_NOT_DC: ok\nController on b in state {state}: ok\n");
+        assert_eq!(["S_IDLE", "S_POLICY_ENGINE"].map(|state| is_at_work(&said(state))), [false, true]);
+    }
+
+    #[test]
     fn pacemaker_is_calm_when_all_have_joined_and_nothing_is_pending() {
-        let said = "<r><summary><current_dc name='A'/></summary><nodes>
+        let said = "<r><summary><current_dc present='true'/></summary><nodes>
             <node name='a' online='true' pending='false'/><node name='b' online='false' unclean='true'/></nodes></r>";
         let [a, b] = ["A", "b"].map(String::from);
-        assert_eq!(calm(said, &[&a]), Some(Calm { online: vec!["a".into()], dc: "A".into(), unclean: true }));
+        assert_eq!(calm(said, &[&a]), Some(Calm { online: vec!["a".into()], unclean: true }));
         assert_eq!(calm(said, &[&a, &b]), None);
-        assert_eq!(calm(&said.replace("name='A'", "present='false'"), &[&a]), None);
+        assert_eq!(calm(&said.replace("present='true'", ""), &[&a]), None);
         for more in ["<fence_event status='pending'/></r>", "<resource pending='Starting'/></r>"] {
             assert_eq!(calm(&said.replace("</r>", more), &[&a]), None);
         }

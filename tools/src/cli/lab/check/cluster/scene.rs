@@ -360,8 +360,9 @@ impl<'a> Scene<'a> {
     /// Is the node that decides in a group still at work? On a busy machine nothing else may show that for a while.
     fn is_at_work(&self, group: &Group, calm: &Calm) -> bool {
         let node = group.iter().find(|node| self.seen.running.contains_key(node));
-        let state = node.and_then(|node| self.on(*node, &["crmadmin", "-S", &calm.dc]));
-        state.is_some_and(|state| !state.contains("S_IDLE"))
+        let ask = ["sh", "-c", "for node; do crmadmin -S \"$node\"; done; true", "ask"];
+        let words: Vec<_> = ask.into_iter().chain(calm.online.iter().map(String::as_str)).collect();
+        node.and_then(|node| self.on(*node, &words)).is_some_and(|said| reports::is_at_work(&said))
     }
 
     /// Waits until nothing has been left to do in each group for the time `calm_for`. False: it takes too long, or would never end.
