@@ -68,7 +68,7 @@ pub(crate) struct Check {
     /// How long your stack takes to notice that a node is dead: faults are up to three times as long [default: found out first]
     #[arg(long, value_name = "TIME", value_parser = arguments::time)]
     pub(super) notice: Option<Duration>,
-    /// Do not look for the faults that are enough to break a rule
+    /// Do not look for the faults that are enough to break a rule; with --pacemaker, do not play again to prove a reason
     #[arg(long)]
     pub(super) no_shrink: bool,
     /// The nodes are virtual machines, which write files on one ocfs2 volume: none may be lost. A run takes minutes
@@ -86,10 +86,10 @@ pub(crate) struct Check {
     /// Rules that do not count: `survivors` for a stack that is to stop when a node dies
     #[arg(long, value_name = "RULES", value_delimiter = ',', value_parser = RULES)]
     pub(super) without: Vec<String>,
-    /// How long a node takes to boot that the stack has fenced [default: 4s, or longer if the stack notices a death later]
+    /// How long a node takes to boot that the stack has fenced [default: 4s, or 8s with --pacemaker; longer if the stack notices a death later]
     #[arg(long, value_name = "TIME", value_parser = arguments::time)]
     pub(super) boot: Option<Duration>,
-    /// How many labs run side by side, while the processors have time for them [default: 8 for each, or 1 with --vm]
+    /// How many labs run side by side, while the processors have time for them [default: 8 for each, 3 with --pacemaker, or 1 with --vm]
     #[arg(long, value_name = "LABS")]
     pub(super) jobs: Option<usize>,
     /// Print one line of JSON in the end, and nothing else
