@@ -23,10 +23,8 @@ start)
     fails stop && [ -e "$state" ] && exit 1 # what could not be stopped is in the way
     [ -e "$state" ] || { echo started >"$state"; say up; }
     [ -z "$OCF_RESKEY_lab_attribute" ] || attrd_updater -n "$OCF_RESKEY_lab_attribute" -U "$OCF_RESKEY_lab_value" -d 0
-    if [ -n "$OCF_RESKEY_lab_promotable" ]; then
-        crm_attribute --promotion -l reboot -v 10 2>/dev/null || crm_master -l reboot -v 10 # that of Pacemaker 2.0
-        sleep 1 # until the scores of all nodes are known: else chance says who is promoted
-    fi
+    # Pacemaker 2.0 has only the second one.
+    [ -z "$OCF_RESKEY_lab_promotable" ] || crm_attribute --promotion -l reboot -v 10 2>/dev/null || crm_master -l reboot -v 10
     ;;
 promote) echo promoted >"$state"; say promoted ;;
 demote) [ ! -e "$state" ] || { sleep 1; echo started >"$state"; say demoted; } ;;
