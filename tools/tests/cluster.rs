@@ -49,8 +49,14 @@ fn two_nodes_fence_each_other_unless_one_waits() {
     );
     assert_eq!(broken.why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
     let page = fs::read_to_string(labs.at("my check/cut/timeline.html")).unwrap();
-    assert!(page.contains("nord had sued fenced") && page.contains("seen by nord"));
-    has_all(&page, &["<p>the network of nord is cut (a bar is", "up in region shop-web"]);
+    has_all(&page, &["nord had sued fenced", "<p>the network of nord is cut: 20", ">on nord<", ">shop-web<"]);
+    has_all(&page, &["<td>nord</td><td>shop-web is started</td>", "<td>sued is fenced by nord</td>"]);
+    for word in ["region", "linked", "heartbeat", "o2hb", "the daemon", "mounted on", "Blind faith"] {
+        assert!(
+            !page.replace(&*labs.at("").to_string_lossy(), "").contains(word),
+            "{word} is a word of the lab"
+        );
+    }
     assert!(!page.contains("clock went back"), "a verdict is written after its moment");
     let tests = fs::read_to_string(labs.at("tests.xml")).unwrap();
     assert!(

@@ -8,6 +8,7 @@ mod page;
 mod picture;
 mod read;
 mod records;
+mod subject;
 mod time;
 mod wrapped;
 
@@ -27,6 +28,7 @@ use self::history::History;
 pub(super) use self::line::FaultLine;
 use self::picture::Axis;
 pub(super) use self::picture::escaped;
+pub(super) use self::subject::Subject;
 use super::toolbox::{Fail, replace, say};
 
 /// Make a page that shows what happened in a cluster
@@ -55,12 +57,14 @@ pub(crate) struct Timeline {
     /// Which run of a check this was.
     #[arg(skip)]
     run: Option<String>,
+    #[arg(skip)]
+    subject: Subject,
 }
 
 impl Timeline {
     /// The command for these logs.
-    pub(super) fn of(logs: Vec<PathBuf>, output: PathBuf, run: Option<String>) -> Self {
-        Self { logs, output, run }
+    pub(super) fn of(logs: Vec<PathBuf>, output: PathBuf, run: Option<String>, subject: Subject) -> Self {
+        Self { logs, output, run, subject }
     }
 
     pub(crate) fn run(self) -> Result<(), Fail> {
@@ -136,7 +140,8 @@ impl Timeline {
         if fs::metadata(&self.output).is_ok_and(|output| output.is_file() && identity(output) == same) {
             return Err(Fail::usage(format!("the page would take the place of the log {}", shown(path))));
         }
-        let log = read::read(&shown(path), BufReader::with_capacity(1 << 16, file)).map_err(failed)?;
+        let log = read::read(&shown(path), self.subject, BufReader::with_capacity(1 << 16, file))
+            .map_err(failed)?;
         Ok(log.map_err(|why| format!("{}: {why}", shown(path))))
     }
 

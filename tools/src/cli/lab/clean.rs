@@ -11,7 +11,7 @@ use uo2cb::mountpoint;
 
 use super::folder::{DESCRIPTION, Folder, NEW};
 use super::order::{LabRequest, json};
-use crate::cli::timeline::Timeline;
+use crate::cli::timeline::{Subject, Timeline};
 use crate::cli::toolbox::{Fail, Progress};
 
 /// How long nodes may take to end when their keeper is gone, and how long the system may take to end killed processes.
@@ -33,6 +33,9 @@ pub(crate) struct Down {
     /// Which run of a check this was, for the page
     #[arg(long, hide = true, value_name = "TEXT")]
     run: Option<String>,
+    /// The page shows the resources of a Pacemaker cluster
+    #[arg(long, hide = true)]
+    resources: bool,
 }
 
 impl Down {
@@ -58,7 +61,8 @@ impl Down {
             if logs.is_empty() {
                 return Err(Fail::at(folder.path(), "no node has written anything"));
             }
-            Timeline::of(logs, page, self.run).run()?;
+            let subject = if self.resources { Subject::Resources } else { Subject::Nodes };
+            Timeline::of(logs, page, self.run, subject).run()?;
         }
         let cleared = if self.keep { clear(folder, true) } else { remove(folder) };
         drop(lock);

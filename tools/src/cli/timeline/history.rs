@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::line::{Told, What, Who, Writer};
+use super::subject::Subject;
 use super::time::length;
 
 /// How many moments are kept of a log, and how many of them can be faults beside that.
@@ -25,6 +26,7 @@ const SAME_FENCE: Duration = Duration::from_secs(2);
 pub(super) struct History {
     /// The name of its file.
     pub(super) source: String,
+    pub(super) subject: Subject,
     pub(super) cluster: Option<String>,
     /// The number of the node whose log it is, once known.
     pub(super) own: Option<u8>,
@@ -120,6 +122,11 @@ pub(super) struct Meeting {
     pub(super) port: u16,
 }
 
+/// What these logs are about: all of a page are read alike.
+pub(super) fn subject<'a>(logs: impl IntoIterator<Item = &'a History>) -> Subject {
+    logs.into_iter().next().map(|log| log.subject).unwrap_or_default()
+}
+
 impl Span {
     fn new(state: Sight, from: Duration, to: Option<Duration>, text: &str) -> Self {
         Self { state, from, to, at_most: None, text: text.to_owned(), cause: String::new() }
@@ -175,7 +182,12 @@ impl History {
 
     /// `alpha (0)`, as far as it is known.
     pub(super) fn name(&self, num: u8) -> String {
-        self.names.get(&num).map_or_else(|| format!("node {num}"), |name| format!("{name} ({num})"))
+        match self.names.get(&num) {
+            // The number is the lab's, and need not be the cluster's nodeid.
+            Some(name) if self.subject == Subject::Resources => name.clone(),
+            Some(name) => format!("{name} ({num})"),
+            None => format!("node {num}"),
+        }
     }
 
     /// The node whose log it is, or else the file.

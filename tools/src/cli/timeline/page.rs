@@ -5,9 +5,10 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::faults::{Fault, healed};
-use super::history::{History, Moment};
+use super::history::{History, Moment, subject};
 use super::line::What;
 use super::picture::{Axis, escaped};
+use super::subject::Subject;
 use super::time::length;
 
 const STYLE: &str = include_str!("page.css");
@@ -68,9 +69,9 @@ pub(super) fn page(
     }
     let _ = write!(
         out,
-        "<p>Each group of rows is what one node saw. A row is one node: whether it was up, and as a thin line below that, \
-         whether it was connected. Colours and marks are explained below the picture; whatever you point at says more.</p>\n\
-         <div class=\"picture\">\n{svg}</div>\n"
+        "<p>{} Colours and marks are explained below the picture; whatever you point at says more.</p>\n\
+         <div class=\"picture\">\n{svg}</div>\n",
+        subject(logs).guide()
     );
     table(&mut out, logs, &broken, axis);
     out + "</main>\n</html>\n"
@@ -90,13 +91,20 @@ fn table(out: &mut String, logs: &[History], broken: &[&Fault], axis: Axis) {
     if left_out > 0 {
         let _ = writeln!(out, "<p>The last {ROWS} of {} lines.</p>", moments.len());
     }
-    *out += "<table>\n<tr><th>UTC</th><th>since start</th><th>seen by</th><th>what</th></tr>\n";
+    let whose = subject(logs).whose();
+    let _ = writeln!(out, "<table>\n<tr><th>UTC</th><th>since start</th><th>{whose}</th><th>what</th></tr>");
     let day = if axis.has_midnight() { 0 } else { 11 };
     for (log, moment) in moments.into_iter().skip(left_out) {
         let important =
             matches!(moment.what, What::Fenced(_) | What::Decision(_) | What::Fault { .. } | What::Broken);
         let text = match &moment.what {
             What::Fault { .. } | What::Broken if is_broken(moment) => format!("broken rule: {}", moment.text),
+            // A fence is the cluster's own doing.
+            What::Fault { healed: false, details: Some(fault) }
+                if fault.by.is_some() && log.subject == Subject::Resources =>
+            {
+                moment.text.clone()
+            }
             What::Fault { healed: false, .. } => format!("fault made: {}", moment.text),
             What::Fault { healed: true, details } => healed(&moment.text, details.as_deref()),
             _ => moment.text.clone(),

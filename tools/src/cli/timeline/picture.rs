@@ -7,8 +7,9 @@ use std::time::Duration;
 use uo2cb::core::visible;
 
 use super::faults::Fault;
-use super::history::{About, History, Moment, Sight, Span};
+use super::history::{About, History, Moment, Sight, Span, subject};
 use super::line::What;
+use super::subject::Subject;
 use super::time::{clock, length};
 use crate::cli::toolbox::wrapped;
 
@@ -226,10 +227,14 @@ const STATES: [Sight; 8] = [
 ];
 
 /// The class of a state's bars, their distance from the top of their row, their height, and what they mean.
-fn look(state: Sight) -> (&'static str, f64, f64, &'static str) {
+fn look(state: Sight, subject: Subject) -> (&'static str, f64, f64, &'static str) {
+    let (runs, up) = match subject {
+        Subject::Nodes => ("the daemon runs", "up: its heartbeat is seen, or userspace says so"),
+        Subject::Resources => ("the machine is on", "the resource runs there"),
+    };
     match state {
-        Sight::Runs => ("runs", 22.0, 2.0, "the daemon runs"),
-        Sight::Up => ("up", 3.0, 9.0, "up: its heartbeat is seen, or userspace says so"),
+        Sight::Runs => ("runs", 22.0, 2.0, runs),
+        Sight::Up => ("up", 3.0, 9.0, up),
         Sight::Connected => ("connected", 14.0, 4.0, "connected"),
         Sight::Silent => ("silent", 14.0, 4.0, "connected, but silent"),
         Sight::Held => {
@@ -261,7 +266,7 @@ fn shapes(logs: &[&History], faults: &[Fault], axis: Axis) -> (Vec<Shape>, f64) 
         let (width, height) = ((end - x).max(VISIBLE), y - top);
         shapes.insert(0, Shape::Bar { x, y: top, width, height, class: "fault".into(), title: title(fault) });
     }
-    y = legend(y + 14.0, &mut shapes);
+    y = legend(y + 14.0, subject(logs.iter().copied()), &mut shapes);
     (shapes, y)
 }
 
@@ -325,7 +330,7 @@ fn broken_rules(broken: &[&Fault], axis: Axis, y: f64, shapes: &mut Vec<Shape>) 
 /// Draws one log. Returns where the next part can begin.
 fn group(log: &History, axis: Axis, mut y: f64, shapes: &mut Vec<Shape>) -> f64 {
     let title = format!("What {} saw and did, from {}", log.title(), log.source);
-    let text = fitting(&format!("seen by {}", log.title()), LEFT - FONT);
+    let text = fitting(&format!("{} {}", log.subject.whose(), log.title()), LEFT - FONT);
     shapes.push(Shape::Text { x: 0.0, y: y + 27.0, class: "log", text, title });
     if let Some(daemon) = log.rows.get(&About::Daemon) {
         bars(log, axis, daemon, Sight::Runs, y, shapes);
@@ -336,6 +341,7 @@ fn group(log: &History, axis: Axis, mut y: f64, shapes: &mut Vec<Shape>) -> f64 
         let (region, name) = match about {
             About::Daemon => continue,
             About::Node(None, num) if log.own == Some(*num) => (None, format!("{}, itself", log.name(*num))),
+            About::Node(Some(resource), _) if log.subject == Subject::Resources => (None, resource.clone()),
             About::Node(region, num) => (region.as_ref(), log.name(*num)),
             About::Beats(region) => (Some(region), "own beats".into()),
             About::Volume(region) => (Some(region), "volume".into()),
@@ -360,7 +366,7 @@ fn group(log: &History, axis: Axis, mut y: f64, shapes: &mut Vec<Shape>) -> f64 
 
 /// Draws the spans of one state. Those too close to be told apart become one.
 fn bars(log: &History, axis: Axis, row: &VecDeque<Span>, state: Sight, top: f64, shapes: &mut Vec<Shape>) {
-    let (class, y, height, meaning) = look(state);
+    let (class, y, height, meaning) = look(state, log.subject);
     let y = top + y;
     let last = log.range.map_or(axis.to, |(_, last)| last);
     let mut before: Option<(f64, f64, u32, String)> = None;
@@ -507,13 +513,13 @@ fn words((sign, moment): (Sign, &Moment)) -> Option<String> {
 }
 
 /// Explains the kinds of shapes that are in the picture.
-fn legend(mut y: f64, shapes: &mut Vec<Shape>) -> f64 {
+fn legend(mut y: f64, subject: Subject, shapes: &mut Vec<Shape>) -> f64 {
     const SAMPLE: f64 = 18.0;
     let mut x = 0.0;
     let is = |test: &dyn Fn(&Shape) -> bool| shapes.iter().any(test);
     let mut items = Vec::new();
     for state in STATES {
-        let (class, _, height, meaning) = look(state);
+        let (class, _, height, meaning) = look(state, subject);
         if is(&|shape| matches!(shape, Shape::Bar { class: found, .. } if found == class)) {
             let (y, class, title) = (8.0 - height / 2.0, class.into(), String::new());
             items.push((Shape::Bar { x: 0.0, y, width: SAMPLE, height, class, title }, meaning));
@@ -706,7 +712,7 @@ mod tests {
                 "{sign:?}"
             );
         }
-        assert!(text(look(Sight::Held).3) && text(look(Sight::Late).3));
+        assert!([Sight::Held, Sight::Late].into_iter().all(|state| text(look(state, Subject::Nodes).3)));
     }
 
     #[test]

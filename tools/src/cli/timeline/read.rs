@@ -6,12 +6,18 @@ use std::io::{self, BufRead};
 use super::history::History;
 use super::line;
 use super::records::{self, Record};
+use super::subject::Subject;
 use super::time;
 use super::wrapped::{Found, Wrappings, is_frame, object_in};
 
 /// Reads to the end. The inner error says why there is nothing to show.
-pub(super) fn read(source: &str, input: impl BufRead + 'static) -> io::Result<Result<History, String>> {
+pub(super) fn read(
+    source: &str,
+    subject: Subject,
+    input: impl BufRead + 'static,
+) -> io::Result<Result<History, String>> {
     let mut history = History::new(source);
+    history.subject = subject;
     let (mut understood, mut broken, mut text, mut cut) = (0_u64, 0_u64, false, false);
     let (mut unreadable, mut local, mut foreign) = (None, None, false);
     let mut records = match records::open(input)? {
@@ -47,7 +53,7 @@ pub(super) fn read(source: &str, input: impl BufRead + 'static) -> io::Result<Re
                 Some(line) => {
                     is_known = true;
                     local = local.or(written.filter(|written| !time::has_offset(written)));
-                    history.add(line);
+                    history.add(subject.retell(line));
                 }
                 None => unreadable = unreadable.or(written.filter(|written| time::parse(written).is_none())),
             }
@@ -109,7 +115,7 @@ mod tests {
     const UP: &str = r#"{"event":{"time":"2026-01-01T00:00:01.000Z","edge":"up","node":{"name":"n1","num":1},"region":"R","text":"x"}}"#;
 
     fn read(bytes: &[u8]) -> Result<History, String> {
-        super::read("log", io::Cursor::new(bytes.to_vec())).unwrap()
+        super::read("log", Subject::Nodes, io::Cursor::new(bytes.to_vec())).unwrap()
     }
 
     #[test]
@@ -136,7 +142,8 @@ mod tests {
             let found = read(bytes).unwrap_err();
             assert!(found.starts_with(why), "{found}");
         }
-        let long = super::read("x", io::BufReader::new(io::repeat(b'x').take(1 << 26))).unwrap();
+        let long =
+            super::read("x", Subject::Nodes, io::BufReader::new(io::repeat(b'x').take(1 << 26))).unwrap();
         assert!(long.unwrap_err().starts_with(other));
     }
 

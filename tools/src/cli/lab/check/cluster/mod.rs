@@ -1,7 +1,7 @@
 //! `uo2cb lab check --pacemaker`: what would happen to somebody's own cluster if something fails.
 //!
-//! [`files`] reads corosync.conf and the CIB. [`plan`] makes them fit for a lab, by [`network`] and [`stand_in`]. [`scene`] plays a fault
-//! with the real Corosync and Pacemaker, and core judges it. [`causes`] finds the setting that explains a verdict, and the fault is played
+//! [`files`] reads corosync.conf and the CIB. [`plan`] makes them fit for a lab, by [`network`] and [`stand_in`]. [`play`] makes a lab
+//! for a fault, [`scene`] plays it there with the real Corosync and Pacemaker, and core judges it. [`causes`] finds the setting that explains a verdict, and the fault is played
 //! again without it.
 
 mod causes;
@@ -13,6 +13,7 @@ mod files;
 mod idle;
 mod network;
 mod plan;
+mod play;
 mod played;
 mod prepare;
 mod reports;
@@ -37,9 +38,9 @@ use uo2cb::protocol::{Checked, Hint, make};
 use self::causes::{Case, Cause};
 use self::files::{CIB, COROSYNC, Files};
 use self::plan::Plan;
+use self::play::{Outcome, Play};
 use self::played::{Played, Reason};
 use self::prepare::playable;
-use self::scene::{Outcome, Play};
 use self::screen::Screen;
 use self::words::{services, verdict};
 use super::faults::Kind;

@@ -5,7 +5,7 @@ use uo2cb::protocol::{BrokenRule, make};
 
 use super::super::faults::Kind;
 use super::plan::Plan;
-use super::scene::Outcome;
+use super::play::Outcome;
 use super::words::{both, name, title, verdict};
 
 /// What stands before lines that say more of a fault.

@@ -4,11 +4,11 @@ run=$LAB_RUN me=$LAB_NODE
 name=$OCF_RESOURCE_INSTANCE state=/run/resource.$OCF_RESOURCE_INSTANCE
 plain=${name%%:*}
 region=$name
-[ ${#name} -le 32 ] || region=${name:0:15}...${name: -14}
-own=$LAB_TREE/heartbeat/$region/$HOSTNAME
+[ ${#name} -le 31 ] || region=${name:0:14}...${name: -14}
+own=$LAB_TREE/heartbeat/${OCF_RESKEY_lab_promotable:++}$region/$HOSTNAME
 say() {
     echo "$EPOCHREALTIME $me $1 $name" >>"$run/events"
-    # For the picture: the node is up in a region with the name of the resource.
+    # For the picture: the node is up in a region with the name of the resource; with a + before it, as promoted.
     case $1 in
     up) [ -n "$OCF_RESKEY_lab_promotable" ] || link ;;
     promoted) link ;;

@@ -1,4 +1,4 @@
-//! Plays one fault: somebody's cluster boots in a lab, the fault comes and lasts until nothing is left to do, and all is well again.
+//! What happens in the lab of a play: somebody's cluster boots, the fault comes and lasts until nothing is left to do, and all is well again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,21 +9,19 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use uo2cb::control::shown;
-use uo2cb::core::judge::service::{Breach, Event, Fault, Judge};
+use uo2cb::core::judge::service::{Event, Fault, Judge};
 use uo2cb::core::{self, NodeNum};
 use uo2cb::protocol::{self, Broken, Cables, FaultKind, make};
 
 use super::super::faults::Kind;
-use super::super::left::{PAGE, output};
-use super::super::options::Check;
-use super::super::player::command;
+use super::super::left::output;
 use super::super::said::error_in;
 use super::super::stack::{Stack, Start};
-use super::plan::{GATHER, Plan};
-use super::prepare::{own_cluster, prepare};
+use super::plan::GATHER;
+use super::play::{Outcome, Play};
+use super::prepare::own_cluster;
 use super::reports::{self, Calm};
-use super::screen::Screen;
-use super::words::{happening, title, verdict};
+use super::words::{happening, verdict};
 use crate::cli::lab::folder::Folder;
 use crate::cli::lab::order::{Follow, LabRequest, Order, Planned, Seen, ask, tell};
 use crate::cli::toolbox::{Fail, waited};
@@ -39,106 +37,15 @@ const REST: Duration = Duration::from_secs(90);
 const BUSY: u32 = 4;
 /// A cluster that has tried so often to stop a resource would go on like that.
 const TRIES: usize = 20;
-/// So often a fault is played if the lab itself fails.
-const PLAYS: usize = 3;
 /// Watchdogs reset a machine that stands still after this time.
 const WATCHDOG: Duration = Duration::from_secs(5);
 /// How long a machine takes at least to boot.
 const BOOT: Duration = Duration::from_secs(8);
 
-/// What is to be played.
-#[derive(Clone, Copy)]
-pub(super) struct Play<'a> {
-    pub(super) check: &'a Check,
-    pub(super) screen: &'a Screen,
-    pub(super) plan: &'a Plan,
-    pub(super) fault: Kind,
-    /// That of its folder.
-    pub(super) name: &'a str,
-}
-
-/// What has come of a play.
-#[derive(Default)]
-pub(super) struct Outcome {
-    /// Everything that was wrong, the worst first.
-    pub(super) breaches: Vec<Breach>,
-    /// When the fault came, after the beginning.
-    pub(super) at: Duration,
-    /// The node that it has hit, and the resource that has failed, by their places.
-    pub(super) hit: usize,
-    pub(super) victim: Option<usize>,
-    /// In how many of 100 such faults both nodes die, if that is left to chance.
-    pub(super) chance: Option<f64>,
-    /// The resources that were never active.
-    pub(super) never: Vec<usize>,
-    pub(super) fences: usize,
-    /// How long a service was away.
-    pub(super) away: Duration,
-    pub(super) took: Duration,
-}
-
-impl Play<'_> {
-    pub(super) fn run(self) -> Result<Outcome, Fail> {
-        (0..PLAYS).find_map(|_| self.once().transpose()).unwrap_or_else(|| {
-            let why = "the nodes lost each other without a fault: this machine is too busy for their token; try --jobs 1";
-            Err(Fail::new(format!("{}, {PLAYS} times: {why}", self.name)))
-        })
-    }
-
-    /// None: more has happened than the fault, so nothing can be said of it.
-    fn once(self) -> Result<Option<Outcome>, Fail> {
-        let Self { check, plan, fault, .. } = self;
-        check.go_on()?;
-        let place = check.output.join(self.name);
-        let failed = |error: std::io::Error| Fail::at(&place, error);
-        // Only what an earlier play has left.
-        if place.join("node.sh").exists() {
-            fs::remove_dir_all(&place).map_err(failed)?;
-        }
-        if fs::read_dir(&place).is_ok_and(|mut found| found.next().is_some()) {
-            return Err(Fail::at(&place, "has other things in it; choose another folder with --output"));
-        }
-        fs::create_dir_all(place.join("fail")).map_err(failed)?;
-        let dir = fs::canonicalize(&place).map_err(failed)?;
-        prepare(plan, fault, &dir)?;
-        let (lab, mut names) = (dir.join("lab"), plan.nodes().to_vec());
-        names.extend(plan.network.quorum_device.then(|| "quorum-device".to_owned()));
-        let up = format!(
-            "up --mode user --net namespaces --die-with-parent --nodes {} --names {}",
-            names.len(),
-            names.join(",")
-        );
-        command(&lab, &up.split(' ').collect::<Vec<_>>())?;
-        // The stacks end with their lab, so the scene stays until then.
-        let mut scene = Scene::new(self, &dir, &lab);
-        let played = match &mut scene {
-            Ok(scene) => scene.run(),
-            Err(fail) => Err(Fail::new(&fail.message)),
-        };
-        let is_right = played.as_ref().is_ok_and(|outcome| outcome.breaches.is_empty());
-        let is_void = scene.as_ref().is_ok_and(|scene| scene.is_void);
-        if is_void || !check.keep && (is_right || played.is_err() && check.go_on().is_err()) {
-            command(&lab, &["down"])?;
-            fs::remove_dir_all(&dir).map_err(failed)?;
-        } else {
-            let what = played
-                .as_ref()
-                .map_or_else(|_| self.name.into(), |one| title(fault, plan, one.hit, one.victim));
-            let (page, run) = (
-                dir.join(PAGE),
-                format!("{what} (a bar is a resource that is active, or promoted, on that node)"),
-            );
-            command(&lab, &["down", "--keep", "--timeline", &page.to_string_lossy(), "--run", &run])?;
-            fs::remove_file(dir.join("uo2cb")).map_err(failed)?;
-        }
-        if is_void { Ok(None) } else { played.map(Some) }
-    }
-}
-
 /// Nodes that hear each other.
 type Group = BTreeSet<u8>;
 
-struct Scene<'a> {
+pub(super) struct Scene<'a> {
     play: Play<'a>,
     dir: &'a Path,
     folder: Folder,
@@ -159,12 +66,12 @@ struct Scene<'a> {
     /// Pacemaker has been ready on a node.
     is_up: bool,
     /// The lab has got no processor for so long that Corosync has noticed it.
-    is_void: bool,
+    pub(super) is_void: bool,
     outcome: Outcome,
 }
 
 impl<'a> Scene<'a> {
-    fn new(play: Play<'a>, dir: &'a Path, lab: &Path) -> Result<Self, Fail> {
+    pub(super) fn new(play: Play<'a>, dir: &'a Path, lab: &Path) -> Result<Self, Fail> {
         let folder = Folder::open(lab)?;
         let mut scene = Self {
             play,
@@ -194,7 +101,7 @@ impl<'a> Scene<'a> {
         (1..=self.play.plan.nodes().len() as u8).collect()
     }
 
-    fn run(&mut self) -> Result<Outcome, Fail> {
+    pub(super) fn run(&mut self) -> Result<Outcome, Fail> {
         let (plan, all) = (self.play.plan, [self.all()]);
         let (mut hit, mut rests) = (1, true);
         if self.play.fault == Kind::Cold {

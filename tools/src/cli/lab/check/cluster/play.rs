@@ -1,0 +1,109 @@
+//! One fault, from an empty folder to its outcome: makes the lab for it, and removes that again or leaves it with its timeline.
+
+use std::fs;
+use std::time::Duration;
+
+use uo2cb::core::judge::service::Breach;
+
+use super::super::faults::Kind;
+use super::super::left::PAGE;
+use super::super::options::Check;
+use super::super::player::command;
+use super::plan::Plan;
+use super::prepare::prepare;
+use super::scene::Scene;
+use super::screen::Screen;
+use super::words::title;
+use crate::cli::toolbox::Fail;
+
+/// So often a fault is played if the lab itself fails.
+const PLAYS: usize = 3;
+
+/// What is to be played.
+#[derive(Clone, Copy)]
+pub(super) struct Play<'a> {
+    pub(super) check: &'a Check,
+    pub(super) screen: &'a Screen,
+    pub(super) plan: &'a Plan,
+    pub(super) fault: Kind,
+    /// That of its folder.
+    pub(super) name: &'a str,
+}
+
+/// What has come of a play.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// Everything that was wrong, the worst first.
+    pub(super) breaches: Vec<Breach>,
+    /// When the fault came, after the beginning.
+    pub(super) at: Duration,
+    /// The node that it has hit, and the resource that has failed, by their places.
+    pub(super) hit: usize,
+    pub(super) victim: Option<usize>,
+    /// In how many of 100 such faults both nodes die, if that is left to chance.
+    pub(super) chance: Option<f64>,
+    /// The resources that were never active.
+    pub(super) never: Vec<usize>,
+    pub(super) fences: usize,
+    /// How long a service was away.
+    pub(super) away: Duration,
+    pub(super) took: Duration,
+}
+
+impl Play<'_> {
+    pub(super) fn run(self) -> Result<Outcome, Fail> {
+        (0..PLAYS).find_map(|_| self.once().transpose()).unwrap_or_else(|| {
+            let why = "the nodes lost each other without a fault: this machine is too busy for their token; try --jobs 1";
+            Err(Fail::new(format!("{}, {PLAYS} times: {why}", self.name)))
+        })
+    }
+
+    /// None: more has happened than the fault, so nothing can be said of it.
+    fn once(self) -> Result<Option<Outcome>, Fail> {
+        let Self { check, plan, fault, .. } = self;
+        check.go_on()?;
+        let place = check.output.join(self.name);
+        let failed = |error: std::io::Error| Fail::at(&place, error);
+        // Only what an earlier play has left.
+        if place.join("node.sh").exists() {
+            fs::remove_dir_all(&place).map_err(failed)?;
+        }
+        if fs::read_dir(&place).is_ok_and(|mut found| found.next().is_some()) {
+            return Err(Fail::at(&place, "has other things in it; choose another folder with --output"));
+        }
+        fs::create_dir_all(place.join("fail")).map_err(failed)?;
+        let dir = fs::canonicalize(&place).map_err(failed)?;
+        prepare(plan, fault, &dir)?;
+        let (lab, mut names) = (dir.join("lab"), plan.nodes().to_vec());
+        names.extend(plan.network.quorum_device.then(|| "quorum-device".to_owned()));
+        let up = format!(
+            "up --mode user --net namespaces --die-with-parent --nodes {} --names {}",
+            names.len(),
+            names.join(",")
+        );
+        command(&lab, &up.split(' ').collect::<Vec<_>>())?;
+        // The stacks end with their lab, so the scene stays until then.
+        let mut scene = Scene::new(self, &dir, &lab);
+        let played = match &mut scene {
+            Ok(scene) => scene.run(),
+            Err(fail) => Err(Fail::new(&fail.message)),
+        };
+        let is_right = played.as_ref().is_ok_and(|outcome| outcome.breaches.is_empty());
+        let is_void = scene.as_ref().is_ok_and(|scene| scene.is_void);
+        if is_void || !check.keep && (is_right || played.is_err() && check.go_on().is_err()) {
+            command(&lab, &["down"])?;
+            fs::remove_dir_all(&dir).map_err(failed)?;
+        } else {
+            let what = played
+                .as_ref()
+                .map_or_else(|_| self.name.into(), |one| title(fault, plan, one.hit, one.victim));
+            let page = dir.join(PAGE);
+            command(
+                &lab,
+                &["down", "--keep", "--resources", "--timeline", &page.to_string_lossy(), "--run", &what],
+            )?;
+            fs::remove_file(dir.join("uo2cb")).map_err(failed)?;
+        }
+        if is_void { Ok(None) } else { played.map(Some) }
+    }
+}
