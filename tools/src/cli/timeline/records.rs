@@ -4,6 +4,8 @@
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
+use crate::cli::toolbox::saved;
+
 /// A longer object is none, but those in it are.
 const LONGEST: usize = 4 << 20;
 /// So much is kept of a line without an object.
@@ -30,17 +32,12 @@ pub(super) fn open(
 ) -> io::Result<Result<Records<Box<dyn BufRead>>, &'static str>> {
     let mut first = Vec::new();
     input.by_ref().take(2).read_to_end(&mut first)?;
-    let units: fn([u8; 2]) -> u16 = match first[..] {
-        [0x1f, 0x8b] => return Ok(Err("gunzip")),
-        [0x28, 0xb5] => return Ok(Err("unzstd")),
-        [0xfd, b'7'] => return Ok(Err("unxz")),
-        [b'B', b'Z'] => return Ok(Err("bunzip2")),
-        [0xff, 0xfe] | [1..=0x7f, 0] => u16::from_le_bytes,
-        [0xfe, 0xff] | [0, 1..=0x7f] => u16::from_be_bytes,
-        _ => {
-            let whole = Joined::new(Cursor::new(first).chain(input));
-            return Ok(Ok(Records::new(Box::new(BufReader::new(whole)))));
-        }
+    if let Some(program) = saved::packed_for(&first) {
+        return Ok(Err(program));
+    }
+    let Some(units) = saved::byte_order(&first) else {
+        let whole = Joined::new(Cursor::new(first).chain(input));
+        return Ok(Ok(Records::new(Box::new(BufReader::new(whole)))));
     };
     let mut bytes = Cursor::new(first).chain(input).bytes().map_while(Result::ok);
     let units = std::iter::from_fn(move || Some(units([bytes.next()?, bytes.next()?])));

@@ -11,6 +11,7 @@ pub(crate) mod own;
 mod progress;
 pub(crate) mod ready;
 pub(crate) mod requests;
+pub(crate) mod saved;
 pub(crate) mod signals;
 pub(crate) mod slots;
 pub(crate) mod watcher;

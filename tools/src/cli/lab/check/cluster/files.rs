@@ -10,8 +10,8 @@ use uo2cb::control::shown;
 use super::cib::{Cib, Setting, line};
 use super::conf::Section;
 use super::edits::line_ends;
-use crate::cli::toolbox::Fail;
 use crate::cli::toolbox::arguments::quoted;
+use crate::cli::toolbox::{Fail, saved};
 
 /// Where they are on a node of a cluster.
 pub(super) const COROSYNC: &str = "/etc/corosync/corosync.conf";
@@ -164,15 +164,9 @@ fn read(path: &Path) -> Result<String, Fail> {
         }
         _ => Fail::at(path, error),
     })?;
-    let compressed = match bytes[..] {
-        [0x1f, 0x8b, ..] => Some("gunzip -k"),
-        [b'B', b'Z', b'h', ..] => Some("bunzip2 -k"),
-        [0xfd, b'7', b'z', ..] => Some("unxz -k"),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Some("unzstd"),
-        _ => None,
-    };
+    let compressed = saved::packed_for(&bytes);
     let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| name(path).contains(end));
-    let unpack = |what, how, then| {
+    let unpack = |what, how: &str, then| {
         Err(Fail::at(path, format!("{what}: unpack it with `{how} {}`{then}", quoted([path]))))
     };
     if bytes.get(257..262) == Some(b"ustar") || is_tar && compressed.is_some() {
@@ -180,22 +174,20 @@ fn read(path: &Path) -> Result<String, Fail> {
     } else if bytes.starts_with(b"PK\x03\x04") {
         return unpack("an archive", "unzip", format!(", and {BOTH}"));
     } else if let Some(how) = compressed {
-        return unpack("compressed", how, String::new());
+        return unpack("compressed", &format!("{how} -k"), String::new());
     } else if bytes.len() as u64 > LONGEST << 20 {
         return Err(Fail::at(
             path,
             format!("is longer than {LONGEST} MiB; `pcs cluster cib --config` leaves out the status"),
         ));
     }
-    let units = |of: fn([u8; 2]) -> u16| {
-        let units: Vec<_> = bytes.chunks_exact(2).map(|pair| of([pair[0], pair[1]])).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => units(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => units(u16::from_be_bytes),
+    let text = match saved::byte_order(&bytes) {
+        Some(unit) => {
+            let units: Vec<_> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+            String::from_utf16_lossy(&units)
+        }
         // What is no UTF-8 is mostly Latin-1, in comments.
-        _ => String::from_utf8(bytes)
+        None => String::from_utf8(bytes)
             .unwrap_or_else(|other| other.as_bytes().iter().copied().map(char::from).collect()),
     };
     let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\0', '\x1a']);
