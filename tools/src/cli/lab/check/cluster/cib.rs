@@ -212,18 +212,29 @@ pub(super) fn score(text: &str) -> i64 {
     number.clamp(-INFINITY, INFINITY)
 }
 
-/// `15`, `15s`, `1500ms`, `2min`, `PT15S`
+/// `15`, `2.5`, `15s`, `1500ms`, `2min`, `PT1M30S`
 pub(super) fn seconds(text: &str) -> f64 {
-    let text = text.trim().trim_start_matches("PT").to_lowercase();
-    let (number, unit) = text.split_at(text.find(|char: char| !char.is_ascii_digit()).unwrap_or(text.len()));
-    f64::from(number.parse().unwrap_or(0_u32))
-        * match unit.trim() {
-            "us" | "usec" => 0.000_001,
-            "ms" | "msec" => 0.001,
-            "m" | "min" => 60.0,
-            "h" | "hr" => 3_600.0,
-            _ => 1.0,
-        }
+    let is_digit = |char: char| char.is_ascii_digit() || char == '.';
+    let text = text.trim().to_lowercase();
+    // Only ISO 8601 has several parts.
+    let (text, parts) = text.strip_prefix('p').map_or((&*text, 1), |rest| (rest.trim_start_matches('t'), 4));
+    if !text.starts_with(is_digit) {
+        return 0.0;
+    }
+    let numbers = text.split(|char| !is_digit(char)).filter(|number| !number.is_empty());
+    let mut units = text.split(is_digit).filter(|unit| !unit.is_empty());
+    let part = |number: &str| {
+        number.parse().unwrap_or(0.0_f64).min(f64::from(u32::MAX))
+            * match units.next().unwrap_or_default().trim() {
+                "us" | "usec" => 0.000_001,
+                "ms" | "msec" => 0.001,
+                "m" | "min" => 60.0,
+                "h" | "hr" => 3_600.0,
+                "d" | "dt" => 86_400.0,
+                _ => 1.0,
+            }
+    };
+    numbers.take(parts).map(part).sum()
 }
 
 #[cfg(test)]
@@ -277,6 +288,7 @@ mod tests {
             ["15", "15s", "1500ms", "2 min", "PT15S", "x"].map(seconds),
             [15., 15., 1.5, 120., 15., 0.]
         );
+        assert_eq!(["2.5", "PT1M30S", "P0DT0H1M", "-1", "pg1", ""].map(seconds), [2.5, 90., 60., 0., 0., 0.]);
         assert_eq!(
             ["-INFINITY", "+infinity", "-2000000", "5"].map(score),
             [-INFINITY, INFINITY, -INFINITY, 5]
