@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
-use common::{World, ok};
+use common::{World, fails, ok};
 use uo2cb_test_support::port::reserve;
 
 /// Names of regions, what `status --json` calls them, and how people read them.
@@ -27,8 +27,17 @@ const NAMES: [(&[u8], &str, &str); 5] = [
 fn a_name_means_the_same_everywhere() {
     let Some(world) = World::mountable() else { return };
     world.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
-    for (name, listed, _) in NAMES {
+    for (name, listed, shown) in NAMES {
         let name = OsStr::from_bytes(name);
+        for name in [name, OsStr::new(listed)] {
+            fails(
+                world.command("wait steady --timeout 0").arg(name),
+                1,
+                &format!("there is no region {shown}"),
+            );
+            fails(world.command("wait --timeout 0 up").arg(name), 1, &format!("there is no node {shown}"));
+            fails(world.command("hold").arg(name), 1, &format!("region {shown}"));
+        }
         fs::create_dir(world.at("cluster/c/heartbeat").join(name)).unwrap();
         ok(world.command("wait steady --timeout 0").arg(name));
         ok(world.command("wait down n1 --timeout 0").arg(name));

@@ -10,7 +10,6 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde::Deserialize;
 use serde_json::json;
 use uo2cb::control::{Client, Failure};
-use uo2cb::core::printable;
 use uo2cb::protocol::{Event, Line, NodeRef, Request, Up, make};
 
 use super::status::{listed, named};
@@ -67,7 +66,7 @@ impl Watch {
 impl Hold {
     pub(crate) fn run(self) -> Result<(), Fail> {
         let request = Request::Hold { region: (&self.region).into(), priority: self.priority };
-        let label = format!("hold {}: ", printable(self.region.as_bytes()));
+        let label = format!("hold {}: ", arguments::said(&self.region));
         stream(&self.which, &request, self.json, &label)
             .map_err(|fail| Fail { message: format!("{label}{}", fail.message), ..fail })
     }

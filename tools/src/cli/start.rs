@@ -14,7 +14,7 @@ use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb::Refusal;
 use uo2cb::control::{Client, choose, shown};
-use uo2cb::core::{printable, unprintable};
+use uo2cb::core::unprintable;
 use uo2cb::protocol::{self, Region, Started, Status, Time, View, make};
 
 use super::status;
@@ -69,7 +69,7 @@ impl Start {
                 text: told.to_owned(),
             })));
         } else if result.is_ok() {
-            let region = printable(self.region.as_bytes());
+            let region = arguments::said(&self.region);
             say(&format!("region {region} is steady after {:.1} s\n", after.as_secs_f64()));
         }
         result

@@ -8,7 +8,6 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use uo2cb::control::running;
-use uo2cb::core::printable;
 use uo2cb::protocol::{Cluster, Event, Peer, PeerPhase, RegionPhase, Status, Waited, Word, make};
 
 use super::follow::ended;
@@ -278,7 +277,7 @@ impl fmt::Display for Condition {
         let (node, region) = self.names();
         f.write_str(first)?;
         let words = [state.as_deref(), node, region].into_iter().flatten();
-        words.map(|word| printable(word.as_bytes())).try_for_each(|word| write!(f, " {word}"))
+        words.map(arguments::said).try_for_each(|word| write!(f, " {word}"))
     }
 }
 
@@ -329,11 +328,11 @@ impl Condition {
             let found = named.or_else(meant);
             found
                 .map(|node| node.name.as_str())
-                .ok_or_else(|| format!("there is no node {}", printable(wanted.as_bytes())))
+                .ok_or_else(|| format!("there is no node {}", arguments::said(wanted)))
         };
         let place = |name: &str| {
             let found = arguments::called(&status.regions, |region| &region.name, name);
-            found.ok_or_else(|| format!("there is no region {}", printable(name.as_bytes())))
+            found.ok_or_else(|| format!("there is no region {}", arguments::said(name)))
         };
         let (holds, how) = match self {
             Self::Up(NodeIn { node, region }) | Self::Down(NodeIn { node, region }) => {
@@ -349,7 +348,7 @@ impl Condition {
                 });
                 let is_up = regions.flat_map(|region| &region.up).any(|up| up.name == node);
                 let not = if is_up { "" } else { "not " };
-                let name = region.as_ref().map(|region| printable(region.as_bytes()));
+                let name = region.as_deref().map(arguments::said);
                 let place = name.map_or_else(String::new, |region| format!(" in region {region}"));
                 (is_up == wanted, format!("{node} is {not}up{place}"))
             }

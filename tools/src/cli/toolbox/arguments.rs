@@ -102,6 +102,11 @@ pub(crate) fn node() -> impl TypedValueParser<Value = String> {
         .map(|name| name.into_string().unwrap_or_else(|other| printable(other.as_bytes())))
 }
 
+/// A name from [`node`] or [`region`] for people. It may be escaped already, and must not be twice.
+pub(crate) fn said(name: &str) -> String {
+    printable(&unprintable(name))
+}
+
 /// Is this what a status calls something of that name? Names are escaped there where that is necessary. What somebody has copied
 /// from there is meant, too.
 pub(crate) fn is_called(listed: &str, wanted: &str) -> bool {

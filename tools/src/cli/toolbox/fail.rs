@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use uo2cb::Error;
 use uo2cb::control::{Failure, shown};
-use uo2cb::core::{printable, visible};
+use uo2cb::core::visible;
 
 /// An error that ends the command: a line for the user, and the exit status.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Fail {
 
     /// Says in the message which region this is about.
     pub(crate) fn of(self, region: &str) -> Self {
-        Self { message: format!("region {}: {}", printable(region.as_bytes()), self.message), ..self }
+        Self { message: format!("region {}: {}", super::arguments::said(region), self.message), ..self }
     }
 }
 
