@@ -30,6 +30,7 @@ const FEW: usize = 4;
 /// The cluster that a node begins with.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "A cluster to begin with")]
+#[allow(rustdoc::broken_intra_doc_links, reason = "the brackets are for --help")]
 pub(crate) struct Setup {
     /// Set up a cluster of these nodes: NAME[:NUMBER]=ADDRESS[:PORT],...
     ///

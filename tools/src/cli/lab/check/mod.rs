@@ -1,8 +1,8 @@
 //! `uo2cb lab check`: plays faults against a user's cluster stack, and says which rule it breaks.
 //!
 //! [`faults`] makes them from a seed. A run is that of a lab, whose keeper makes the faults at their times and has the judge; [`player`]
-//! starts the [`stack`] on each node and follows what the keeper sees. [`runs`] plays many of them, and [`shrink`] finds out which faults
-//! are enough.
+//! starts the [`stack`] on each node and follows what the keeper sees. [`runs`] plays many of them, and [`mod@shrink`] finds out which
+//! faults are enough.
 
 mod cluster;
 mod consumer;
