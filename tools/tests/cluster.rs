@@ -136,6 +136,21 @@ fn without_fencing_a_service_runs_twice_also_for_an_ordinary_user() {
 }
 
 #[test]
+fn quorum_without_fencing_is_not_saved_by_a_quick_stop() {
+    let Some(labs) = labs(false) else { return };
+    let off =
+        CIB.replace("name=\"stonith-enabled\" value=\"true\"", "name=\"stonith-enabled\" value=\"false\"");
+    // The node with the service loses its quorum, and stops it while the other one starts it.
+    let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
+    assert_ne!(conf, CONF);
+    let (status, said, errors) = check(&labs, [&conf, &off], "--faults cut --no-shrink --json");
+    assert_eq!(status, Some(1), "{said}{errors}");
+    let checked: Checked = serde_json::from_str(&said).unwrap();
+    // Two stops of a second each could not overlap for so long.
+    assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{said}");
+}
+
+#[test]
 fn what_cannot_be_played_is_refused_at_once() {
     let Some(labs) = labs(false) else { return };
     fs::write(labs.at("corosync.conf"), CONF).unwrap();

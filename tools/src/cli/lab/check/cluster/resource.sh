@@ -17,6 +17,17 @@ say() {
 }
 link() { mkdir -p "${own%/*}" && ln -s "$LAB_TREE/node/$HOSTNAME" "$own"; } 2>/dev/null
 fails() { [ -e "$run/fail/$1.$plain.$me" ]; }
+# A real stop takes its time. If nothing makes the others wait for it, that of a node which is cut off takes 10 s more, within half its
+# timeout: else it would be chance whether they take over sooner.
+ends() {
+    local slow=$run/fail/slow.$me end
+    if [ -n "$OCF_RESKEY_lab_hasty" ] && [ -e "$slow" ]; then
+        echo $((EPOCHSECONDS + 10)) >>"$slow"
+        read -r end <"$slow" # the first one counts for all
+        while ((EPOCHSECONDS < end && SECONDS + 1 < ${OCF_RESKEY_CRM_meta_timeout:-20000} / 2000)); do sleep 0.5; done
+    fi
+    sleep 1
+}
 case $1 in
 start)
     [ -z "$OCF_RESKEY_lab_refuses" ] || exit 6
@@ -27,10 +38,10 @@ start)
     [ -z "$OCF_RESKEY_lab_promotable" ] || crm_attribute --promotion -l reboot -v 10 2>/dev/null || crm_master -l reboot -v 10
     ;;
 promote) echo promoted >"$state"; say promoted ;;
-demote) [ ! -e "$state" ] || { sleep 1; echo started >"$state"; say demoted; } ;;
+demote) [ ! -e "$state" ] || { ends; echo started >"$state"; say demoted; } ;;
 stop)
     fails stop && { say stuck; exit 1; }
-    [ ! -e "$state" ] || { sleep 1; rm -f "$state"; say down; } # a real one takes its time
+    [ ! -e "$state" ] || { ends; rm -f "$state"; say down; }
     ;;
 monitor)
     fails monitor && [ -e "$state" ] && exit 1

@@ -395,6 +395,7 @@ impl<'a> Scene<'a> {
                 Ok(vec![others])
             }
             Kind::Cut | Kind::Cold => {
+                self.mark(&format!("fail/slow.n{hit}"), "")?;
                 ask(&self.folder, LabRequest::Cut(cables)).map(|_| vec![[hit].into(), others])
             }
             Kind::Daemon => {

@@ -165,6 +165,9 @@ impl Lab<'_> {
         if refuses(cib, primitive) {
             more.push(("lab_refuses", "1".to_owned()));
         }
+        if !cib.has_fences() || cib.hasty(primitive).is_some() {
+            more.push(("lab_hasty", "1".to_owned()));
+        }
         if cib.is_promotable(primitive) {
             more.push(("lab_promotable", "1".to_owned()));
         }
