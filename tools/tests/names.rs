@@ -87,3 +87,31 @@ fn nothing_is_hidden_in_what_is_printed() {
     }
     ok(world.command("umount").arg(&folder));
 }
+
+/// A disk that is a file may be called anything, too.
+#[test]
+fn the_name_of_a_disk_makes_no_line_of_its_own() {
+    let Some(world) = World::mountable() else { return };
+    let disk = "a\\b\nforged";
+    ok(world.command("format --slots 3").arg(disk));
+    let mount = |folder: &str, node: &str| {
+        let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2:{}", reserve(), reserve());
+        let mut mount = world.command(&format!("mount {folder} --nodes {nodes}"));
+        mount.args(["--local", node, "--log", "log", "--region", &format!("R={disk}")]);
+        mount
+    };
+    ok(&mut mount("config", "n1"));
+    let listed = world.status().regions.remove(0).disk.unwrap();
+    assert_eq!(listed.device, "a\\\\b\\nforged");
+    assert!(listed.path.unwrap().ends_with("/a\\\\b\\nforged"));
+    let again = world.command("start R").arg(disk).output().unwrap();
+    let same_slots = world.command("start S").arg(disk).output().unwrap();
+    // The node that uses the disk is found by the path in its status.
+    fs::create_dir(world.path("other")).unwrap();
+    let other = mount("other", "n2").output().unwrap();
+    assert!(common::text(&other.stderr).contains("is at 127.0.0.1:"), "{other:?}");
+    let refused = [again, same_slots, other].map(|output| common::text(&output.stderr));
+    for text in refused.into_iter().chain([world.ok("status"), world.read("log")]) {
+        assert!(text.contains("\\nforged") && !text.contains("\nforged"), "{text}");
+    }
+}

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
-use common::{World, fails, kill, not_run, ok, text, tree, until};
+use common::{World, kill, not_run, ok, text, tree, until};
 use uo2cb::protocol::{Dump, RegionPhase, Started, Status};
 use uo2cb_test_support::port::reserve;
 
@@ -65,10 +65,11 @@ fn how_far_it_is_and_that_it_is_steady() {
 /// lead there, whatever the file is called.
 #[test]
 fn slots_have_one_region() {
-    const TAKEN: &str = "another region of this node has slots in the same place: R, on disk";
+    const TAKEN: &str = "uo2cb: region S: another region of this node has slots in the same place: R";
+    const ON: &str = ", on disk\\n\u{fffd}";
     let Some(world) = World::mountable() else { return };
     let at = |name: &OsStr| world.path(name);
-    let odd = OsStr::from_bytes(b"disk-\xff");
+    let odd = OsStr::from_bytes(b"disk\n\xff");
     world.ok("format shared --slots 9");
     fs::rename(at("shared".as_ref()), at(odd)).unwrap();
     fs::hard_link(at(odd), at("again".as_ref())).unwrap();
@@ -81,14 +82,14 @@ fn slots_have_one_region() {
     };
     let output = mount(&[&region(b"R"), "S=again".as_ref()]).output().unwrap();
     // Both start at the same time, so the device of the first one may be known already.
-    let said = text(&output.stderr).replace(", on disk-\\xFF", "");
-    let taken = "uo2cb: region S: another region of this node has slots in the same place: R (EBUSY)\n";
-    assert_eq!((output.status.code(), said.as_str()), (Some(1), taken));
+    let said = text(&output.stderr).replace(ON, "");
+    assert_eq!((output.status.code(), said), (Some(1), format!("{TAKEN} (EBUSY)\n")));
     ok(&mut mount(&[&region(b"R")]));
     // Room for more beside it.
     fs::File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
     for path in [odd, "again".as_ref()] {
-        fails(world.command("start S").arg(path), 1, TAKEN);
+        let output = world.command("start S").arg(path).output().unwrap();
+        assert_eq!((output.status.code(), text(&output.stderr)), (Some(1), format!("{TAKEN}{ON} (EBUSY)\n")));
         assert!(!world.at("cluster/c/heartbeat/S").exists());
     }
 }

@@ -352,7 +352,7 @@ fn last_fence(place: &Path) -> String {
     let is_meant = |one: &Fenced| one.time > since && one.place == *place;
     let last = records.filter(is_meant).max_by(|one, other| one.time.cmp(&other.time));
     last.map_or_else(String::new, |last| {
-        format!("; the one at {} was fenced at {}: {}", last.place, last.time, last.reason())
+        format!("; the one at {} was fenced at {}: {}", shown(last.place.as_ref()), last.time, last.reason())
     })
 }
 

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use uo2cb::control::{Client, shown, sockets, sockets_in};
 use uo2cb::core::heartbeat::disk::{Found, PERIOD};
+use uo2cb::core::unprintable;
 use uo2cb::protocol::{Disk, Status};
 use uo2cb::utc;
 use uo2cb_blockio::DirectFile;
@@ -130,8 +131,9 @@ impl Slots<'_> {
             };
             let ours = ends(self.area.start_block, self.area.block_bytes, self.area.blocks);
             let theirs = ends(disk.start_block, disk.block_bytes, disk.blocks);
+            let path = disk.path.as_deref().map(unprintable);
             let same =
-                disk.path.as_ref().is_some_and(|path| identity(Path::new(path)) == identity(self.path));
+                path.is_some_and(|path| identity(OsStr::from_bytes(&path).as_ref()) == identity(self.path));
             same && ours.0 < theirs.1 && theirs.0 < ours.1
         };
         if !status.regions.iter().filter_map(|region| region.disk.as_deref()).any(is_here) {

@@ -7,7 +7,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_blockio::{Device, DirectFile, Holder, Info, Kind, OpenError, read_any};
 use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
 use uo2cb_core::ocfs2::{AreaError, Uuid, volume_uuid};
-use uo2cb_core::{Errno, Name, Refusal};
+use uo2cb_core::{Errno, Name, Refusal, printable};
 use uo2cb_fusefs::procfs::proc_is_own;
 
 use super::super::notes::Notes;
@@ -76,10 +76,15 @@ pub(super) fn device(
     if !file.info().direct {
         notes.warn(&format!(
             "{}: no direct I/O on this file: nodes on other machines would not see the beats in time",
-            file.info().name
+            name(file.info())
         ));
     }
     Ok((Arc::new(file), opening))
+}
+
+/// What a device is called in messages, in a status and in `dev`. The name of a file may have anything in it, even an end of line.
+pub(super) fn name(device: &Info) -> String {
+    printable(device.name.as_bytes())
 }
 
 /// A region that is named after a volume belongs on that volume, and on no other: device names differ between machines. What is no
@@ -97,7 +102,7 @@ pub(super) fn is_of_volume(device: &dyn Device, region: &Name) -> Result<(), Ref
 /// What the engine needs to know about a device. `pid` is the thread id of the heartbeat thread.
 pub(super) fn info(device: &Info, generation: u64, pid: u32) -> DiskInfo {
     DiskInfo {
-        name: device.name.clone(),
+        name: name(device),
         sector_bytes: device.sector_bytes,
         regular_file: device.kind != Kind::Block,
         generation,

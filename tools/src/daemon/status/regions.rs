@@ -9,6 +9,7 @@ use uo2cb_core::{DiskPhase, Errno, Instant, NodeNum, RegionStatus, printable};
 use uo2cb_protocol::{Disk, Failure, Member, OtherDeadTime, Region, RegionPhase, make};
 
 use super::ms;
+use crate::control::shown;
 use crate::daemon::clock::utc;
 use crate::daemon::monitor::Monitor;
 
@@ -67,10 +68,10 @@ fn word(phase: DiskPhase, disk: Option<&DiskStatus>, now: Instant) -> RegionPhas
 
 /// Splits the kernel's text for an open file into its path and whether it was deleted. Asks no file system, which may hang.
 fn split_place(place: &Path) -> (String, bool) {
-    let text = place.to_string_lossy();
+    let text = shown(place);
     match text.strip_suffix(" (deleted)") {
         Some(path) => (path.to_owned(), true),
-        None => (text.into_owned(), false),
+        None => (text, false),
     }
 }
 
