@@ -28,10 +28,12 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
         }
     }
     for side in ours.iter().filter(|said| said.header.is_none()) {
-        let count = |from, magic| {
-            ours.iter().filter(|said| said.from == from && said.bytes == keepalive(magic)).count()
+        // By connections: one that came too early has the same listener as the next, and no keepalives.
+        let count = |ends, magic| {
+            ours.iter().filter(|said| (said.from, said.to) == ends && said.bytes == keepalive(magic)).count()
         };
-        let (asked, answered) = (count(side.from, KEEP_REQUEST), count(side.to, KEEP_ANSWER));
+        let asked = count((side.from, side.to), KEEP_REQUEST);
+        let answered = count((side.to, side.from), KEEP_ANSWER);
         // The connection may have ended before the last answer came.
         if answered > asked || asked > answered + 1 {
             return Err(format!("{asked} questions of {:?}, and {answered} answers", side.from).into());
