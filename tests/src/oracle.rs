@@ -67,7 +67,10 @@ pub fn ask(tree: Tree, lists: &[List]) -> Result<Vec<Vec<String>>, Error> {
         guest.run(&format!("probe --clean {root}"), ONE_LIST)?;
         // The answers go through a file: writing each one to the slow serial line would change the timing of the list.
         let command = format!("probe {root}{more} < /ops/{at} > {out}; cat {out}; echo {END}");
-        let mut lines = guest.run(&command, ONE_LIST)?;
+        if tree == Tree::Regions {
+            guest.run(&watchdog(out), ONE_LIST)?;
+        }
+        let mut lines = guest.run(&command, ONE_LIST).map_err(|error| format!("{}: {error}", list.name))?;
         let wanted = list.operations().count();
         if lines.pop().as_deref() != Some(END) || lines.len() != wanted {
             let have = lines.len();
@@ -77,4 +80,15 @@ pub fn ask(tree: Tree, lists: &[List]) -> Result<Vec<Vec<String>>, Error> {
         answers.push(lines);
     }
     Ok(answers)
+}
+
+/// A command that says on the console, shortly before a list's time is over, who waits where in the kernel and how far the list is.
+fn watchdog(answers: &str) -> String {
+    let (seconds, stacks) = (
+        ONE_LIST.as_secs() - 30,
+        "for pid in $(pidof probe exe); do echo $pid; head -8 /proc/$pid/stack; done",
+    );
+    format!(
+        "(sleep {seconds}; {stacks}; echo after $(wc -l <{answers}) answers: $(tail -3 {answers})) >/dev/console 2>&1 &"
+    )
 }
