@@ -21,7 +21,7 @@ pub fn target_dir() -> Result<PathBuf, Error> {
 
 /// A program for guests of this crate, such as the [probe](crate::probe), built if it is missing or old.
 pub fn of_tests(name: &str) -> Result<PathBuf, Error> {
-    build("uo2cb-tests", name)?;
+    build(name)?;
     Ok(target_dir()?.join("debug").join(name))
 }
 
@@ -30,7 +30,7 @@ pub fn uo2cb() -> Result<PathBuf, Error> {
     if let Some(path) = std::env::var_os("UO2CB") {
         return Ok(path.into());
     }
-    build("uo2cb", "uo2cb")?;
+    build("uo2cb")?;
     Ok(target_dir()?.join("debug/uo2cb"))
 }
 
@@ -39,7 +39,7 @@ pub fn release_uo2cb() -> Result<PathBuf, Error> {
     if let Some(path) = std::env::var_os("UO2CB") {
         return Ok(path.into());
     }
-    build_as("release", "uo2cb", "uo2cb")?;
+    build_as("release", "--package=uo2cb", "uo2cb")?;
     Ok(target_dir()?.join("release/uo2cb"))
 }
 
@@ -50,11 +50,11 @@ pub fn format_disk(uo2cb: &Path, image: &Path) -> Result<(), Error> {
 }
 
 /// Builds another program of this workspace, in the way of `cargo test`, which may have done so already.
-pub(crate) fn build(package: &str, program: &str) -> Result<(), Error> {
-    build_as("test", package, program)
+fn build(program: &str) -> Result<(), Error> {
+    build_as("test", "--workspace", program)
 }
 
-fn build_as(profile: &str, package: &str, program: &str) -> Result<(), Error> {
+fn build_as(profile: &str, packages: &str, program: &str) -> Result<(), Error> {
     // Also to find out that nothing is to be done takes cargo a while.
     static BUILT: Mutex<Vec<[String; 2]>> = Mutex::new(Vec::new());
     let (mut built, own) = (BUILT.lock(), [profile, program].map(str::to_owned));
@@ -62,7 +62,7 @@ fn build_as(profile: &str, package: &str, program: &str) -> Result<(), Error> {
         return Ok(());
     }
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--quiet", "--profile", profile, "--package", package, "--bin", program]);
+    cargo.args(["build", "--quiet", "--profile", profile, packages, "--bin", program]);
     cargo.current_dir(env!("CARGO_MANIFEST_DIR")).env("CARGO_TARGET_DIR", target_dir()?);
     output(&mut cargo)?;
     built.push(own);
