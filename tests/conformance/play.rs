@@ -160,7 +160,15 @@ fn answers(tree: Tree, lists: &[List]) -> Result<Answered<'_>, Error> {
         let roots = if tree == Tree::O2cb { ask_roots(lists)? } else { Vec::new() };
         Ok(Ours { everybodys: ask_ours(tree, lists)?, roots })
     };
-    let (kernel, ours) = together::both(|| oracle::ask(tree, lists), ours)?;
+    let kernel = || match oracle::ask(tree, lists) {
+        // A guest that was too slow for a list with times has said nothing about our program.
+        Err(error) if tree == Tree::Regions => {
+            println!("another guest is asked, after {error}");
+            oracle::ask(tree, lists)
+        }
+        answers => answers,
+    };
+    let (kernel, ours) = together::both(kernel, ours)?;
     Ok((tree, lists, kernel, ours))
 }
 
