@@ -5,7 +5,7 @@
 //! | step | what it does |
 //! |---|---|
 //! | `# ...` or `* ...` | nothing, but what is behind a star is printed |
-//! | `name = text` | from now on `{name}` means the text; `{it}` is what the last command has said |
+//! | `name = text` | from now on `{name}` means the text; `{it}` is what the last command has said, `{late}` the longest delay of the disk so far, in seconds |
 //! | `play PART name=text ...` | plays another part |
 //! | `n1: COMMAND` | a shell command, which must succeed |
 //! | `n1: COMMAND => ANSWER` | the same, and what it must say; `*` stands for anything. Blanks and ends of lines are alike |
@@ -220,6 +220,7 @@ impl Player<'_> {
             self.words.insert(name.to_owned(), meaning);
             return Ok(());
         }
+        self.words.insert("late".into(), self.lateness.longest().as_secs_f64().to_string());
         let (mut full, mut last) = (line.to_owned(), String::new());
         while full != last {
             last = full;
