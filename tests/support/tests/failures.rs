@@ -5,10 +5,9 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 /// What `tests/failures` prints for this input.
-fn failures(arguments: &[&str], input: &str) -> String {
+fn failures(input: &str) -> String {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../failures");
-    let mut child =
-        Command::new(script).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = Command::new(script).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     // The script may stop reading before the end.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     let output = child.wait_with_output().unwrap();
@@ -108,20 +107,21 @@ tests/many.rs: threads
     thread 'threads' (6363) panicked at tests/many.rs:2:190:
     failed: ["errors"]
 "#;
-    assert_eq!(failures(&[], CARGO), expected);
+    assert_eq!(failures(CARGO), expected);
 }
 
 #[test]
 fn programs_without_a_harness_name_their_parts() {
-    let all = ["-v", "program=mixed", "-v", "failed=1"];
+    let begun = "     Running mixed/main.rs (target/debug/deps/mixed-8f9ae03aeb398e32)\n";
+    let failed = |said| failures(&format!("{begun}{said}error: test failed, to rerun pass `--test mixed`\n"));
     let input = "first: good\nfailed: second: 2 wrong: a; b\n2 scenarios\n";
-    assert_eq!(failures(&all, input), "mixed: second: 2 wrong: a; b\n");
+    assert_eq!(failed(input), "mixed/main.rs: second: 2 wrong: a; b\n");
     // A program that names no failed part is reported with its panic, or else with its last lines.
     let panic = "begun\nthread 'main' (1) panicked at main.rs:1:1:\nwhy\nnote: more\n";
-    let expected = "mixed: failed\n    thread 'main' (1) panicked at main.rs:1:1:\n    why\n";
-    assert_eq!(failures(&all, panic), expected);
-    assert_eq!(failures(&all, "one\n\ntwo\n"), "mixed: failed\n    one\n    two\n");
-    assert_eq!(failures(&all[..2], "one\n"), "");
+    let expected = "mixed/main.rs: failed\n    thread 'main' (1) panicked at main.rs:1:1:\n    why\n";
+    assert_eq!(failed(panic), expected);
+    assert_eq!(failed("one\n\ntwo\n"), "mixed/main.rs: failed\n    one\n    two\n");
+    assert_eq!(failures(&format!("{begun}one\n")), "");
 }
 
 #[test]
@@ -129,5 +129,5 @@ fn errors_of_the_compiler_have_their_places() {
     let input = "   Compiling x\nerror[E0425]: cannot find value `y`\n --> src/lib.rs:2:5\n  |\nerror: could not compile `x`\n";
     let expected =
         "error[E0425]: cannot find value `y`\n    --> src/lib.rs:2:5\nerror: could not compile `x`\n";
-    assert_eq!(failures(&[], input), expected);
+    assert_eq!(failures(input), expected);
 }
