@@ -24,6 +24,7 @@ use std::{fmt, io, path};
 
 use tempfile::TempDir;
 
+use crate::control::shown;
 use crate::error::plain;
 use crate::protocol;
 
@@ -89,8 +90,7 @@ impl Lab {
     /// It has failed, and says why: when the time of a `wait` is up, what holds instead.
     pub fn call(&self, words: &str) -> Result<String, Error> {
         let output = self.lab().args(words.split_whitespace()).output();
-        let output =
-            output.map_err(|error| Error(format!("{}: {}", self.program.display(), plain(&error))))?;
+        let output = output.map_err(|error| Error(format!("{}: {}", shown(&self.program), plain(&error))))?;
         if !output.status.success() {
             let why = String::from_utf8_lossy(&output.stderr);
             return Err(Error(format!("lab {words}: {}", why.trim().trim_start_matches("uo2cb: "))));

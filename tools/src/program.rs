@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
+use crate::control::shown;
 use crate::error::plain;
 
 /// How much of a script's first line the kernel reads.
@@ -34,7 +35,7 @@ pub fn not_started(program: &OsStr, path: &OsStr, error: &io::Error) -> NotStart
     let missing = find(program, path).and_then(|file| needs(&File::open(file).ok()?, path).err());
     let status = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
     let why = missing.unwrap_or_else(|| plain(error));
-    NotStarted { status, why: format!("{}: {why}", program.to_string_lossy()) }
+    NotStarted { status, why: format!("{}: {why}", shown(program.as_ref())) }
 }
 
 /// Checks whether a program can be started, by what env(1) looks at and by what the kernel does not: whether env(1) would find what is to
@@ -48,7 +49,7 @@ pub fn check(program: &OsStr, path: &OsStr) -> Result<(), NotStarted> {
     let file = file.and_then(|file| access(&file, Access::EXEC_OK).map(|()| file)).map_err(failed)?;
     let script = File::open(file).ok().and_then(|file| script(&beginning(&file)));
     match script.filter(Script::is_by_env).and_then(|script| script.missing(path)) {
-        Some(why) => Err(NotStarted { status: 127, why: format!("{}: {why}", program.to_string_lossy()) }),
+        Some(why) => Err(NotStarted { status: 127, why: format!("{}: {why}", shown(program.as_ref())) }),
         None => Ok(()),
     }
 }
@@ -64,7 +65,7 @@ pub(crate) fn needs(program: &File, path: &OsStr) -> Result<(), String> {
     }
     let Some(loader) = loader(program, &begin) else { return Ok(()) };
     access(&loader, Access::EXEC_OK).map_err(|errno| {
-        format!("its loader {}: {errno}: it was built for another system, or another libc", loader.display())
+        format!("its loader {}: {errno}: it was built for another system, or another libc", shown(&loader))
     })
 }
 

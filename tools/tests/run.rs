@@ -151,6 +151,7 @@ fn it_ends_like_its_command() {
             // Processes that the command leaves behind do not delay the end.
             (&["--", "sh", "-c", "sleep 1000 & exit 3"][..], 3, ""),
             (&["--", "no-such-command"], 127, "no-such-command: "),
+            (&["--", "no such\ncommand"], 127, "no such\\ncommand: "),
             (&["--", "/etc/passwd"], 126, "/etc/passwd: "),
             (&["--net", "4000000", "--", "true"], 125, "no such network"),
             (&["--device", "none", "--", "true"], 125, "none: "),

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::kernel::plain;
 use super::machine::NEEDED;
 use super::{Error, Kernel};
+use crate::control::shown;
 use crate::error::plain as plain_io;
 
 /// Where modules are, each kernel's in a folder of its own. Some distributions have the kernel there, too, as `vmlinuz`.
@@ -77,7 +78,7 @@ impl Kernel {
             };
             unfit.push(lacks);
         }
-        let places: Vec<_> = places.iter().map(|place| place.display().to_string()).collect();
+        let places: Vec<_> = places.iter().map(|place| shown(place)).collect();
         let places = places.join(" and ");
         Err(Error::new(match unfit.is_empty() {
             true => format!("no kernel below {places}"),
@@ -87,7 +88,7 @@ impl Kernel {
 
     /// Says that it lacks these modules, and how somebody who builds it can change that.
     fn describe(&self, missing: &[&str]) -> String {
-        let text = format!("{} lacks {}", self.image.display(), missing.join(", "));
+        let text = format!("{} lacks {}", shown(&self.image), missing.join(", "));
         if !self.tree.as_ref().is_some_and(|tree| tree.join(RELEASE).exists()) {
             return text;
         }
@@ -102,7 +103,7 @@ impl Kernel {
         let release = fs::read_to_string(folder.join(RELEASE))?.trim().to_owned();
         let image = folder.join(IMAGE);
         if !image.exists() {
-            return Err(Error::new(format!("{} is not there yet: run make", image.display())));
+            return Err(Error::new(format!("{} is not there yet: run make", shown(&image))));
         }
         let text = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
         // As `fs/ocfs2/ocfs2.o`, or with `kernel/` and `.ko` in older kernels.
@@ -151,10 +152,9 @@ impl Kernel {
         let Some(image) = images.iter().find(|image| File::open(image).is_ok()).or(images.first()) else {
             return Err(Error::new(format!("{release} has modules, but no vmlinuz")));
         };
-        File::open(image)
-            .map_err(|error| Error::new(format!("{}: {}", image.display(), plain_io(&error))))?;
+        File::open(image).map_err(|error| Error::new(format!("{}: {}", shown(image), plain_io(&error))))?;
         let Some(folder) = places.iter().find(|place| place.join("kernel").is_dir()) else {
-            return Err(Error::new(format!("{} has no modules", image.display())));
+            return Err(Error::new(format!("{} has no modules", shown(image))));
         };
         let tree = folder.join("kernel");
         let mut modules = HashMap::new();

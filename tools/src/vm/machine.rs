@@ -24,6 +24,7 @@ use super::init::{FAILED, MODULES};
 use super::link::kind;
 use super::task::Told;
 use super::{Agent, Error, Identity, Initramfs, Kernel, modprobe};
+use crate::control::shown;
 
 const QEMU: &str = "qemu-system-x86_64";
 /// All that the processor can do: programs of some distributions run on nothing less than x86-64-v2 or v3.
@@ -131,8 +132,7 @@ impl Plan {
 
 /// A path as QEMU reads it: a comma ends it, unless it is there twice.
 fn escaped(path: &Path) -> Result<String, Error> {
-    let text =
-        path.to_str().ok_or_else(|| Error::new(format!("{}: the name is no UTF-8", path.display())))?;
+    let text = path.to_str().ok_or_else(|| Error::new(format!("{}: the name is no UTF-8", shown(path))))?;
     Ok(text.replace(',', ",,"))
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use rustix::fs::{FlockOperation, flock};
+use uo2cb::control::shown;
 use uo2cb::vm::Kernel;
 
 use super::Progress;
@@ -46,7 +47,7 @@ impl Vm {
         let VmCommand::Kernel = self.command;
         let (kernel, folder) =
             get().map_err(|fail| Fail { message: format!("vm kernel: {}", fail.message), ..fail })?;
-        say(&format!("Linux {} is there for virtual machines, in {}\n", kernel.release(), folder.display()));
+        say(&format!("Linux {} is there for virtual machines, in {}\n", kernel.release(), shown(&folder)));
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, CWD, OFlags, access};
 use rustix::mount::{MountFlags, mount, mount_bind_recursive};
+use uo2cb::control::shown;
 use uo2cb_fusefs::look::open;
 use uo2cb_fusefs::mounts::{Mount, Mounts};
 
@@ -123,6 +124,6 @@ fn mounted_below(dir: &Path) -> io::Result<BTreeMap<PathBuf, OwnedFd>> {
 pub(super) fn at<E: Into<io::Error>>(place: &Path) -> impl FnOnce(E) -> io::Error {
     move |error| {
         let error = error.into();
-        io::Error::new(error.kind(), format!("{}: {error}", place.display()))
+        io::Error::new(error.kind(), format!("{}: {error}", shown(place)))
     }
 }

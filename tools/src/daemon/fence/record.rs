@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::background::Background;
 use super::ending::{AtFence, register};
-use crate::control::Fenced;
+use crate::control::{Fenced, shown};
 use crate::daemon::clock::{unix_now, utc};
 use crate::daemon::notes::Notes;
 use crate::daemon::threads;
@@ -62,7 +62,7 @@ impl Record {
         options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
         let file = open_locked(&options, &path)?;
         if !file.metadata()?.is_file() {
-            return Err(io::Error::other(format!("{} is no file", path.display())));
+            return Err(io::Error::other(format!("{} is no file", shown(&path))));
         }
         let place = place.to_string_lossy().into_owned();
         let earlier = read(&file, &place);
@@ -99,7 +99,7 @@ impl Record {
                 Some(record)
             }
             Err(error) => {
-                notes.warn(&format!("no record of fences in {}: {error}", folder.display()));
+                notes.warn(&format!("no record of fences in {}: {error}", shown(&folder)));
                 None
             }
         }

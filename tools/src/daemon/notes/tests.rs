@@ -50,6 +50,16 @@ fn text_lines() {
 
 /// A loop in a shell starts a new process for each call.
 #[test]
+fn a_message_is_one_line_whatever_it_quotes() {
+    let mut file = tempfile::tempfile().unwrap();
+    let notes = Notes::open(LogTarget::File(file.try_clone().unwrap()), LogFormat::Text).unwrap();
+    notes.warn("open on /a\nforged");
+    notes.flush(Duration::from_secs(10));
+    file.rewind().unwrap();
+    assert_eq!(&io::read_to_string(file).unwrap()[24..], " WARN  open on /a\\nforged\n");
+}
+
+#[test]
 fn equal_lines_are_counted_whatever_their_process() {
     for (format, words) in
         [(LogFormat::Text, " WARN  last line "), (LogFormat::Json, "\"message\":\"last line ")]

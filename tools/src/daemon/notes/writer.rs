@@ -72,7 +72,10 @@ pub(super) fn written(format: LogFormat, level: Level, mut line: LogLine) -> Str
         Level::Debug => "DEBUG",
     };
     match format {
-        LogFormat::Text => format!("{} {level:<5} {}\n", utc(now), visible(&line.message)),
+        // Whatever a message quotes, it must not begin a line that passes for another message.
+        LogFormat::Text => {
+            format!("{} {level:<5} {}\n", utc(now), visible(&line.message).replace('\n', "\\n"))
+        }
         LogFormat::Json => {
             (line.time, line.level) = (now.into(), level.into());
             visible_json(&json!(line).to_string()).into_owned() + "\n"

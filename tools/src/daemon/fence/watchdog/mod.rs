@@ -23,6 +23,7 @@ use uo2cb_core::{Beats, Engine, Instant};
 use self::device::Device;
 use self::rule::{LOOK, Step};
 use super::ending::{AtFence, end, register, wait_if_ending};
+use crate::control::shown;
 use crate::daemon::monitor::Monitor;
 use crate::daemon::notes::Notes;
 use crate::daemon::threads::{self, Standing};
@@ -205,7 +206,7 @@ impl Watch {
         self.device.starve();
         // The fence waits for this message, which only this thread can send.
         let _ = self.done.try_send(());
-        end(format_args!("fenced: {}: {why}", self.device.path.display()))
+        end(format_args!("fenced: {}: {why}", shown(&self.device.path)))
     }
 
     fn feed(&mut self, time: Duration) {
@@ -224,12 +225,12 @@ impl Watch {
     }
 
     fn say(&self, what: &str) {
-        self.notes.info(&format!("{} ({}): {what}", self.device.path.display(), self.device.identity));
+        self.notes.info(&format!("{} ({}): {what}", shown(&self.device.path), self.device.identity));
     }
 
     fn complain(&mut self, what: &str) {
         if !std::mem::replace(&mut self.complained, true) {
-            self.notes.warn(&format!("{} ({}): {what}", self.device.path.display(), self.device.identity));
+            self.notes.warn(&format!("{} ({}): {what}", shown(&self.device.path), self.device.identity));
         }
     }
 }

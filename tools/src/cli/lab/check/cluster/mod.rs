@@ -1,8 +1,8 @@
 //! `uo2cb lab check --pacemaker`: what would happen to somebody's own cluster if something fails.
 //!
 //! [`files`] reads corosync.conf and the CIB. [`plan`] makes them fit for a lab, by [`network`] and [`stand_in`]. [`play`] makes a lab
-//! for a fault, [`scene`] plays it there with the real Corosync and Pacemaker, and core judges it. [`causes`] finds the setting that explains a verdict, and the fault is played
-//! again without it.
+//! for a fault, [`scene`] plays it there with the real Corosync and Pacemaker, and core judges it. [`causes`] finds the setting that
+//! explains a verdict, and the fault is played again without it.
 
 mod causes;
 mod cib;
