@@ -127,7 +127,7 @@ fn each_life_of_a_node_is_one_of_a_machine() {
         return;
     }
     let look = "cat /proc/sys/kernel/random/boot_id; sed -n 's/btime //p' /proc/stat; cat /etc/machine-id /etc/hostname; \
-                awk '$3 ~ /^(configfs|debugfs|fuse.*)$/ { print $2 }' /proc/mounts; findmnt -n -o TARGET -t fuse.uo2cb | wc -l; \
+                awk '$3 ~ /^(configfs|debugfs|fuse.uo2cb)$/ { print $2 }' /proc/mounts; findmnt -n -o TARGET -t fuse.uo2cb | wc -l; \
                 cut -d. -f1 /proc/uptime";
     for private in [false, true] {
         let Some(labs) = Labs::of(private) else { return };
