@@ -206,7 +206,8 @@ impl Watch {
         self.device.starve();
         // The fence waits for this message, which only this thread can send.
         let _ = self.done.try_send(());
-        end(format_args!("fenced: {}: {why}", shown(&self.device.path)))
+        // Not `shown`: it allocates, which could block before the deadline is set.
+        end(format_args!("fenced: {}: {why}", self.device.path.display()))
     }
 
     fn feed(&mut self, time: Duration) {
