@@ -48,7 +48,6 @@ fn text_lines() {
     assert_eq!(&second[24..], " INFO  started");
 }
 
-/// A loop in a shell starts a new process for each call.
 #[test]
 fn a_message_is_one_line_whatever_it_quotes() {
     let mut file = tempfile::tempfile().unwrap();
@@ -59,6 +58,7 @@ fn a_message_is_one_line_whatever_it_quotes() {
     assert_eq!(&io::read_to_string(file).unwrap()[24..], " WARN  open on /a\\nforged\n");
 }
 
+/// A loop in a shell starts a new process for each call.
 #[test]
 fn equal_lines_are_counted_whatever_their_process() {
     for (format, words) in
