@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 
 use crate::error::Refusal;
 use crate::fence::FenceReason;
-use crate::heartbeat::event::NodeEdge;
 use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::io::Action;
 use crate::log_record::Note;
-use crate::net::io_types::{ConnectionEdge, Incoming, Outgoing, SendError, User};
-use crate::net::wire::Kind;
+use crate::messages::net_io::{ConnectionEdge, Incoming, Outgoing, SendError, User};
+use crate::messages::net_wire::Kind;
+use crate::messages::node_event::NodeEdge;
 
 /// A request from a state machine to the engine.
 #[derive(Clone, PartialEq, Eq, Debug)]

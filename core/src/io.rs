@@ -7,11 +7,11 @@ use crate::address::Address;
 use crate::error::{Errno, Refusal};
 use crate::fence::FenceMethod;
 use crate::fence::FenceReason;
-use crate::heartbeat::disk::io_types::{Access, DiskRequest, DiskResult};
-use crate::heartbeat::event::{Edge, Event, NodeName};
 use crate::ids::{Caller, ConsumerId, ItemId, RequestId, View};
 use crate::log_record::{Note, Topic};
-use crate::net::io_types::{NetEvent, NetRequest};
+use crate::messages::disk_io::{Access, DiskRequest, DiskResult};
+use crate::messages::net_io::{NetEvent, NetRequest};
+use crate::messages::node_event::{Edge, Event, NodeName};
 use crate::tree::{Answer, Change, Op};
 
 /// An input from the driver. New versions add variants.

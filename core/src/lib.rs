@@ -29,7 +29,7 @@
 //! 8. It then passes the edge to `consumer_registry/delivery.rs`, which queues an [`Event`](heartbeat::Event) for the
 //!    external consumers.
 //! 9. `deliver` (`engine.rs`) sends the event to the first consumer ([`Action::Deliver`]). Meanwhile the
-//!    reply to the symlink operation waits in `pending.rs`.
+//!    reply to the symlink operation waits in `deferred_replies.rs`.
 //! 10. When the last consumer has acknowledged the event ([`Input::Delivered`]), the engine emits the reply
 //!     ([`Action::Reply`]).
 //!
@@ -61,6 +61,7 @@
 //! - [`net`]: o2net, the connections and messages between nodes.
 //! - `consumer_registry`: external subscribers to up/down events, and the items that they pin.
 //! - `deferred_replies`: requests whose reply is deferred.
+//! - `messages`: the requests, events, log records and wire formats that the state machines exchange.
 //! - `effect`: requests from the state machines (node manager, heartbeat, quorum, o2net) to the engine.
 //! - `timers`: the deadlines of a state machine.
 //! - [`membership`]: turns the membership of a cluster engine such as Corosync into the symlinks of a `user`
@@ -74,8 +75,7 @@
 //!
 //! The modules form layers, and imports point only downwards. From lowest to highest, the layers are:
 //!
-//! 1. the types that the state machines exchange (`net/io_types.rs`, `net/log_record.rs`,
-//!    `heartbeat/event.rs`, `heartbeat/disk/io_types.rs`);
+//! 1. the types that the state machines exchange (`messages`);
 //! 2. [`Note`], [`Action`] and [`Effect`];
 //! 3. the state machines;
 //! 4. the engine.
@@ -106,6 +106,7 @@ mod kstrtox;
 mod log_record;
 mod logmask;
 pub mod membership;
+mod messages;
 mod name;
 pub mod net;
 pub mod nodeman;

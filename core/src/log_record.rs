@@ -10,13 +10,13 @@ use crate::address::Address;
 use crate::error::Refusal;
 use crate::escape::escape_bytes;
 use crate::fence::{FenceMethod, FenceReason};
-use crate::heartbeat::disk::log_record::DiskNote;
-use crate::heartbeat::event::Event;
 use crate::ids::{Caller, ConsumerId, RequestId, View};
 use crate::logmask::Subject;
+use crate::messages::disk_log::DiskNote;
+use crate::messages::net_log::{NetNote, Stranger};
+use crate::messages::node_event::Event;
+use crate::messages::quorum_decision::QuorumNote;
 use crate::name::Name;
-use crate::net::log_record::{NetNote, Stranger};
-use crate::quorum::QuorumNote;
 
 /// The severity of a log record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

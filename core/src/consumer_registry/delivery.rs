@@ -13,8 +13,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::heartbeat::event::{Edge, Event, NodeEdge, Telling};
 use crate::ids::{ConsumerId, ItemId};
+use crate::messages::node_event::{Edge, Event, NodeEdge, Telling};
 use crate::time::Instant;
 
 /// Which events a callback is registered for.

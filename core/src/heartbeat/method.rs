@@ -6,13 +6,13 @@ use core::any::Any;
 use core::fmt::Debug;
 use core::time::Duration;
 
-use super::event::{Cause, NodeName, Telling};
 use super::layer::Layer;
 use crate::call_context::Call;
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::fence::Good;
 use crate::ids::{ItemId, NodeNum, RequestId};
+use crate::messages::node_event::{Cause, NodeEdge, NodeName, Telling};
 use crate::name::Name;
 use crate::net::SendError;
 use crate::nodeman::NodeManager;
@@ -45,7 +45,7 @@ impl Context<'_> {
         edge.is_some_and(|edge| self.queue_edge(edge))
     }
 
-    fn queue_edge(&mut self, edge: super::event::NodeEdge) -> bool {
+    fn queue_edge(&mut self, edge: NodeEdge) -> bool {
         let whole = edge.whole;
         self.effects.push(Effect::Edge(edge));
         whole

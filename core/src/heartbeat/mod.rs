@@ -5,7 +5,6 @@
 //! the active method.
 
 pub mod disk;
-pub(crate) mod event;
 pub(crate) mod layer;
 mod method;
 mod method_registry;
@@ -18,11 +17,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use self::disk::Disk;
-pub use self::event::{Cause, Edge, Event, NodeEdge, NodeName, RegionName, Telling};
 pub use self::layer::{Layer, Region};
 pub use self::method::{AsAny, Context, Method};
 pub(crate) use self::method_registry::Heartbeat;
 pub use self::user_method::User;
+pub use crate::messages::node_event::{Cause, Edge, Event, NodeEdge, NodeName, RegionName, Telling};
 
 /// Longest name of a region, in bytes (`O2HB_MAX_REGION_NAME_LEN`).
 pub const REGION_NAME_MAX: usize = 32;

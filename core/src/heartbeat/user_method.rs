@@ -7,10 +7,10 @@
 //! same node in one region, because removing either link would report a node as down while it is still
 //! linked.
 
-use super::event::{Cause, NodeName, Telling};
 use super::method::{Context, Method};
 use crate::error::Refusal;
 use crate::ids::{ItemId, NodeNum};
+use crate::messages::node_event::{Cause, NodeName, Telling};
 use crate::name::Name;
 use crate::tree::Kind;
 

@@ -3,10 +3,10 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use super::io_types::{SendError, User};
-use super::wire::{Kind, Message, SystemStatus};
 use crate::effect::{Effect, Effects};
 use crate::ids::NodeNum;
+use crate::messages::net_io::{SendError, User};
+use crate::messages::net_wire::{Kind, Message, SystemStatus};
 
 /// The maximum number of requests to one peer that await a reply. The queue of requests that wait for a
 /// connection has the same limit.

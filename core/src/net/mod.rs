@@ -5,29 +5,27 @@
 //! connection is established or lost. Incoming messages go to the handler that is registered for their kind.
 
 mod handlers;
-pub(crate) mod io_types;
-pub(crate) mod log_record;
 mod peer;
 #[cfg(test)]
 mod tests;
-pub mod wire;
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use self::handlers::Handlers;
-pub use self::io_types::{
-    Closing, ConnectionEdge, Incoming, NetEvent, NetRequest, Outgoing, SendError, User,
-};
-pub use self::log_record::{Endpoint, NetNote, Stranger};
 pub use self::peer::{Counters, Message, PeerPhase, PeerStatus};
 use self::peer::{Peer, PeerConnection};
-use self::wire::{Handshake, Kind, SystemStatus};
 use crate::address::Address;
 use crate::effect::Effects;
 use crate::ids::{ConnectionId, NodeNum, NodeSet};
 use crate::io::Action;
 use crate::log_record::Note;
+pub use crate::messages::net_io::{
+    Closing, ConnectionEdge, Incoming, NetEvent, NetRequest, Outgoing, SendError, User,
+};
+pub use crate::messages::net_log::{Endpoint, NetNote, Stranger};
+pub use crate::messages::net_wire as wire;
+use crate::messages::net_wire::{Handshake, Kind, SystemStatus};
 use crate::nodeman::{Node, NodeManager};
 use crate::time::Instant;
 

@@ -5,11 +5,13 @@ use core::time::Duration;
 
 use super::NetContext;
 use super::handlers::{self, Handlers, Requests};
-use super::io_types::{Closing, ConnectionEdge, Incoming, NetRequest, SendError, User};
-use super::log_record::{Endpoint, NetNote};
-use super::wire::{self, HANDSHAKE_BYTES, Handshake, Kind, ProtocolError, SystemStatus, Ticket};
 use crate::effect::Effect;
 use crate::ids::{ConnectionId, NodeNum};
+use crate::messages::net_io::{Closing, ConnectionEdge, Incoming, NetRequest, SendError, User};
+use crate::messages::net_log::{Endpoint, NetNote};
+use crate::messages::net_wire::{
+    self, HANDSHAKE_BYTES, Handshake, Kind, ProtocolError, SystemStatus, Ticket,
+};
 use crate::nodeman::Node;
 use crate::time::Instant;
 use crate::timers::Timers;
@@ -321,7 +323,7 @@ impl Peer {
                     at += HANDSHAKE_BYTES;
                     self.on_handshake(&Handshake::decode(theirs), cx);
                 }
-                ConnectionPhase::Established => match wire::Message::decode(rest) {
+                ConnectionPhase::Established => match net_wire::Message::decode(rest) {
                     Ok(None) => break,
                     Ok(Some((message, length))) => {
                         at += length;
@@ -371,13 +373,13 @@ impl Peer {
     fn message(
         &mut self,
         id: ConnectionId,
-        message: wire::Message<'_>,
+        message: net_wire::Message<'_>,
         handlers: &Handlers,
         cx: &mut NetContext<'_>,
     ) {
         self.postpone_idle(cx);
         match message {
-            wire::Message::Request { kind, ticket, payload } => {
+            net_wire::Message::Request { kind, ticket, payload } => {
                 match handlers::handler(handlers, kind, payload.len()) {
                     Ok(user) => {
                         self.counters.received += 1;
@@ -389,15 +391,15 @@ impl Peer {
                     Err(system) => self.answer(kind, ticket, Err(system), cx),
                 }
             }
-            wire::Message::Status { ticket, system, status, .. } => {
+            net_wire::Message::Status { ticket, system, status, .. } => {
                 if let Some((kind, user)) = self.requests.answered(ticket.number) {
                     let handled = system == SystemStatus::Ok;
                     let result = if handled { Ok(status) } else { Err(SendError::System(system)) };
                     cx.effects.push(Effect::Answered { node: self.num, kind, user, result });
                 }
             }
-            wire::Message::KeepaliveRequest => self.transmit(wire::Message::KeepaliveAnswer, cx),
-            wire::Message::KeepaliveAnswer => {}
+            net_wire::Message::KeepaliveRequest => self.transmit(net_wire::Message::KeepaliveAnswer, cx),
+            net_wire::Message::KeepaliveAnswer => {}
         }
     }
 
@@ -493,7 +495,7 @@ impl Peer {
             self.retry(cx);
         }
         if self.take_expired(PeerTimer::Keepalive, cx) {
-            self.transmit(wire::Message::KeepaliveRequest, cx);
+            self.transmit(net_wire::Message::KeepaliveRequest, cx);
         }
         if self.timers.get(PeerTimer::HalfIdle).is_some_and(|due| due.after(STALL_THRESHOLD) < cx.now) {
             // This process was stalled, and messages that the peer sent in the meantime are still unread.
@@ -584,10 +586,10 @@ impl Peer {
             Ok(status) => (SystemStatus::Ok, status),
             Err(system) => (system, 0),
         };
-        self.transmit(wire::Message::Status { kind, ticket, system, status }, cx);
+        self.transmit(net_wire::Message::Status { kind, ticket, system, status }, cx);
     }
 
-    fn transmit(&self, message: wire::Message<'_>, cx: &mut NetContext<'_>) {
+    fn transmit(&self, message: net_wire::Message<'_>, cx: &mut NetContext<'_>) {
         if let Some((link, header)) = self.established_link().zip(message.header()) {
             cx.act(NetRequest::Send { connection: link.id, bytes: header.into() });
         }

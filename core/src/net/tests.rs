@@ -9,11 +9,11 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::wire::{HANDSHAKE_BYTES, Message as Wire};
 use super::*;
 use crate::call_context::Call;
 use crate::effect::Effect;
 use crate::ids::ItemId;
+use crate::messages::net_wire::{HANDSHAKE_BYTES, Message as Wire};
 use crate::nodeman::NodeFile;
 
 /// Idle 5 s, keepalive 1 s, reconnect 1 s, dead threshold 7.

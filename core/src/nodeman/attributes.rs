@@ -13,7 +13,7 @@ use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::io::Action;
 use crate::kstrtox::{self, Overflow};
 use crate::log_record::Note;
-use crate::net::log_record::NetNote;
+use crate::messages::net_log::NetNote;
 use crate::tree::{Attribute, Stored, files};
 
 files! {

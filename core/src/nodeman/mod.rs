@@ -13,8 +13,8 @@ use crate::error::Refusal;
 pub use crate::fence::FenceMethod;
 use crate::ids::{ItemId, NodeNum, NodeSet, RequestId};
 use crate::kernel_version::KernelBehavior;
+use crate::messages::net_log::Endpoint;
 use crate::name::Name;
-use crate::net::log_record::Endpoint;
 
 /// Longest name of a node, in bytes.
 pub const NODE_NAME_MAX: usize = 64;

@@ -6,11 +6,8 @@
 //! write to the configfs attribute `dev` block for as long as it does in the kernel.
 
 mod attributes;
-mod block;
 mod context;
 mod cycle;
-pub(crate) mod io_types;
-pub(crate) mod log_record;
 mod region;
 mod slot_liveness;
 mod status;
@@ -23,17 +20,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::attributes::{GROUP, GroupFile, Mode, REGION, RegionFile};
-pub(super) use self::block::next_seq;
-pub use self::block::{Block, Found, SEQ_LIMIT};
 pub(crate) use self::context::RegionSets;
 use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
-pub use self::io_types::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
-pub use self::log_record::DiskNote;
 use self::region::{DiskRegion, Stage, Stopping};
-pub use self::slot_liveness::{Left, Own, Slot, SlotVerdict};
+pub use self::slot_liveness::{Left, Slot, SlotVerdict};
 pub use self::status::{BeatCount, DiskPhase, DiskStatus, Findings, OwnSlot, StoppingStatus};
-use super::event::Telling;
 use super::method::{Context, Method};
 use crate::attr_text::line;
 use crate::call_context::Call;
@@ -43,6 +35,11 @@ use crate::fence::Good;
 use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::io::Action;
 use crate::log_record::Note;
+pub use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
+pub use crate::messages::disk_log::DiskNote;
+pub(super) use crate::messages::heartbeat_block::next_seq;
+pub use crate::messages::heartbeat_block::{Block, Found, Own, SEQ_LIMIT};
+use crate::messages::node_event::Telling;
 use crate::name::Name;
 use crate::net::{SendError, User};
 use crate::time::Instant;

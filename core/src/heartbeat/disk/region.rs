@@ -3,21 +3,21 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 
-use super::block::{Block, next_seq};
 use super::context::{DiskContext, DiskTimer, SharedState};
 use super::cycle::{Progress, RunningRegion};
-use super::io_types::{Access, DiskInfo, DiskRequest, Extent};
-use super::log_record::DiskNote;
 use super::slot_liveness;
 use super::status::{BeatCount, DiskPhase, DiskStatus};
 use super::timeout_negotiation::{HangStep, NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG};
 use crate::effect::{Effect, Effects};
 use crate::error::{Errno, Refusal};
 use crate::fence::FenceReason;
-use crate::heartbeat::event::Cause;
 use crate::ids::{ItemId, NodeNum, OpId, RequestId};
+use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
+use crate::messages::disk_log::DiskNote;
+use crate::messages::heartbeat_block::{Block, next_seq};
+use crate::messages::net_wire::Kind;
+use crate::messages::node_event::Cause;
 use crate::name::Name;
-use crate::net::wire::Kind;
 use crate::net::{Outgoing, SendError, User};
 use crate::time::Instant;
 

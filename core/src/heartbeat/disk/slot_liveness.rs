@@ -1,7 +1,7 @@
 //! The liveness state machine for one slot, which decides when a node joins or leaves a region
 //! (`o2hb_check_slot`).
 
-use super::block::{Block, Found};
+use crate::messages::heartbeat_block::{Block, Found, Own};
 
 /// A node joins after this many changed samples (`O2HB_LIVE_THRESHOLD`).
 pub(super) const LIVE_THRESHOLD: u32 = 2;
@@ -36,21 +36,6 @@ pub enum SlotVerdict {
     Joined,
     /// The node is no longer live in this region.
     Left(Left),
-}
-
-/// The result of comparing the local node's slot with the block last written to it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Own {
-    /// There is no earlier block to compare with.
-    First,
-    /// The slot is unchanged.
-    Good,
-    /// The node number differs.
-    OtherNode,
-    /// The generation differs.
-    Generation,
-    /// The sequence number differs, so a write was lost or reordered.
-    Seq,
 }
 
 impl Slot {

@@ -5,10 +5,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::PERIOD;
-use super::block::Block;
-use super::slot_liveness::Own;
 use crate::error::Errno;
 use crate::ids::{NodeNum, NodeSet};
+use crate::messages::heartbeat_block::{Block, Own};
 use crate::name::Name;
 use crate::time::Instant;
 

@@ -9,8 +9,8 @@ use core::time::Duration;
 
 use crc32fast::Hasher;
 
-use super::log_record::DiskNote;
 use crate::ids::{NodeNum, NodeSet};
+use crate::messages::disk_log::DiskNote;
 use crate::name::Name;
 use crate::time::Instant;
 

@@ -13,7 +13,7 @@ pub const SEQ_LIMIT: u64 = 1 << 36;
 /// Returns the next sequence number. It is the wall clock in seconds, but at least `last` + 1, so that a
 /// stopped or rewound clock does not make this node look dead. `last` is the previous sequence number, or 0
 /// before the first write.
-pub(in crate::heartbeat) fn next_seq(last: u64, clock: Duration) -> u64 {
+pub(crate) fn next_seq(last: u64, clock: Duration) -> u64 {
     clock.as_secs().min(CLOCK_LIMIT).max(last.saturating_add(1))
 }
 
@@ -39,6 +39,21 @@ pub struct Found {
     pub cksum: u32,
     /// Whether the stored checksum matches.
     pub good: bool,
+}
+
+/// The result of comparing the local node's slot with the block last written to it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Own {
+    /// There is no earlier block to compare with.
+    First,
+    /// The slot is unchanged.
+    Good,
+    /// The node number differs.
+    OtherNode,
+    /// The generation differs.
+    Generation,
+    /// The sequence number differs, so a write was lost or reordered.
+    Seq,
 }
 
 impl Block {
@@ -67,7 +82,7 @@ impl Block {
     }
 
     /// Returns the fields and the stored checksum without verifying it, or `None` if the buffer is too short.
-    pub(super) fn fields(slot: &[u8]) -> Option<(Self, u32)> {
+    pub(crate) fn fields(slot: &[u8]) -> Option<(Self, u32)> {
         let (seq, cksum) = (field(slot, 0)?, field(slot, 12)?);
         let block = Self {
             seq: u64::from_le_bytes(seq),

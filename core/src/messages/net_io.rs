@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::wire::{Kind, SystemStatus, Ticket};
+use super::net_wire::{Kind, SystemStatus, Ticket};
 use crate::address::Address;
 use crate::error::Errno;
 use crate::ids::{ConnectionId, ItemId, NodeNum};

@@ -3,8 +3,8 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::io_types::Closing;
-use super::wire::{Mismatch, ProtocolError};
+use super::net_io::Closing;
+use super::net_wire::{Mismatch, ProtocolError};
 use crate::address::Address;
 use crate::ids::{ItemId, NodeNum};
 use crate::name::Name;

@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use super::block::Block;
+use super::heartbeat_block::Block;
 use crate::error::{Errno, Refusal};
 use crate::ids::{Caller, OpId, RequestId};
 use crate::name::Name;
@@ -25,7 +25,7 @@ impl Extent {
         self.start_block.checked_add(slot.into())?.checked_mul(self.block_bytes.into())
     }
 
-    pub(super) fn complete(&self) -> bool {
+    pub(crate) fn complete(&self) -> bool {
         self.block_bytes > 0 && self.start_block > 0 && self.blocks > 0
     }
 }

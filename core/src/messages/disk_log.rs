@@ -3,12 +3,11 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::block::{Block, Found};
-use super::slot_liveness::Own;
+use super::heartbeat_block::{Block, Found, Own};
+use super::net_io::SendError;
 use crate::error::Errno;
 use crate::ids::NodeNum;
 use crate::name::Name;
-use crate::net::io_types::SendError;
 
 /// A log record about a region and its device. Where the kernel logs the same event, the text matches the
 /// kernel's.

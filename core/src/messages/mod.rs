@@ -1,0 +1,11 @@
+//! The requests, events, log records and wire formats that the state machines exchange with each other and
+//! with the driver. This module imports no state machine. Each state machine re-exports its own types.
+
+pub(crate) mod disk_io;
+pub(crate) mod disk_log;
+pub(crate) mod heartbeat_block;
+pub(crate) mod net_io;
+pub(crate) mod net_log;
+pub mod net_wire;
+pub(crate) mod node_event;
+pub(crate) mod quorum_decision;
