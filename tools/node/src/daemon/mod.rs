@@ -3,10 +3,11 @@
 //! Those two modules also work in programs without a node.
 //!
 //! The daemon's modules form layers and import only from lower layers. The lowest layer terminates the
-//! process (`fence/abort.rs`). The middle layers are the threads, the log, the disks, the sockets and the
+//! process (`abort`). The middle layers are the threads, the log, the disks, the sockets and the
 //! monitor. At the top are the fence actions, the node and the client interfaces. The node also starts
 //! `kernel_mirror`, which can rebuild the tree of a killed daemon.
 
+pub(crate) mod abort;
 mod callback_panics;
 mod caller_signals;
 pub(crate) mod clock;
@@ -14,6 +15,7 @@ mod control_server;
 pub(crate) mod disk;
 pub(crate) mod failpoint;
 pub(crate) mod fence;
+mod fence_record_writer;
 pub(crate) mod in_process_consumers;
 pub(crate) mod in_process_tree;
 mod kernel_mirror;
@@ -22,6 +24,7 @@ mod mailbox;
 pub(crate) mod monitor;
 pub(crate) mod net;
 pub(crate) mod node;
+mod node_identity;
 mod prefault;
 pub(crate) mod shutdown;
 pub(crate) mod status;

@@ -1,6 +1,7 @@
 //! [`Node`], one running o2cb cluster stack with its threads, mounts and control socket, and the [`Builder`]
 //! that starts it.
 
+mod apply_cluster;
 mod builder;
 
 use std::os::fd::{AsFd, AsRawFd};
@@ -21,14 +22,14 @@ use uo2cb_sys::escape::escape_path;
 
 pub use self::builder::Builder;
 use super::control_server::{Server, protocol_conversion};
-use super::fence::{self, abort};
+use super::fence_record_writer::FenceRecordFile;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::{Entry, Tree};
 use super::kernel_mirror::{self, KernelMirror};
 use super::monitor::{Monitor, SubscriptionOptions};
 use super::shutdown::ShutdownHandle;
 use super::threads::{self, ThreadKind};
-use super::{failpoint, prefault, status};
+use super::{abort, failpoint, fence, prefault, status};
 use crate::control::{self, NodeInfo};
 use crate::error::{Error, view_name};
 use crate::error_context;
@@ -98,12 +99,9 @@ impl Node {
         }
         if let Some((socket, _)) = &control {
             let node_path = dirs.first().map_or(socket, |(.., prepared)| &prepared.handle.path);
-            if let Some(record) = fence::record_writer::FenceRecordFile::open_for_node(
-                socket,
-                node_path,
-                self.fence.reboots,
-                &self.monitor.log,
-            ) {
+            if let Some(record) =
+                FenceRecordFile::open_for_node(socket, node_path, self.fence.reboots, &self.monitor.log)
+            {
                 let _ = self.monitor.record.set(record);
             }
         }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use uo2cb_sys::sched::{raise, urgent_thread};
 
-use super::fence::{abort, fatal_signals};
+use super::abort::{self, fatal_signals};
 use super::prefault;
 
 /// Stack size of the node's own threads, which leaves a margin even in debug builds. All of it counts against

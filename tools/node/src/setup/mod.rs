@@ -14,7 +14,6 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod apply;
 mod conf;
 mod node_list;
 mod settings;
@@ -26,6 +25,7 @@ use std::net::SocketAddrV4;
 
 pub use conf::Conf;
 pub use settings::Settings;
+pub(crate) use validation::bad_name;
 pub use validation::{Mistake, Mistakes};
 
 /// The default port of a node, as in ocfs2-tools.

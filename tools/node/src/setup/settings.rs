@@ -38,7 +38,7 @@ impl Settings {
 
     /// The attribute names and values of the network timeouts. They are ordered so that the idle timeout
     /// exceeds the keepalive delay after each write, as the kernel requires.
-    pub(super) fn network_timeouts(&self) -> impl Iterator<Item = (&'static str, u32)> {
+    pub(crate) fn network_timeouts(&self) -> impl Iterator<Item = (&'static str, u32)> {
         let idle = ("idle_timeout_ms", self.idle_timeout_ms);
         let keepalive = ("keepalive_delay_ms", self.keepalive_delay_ms);
         let both = if idle.1.is_some_and(|idle| idle > DEFAULT_KEEPALIVE_DELAY_MS) {

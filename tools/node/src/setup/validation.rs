@@ -21,7 +21,7 @@ pub struct Mistake {
 pub struct Mistakes(Vec<Mistake>);
 
 impl Mistakes {
-    pub(super) fn one(what: String) -> Self {
+    pub(crate) fn one(what: String) -> Self {
         Self(vec![Mistake { line: None, what }])
     }
 
@@ -133,7 +133,7 @@ pub(super) fn conflicts(members: &[(Option<usize>, Member)]) -> Vec<Mistake> {
 }
 
 /// Returns the reason if a name cannot be used in the tree.
-pub(super) fn bad_name(name: &str) -> Option<&'static str> {
+pub(crate) fn bad_name(name: &str) -> Option<&'static str> {
     match name {
         "" => Some("is empty"),
         "." | ".." => Some("is reserved"),

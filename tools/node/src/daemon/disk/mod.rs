@@ -23,8 +23,8 @@ use uo2cb_core::heartbeat::disk::{Access, DiskInfo, DiskRequest, DiskResult, Ext
 use uo2cb_core::{Errno, ItemId, OpId, Refusal};
 use uo2cb_fusefs::Respond;
 
+use super::abort;
 use super::failpoint;
-use super::fence::abort;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};

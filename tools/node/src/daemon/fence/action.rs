@@ -7,11 +7,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::exec::Exec;
-use super::identity::NodeIdentity;
 use super::reboot::Reboot;
 use super::watchdog::Watchdog;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
+use crate::daemon::node_identity::NodeIdentity;
 use crate::error::Error;
 
 /// The action that a self-fence performs. In addition, the process always exits with

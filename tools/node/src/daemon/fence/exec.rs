@@ -19,11 +19,11 @@ use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::exec_error::check_interpreter;
 use uo2cb_sys::which;
 
-use super::abort::{FenceHook, register};
-use super::identity::NodeIdentity;
-use super::worker::Worker;
 use crate::control::fence_record::reason;
+use crate::daemon::abort::worker::Worker;
+use crate::daemon::abort::{FenceHook, register};
 use crate::daemon::log::Log;
+use crate::daemon::node_identity::NodeIdentity;
 use crate::daemon::threads;
 use crate::error::Error;
 use crate::mountpoint;

@@ -35,8 +35,8 @@ use uo2cb_core::ocfs2::Uuid;
 use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 
+use super::abort;
 use super::clock::unix_now;
-use super::fence::abort;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::Tree;
 use super::log::Log;

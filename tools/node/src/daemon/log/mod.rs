@@ -34,8 +34,8 @@ use self::fields::{daemon_event_details, details};
 use self::recent_errors::{RecentErrors, with_caller};
 pub use self::writer::LogFormat;
 use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
-use super::fence::abort;
-use super::fence::identity::{Names, NodeIdentity};
+use super::abort;
+use super::node_identity::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
 use uo2cb_sys::escape::escape_path;
 

@@ -6,9 +6,9 @@ use uo2cb_core::heartbeat::NodeName;
 use uo2cb_core::heartbeat::disk::DiskResult;
 use uo2cb_core::{Action, Input, Refusal, Reply, RequestId, View};
 
-use super::super::fence::abort;
 use super::super::net;
 use super::{CloseReason, InitialState, LockedState, Monitor, PendingRequest, UpIn};
+use crate::daemon::abort;
 
 impl LockedState {
     pub(super) fn register_request(&mut self, pending: PendingRequest) -> RequestId {

@@ -30,16 +30,16 @@ use uo2cb_core::{
 };
 use uo2cb_fusefs::{Mounted, Respond, Service};
 
+use super::abort;
 use super::callback_panics::Panics;
 use super::caller_signals::{Callers, InterruptOn};
 use super::clock::{Clock, Timer};
 use super::disk::{DiskConfig, DiskEvents, Disks};
 use super::failpoint;
-use super::fence::abort;
-use super::fence::identity::NodeIdentity;
-use super::fence::record_writer::FenceRecordFile;
+use super::fence_record_writer::FenceRecordFile;
 use super::log::Log;
 use super::net::{NetEvents, Sockets};
+use super::node_identity::NodeIdentity;
 use super::threads::{self, ThreadKind};
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};

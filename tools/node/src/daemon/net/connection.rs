@@ -13,7 +13,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto
 use uo2cb_core::nodeman::Address;
 use uo2cb_core::{ConnectionId, Errno};
 
-use crate::daemon::fence::abort;
+use crate::daemon::abort;
 use crate::error::errno;
 
 /// Reading pauses while this many bytes are waiting to be sent, until the peer has read its replies.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use uo2cb_core::nodeman::Address;
 
-use crate::daemon::fence::abort;
+use crate::daemon::abort;
 
 static ADD_ADDRESS: OnceLock<fn(Ipv4Addr) -> bool> = OnceLock::new();
 

@@ -21,7 +21,7 @@ use uo2cb_core::{Caller, Errno, FenceReason, RequestId};
 use self::connection::OpenConnections;
 use self::listener::ListenSocket;
 pub use self::listener::on_missing_address;
-use super::fence::abort;
+use super::abort;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};

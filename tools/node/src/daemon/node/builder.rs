@@ -13,9 +13,10 @@ use uo2cb_sys::escape::escape_path;
 
 use super::Node;
 use crate::control::{self, NodeInfo};
+use crate::daemon::abort::{self, fatal_signals};
 use crate::daemon::clock::unix_now;
 use crate::daemon::disk::DiskConfig;
-use crate::daemon::fence::{self, FenceAction, abort, fatal_signals};
+use crate::daemon::fence::{self, FenceAction};
 use crate::daemon::log::{Log, LogCallback, LogFormat, LogTarget};
 use crate::daemon::monitor::Monitor;
 use crate::daemon::shutdown::ShutdownHandle;

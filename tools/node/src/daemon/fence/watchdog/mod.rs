@@ -24,7 +24,7 @@ use uo2cb_sys::escape::escape_path;
 
 use self::device::Device;
 use self::policy::{POLL_INTERVAL, Step};
-use super::abort::{FenceHook, block_if_fencing, register, self_fence};
+use crate::daemon::abort::{FenceHook, block_if_fencing, register, self_fence};
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
 use crate::daemon::threads::{self, ThreadKind};

@@ -7,11 +7,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 
 /// A function that starts a named thread with the highest scheduling priority.
-pub(super) type SpawnFn = fn(&str, Box<dyn FnOnce() + Send>) -> io::Result<()>;
+pub(crate) type SpawnFn = fn(&str, Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
 /// Handle of a worker thread, which exits when the handle is dropped.
 #[derive(Debug)]
-pub(super) struct Worker {
+pub(crate) struct Worker {
     messages: Sender<String>,
     done: Receiver<()>,
 }
@@ -21,7 +21,7 @@ impl Worker {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub(super) fn start(
+    pub(crate) fn start(
         name: &str,
         spawn: SpawnFn,
         mut work: impl FnMut(String) -> bool + Send + 'static,
@@ -43,12 +43,12 @@ impl Worker {
     ///
     /// # Errors
     /// Returns the message if an earlier message is still queued.
-    pub(super) fn submit(&self, text: String) -> Result<(), String> {
+    pub(crate) fn submit(&self, text: String) -> Result<(), String> {
         self.messages.try_send(text).map_err(TrySendError::into_inner)
     }
 
     /// Waits up to `timeout` for `work` to succeed, and returns whether it did.
-    pub(super) fn wait(&self, timeout: Duration) -> bool {
+    pub(crate) fn wait(&self, timeout: Duration) -> bool {
         self.done.recv_timeout(timeout).is_ok()
     }
 }

@@ -20,12 +20,12 @@ use serde_json::json;
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
 
+use super::abort::worker::Worker;
 use super::abort::{FenceHook, register};
-use super::worker::Worker;
+use super::clock::unix_now;
+use super::log::Log;
+use super::threads;
 use crate::control::Fenced;
-use crate::daemon::clock::unix_now;
-use crate::daemon::log::Log;
-use crate::daemon::threads;
 
 /// How long a fence waits for the writer thread, unless the fence deadline expires first.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);

@@ -1,10 +1,10 @@
-//! Creates a cluster in a node's configfs tree.
+//! Creates a [`Cluster`] in a node's configfs tree.
 
 use uo2cb_core::{Refusal, not_bound};
 
-use super::validation::bad_name;
-use super::{Cluster, Member, Mistakes};
-use crate::{Error, Node};
+use super::Node;
+use crate::error::Error;
+use crate::setup::{Cluster, Member, Mistakes, bad_name};
 
 impl Cluster {
     /// Creates the cluster in the tree of a node that has none, like `o2cb register-cluster`. It first adds

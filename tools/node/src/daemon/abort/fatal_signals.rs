@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::Mutex;
 use rustix::thread::futex;
 
-use super::abort;
 use super::worker::SpawnFn;
+use crate::daemon::abort;
 
 const FATAL_SIGNALS: [(libc::c_int, &str); 7] = [
     (libc::SIGABRT, "SIGABRT"),

@@ -9,6 +9,10 @@
 //! fence begins and calls _exit(2) shortly afterwards. It takes no locks, allocates no memory and opens no
 //! files.
 
+pub(super) mod fatal_signals;
+mod final_message;
+pub(super) mod worker;
+
 use std::ffi::c_void;
 use std::fmt;
 use std::io;
@@ -22,8 +26,8 @@ use parking_lot::Mutex;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use rustix::thread::futex;
 
-use super::final_message::{self, FinalMessage};
-use super::worker::SpawnFn;
+use self::final_message::FinalMessage;
+use self::worker::SpawnFn;
 
 /// Exit status of a process whose node has self-fenced or crashed.
 pub const STATUS: i32 = 86;
