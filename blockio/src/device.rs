@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use crate::align::{ALIGN, AlignedBuf};
+use crate::aligned_buffer::{ALIGN, AlignedBuf};
 
 /// The type of storage that backs a [`Device`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::time::Instant;
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
-use crate::align::AlignedBuf;
+use crate::aligned_buffer::AlignedBuf;
 use crate::device::{Device, Info};
 use crate::queue::Op;
 

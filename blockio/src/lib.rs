@@ -35,14 +35,14 @@
 //! # }
 //! ```
 
-mod align;
+mod aligned_buffer;
 mod backend;
 mod device;
-mod direct;
+mod direct_file;
 mod faulty;
-mod fd_holder;
-mod mem;
-mod priority;
+mod foreign_fd;
+mod io_priority;
+mod memory_disk;
 mod queue;
 mod thread_queue;
 mod uring;
@@ -50,11 +50,11 @@ mod waker;
 
 pub use backend::{Best, best};
 pub use device::{DescriptorError, Device, Info, Kind, OpenError, read_any};
-pub use direct::DirectFile;
+pub use direct_file::DirectFile;
 pub use faulty::{Faulty, Script, ScriptError, duration};
-pub use fd_holder::Holder;
-pub use mem::MemDisk;
-pub use priority::IoPriority;
+pub use foreign_fd::Holder;
+pub use io_priority::IoPriority;
+pub use memory_disk::MemDisk;
 pub use queue::{Completion, DiskKey, Op, Queue, Refused, Room};
 /// A system error number.
 pub use rustix::io::Errno;

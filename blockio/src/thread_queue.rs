@@ -11,9 +11,9 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
-use crate::align::AlignedBuf;
+use crate::aligned_buffer::AlignedBuf;
 use crate::device::Device;
-use crate::priority::IoPriority;
+use crate::io_priority::IoPriority;
 use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
 use crate::waker::Waker;
 

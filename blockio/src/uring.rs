@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::{Resource, geteuid, getrlimit};
 
-use crate::align::AlignedBuf;
+use crate::aligned_buffer::AlignedBuf;
 use crate::device::Device;
 use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
 use crate::waker::Waker;

@@ -3,6 +3,6 @@
 
 mod common;
 mod devices;
-mod fd_holder;
+mod foreign_fd;
 mod queues;
 mod uring;

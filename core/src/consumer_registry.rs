@@ -9,10 +9,10 @@ use alloc::vec::Vec;
 
 pub(crate) use self::delivery::{Callback, Delivery, Scope, Step};
 use crate::call_context::Call;
+use crate::driver_interface::{Subscribe, Up};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::ids::{ConsumerId, ItemId};
-use crate::io::{Subscribe, Up};
 use crate::state_machines::StateMachines;
 use crate::time::Now;
 use crate::tree::Tree;

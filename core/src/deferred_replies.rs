@@ -3,9 +3,9 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use crate::driver_interface::{Action, Reply};
 use crate::error::Refusal;
 use crate::ids::{Caller, ItemId, RequestId};
-use crate::io::{Action, Reply};
 
 /// A write to a configfs attribute that has no result yet. The state machine that received the value reports
 /// the result later.

@@ -3,10 +3,10 @@
 
 use alloc::vec::Vec;
 
+use crate::driver_interface::Action;
 use crate::error::Refusal;
 use crate::fence::FenceReason;
 use crate::ids::{ItemId, NodeNum, RequestId};
-use crate::io::Action;
 use crate::log_record::Note;
 use crate::messages::net_io::{ConnectionEdge, Incoming, Outgoing, SendError, User};
 use crate::messages::net_wire::Kind;

@@ -8,12 +8,12 @@ use alloc::vec::Vec;
 
 use crate::address::parse_address;
 use crate::consumer_registry::Consumers;
+use crate::entry_name::Name;
 use crate::error::{Errno, Refusal};
 use crate::heartbeat::disk::{DiskPhase, Extent};
 use crate::heartbeat::{Disk, User};
 use crate::ids::{ItemId, NodeNum};
 use crate::kstrtox;
-use crate::name::Name;
 use crate::nodeman::{Cluster, Node};
 use crate::state_machines::StateMachines;
 use crate::tree::{Items, Object, Op};

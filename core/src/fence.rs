@@ -6,8 +6,8 @@ use alloc::string::String;
 use core::fmt;
 use core::time::Duration;
 
+use crate::entry_name::Name;
 use crate::messages::quorum_decision::Decision;
-use crate::name::Name;
 use crate::time::Instant;
 
 /// How the node self-fences (the `fence_method` attribute).

@@ -19,9 +19,9 @@
 //!    `views/configfs.rs`).
 //! 3. The view calls the heartbeat method that created the region (`allow_link` in `heartbeat/user_method.rs`),
 //!    which calls `joined`.
-//! 4. The heartbeat layer (`join` in `heartbeat/layer.rs`) adds the node to the region's members, and
-//!    determines whether this is the first region in which the node is up.
-//! 5. The edge is queued as [`Effect::Edge`] (`heartbeat/method.rs`).
+//! 4. The heartbeat layer (`join` in `heartbeat/region_membership.rs`) adds the node to the region's
+//!    members, and determines whether this is the first region in which the node is up.
+//! 5. The edge is queued as [`Effect::Edge`] (`heartbeat/method_trait.rs`).
 //! 6. Back in the engine, `run_effects` (`engine/effects.rs`) takes the effect and passes it to
 //!    `dispatch_edge`.
 //! 7. If the node joined its first region or left its last one, `dispatch_edge` notifies quorum and o2net
@@ -90,8 +90,10 @@ mod attr_text;
 mod call_context;
 mod consumer_registry;
 mod deferred_replies;
+mod driver_interface;
 mod effect;
 mod engine;
+mod entry_name;
 mod errno;
 mod error;
 mod error_context;
@@ -99,7 +101,6 @@ mod escape;
 mod fence;
 pub mod heartbeat;
 mod ids;
-mod io;
 pub mod judge;
 mod kernel_version;
 mod kstrtox;
@@ -107,7 +108,6 @@ mod log_record;
 mod logmask;
 pub mod membership;
 mod messages;
-mod name;
 pub mod net;
 pub mod nodeman;
 pub mod ocfs2;
@@ -125,22 +125,22 @@ mod views;
 // Stable types that appear in the signatures of the crate `uo2cb`.
 pub use call_context::Call;
 pub use effect::{Effect, Effects};
+pub use entry_name::Name;
 pub use error::{Errno, Refusal};
 pub use fence::{FenceMethod, Good};
 pub use heartbeat::disk::{DiskPhase, DiskStatus, StoppingStatus};
 pub use ids::{Caller, ItemId, NodeNum, NodeSet, RequestId, View};
 pub use kernel_version::{Release, UnknownRelease};
-pub use name::Name;
 pub use status::{ClusterStatus, NodeStatus, RegionStatus, Status};
 pub use time::{Instant, Now, Stamp};
 
 // Types and functions for drivers.
+pub use driver_interface::{Action, Input, Reply, Subscribe, Up};
 pub use engine::{Config, Engine};
 pub use error_context::not_bound;
 pub use escape::{escape_bytes, escape_control_chars, escape_control_chars_json, unescape_bytes};
 pub use fence::{Beats, FenceReason};
 pub use ids::{ConnectionId, ConsumerId, OpId};
-pub use io::{Action, Input, Reply, Subscribe, Up};
 pub use log_record::{Level, Note, Topic};
 pub use logmask::Subject;
 pub use status::OwnNode;

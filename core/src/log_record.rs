@@ -7,6 +7,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::address::Address;
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::escape::escape_bytes;
 use crate::fence::{FenceMethod, FenceReason};
@@ -16,7 +17,6 @@ use crate::messages::disk_log::DiskNote;
 use crate::messages::net_log::{NetNote, Stranger};
 use crate::messages::node_event::Event;
 use crate::messages::quorum_decision::QuorumNote;
-use crate::name::Name;
 
 /// The severity of a log record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -7,11 +7,11 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::entry_name::Name;
 use crate::ids::NodeNum;
 use crate::log_record::Note;
 use crate::messages::disk_log::DiskNote;
 use crate::messages::net_log::{NetNote, Stranger};
-use crate::name::Name;
 use crate::quorum::QuorumNote;
 use crate::time::Instant;
 

@@ -5,11 +5,11 @@ use core::time::Duration;
 
 use crate::address::Address;
 use crate::consumer_registry::Consumers;
+use crate::entry_name::Name;
 use crate::fence::FenceMethod;
 use crate::heartbeat::disk::{Disk, DiskPhase, DiskStatus, StoppingStatus};
 use crate::ids::{ItemId, NodeNum, NodeSet};
 use crate::messages::node_event::NodeName;
-use crate::name::Name;
 use crate::net::PeerStatus;
 use crate::quorum::QuorumStatus;
 use crate::state_machines::StateMachines;

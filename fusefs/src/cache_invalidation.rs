@@ -16,7 +16,7 @@ use uo2cb_core::View;
 use uo2cb_core::tree::{Attr, Change, Object, SetAttr};
 
 use crate::service_trait::Service;
-use crate::{convert, inode};
+use crate::{inode, type_conversion};
 
 /// Returns how long the kernel may cache a reply. The sysfs and debugfs trees change without any operation on
 /// their mounts, so they are never cached.
@@ -81,7 +81,7 @@ impl KnownInodes {
     pub(crate) fn change_removed(&self, ino: u64, change: SetAttr) -> Option<Attr> {
         let mut known = self.0.lock();
         let attr = &mut known.get_mut(&ino)?.attr;
-        change.apply(&mut attr.meta, convert::now());
+        change.apply(&mut attr.meta, type_conversion::now());
         Some(Attr { nlink: 0, ..*attr })
     }
 

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
 use uo2cb_sys::statx;
 
-use crate::convert::{default_attr, read_slice};
 use crate::mount::{MountSpec, Options, syscall};
+use crate::type_conversion::{default_attr, read_slice};
 
 const NAMES: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
 

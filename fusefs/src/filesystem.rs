@@ -14,11 +14,11 @@ use uo2cb_core::tree::{Answer, Attr, Forbidden, Object, Op, Tree};
 use uo2cb_core::{Refusal, View};
 
 use crate::cache_invalidation::{Invalidator, KnownInodes, time_to_live};
-use crate::convert::{self, caller, errno};
-use crate::handle::Handles;
 use crate::inode;
+use crate::open_handles::Handles;
 use crate::service_trait::Service;
 use crate::symlink_target::TargetResolver;
+use crate::type_conversion::{self, caller, errno};
 
 /// The FUSE file system that serves one view.
 pub(crate) struct TreeFilesystem {
@@ -133,7 +133,7 @@ impl MountState {
     /// Converts attributes for the kernel. While the file is open, a size set by ftruncate(2) overrides the
     /// normal size.
     pub(crate) fn file_attr(&self, attr: &Attr) -> fuser::FileAttr {
-        let mut file = convert::attr(attr);
+        let mut file = type_conversion::attr(attr);
         if let Some(size) = self.handles.size(file.ino.0) {
             file.size = size;
         }
@@ -142,7 +142,7 @@ impl MountState {
 }
 
 fn is_access_due(tree: &Tree, object: Object) -> bool {
-    tree.attr(object).is_ok_and(|attr| attr.meta.is_access_due(convert::coarse_now()))
+    tree.attr(object).is_ok_and(|attr| attr.meta.is_access_due(type_conversion::coarse_now()))
 }
 
 fn reply_entry(state: &MountState, parent: INodeNo, result: Result<Answer, Refusal>, reply: ReplyEntry) {

@@ -13,8 +13,8 @@ use fuser::{
 };
 use parking_lot::Mutex;
 
-use crate::convert::{default_attr, read_slice};
 use crate::mount::{MountSpec, Options, syscall};
+use crate::type_conversion::{default_attr, read_slice};
 
 /// How long the kernel may cache the attributes, which never change.
 const TTL: Duration = Duration::from_secs(3600);

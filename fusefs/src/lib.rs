@@ -10,20 +10,20 @@
 //! settings, generated files and a single-node dlmfs.
 
 mod cache_invalidation;
-mod convert;
 #[doc(hidden)]
 pub mod dlmfs;
 mod filesystem;
 pub mod generated_file;
-mod handle;
 mod inode;
 mod mount;
+mod open_handles;
 mod readdir;
 #[doc(hidden)]
 pub mod resolve;
 mod service_trait;
 mod symlink_target;
 pub mod sysctl_overlay;
+mod type_conversion;
 mod worker_pool;
 
 pub use mount::{

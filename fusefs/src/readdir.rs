@@ -7,7 +7,7 @@ use fuser::FileType;
 use uo2cb_core::tree::{Object, Tree};
 use uo2cb_core::{ItemId, Refusal};
 
-use crate::{convert, inode};
+use crate::{inode, type_conversion};
 
 /// The position after `.` and `..`.
 const AFTER_DOTS: u64 = 2;
@@ -79,7 +79,7 @@ impl DirCursor {
         self.before = before;
         self.returned.clear();
         for (next_position, (object, name)) in (self.from + 1..).zip(entries) {
-            let kind = convert::file_type(object.file_type());
+            let kind = type_conversion::file_type(object.file_type());
             if add(inode::number(object), next_position, kind, OsStr::from_bytes(name)) {
                 break;
             }

@@ -23,8 +23,8 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, readlinkat, statat};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use uo2cb_sys::statx;
 
-use crate::convert::{default_attr, read_slice};
 use crate::mount::{MountSpec, Options, syscall};
+use crate::type_conversion::{default_attr, read_slice};
 
 /// How long the kernel may cache an entry or its attributes.
 const TTL: Duration = Duration::from_secs(1);

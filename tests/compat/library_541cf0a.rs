@@ -20,7 +20,7 @@ use uo2cb::{
     Subscription, Tree, mountpoint, utc,
 };
 
-use crate::compat::node::can_mount;
+use crate::compat::test_env::can_mount;
 
 fn cluster(node: &Node) -> Result<(), Error> {
     let port = uo2cb_tests::port::reserve().to_string();

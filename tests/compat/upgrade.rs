@@ -12,7 +12,7 @@ use rustix::mount::{MountFlags, mount};
 use serde_json::{Value, json};
 use uo2cb_tests::poll::until;
 
-use crate::compat::node::TestDir;
+use crate::compat::test_env::TestDir;
 use crate::compat::{lines, recorded};
 use crate::namespaces::run_as_mapped_root;
 

@@ -3,14 +3,14 @@
 //! The cases are slow, because a region needs four heartbeats at two-second intervals to become steady. They
 //! therefore run in parallel, each with its own daemons and device.
 
-mod daemon;
-mod device;
-mod failure;
-mod filesystem;
-mod ocfs2;
-mod overlap;
-mod sectors;
+mod device_failure;
+mod files_on_4k_filesystem;
+mod loop_device;
+mod ocfs2_dump;
+mod region_overlap;
+mod sector_sizes;
 mod slot_conflict;
+mod test_daemon;
 
 use std::process::{Command, Stdio};
 
@@ -47,17 +47,17 @@ fn block_devices() {
         return;
     }
     let mut cases: Vec<(&str, fn())> = vec![
-        ("sectors of 512 bytes", sectors::small),
-        ("sectors of 4096 bytes", sectors::large),
-        ("a device that shrinks", failure::shrunk),
-        ("a device that becomes read-only", failure::read_only),
+        ("sectors of 512 bytes", sector_sizes::small),
+        ("sectors of 4096 bytes", sector_sizes::large),
+        ("a device that shrinks", device_failure::shrunk),
+        ("a device that becomes read-only", device_failure::read_only),
         ("a second daemon with the same number", slot_conflict::duplicate_node_number),
-        ("several ways to a disk", overlap::all),
-        ("a file system with sectors of 4096 bytes", filesystem::large_sectors),
+        ("several ways to a disk", region_overlap::all),
+        ("a file system with sectors of 4096 bytes", files_on_4k_filesystem::large_sectors),
     ];
     if has("mkfs.ocfs2", "ocfs2-tools") && has("debugfs.ocfs2", "ocfs2-tools") {
-        cases.push(("a volume of ocfs2", ocfs2::two_nodes));
-        cases.push(("volumes of all kinds", ocfs2::all_kinds));
+        cases.push(("a volume of ocfs2", ocfs2_dump::two_nodes));
+        cases.push(("volumes of all kinds", ocfs2_dump::all_kinds));
     }
     let cases = cases.into_iter().map(|(name, case)| {
         let run = move || {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use uo2cb_tests::cpu_starvation::{Monitor, repeat_if_starved};
 use uo2cb_tests::poll::until;
 
-use crate::devices::daemon::Daemon;
-use crate::devices::device::{Device, Layout};
+use crate::devices::loop_device::{Device, Layout};
+use crate::devices::test_daemon::Daemon;
 
 const LAYOUT: Layout = Layout { start_block: 2, block_bytes: 512, blocks: 8 };
 

@@ -2,10 +2,10 @@
 //! input.
 
 mod bad_callers;
-mod crash;
-mod events;
-mod foreign_targets;
+mod daemon_crash;
+mod event_consumer;
+mod foreign_symlink_targets;
 mod permissions;
 mod stress;
+mod stress_workers;
 mod test_env;
-mod workers;

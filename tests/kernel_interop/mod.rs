@@ -12,7 +12,7 @@ use uo2cb_tests::guest::{Builder, Error, Guest, Program, TREE};
 use uo2cb_tests::nodes::cluster::{Cluster, DEAD_THRESHOLD};
 use uo2cb_tests::nodes::{self, DaemonNode, KernelNode, Node as _};
 use uo2cb_tests::scenario::{self, Target};
-use uo2cb_tests::{host_programs, parallel, volume};
+use uo2cb_tests::{host_programs, ocfs2_volume, parallel};
 
 const SCRIPT: &str = include_str!("kernel_interop.scenario");
 
@@ -26,13 +26,13 @@ fn scenarios() {
         let writer = &Program::read(&host_programs::test_binary("writer")?, "writer")?;
         let run = |name: &'static str| {
             let mounts = name.contains("mounted");
-            if let Some(why) = volume::can_make().err().filter(|_| mounts) {
+            if let Some(why) = ocfs2_volume::can_make().err().filter(|_| mounts) {
                 uo2cb_tests::skip(&format!("mixed: {name}: {why}"));
                 return Ok(());
             }
             let nodes = if name.contains("two") { 0..3 } else { 0..2 };
             let cluster = if mounts {
-                Cluster::with_image(uo2cb, nodes, |image| volume::make(image, &[]))?
+                Cluster::with_image(uo2cb, nodes, |image| ocfs2_volume::make(image, &[]))?
             } else {
                 Cluster::new(uo2cb, nodes)?
             };

@@ -10,7 +10,7 @@ use std::path::Path;
 use uo2cb_tests::daemon_guest::DaemonGuest;
 use uo2cb_tests::guest::{self, Builder, Guest, Program};
 use uo2cb_tests::nodes::cluster::Cluster;
-use uo2cb_tests::{host_programs, parallel, scenario, volume};
+use uo2cb_tests::{host_programs, ocfs2_volume, parallel, scenario};
 
 const SCRIPT: &str = include_str!("kernel_mirror.scenario");
 const TOOLS: [&str; 5] = ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.ocfs2", "mounted.ocfs2"];
@@ -18,7 +18,8 @@ const TOOLS: [&str; 5] = ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.o
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn scenarios() {
-    let precondition = volume::can_make().and_then(|()| guest::can_boot().map_err(|error| error.to_string()));
+    let precondition =
+        ocfs2_volume::can_make().and_then(|()| guest::can_boot().map_err(|error| error.to_string()));
     parallel::run_group("follows", precondition, |uo2cb| {
         let selectors = parallel::selectors();
         let leaves = selectors.iter().find_map(|selector| selector.strip_prefix("leaves="));
@@ -38,7 +39,7 @@ fn scenarios() {
         let run = |name: &str, steps: &str| {
             let global = ["--cluster-stack=o2cb", "--cluster-name=c", "--global-heartbeat"];
             let options = if name == "global" { &global[..] } else { &[] };
-            let cluster = Cluster::with_image(uo2cb, [1, 2], |image| volume::make(image, options))?;
+            let cluster = Cluster::with_image(uo2cb, [1, 2], |image| ocfs2_volume::make(image, options))?;
             let boot = |node: &str, _: &str| {
                 let modules = ["loop", "ocfs2_dlmfs", "ocfs2", "ocfs2_stack_o2cb"];
                 let guest = modules.into_iter().fold(Guest::builder().disk(cluster.image()), Builder::module);

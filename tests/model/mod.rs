@@ -4,12 +4,12 @@
 //! `UO2CB_MODEL_SEQUENCES` sets the number of sequences (default 2000), and `UO2CB_MODEL_SEED` the first
 //! seed. A failing sequence is shrunk and printed, ready to be pasted into `regressions.rs`.
 
-mod call;
+mod attribute_values;
 mod ops;
 mod reference;
 mod regressions;
 mod run;
-mod values;
+mod shared_inputs;
 
 use std::panic::catch_unwind;
 

@@ -8,9 +8,9 @@ use uo2cb_core::heartbeat::Edge;
 use uo2cb_core::tree::Forbidden;
 use uo2cb_tests::rng::Rng;
 
-use crate::model::call::{Call, Resolution, Subscription, TreeCall};
+use crate::model::attribute_values::texts;
 use crate::model::reference::{Kind, Reference, join, leaf, parent};
-use crate::model::values::texts;
+use crate::model::shared_inputs::{Call, Resolution, Subscription, TreeCall};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Op {

@@ -14,9 +14,9 @@ use uo2cb_core::{
     Refusal, Reply, RequestId, Subscribe, View,
 };
 
-use crate::model::call::{Attr, Call, Resolution, TreeCall, WALL, refused, reply};
 use crate::model::ops::{Ids, Op};
 use crate::model::reference::{Reference, leaf, parent};
+use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL, refused, reply};
 
 /// Runs a sequence followed by a shutdown, and returns the number of calls. Panics at the first difference.
 pub(crate) fn run(ops: &[Op]) -> u64 {

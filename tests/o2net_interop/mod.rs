@@ -5,11 +5,11 @@
 //! their addresses. The expected behavior is the kernel's. `UO2CB_SCENARIOS` selects the scenarios whose
 //! names contain one of its values. Needs root and tun devices.
 
-mod capture;
-mod heartbeats;
-mod peer;
+mod peer_heartbeats;
 mod scenarios;
+mod scripted_peer;
 mod test_env;
+mod traffic_comparison;
 
 use std::path::Path;
 use std::time::Instant;
@@ -41,7 +41,7 @@ fn daemon() {
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn two_daemons_send_what_two_kernels_sent() {
-    parallel::run_group("peers", nodes::can_run(), |uo2cb| capture::compare(uo2cb).map(|()| true));
+    parallel::run_group("peers", nodes::can_run(), |uo2cb| traffic_comparison::compare(uo2cb).map(|()| true));
 }
 
 /// Runs the chosen scenarios with subjects of one kind. Returns whether all passed.

@@ -1,13 +1,13 @@
 //! The o2net scenarios and their expected behavior. Each is named after the behavior of the peer.
 
 mod accepting;
-mod alone;
 mod connecting;
 mod floods;
 mod handshakes;
 mod messages;
-mod silence;
-mod tree;
+mod reconfiguration;
+mod silent_peers;
+mod single_node;
 
 use uo2cb_tests::guest::Error;
 
@@ -19,8 +19,15 @@ pub(crate) type Scenario = (&'static str, fn(&mut TestEnv) -> Result<(), Error>)
 
 /// All scenarios, in the order in which they run.
 pub(crate) fn all() -> Vec<Scenario> {
-    let basic = [accepting::ALL, handshakes::ALL, messages::ALL, tree::ALL, silence::ALL, connecting::ALL];
-    [basic.concat(), [floods::ALL, alone::ALL].concat()].concat()
+    let basic = [
+        accepting::ALL,
+        handshakes::ALL,
+        messages::ALL,
+        reconfiguration::ALL,
+        silent_peers::ALL,
+        connecting::ALL,
+    ];
+    [basic.concat(), [floods::ALL, single_node::ALL].concat()].concat()
 }
 
 /// The node that is alive in all scenarios.

@@ -15,8 +15,8 @@ use uo2cb_tests::slot_monitor::SlotMonitor;
 use uo2cb_tests::switch::netns::NetNamespace;
 use uo2cb_tests::switch::{PORT, frame};
 
-use crate::o2net_interop::heartbeats::Beats;
-use crate::o2net_interop::peer::Peer;
+use crate::o2net_interop::peer_heartbeats::Beats;
+use crate::o2net_interop::scripted_peer::Peer;
 
 /// The node number of the subject (the node under test). Peers with higher numbers connect to the subject.
 /// The subject connects to peers with lower numbers.

@@ -1,9 +1,9 @@
 //! Tests of `uo2cb lab check` on cluster stacks. A correct stack passes, and stacks with a bug are detected.
 
+mod aborted_checks;
 mod buggy_stacks;
 mod detection_table;
 mod timelines;
-mod unfinished;
 
 use std::fs;
 use std::io::Read;

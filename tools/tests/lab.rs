@@ -2,10 +2,10 @@
 //! as an ordinary user.
 
 mod environment;
-mod failures;
-mod files;
+mod exit_status;
+mod file_ownership;
 mod impairment;
-mod interfaces;
+mod network_interfaces;
 mod node_processes;
 mod observation_gap;
 mod resource_limits;

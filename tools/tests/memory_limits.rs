@@ -5,7 +5,7 @@ use std::fs;
 use std::thread;
 
 use crate::common::{TestEnv, can_mount, ok, send_request, skip, text};
-use crate::fences::assert_unmounted;
+use crate::self_fencing::assert_unmounted;
 use serde_json::json;
 use uo2cb_test_support::port::reserve;
 

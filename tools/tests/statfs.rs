@@ -2,7 +2,7 @@
 
 mod callers;
 mod paths;
-mod stopped;
+mod stopped_daemon;
 mod users;
 
 use std::fs;

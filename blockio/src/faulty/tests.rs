@@ -5,7 +5,7 @@ use uo2cb_test_support::poll::until;
 
 use super::schedule::RequestFaults;
 use super::*;
-use crate::mem::MemDisk;
+use crate::memory_disk::MemDisk;
 
 fn faults_per_request(spec: &str, requests: &[(Op, u64)]) -> Vec<RequestFaults> {
     let mut schedule = FaultSchedule::new(spec.parse().unwrap());

@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::direct::DirectFile;
+use crate::direct_file::DirectFile;
 
 /// Creates a ring, or reports a skipped test if io_uring is unavailable.
 fn ring() -> Option<Uring> {

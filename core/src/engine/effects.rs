@@ -4,10 +4,10 @@ use alloc::collections::VecDeque;
 
 use super::{Engine, Lifecycle};
 use crate::call_context::Call;
+use crate::driver_interface::Action;
 use crate::effect::Effect;
 use crate::fence::FenceReason;
 use crate::ids::{RequestId, View};
-use crate::io::Action;
 use crate::log_record::Note;
 use crate::logmask::Subject;
 use crate::messages::node_event::{Edge, NodeEdge};

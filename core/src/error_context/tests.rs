@@ -4,9 +4,9 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use crate::driver_interface::Input;
 use crate::heartbeat::disk::{DiskInfo, DiskResult};
 use crate::ids::RequestId;
-use crate::io::Input;
 use crate::net::NetEvent;
 use crate::nodeman::Address;
 use crate::testing::{Harness, Registration};

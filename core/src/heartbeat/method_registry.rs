@@ -3,13 +3,13 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::layer::{Layer, Region};
-use super::method::Method;
+use super::method_trait::Method;
+use super::region_membership::{Layer, Region};
 use crate::attr_text::{chomp, line};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::fence::Good;
 use crate::ids::ItemId;
-use crate::name::Name;
 use crate::time::Instant;
 
 /// The registered methods, and the layer that they share.

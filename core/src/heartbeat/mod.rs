@@ -5,9 +5,9 @@
 //! the active method.
 
 pub mod disk;
-pub(crate) mod layer;
-mod method;
 mod method_registry;
+mod method_trait;
+pub(crate) mod region_membership;
 pub mod synthetic;
 #[cfg(test)]
 mod tests;
@@ -17,9 +17,9 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use self::disk::Disk;
-pub use self::layer::{Layer, Region};
-pub use self::method::{AsAny, Context, Method};
 pub(crate) use self::method_registry::Heartbeat;
+pub use self::method_trait::{AsAny, Context, Method};
+pub use self::region_membership::{Layer, Region};
 pub use self::user_method::User;
 pub use crate::messages::node_event::{Cause, Edge, Event, NodeEdge, NodeName, RegionName, Telling};
 

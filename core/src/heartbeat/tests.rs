@@ -2,7 +2,7 @@
 //! second implementation.
 
 use super::disk::{DiskRequest, DiskResult, Extent, OpenRequest};
-use crate::name::Name;
+use crate::entry_name::Name;
 use crate::testing::{CALLER, Harness, REGION};
 use crate::{Action, Errno, Input, Refusal, View};
 

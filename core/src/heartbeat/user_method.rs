@@ -7,11 +7,11 @@
 //! same node in one region, because removing either link would report a node as down while it is still
 //! linked.
 
-use super::method::{Context, Method};
+use super::method_trait::{Context, Method};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::{ItemId, NodeNum};
 use crate::messages::node_event::{Cause, NodeName, Telling};
-use crate::name::Name;
 use crate::tree::Kind;
 
 static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };

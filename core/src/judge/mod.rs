@@ -26,8 +26,8 @@ use core::fmt;
 use core::time::Duration;
 
 use self::region::Region;
+use crate::entry_name::Name;
 use crate::ids::{NodeNum, NodeSet};
-use crate::name::Name;
 use crate::time::Instant;
 
 /// An event in the history of the cluster.

@@ -3,9 +3,9 @@
 use alloc::string::String;
 
 use super::heartbeat_block::Block;
+use crate::entry_name::Name;
 use crate::error::{Errno, Refusal};
 use crate::ids::{Caller, OpId, RequestId};
-use crate::name::Name;
 
 /// The location of a region's slots on its device. Each field mirrors a configfs attribute and is 0 until the
 /// attribute is written.

@@ -5,9 +5,9 @@ use core::time::Duration;
 
 use super::heartbeat_block::{Block, Found, Own};
 use super::net_io::SendError;
+use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::NodeNum;
-use crate::name::Name;
 
 /// A log record about a region and its device. Where the kernel logs the same event, the text matches the
 /// kernel's.

@@ -6,8 +6,8 @@ use core::time::Duration;
 use super::net_io::Closing;
 use super::net_wire::{Mismatch, ProtocolError};
 use crate::address::Address;
+use crate::entry_name::Name;
 use crate::ids::{ItemId, NodeNum};
-use crate::name::Name;
 
 /// A node's identity and address, displayed in the kernel's log format.
 #[derive(Clone, PartialEq, Eq, Debug)]

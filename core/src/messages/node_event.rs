@@ -4,8 +4,8 @@
 use core::fmt;
 use core::time::Duration;
 
+use crate::entry_name::Name;
 use crate::ids::{ItemId, NodeNum};
-use crate::name::Name;
 
 /// Whether a node went up or down.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

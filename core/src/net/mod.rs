@@ -4,7 +4,7 @@
 //! nodes has one connection, which the node with the higher number initiates. Quorum is notified when a
 //! connection is established or lost. Incoming messages go to the handler that is registered for their kind.
 
-mod handlers;
+mod handler_table;
 mod peer;
 #[cfg(test)]
 mod tests;
@@ -12,13 +12,13 @@ mod tests;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use self::handlers::Handlers;
+use self::handler_table::Handlers;
 pub use self::peer::{Counters, Message, PeerPhase, PeerStatus};
 use self::peer::{Peer, PeerConnection};
 use crate::address::Address;
+use crate::driver_interface::Action;
 use crate::effect::Effects;
 use crate::ids::{ConnectionId, NodeNum, NodeSet};
-use crate::io::Action;
 use crate::log_record::Note;
 pub use crate::messages::net_io::{
     Closing, ConnectionEdge, Incoming, NetEvent, NetRequest, Outgoing, SendError, User,
@@ -193,7 +193,7 @@ impl Net {
         let Outgoing { user, to, kind, ref payload } = *request;
         match self.peers.get_mut(&to) {
             Some(peer) => peer.send(kind, payload, user, &mut cx),
-            None => handlers::report_failure(to, kind, user, SendError::NotConnected, cx.effects),
+            None => handler_table::report_failure(to, kind, user, SendError::NotConnected, cx.effects),
         }
     }
 

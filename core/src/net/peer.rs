@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::NetContext;
-use super::handlers::{self, Handlers, Requests};
+use super::handler_table::{self, Handlers, Requests};
 use crate::effect::Effect;
 use crate::ids::{ConnectionId, NodeNum};
 use crate::messages::net_io::{Closing, ConnectionEdge, Incoming, NetRequest, SendError, User};
@@ -380,7 +380,7 @@ impl Peer {
         self.postpone_idle(cx);
         match message {
             net_wire::Message::Request { kind, ticket, payload } => {
-                match handlers::handler(handlers, kind, payload.len()) {
+                match handler_table::handler(handlers, kind, payload.len()) {
                     Ok(user) => {
                         self.counters.received += 1;
                         self.counters.last = Some(Message { kind, at: cx.now });
@@ -571,7 +571,7 @@ impl Peer {
             None if self.requests.enqueue(kind, payload, user) => return,
             None => SendError::TooMuch,
         };
-        handlers::report_failure(self.num, kind, user, error, cx.effects);
+        handler_table::report_failure(self.num, kind, user, error, cx.effects);
     }
 
     /// Answers a request.

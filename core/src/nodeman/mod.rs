@@ -9,12 +9,12 @@ use alloc::collections::BTreeMap;
 pub(crate) use self::attributes::{ClusterFile, NodeFile};
 pub use crate::address::Address;
 use crate::effect::{Effect, Effects};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 pub use crate::fence::FenceMethod;
 use crate::ids::{ItemId, NodeNum, NodeSet, RequestId};
 use crate::kernel_version::KernelBehavior;
 use crate::messages::net_log::Endpoint;
-use crate::name::Name;
 
 /// Longest name of a node, in bytes.
 pub const NODE_NAME_MAX: usize = 64;

@@ -5,15 +5,15 @@ use alloc::vec::Vec;
 use core::iter;
 
 use super::entry_store::{Dir, Entry};
+use super::inode_metadata::{Attr, Meta, Object, SetAttr};
 use super::item_type::Attribute;
-use super::meta::{Attr, Meta, Object, SetAttr};
 use super::op::{Answer, DirEntry, Forbidden, NoTarget, Op, Outcome};
 use super::subsystem_trait::{Context, Stored, Subsystem};
 use super::{Change, Order, Tree};
 use crate::call_context::Call;
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
-use crate::name::Name;
 use crate::time::Now;
 
 impl Tree {

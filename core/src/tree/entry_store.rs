@@ -3,11 +3,11 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
+use super::inode_metadata::{Meta, Object};
 use super::item_type::{Attribute, Kind};
-use super::meta::{Meta, Object};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
-use crate::name::Name;
 use crate::time::Stamp;
 
 /// A directory or link.

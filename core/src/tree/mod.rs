@@ -6,8 +6,8 @@
 
 mod dispatch;
 mod entry_store;
+mod inode_metadata;
 mod item_type;
-mod meta;
 mod op;
 mod subsystem_trait;
 
@@ -15,14 +15,14 @@ use alloc::vec::Vec;
 
 pub use self::entry_store::Items;
 use self::entry_store::{Body, Dir, Entry};
+pub use self::inode_metadata::{Attr, FileType, Meta, Object, Owner, SetAttr, SetTime};
 pub use self::item_type::{Attribute, Kind, Made};
 pub(crate) use self::item_type::{files, kinds};
-pub use self::meta::{Attr, FileType, Meta, Object, Owner, SetAttr, SetTime};
 pub use self::op::{Answer, Described, DirEntry, Forbidden, NoTarget, Op, Outcome};
 pub use self::subsystem_trait::{Context, Stored, Subsystem};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
-use crate::name::Name;
 use crate::time::Now;
 
 static ROOT: Kind = Kind { name: "root", makes: false, links: false, attributes: &[] };

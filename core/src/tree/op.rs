@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::entry_store::Items;
-use super::meta::{Attr, Object, SetAttr};
+use super::inode_metadata::{Attr, Object, SetAttr};
 use crate::error::Refusal;
 use crate::ids::ItemId;
 

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use super::entry_store::Items;
 use super::item_type::Made;
 use crate::call_context::Call;
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::ItemId;
-use crate::name::Name;
 
 /// The context of a subsystem callback.
 #[derive(Clone, Copy, Debug)]

@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use super::StackSubsystem;
 use crate::effect::Effect;
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::heartbeat::{NodeName, REGION_NAME_MAX};
 use crate::ids::{ItemId, View};
 use crate::log_record::Note;
-use crate::name::Name;
 use crate::nodeman::{ClusterFile, NodeFile};
 use crate::time::Now;
 use crate::tree::{Attribute, Context, Kind, Made, Object, Owner, Stored, Subsystem, Tree, files, kinds};

@@ -1,7 +1,7 @@
 //! Tests that a heartbeat method can be implemented outside the crate. The stack distinguishes methods only
 //! by name.
 
-mod third;
+mod custom_method;
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use uo2cb_core::{
     Subscribe, View,
 };
 
-use self::third::Third;
+use self::custom_method::Third;
 
 struct Stack {
     engine: Engine,

@@ -15,8 +15,8 @@ use uo2cb_core::tree::{Answer, Forbidden, NoTarget, Object, Op, Tree};
 use uo2cb_core::{Refusal, View};
 
 use super::{MountState, TreeFilesystem, errno_or_eio, is_access_due, reply_entry};
-use crate::convert::{self, caller, errno, read_slice};
 use crate::inode;
+use crate::type_conversion::{self, caller, errno, read_slice};
 
 impl Filesystem for TreeFilesystem {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
@@ -84,7 +84,7 @@ impl Filesystem for TreeFilesystem {
         _: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let change = convert::set_attr(mode, uid, gid, size, atime, mtime);
+        let change = type_conversion::set_attr(mode, uid, gid, size, atime, mtime);
         // Truncating a sysfs file does not change its size.
         let size = size.filter(|_| self.view != View::Sysfs);
         // Handles an object that has been removed but is still open. The tree does not change, and no further
@@ -231,7 +231,7 @@ impl Filesystem for TreeFilesystem {
         let Object::Attribute(item, attribute) = inode::object(ino.0) else {
             return reply.error(Errno::EISDIR);
         };
-        let (read, write) = convert::access(flags.0);
+        let (read, write) = type_conversion::access(flags.0);
         let direct = flags.0 & libc::O_DIRECT != 0;
         let opened = move |state: &MountState, result, reply: ReplyOpen| match result {
             // configfs has no direct I/O.
@@ -449,7 +449,7 @@ impl Filesystem for TreeFilesystem {
         self.state.count_request();
         let execute = mask.contains(AccessFlags::X_OK);
         let is_non_executable = |tree: &Tree| {
-            tree.attr(inode::object(ino.0)).is_ok_and(|attr| convert::is_non_executable_file(&attr))
+            tree.attr(inode::object(ino.0)).is_ok_and(|attr| type_conversion::is_non_executable_file(&attr))
         };
         let denied = execute && self.read_tree(is_non_executable);
         if denied { reply.error(Errno::EACCES) } else { reply.ok() }

@@ -22,7 +22,7 @@
 //! - Leaving the mount through `..` from a current directory inside it needs mount IDs, which the kernel
 //!   reports since Linux 5.8.
 
-mod components;
+mod component_walk;
 mod credentials;
 mod error;
 mod fast_path;
@@ -40,7 +40,7 @@ use std::sync::Arc;
 use rustix::fs::{CWD, OFlags};
 use uo2cb_core::Caller;
 
-pub use self::components::{Met, Names, Walker, follow};
+pub use self::component_walk::{Met, Names, Walker, follow};
 pub use self::credentials::is_dumpable;
 pub use self::error::Failure;
 

@@ -10,7 +10,7 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs::{self, is_gone};
 use uo2cb_sys::statx::{self, FileId, Kind, Link};
 
-use super::components::{Met, Names, Walker, follow};
+use super::component_walk::{Met, Names, Walker, follow};
 use super::credentials::{AccessCheck, is_world_searchable};
 use super::{Failure, Inside, NAME_MAX, ROOT, Resolver, Root, Step, root_link};
 

@@ -7,7 +7,7 @@ use uo2cb_core::heartbeat::disk::DiskInfo;
 use uo2cb_core::tree::Op;
 use uo2cb_core::{Action, Config, ConsumerId, Engine, Input, Instant, Now, RequestId, Subscribe, View};
 
-use super::tree::{self, CALLER};
+use super::tree_setup::{self, CALLER};
 
 /// The Unix time at which the virtual clock starts, in seconds.
 const EPOCH: u64 = 1_000_000;
@@ -28,9 +28,9 @@ impl Fixture {
         let now = Now { mono: Instant::at(Duration::ZERO), unix: Duration::from_secs(EPOCH) };
         let engine = Engine::new(&Config::default(), uo2cb_core::heartbeat::methods(), now);
         let mut fixture = Self { engine, time: Duration::ZERO, actions: VecDeque::new(), requests: 0 };
-        let mut calls = tree::cluster(nodes, own, times, None);
+        let mut calls = tree_setup::cluster(nodes, own, times, None);
         calls.push(("cluster/c/heartbeat/dead_threshold".into(), Some(DEAD_THRESHOLD.to_string())));
-        calls.extend(regions.iter().flat_map(|region| tree::region(region, blocks)));
+        calls.extend(regions.iter().flat_map(|region| tree_setup::region(region, blocks)));
         calls.iter().for_each(|(path, text)| fixture.call(path, text.as_deref()));
         fixture.input(Input::Subscribe(Subscribe {
             request: RequestId(u64::MAX),
@@ -74,12 +74,12 @@ impl Fixture {
 
     /// Writes `text` to the file at `path`, or creates a directory there if `text` is `None`.
     pub fn call(&mut self, path: &str, text: Option<&str>) {
-        self.tree(tree::call(&self.engine, View::Config, path, text));
+        self.tree(tree_setup::call(&self.engine, View::Config, path, text));
     }
 
     /// Removes a directory.
     pub fn rmdir(&mut self, dir: &str, name: &str) {
-        self.tree(Op::Rmdir { dir: tree::dir(&self.engine, dir), name: name.as_bytes() });
+        self.tree(Op::Rmdir { dir: tree_setup::dir(&self.engine, dir), name: name.as_bytes() });
     }
 
     fn tree(&mut self, op: Op<'_>) {

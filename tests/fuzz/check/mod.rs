@@ -1,21 +1,21 @@
 //! The fuzz targets. This module is compiled twice: into the fuzzer (`target.rs`), and into a test that
 //! replays the inputs in `corpus/` (`replay.rs`).
 
-mod beats;
-mod bytes;
+mod disk_heartbeat;
 mod fixture;
-mod messages;
-mod peers;
+mod input_decoding;
+mod o2net_connections;
+mod o2net_decoder;
 mod slots;
 
 // These modules are shared with the simulator. They are included by path because the fuzzer is built without
 // the test crate.
 #[allow(dead_code)]
-#[path = "../../src/sim/reference.rs"]
-mod reference;
+#[path = "../../src/sim/slot_model.rs"]
+mod slot_model;
 #[allow(dead_code)]
-#[path = "../../src/sim/tree.rs"]
-mod tree;
+#[path = "../../src/sim/tree_setup.rs"]
+mod tree_setup;
 
 /// Runs one input, and panics if an invariant is violated.
 pub type Check = fn(&[u8]);
@@ -23,9 +23,9 @@ pub type Check = fn(&[u8]);
 /// The fuzz targets, by name.
 pub const CHECKS: [(&str, Check); 4] = [
     ("slots", slots::fuzz_slots),
-    ("beats", beats::fuzz_heartbeat),
-    ("messages", messages::fuzz_messages),
-    ("peers", peers::fuzz_peers),
+    ("beats", disk_heartbeat::fuzz_heartbeat),
+    ("messages", o2net_decoder::fuzz_messages),
+    ("peers", o2net_connections::fuzz_peers),
 ];
 
-pub use peers::fuzz_event_order;
+pub use o2net_connections::fuzz_event_order;

@@ -2,8 +2,8 @@
 
 use uo2cb_core::heartbeat::disk::{Block, Found, Own, Slot, SlotVerdict};
 
-use super::bytes::{Bytes, SLOT, corrupt, decode};
-use super::reference;
+use super::input_decoding::{Bytes, SLOT, corrupt, decode};
+use super::slot_model;
 
 /// The expected result of checking the local node's slot. `last` is the previous (sequence number,
 /// generation). If several fields are wrong, the first matching arm below decides the result.
@@ -22,13 +22,13 @@ fn expected_own_slot(last: (u64, u64), node: u8, found: &Found) -> Own {
 pub fn fuzz_slots(input: &[u8]) {
     let mut input = Bytes::new(input);
     let dead_threshold = 3 + input.below(6) as u32;
-    let (mut bytes, mut slot, mut expected) = ([0; SLOT], Slot::default(), reference::Slot::default());
+    let (mut bytes, mut slot, mut expected) = ([0; SLOT], Slot::default(), slot_model::Slot::default());
     while let Some(op) = input.op() {
         match op % 16 {
             0 => {
                 let found = decode(&bytes);
                 slot.populate(&found);
-                expected = reference::Slot::new(&found);
+                expected = slot_model::Slot::new(&found);
             }
             1 => {
                 let short = input.below(28);

@@ -3,7 +3,7 @@
 use uo2cb_core::Errno;
 
 use super::{Kind, Opening, Reference, Res};
-use crate::model::values;
+use crate::model::attribute_values;
 
 impl Reference {
     /// Applies a write to an attribute. Returns false if the write has to wait for the driver.
@@ -30,7 +30,7 @@ impl Reference {
                 };
             }
             "idle_timeout_ms" | "keepalive_delay_ms" | "reconnect_delay_ms" => {
-                let new = values::number(value)?;
+                let new = attribute_values::number(value)?;
                 if new == 0 {
                     return Err(Errno::EINVAL);
                 }
@@ -53,7 +53,7 @@ impl Reference {
                 self.set_text(dir, name, text);
             }
             "num" => {
-                let new = values::number(value)?;
+                let new = attribute_values::number(value)?;
                 if new >= 255 {
                     return Err(Errno::ERANGE);
                 }
@@ -63,7 +63,7 @@ impl Reference {
                 self.set_once(dir, name, format!("{new}\n"), true)?;
             }
             "ipv4_port" => {
-                let new = values::number(value)?;
+                let new = attribute_values::number(value)?;
                 match new {
                     0 => return Err(Errno::EINVAL),
                     1..=65534 => self.set_once(dir, name, format!("{new}\n"), false)?,
@@ -71,12 +71,12 @@ impl Reference {
                 }
             }
             "ipv4_address" => {
-                let new = values::address(value)?;
+                let new = attribute_values::address(value)?;
                 self.set_once(dir, name, format!("{new}\n"), true)?;
             }
             "local" => return self.store_local(request, dir, value),
             "dead_threshold" => {
-                let new = values::decimal(value)? as u32;
+                let new = attribute_values::decimal(value)? as u32;
                 if new > 2 && self.all(&[Kind::DiskRegion]).is_empty() {
                     self.dead_threshold = new;
                 }
@@ -90,22 +90,22 @@ impl Reference {
                     self.disk_mode = mode;
                 }
             }
-            "block_bytes" => match values::number(value)? {
+            "block_bytes" => match attribute_values::number(value)? {
                 new @ (512 | 1024 | 2048 | 4096) => self.set_text(dir, name, format!("{new}\n")),
                 512..=4096 => return Err(Errno::EINVAL),
                 _ => return Err(Errno::ERANGE),
             },
             "start_block" => {
-                let new = values::strict(value)?;
+                let new = attribute_values::strict(value)?;
                 self.set_text(dir, name, format!("{new}\n"));
             }
-            "blocks" => match values::number(value)? {
+            "blocks" => match attribute_values::number(value)? {
                 new @ 1..=255 => self.set_text(dir, name, format!("{new}\n")),
                 _ => return Err(Errno::ERANGE),
             },
             "dev" => {
                 let local = self.local.clone().ok_or(Errno::EINVAL)?;
-                let descriptor = values::number(value)?;
+                let descriptor = attribute_values::number(value)?;
                 let unset = |name| self.number(dir, name) == 0;
                 if descriptor > i32::MAX as u64
                     || unset("blocks")
@@ -137,7 +137,7 @@ impl Reference {
     }
 
     pub(super) fn store_local(&mut self, request: u64, dir: &str, value: &[u8]) -> Res<bool> {
-        let wanted = values::number(value)? != 0;
+        let wanted = attribute_values::number(value)? != 0;
         if ["num", "ipv4_port", "ipv4_address"].iter().any(|name| self.set(dir, name).is_none()) {
             return Err(Errno::EINVAL);
         }

@@ -6,7 +6,7 @@ use uo2cb_core::Errno;
 use uo2cb_core::heartbeat::Edge;
 
 use super::{Consumer, Event, Kind, Reference, Res, leaf};
-use crate::model::call::{Subscription, WALL};
+use crate::model::shared_inputs::{Subscription, WALL};
 
 impl Reference {
     pub(super) fn event(&mut self, now: Duration, request: u64, edge: Edge, node: &str, region: &str) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use uo2cb_core::Errno;
 use uo2cb_core::heartbeat::Edge;
 
-use crate::model::call::Subscription;
+use crate::model::shared_inputs::Subscription;
 
 /// The type of a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

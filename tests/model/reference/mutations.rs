@@ -8,7 +8,7 @@ use uo2cb_core::heartbeat::Edge;
 use uo2cb_core::tree::Forbidden;
 
 use super::{Content, Entry, Kind, Opening, Pending, Reference, Res, join, leaf, parent};
-use crate::model::call::{Call, Resolution, TreeCall, WALL, refused, reply};
+use crate::model::shared_inputs::{Call, Resolution, TreeCall, WALL, refused, reply};
 
 impl Reference {
     pub(super) fn insert(&mut self, path: &str, content: Content) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Attribute, Content, Entry, Kind, Pending, Reference, join, leaf, parent};
-use crate::model::call::SnapshotEntry;
+use crate::model::shared_inputs::SnapshotEntry;
 
 impl Reference {
     pub(crate) fn kind(&self, path: &str) -> Option<Kind> {

@@ -7,8 +7,8 @@ use uo2cb_core::tree::{Answer, Object, Op as TreeOp};
 use uo2cb_core::{Action, Caller, Input, Instant, ItemId, Note, Reply, RequestId, View};
 
 use super::{Run, attr_of, text};
-use crate::model::call::SnapshotEntry;
 use crate::model::reference::{join, leaf, parent};
+use crate::model::shared_inputs::SnapshotEntry;
 
 impl Run {
     /// Makes a read-only call.

@@ -8,7 +8,7 @@ use uo2cb_tests::guest::Error;
 use uo2cb_tests::o2net_wire::Handshake;
 
 use super::Scenario;
-use crate::o2net_interop::peer::Peer;
+use crate::o2net_interop::scripted_peer::Peer;
 use crate::o2net_interop::test_env::{TestEnv, WAIT_TIMEOUT};
 
 pub(super) const ALL: &[Scenario] = &[

@@ -13,7 +13,7 @@ use uo2cb_tests::o2net_wire::{Handshake, Header, REQUEST};
 use uo2cb_tests::parallel;
 
 use super::{LOST, PEER, Scenario};
-use crate::o2net_interop::peer::Peer;
+use crate::o2net_interop::scripted_peer::Peer;
 use crate::o2net_interop::test_env::{SUBJECT, TestEnv, UNKNOWN_NODE, WAIT_TIMEOUT};
 
 pub(super) const ALL: &[Scenario] = &[

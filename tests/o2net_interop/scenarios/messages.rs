@@ -7,7 +7,7 @@ use uo2cb_tests::o2net_wire::{
 };
 
 use super::{LOST, PEER, SHUTDOWN, Scenario, expect_disconnect};
-use crate::o2net_interop::peer::{Peer, Received};
+use crate::o2net_interop::scripted_peer::{Peer, Received};
 use crate::o2net_interop::test_env::TestEnv;
 
 pub(super) const ALL: &[Scenario] = &[

@@ -15,7 +15,7 @@ use crate::heartbeat_disks::Loops;
 use crate::op_list::OpList;
 use crate::oracle::Tree;
 use crate::result_diff::{Report, Table};
-use crate::{host_programs, op_generator, parallel, system_under_test};
+use crate::{host_op_runner, host_programs, op_generator, parallel};
 pub use recording::{RENEW_COMMAND, Recording};
 
 /// Number of randomly generated lists.
@@ -156,7 +156,7 @@ fn compare_session(
         let mut paths = vec![sysfs.unwrap_or_else(|| mount.root().to_owned()).into()];
         paths.extend(mount.extra_mount("--debugfs").map(Into::into));
         paths.extend(loops.paths());
-        for (list, ours) in lists.iter().zip(system_under_test::run_lists(&paths, lists, monitor)?) {
+        for (list, ours) in lists.iter().zip(host_op_runner::run_lists(&paths, lists, monitor)?) {
             report.add(label, table, list, recording.results(list)?, &ours);
         }
         Ok::<_, Error>(())

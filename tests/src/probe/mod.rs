@@ -13,9 +13,9 @@
 //! - `+0` is the first disk, `+1` the second, and so on.
 
 mod args;
-mod background;
+mod background_ops;
 mod base_paths;
-mod descriptors;
+mod descriptor_ops;
 mod errno;
 mod flags;
 mod path_ops;
@@ -71,7 +71,7 @@ pub struct Probe {
     descriptors: HashMap<String, OwnedFd>,
     streams: HashMap<String, readdir::Stream>,
     marks: HashMap<String, stat::Times>,
-    background: HashMap<String, background::Child>,
+    background: HashMap<String, background_ops::Child>,
 }
 
 impl Probe {
@@ -125,9 +125,9 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let outcome = match args.as_slice() {
         [flag, root] if flag == "--clean" => tree_reset::clean(root.as_ref()),
         [flag, rest @ ..] if flag == "--one" => BasePaths::parse(rest).and_then(|paths| {
-            background::die_with_parent()?;
-            background::reset_signals()?;
-            background::catch_signal()?;
+            background_ops::die_with_parent()?;
+            background_ops::reset_signals()?;
+            background_ops::catch_signal()?;
             run(paths)
         }),
         _ => BasePaths::parse(&args).and_then(run_in_scratch),

@@ -33,8 +33,8 @@
 
 use super::event_loop::Simulation;
 use super::node::Node;
-use super::reference::Slot;
 use super::region_model::ActiveRegion;
+use super::slot_model::Slot;
 use super::{PERIOD, Us};
 
 /// How long a node may keep running without a good heartbeat.

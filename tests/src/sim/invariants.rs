@@ -8,9 +8,9 @@ use super::disk::SLOT;
 use super::event_loop::{Completion, Simulation};
 use super::fencing_invariants::write_timeout;
 use super::node::Purpose;
-use super::reference::Slot;
 use super::region_model::{ActiveRegion, LastBlock, Region};
-use super::tree;
+use super::slot_model::Slot;
+use super::tree_setup;
 
 impl Simulation {
     /// Checks and performs the actions that resulted from an input. If `must_fence` is set, they must include
@@ -78,7 +78,7 @@ impl Simulation {
     /// Records which regions the engine counts as quorum regions.
     fn read_quorum(&mut self, n: usize) {
         let node = &mut self.nodes[n];
-        let find = || tree::find(node.engine.as_ref()?, View::Debugfs, "o2hb/quorum_regions");
+        let find = || tree_setup::find(node.engine.as_ref()?, View::Debugfs, "o2hb/quorum_regions");
         let file = node.quorum_file.or_else(find);
         node.quorum_file = file;
         let text = self.read(n, file);

@@ -21,14 +21,14 @@ pub mod node;
 pub mod node_boot;
 pub mod partition_invariants;
 pub mod quorum_model;
-pub mod reference;
 pub mod region_model;
 pub mod run_config;
 pub mod shrink;
 pub mod simulated_links;
 pub mod simulated_tcp;
 pub mod simulated_tcp_stream;
-pub mod tree;
+pub mod slot_model;
+pub mod tree_setup;
 
 /// Virtual time in microseconds since the start of the run.
 pub type Us = u64;

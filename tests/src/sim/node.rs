@@ -11,8 +11,8 @@ use super::Us;
 use super::consumers::Consumer;
 use super::event_loop::Event;
 use super::quorum_model::QuorumModel;
-use super::reference::LiveMap;
 use super::region_model::{LastBlock, Region};
+use super::slot_model::LiveMap;
 
 /// The purpose of a pending request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use super::event_loop::{Completion, Simulation};
 use super::node::Purpose;
 use super::region_model::Region;
 use super::run_config::{Kind, Misconfiguration};
-use super::tree::{self, CALLER};
+use super::tree_setup::{self, CALLER};
 use super::{MS, SEC, Us};
 
 const HEARTBEAT: &str = "cluster/c/heartbeat";
@@ -53,7 +53,7 @@ impl Simulation {
         if user {
             self.call(n, View::Config, "cluster/heartbeat_mode", Some("user"));
         }
-        for (path, text) in tree::cluster(nodes, own, timeouts, wrong_address) {
+        for (path, text) in tree_setup::cluster(nodes, own, timeouts, wrong_address) {
             self.call(n, View::Config, &path, text.as_deref());
         }
         if !user {
@@ -78,12 +78,12 @@ impl Simulation {
     /// Creates a region without starting it.
     pub fn create_region(&mut self, n: usize, region: usize) {
         let name = format!("R{region}");
-        for (path, text) in tree::region(&name, self.nodes[n].blocks) {
+        for (path, text) in tree_setup::region(&name, self.nodes[n].blocks) {
             self.call(n, View::Config, &path, text.as_deref());
         }
         let Some(engine) = &self.nodes[n].engine else { return };
-        let item = Some(tree::dir(engine, &format!("{HEARTBEAT}/{name}")));
-        let num_file = tree::find(engine, View::Debugfs, &format!("o2hb/{name}/num"));
+        let item = Some(tree_setup::dir(engine, &format!("{HEARTBEAT}/{name}")));
+        let num_file = tree_setup::find(engine, View::Debugfs, &format!("o2hb/{name}/num"));
         let num =
             if self.config.global { self.read(n, num_file).trim().parse().unwrap_or(u32::MAX) } else { 0 };
         self.nodes[n].regions[region] = Region { item, num, ..Region::default() };
@@ -112,7 +112,7 @@ impl Simulation {
         self.release(n);
         let node = &mut self.nodes[n];
         let Some(engine) = &node.engine else { return };
-        let dir = tree::dir(engine, HEARTBEAT);
+        let dir = tree_setup::dir(engine, HEARTBEAT);
         node.regions[region].removing = true;
         let request = node.request(Purpose::Rmdir(region, wait));
         self.tree(n, request, View::Config, Op::Rmdir { dir, name: format!("R{region}").as_bytes() });
@@ -141,7 +141,7 @@ impl Simulation {
 
     fn send_request(&mut self, n: usize, request: RequestId, view: View, path: &str, text: Option<&str>) {
         let Some(engine) = &self.nodes[n].engine else { return };
-        let op = tree::call(engine, view, path, text);
+        let op = tree_setup::call(engine, view, path, text);
         self.tree(n, request, view, op);
     }
 

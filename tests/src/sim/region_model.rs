@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use uo2cb_core::{ItemId, RequestId};
 
-use super::reference::Slot;
+use super::slot_model::Slot;
 use super::{PERIOD, SEC, Us};
 
 /// A region of a node.

@@ -6,7 +6,7 @@ use uo2cb_core::tree::{Object, Op};
 
 use super::event_loop::Simulation;
 use super::node::Purpose;
-use super::tree;
+use super::tree_setup;
 use super::{MS, SEC};
 
 const REGION: &str = "cluster/c/heartbeat/R0";
@@ -15,7 +15,8 @@ impl Simulation {
     /// Creates the region and schedules the symlinks for all nodes, starting with the local node.
     pub fn boot_user(&mut self, n: usize) {
         self.call(n, View::Config, REGION, None);
-        self.nodes[n].regions[0].item = self.nodes[n].engine.as_ref().map(|engine| tree::dir(engine, REGION));
+        self.nodes[n].regions[0].item =
+            self.nodes[n].engine.as_ref().map(|engine| tree_setup::dir(engine, REGION));
         for num in 0..self.config.nodes {
             let wait = if num == self.nodes[n].own { 0 } else { self.rngs[n].below(20 * SEC) };
             self.later(MS + wait, n, move |sim| sim.link(n, num, true));
@@ -30,7 +31,7 @@ impl Simulation {
             return;
         }
         let name = format!("n{num}");
-        let target = Object::Dir(tree::dir(engine, &format!("cluster/c/node/{name}")));
+        let target = Object::Dir(tree_setup::dir(engine, &format!("cluster/c/node/{name}")));
         let edge = if up { node.live.join(num) } else { node.live.leave(num) };
         node.expected.extend(edge);
         let request = node.request(Purpose::Link);

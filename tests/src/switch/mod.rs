@@ -3,7 +3,7 @@
 //! frames to two pcap files.
 
 pub mod frame;
-mod guest;
+mod guest_port;
 pub mod netns;
 pub mod pcap;
 
@@ -63,7 +63,7 @@ impl Switch {
 
     /// Plugs in a guest that is about to boot as `node`, with the node's address.
     pub fn guest(&self, node: u8, guest: Builder) -> Result<Builder, Error> {
-        let (link, netdev) = guest::link(node, &self.dir)?;
+        let (link, netdev) = guest_port::link(node, &self.dir)?;
         self.inner.plug(node, Box::new(link));
         let mac = frame::mac(node).map(|byte| format!("{byte:02x}")).join(":");
         // `romfile=` disables the option ROM, which is not installed on every host.

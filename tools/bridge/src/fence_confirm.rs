@@ -10,7 +10,7 @@ use uo2cb_core::membership::Input;
 use uo2cb_process::json_server::{error, reply};
 
 use super::corosync::NodeList;
-use super::events::Reporter;
+use super::loop_events::Reporter;
 use super::region::ManagedRegion;
 
 /// How long to wait for a node to prove that it is alive after a client has reported it as fenced.

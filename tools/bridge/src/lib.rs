@@ -7,12 +7,12 @@
 
 mod corosync;
 mod event_loop;
-mod events;
 mod fence_confirm;
-mod liveness;
 mod local_node_client;
+mod loop_events;
+mod mutual_liveness;
 mod region;
 mod symlink_worker;
 
 pub use event_loop::run;
-pub use events::BridgeRequest;
+pub use loop_events::BridgeRequest;

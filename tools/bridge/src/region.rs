@@ -13,7 +13,7 @@ use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
 
 use super::corosync::{GroupConnection, NodeList};
-use super::events::{Reporter, now};
+use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
 
 /// Log the reason for a stalled join after this time. A normal join is never blocked for so long.

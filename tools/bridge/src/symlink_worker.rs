@@ -16,8 +16,8 @@ use uo2cb_process::spawn;
 use uo2cb_protocol::Time;
 use uo2cb_sys::error::CommandError;
 
-use super::events::{BridgeEvent, Reporter};
 use super::local_node_client::BridgedNode;
+use super::loop_events::{BridgeEvent, Reporter};
 
 /// How often to check that all symlinks still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use uo2cb_blockio::{Device as _, DirectFile, read_any};
 use uo2cb_core::ocfs2::{AreaError, Superblock, Users, superblock};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_node::device::in_use::Slots;
-use uo2cb_node::device::layout::{self, SlotHints};
+use uo2cb_node::device::slot_layout::{self, SlotHints};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -40,9 +40,9 @@ impl UserDisk {
     /// nodes.
     pub(crate) fn reserve(disk: &Path) -> Result<Self, CommandError> {
         let exclusive = ExclusiveDevice::acquire(disk)?;
-        let device = layout::open(disk)?;
-        if layout::has_partitions(&device) {
-            return Err(CommandError::at(disk, layout::PARTITIONED_DISK_ERROR));
+        let device = slot_layout::open(disk)?;
+        if slot_layout::has_partitions(&device) {
+            return Err(CommandError::at(disk, slot_layout::PARTITIONED_DISK_ERROR));
         }
         let volume = match superblock(|offset, into| read_any(&device, offset, into)) {
             Ok(volume) => Some(volume),

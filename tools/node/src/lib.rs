@@ -29,7 +29,7 @@ pub use daemon::monitor::UpIn;
 #[doc(hidden)]
 pub use daemon::net::on_missing_address;
 pub use daemon::node::{Builder, Node, Starting};
-pub use daemon::shutdown::ShutdownHandle;
+pub use daemon::shutdown_handle::ShutdownHandle;
 pub use daemon::threads::dedicate_process;
 pub use error::Error;
 pub use version::version;

@@ -8,17 +8,17 @@
 //! Deserialization accepts the output of other versions. Unknown keys are ignored, and a missing key takes
 //! its `Default` value.
 
-mod enums;
 mod fault_text;
 #[doc(hidden)]
 pub mod journal;
 mod messages;
+mod string_enums;
 mod time;
 #[doc(hidden)]
 pub mod violation_names;
 
-pub use enums::{Cause, Edge, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
 pub use messages::*;
+pub use string_enums::{Cause, Edge, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
 pub use time::{NoTime, Time, utc};
 
 /// The protocol version. It changes only if the meaning of a key or an enum value changes.

@@ -15,7 +15,7 @@ use uo2cb_fusefs::sysctl_overlay::{SysctlOverlay, partition_name, partition_numb
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::loop_device;
 
-use super::overlay::with_path;
+use super::mount_helpers::with_path;
 
 /// A file, and its name below /dev.
 #[derive(Clone, PartialEq, Eq, Debug)]

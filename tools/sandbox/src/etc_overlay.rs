@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::mount::mount_bind;
 
-use super::overlay::{copy_tree, make_private, with_path};
+use super::mount_helpers::{copy_tree, make_private, with_path};
 use super::paths::{INTERNAL_DIR, PERSISTENT_ETC};
 
 /// The directories that control what the host does later or at its next boot:

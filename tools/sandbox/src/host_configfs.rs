@@ -6,7 +6,7 @@ use std::{fs, io};
 use rustix::mount::mount_bind_recursive;
 use uo2cb_sys::mountinfo::Mounts;
 
-use super::overlay;
+use super::mount_helpers;
 use super::paths::{CONFIG, in_root};
 
 /// The mount point of the host's configfs in the sandbox.
@@ -21,10 +21,10 @@ pub(super) fn is_mounted() -> io::Result<bool> {
 /// Makes the host's configfs reachable in the new root. Only the paths in `named` are writable.
 pub(super) fn bind_into_root(root: &Path, named: &[PathBuf]) -> io::Result<()> {
     let target = in_root(root, HOST_CONFIGFS);
-    overlay::bind_read_only(Path::new(CONFIG), &target, true)?;
+    mount_helpers::bind_read_only(Path::new(CONFIG), &target, true)?;
     for path in named {
         if let Ok(relative) = path.strip_prefix(CONFIG) {
-            mount_bind_recursive(path, target.join(relative)).map_err(overlay::with_path(path))?;
+            mount_bind_recursive(path, target.join(relative)).map_err(mount_helpers::with_path(path))?;
         }
     }
     Ok(())

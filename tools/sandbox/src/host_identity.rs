@@ -17,7 +17,7 @@ use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
 use super::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use super::isolation::system_dir_overlay::is_system;
-use super::overlay::with_path;
+use super::mount_helpers::with_path;
 use super::paths::{INTERNAL_DIR, PERSISTENT_ETC};
 use super::{Net, Sandbox, etc_hosts, network};
 

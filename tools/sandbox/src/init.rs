@@ -25,8 +25,8 @@ use uo2cb_sys::error::CommandError;
 use super::disk_images::{self, Disk};
 use super::isolation::capabilities;
 use super::{
-    Net, Sandbox, TreeSource, command, daemon, host_identity, namespaces, partition_devices, paths, rootfs,
-    syslog,
+    Net, Sandbox, TreeSource, daemon_process, host_identity, namespaces, partition_devices, paths, rootfs,
+    syslog, user_command,
 };
 use crate::config::sandbox_error;
 
@@ -109,7 +109,7 @@ fn supervise(
     // leave.
     let (child, syscall_thread) = capabilities::restrict(protect_network)
         .map_err(|error| sandbox_error("cannot drop the command's capabilities", error))
-        .and_then(|()| command::start(argv, environment, partition_devices::handler(&disks)))
+        .and_then(|()| user_command::start(argv, environment, partition_devices::handler(&disks)))
         .inspect_err(|_| {
             let _ = daemon.and_then(stop);
         })?;
@@ -139,7 +139,9 @@ fn supervise(
     let status = loop {
         match wait(WaitOptions::empty()) {
             Ok(Some((pid, status))) if pid == child => break status,
-            Ok(Some((pid, status))) if Some(pid) == daemon => return Err(daemon::exit_error(pid, status)),
+            Ok(Some((pid, status))) if Some(pid) == daemon => {
+                return Err(daemon_process::exit_error(pid, status));
+            }
             // An orphan was reaped, or the call was interrupted.
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(errno) => return Err(sandbox_error("cannot wait for the command", errno)),
@@ -171,7 +173,7 @@ fn supervise(
         // The daemon has self-fenced, which removes the trees. Report the fence as the cause of the command's
         // exit.
         Some((pid, status)) if status.exit_status() == Some(CRASH_STATUS) => {
-            Err(daemon::exit_error(pid, status))
+            Err(daemon_process::exit_error(pid, status))
         }
         _ => {
             syslog.into_iter().for_each(syslog::Forwarder::finish);
@@ -216,7 +218,9 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let syslog = syslog::start(log, sandbox.log.json)
         .map_err(|error| sandbox_error("cannot create /dev/log", error))?;
     let daemon = match &sandbox.trees {
-        TreeSource::Start { options, .. } => Some(daemon::start(&program, options, &sandbox.log.path)?),
+        TreeSource::Start { options, .. } => {
+            Some(daemon_process::start(&program, options, &sandbox.log.path)?)
+        }
         TreeSource::Mounted { .. } | TreeSource::Joined => None,
     };
     let proxies =

@@ -11,7 +11,7 @@ use super::config::{Sandbox, TreeSource};
 use super::disk_images;
 use super::namespaces;
 use super::paths::CLUSTER_CONF;
-use super::{init, parent};
+use super::{init, parent_process};
 
 /// If this sysctl is 3, no process may write to the memory of another process.
 const PTRACE_SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";
@@ -43,7 +43,7 @@ impl Sandbox {
             );
         }
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
-        let parent = parent::Parent::new(ours).map_err(failed)?;
+        let parent = parent_process::Parent::new(ours).map_err(failed)?;
         let joined = matches!(self.trees, TreeSource::Joined);
         let net = if joined { None } else { namespaces::prepare(&self.net, &self.boot)? };
         // SAFETY: the process is single-threaded, so no other thread can hold a lock that the child needs.

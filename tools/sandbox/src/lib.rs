@@ -23,8 +23,8 @@
 //!    namespace.
 //! 2. `rootfs`: init builds a new root directory from the host's root and the emulated parts, and calls
 //!    pivot_root(2). Changes to the system stay inside the sandbox; see `isolation`.
-//! 3. `daemon`: init starts the daemon, which mounts its trees at the kernel's paths.
-//! 4. `command`: init starts the command, and waits until the command or the daemon exits.
+//! 3. `daemon_process`: init starts the daemon, which mounts its trees at the kernel's paths.
+//! 4. `user_command`: init starts the command, and waits until the command or the daemon exits.
 //!
 //! A sandbox leaves nothing behind, however its processes are killed. Its mounts, processes, semaphores and
 //! private files disappear when init exits, and init is killed when the parent exits. Loop devices are
@@ -32,9 +32,8 @@
 //! have to wait for the daemon, which may be paused.
 
 mod boot_id;
-mod command;
 mod config;
-mod daemon;
+mod daemon_process;
 mod disk_images;
 pub mod etc_hosts;
 mod etc_overlay;
@@ -45,10 +44,10 @@ pub mod isolation;
 mod kernel_modules;
 mod launch;
 mod modprobe_replacement;
+mod mount_helpers;
 pub mod namespaces;
 mod network;
-mod overlay;
-mod parent;
+mod parent_process;
 mod partition_devices;
 mod paths;
 mod proc_files;
@@ -59,14 +58,15 @@ mod rootfs;
 mod services;
 pub mod statfs;
 mod syslog;
+mod user_command;
 
 pub use boot_id::{BootIdentity, machine_id};
-pub use command::{command_line, not_started};
 pub use config::{Environment, Net, Sandbox, TreeSource};
 pub use disk_images::Device;
 pub use etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
-pub use parent::{forwarded_signals, reraise_signal};
+pub use parent_process::{forwarded_signals, reraise_signal};
 pub use paths::CLUSTER_CONF;
 pub use replacement_programs::run_helper;
 pub use services::{SystemctlOptions, SystemctlParser};
 pub use syslog::Log;
+pub use user_command::{command_line, not_started};

@@ -22,7 +22,7 @@ use uo2cb_fusefs::sysctl_overlay::{partition_name, partition_number};
 use uo2cb_sys::which;
 
 use super::disk_images::{Disk, has_table, warn};
-use super::overlay::with_path;
+use super::mount_helpers::with_path;
 use super::statfs::IoctlHandler;
 
 /// Requests from linux/fs.h and linux/blkpg.h.

@@ -12,7 +12,7 @@ use uo2cb_sys::statx;
 
 use super::disk_images::{self, Disk};
 use super::kernel_modules;
-use super::overlay::bind;
+use super::mount_helpers::bind;
 use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR};
 
 /// Mounts the emulated files over their originals in /proc.

@@ -11,7 +11,7 @@ use uo2cb_sys::mountinfo::Mounts;
 
 use super::Net;
 use super::disk_images::Disk;
-use super::overlay::{bind, bind_entries, mount_tmpfs, with_path};
+use super::mount_helpers::{bind, bind_entries, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, in_root};
 use super::{Sandbox, kernel_modules};
 

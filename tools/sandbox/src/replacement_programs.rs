@@ -17,7 +17,7 @@ use rustix::mount::{mount_bind, mount_bind_recursive};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::statx;
 
-use super::overlay::{bind, bind_entries, make_copy_on_write, mount_tmpfs, with_path};
+use super::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount};
 use super::replacement_support::{HOST_PROGRAMS, STATE, exec, host_program};
 use super::services::{self, SystemctlParser};

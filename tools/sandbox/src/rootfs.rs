@@ -16,7 +16,9 @@ use uo2cb_sys::statx;
 use super::disk_images::Disk;
 use super::isolation::shared_paths::{self, HostMounts};
 use super::isolation::{dev, mount_syscall_filter, session_socket_masking, system_dir_overlay};
-use super::overlay::{bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, with_path};
+use super::mount_helpers::{
+    bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, with_path,
+};
 use super::paths::{
     CLUSTER_CONF, CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root,
 };

@@ -11,7 +11,7 @@ use clap_complete::{ArgValueCompleter, CompletionCandidate};
 use uo2cb::control::{Client, choose, running, states};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::core::{escape_bytes, unescape_bytes};
-use uo2cb_node::device::layout::SlotHints;
+use uo2cb_node::device::slot_layout::SlotHints;
 use uo2cb_sandbox::Device;
 use uo2cb_sandbox::isolation::shared_paths;
 use uo2cb_sys::error::CommandError;

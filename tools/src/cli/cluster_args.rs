@@ -18,7 +18,7 @@ use uo2cb::setup::{Cluster, Conf, Mistake, Settings};
 use uo2cb::{Node, Refusal, Starting};
 use uo2cb_blockio::DirectFile;
 use uo2cb_node::device::in_use::Slots;
-use uo2cb_node::device::layout::{self, SlotArea, SlotHints};
+use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
 use uo2cb_sys::error::CommandError;
 
 use crate::cli::args;
@@ -276,7 +276,7 @@ struct Disk {
 
 impl Disk {
     fn open(path: PathBuf) -> Result<Self, CommandError> {
-        let device = layout::open(&path)?;
+        let device = slot_layout::open(&path)?;
         let area = SlotHints::default().find(&device).map_err(|error| CommandError::at(&path, error))?;
         Ok(Self { path, device, area, slot_claim: None })
     }

@@ -11,7 +11,7 @@ use uo2cb::protocol::{self, Slot, Volume, make};
 use uo2cb::utc;
 use uo2cb_blockio::DirectFile;
 use uo2cb_node::device::in_use::LIVENESS_WINDOW;
-use uo2cb_node::device::layout::{self, SlotArea};
+use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
 
@@ -51,7 +51,7 @@ pub(crate) struct Dump {
 
 impl Dump {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let device = layout::open(&self.device)?;
+        let device = slot_layout::open(&self.device)?;
         let area = self
             .known
             .hints()

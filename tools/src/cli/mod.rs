@@ -32,7 +32,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use uo2cb_process::{check_stdout, parent_death, signals};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::wrap::wrap_text;
+use uo2cb_sys::word_wrap::wrap_text;
 
 use manual::embedded_docs;
 

@@ -17,7 +17,7 @@ use uo2cb::control::{Client, choose, escape_path};
 use uo2cb::core::unescape_bytes;
 use uo2cb::protocol::{self, Region, Started, Status, Time, View, make};
 use uo2cb_node::device::in_use::Slots;
-use uo2cb_node::device::layout::{self, SlotArea};
+use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::name_matching;
@@ -167,7 +167,7 @@ impl Start {
     /// precedence. Fails if another cluster uses the slots. The returned file claims the slot, and must stay
     /// open until the region is steady.
     fn area(&self, dir: &Path, status: &Status) -> Result<(SlotArea, Option<File>), CommandError> {
-        let device = layout::open(&self.device)?;
+        let device = slot_layout::open(&self.device)?;
         let area = self.known.hints().or(|file| read_attribute(dir, file)).find_with_hint(&device);
         let area = area.map_err(|why| CommandError::at(&self.device, why))?;
         if self.known.start_block.is_none() {

@@ -20,4 +20,4 @@ pub mod statx;
 pub mod timeout;
 pub mod unix_socket;
 pub mod which;
-pub mod wrap;
+pub mod word_wrap;

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use super::Fixture;
-use super::stopped::Stopped;
+use super::stopped_daemon::Stopped;
 use crate::common::text;
 
 /// The errors must be the same as for a real kernel file system.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::history::{Handshake, History};
+use super::node_history::{Handshake, History};
 use super::time::format_duration;
 
 /// Smaller differences are ignored, because on a busy host one end can log a connection this much later than

@@ -6,8 +6,8 @@ use std::time::Duration;
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::FaultKind;
 
-use super::history::History;
 use super::log_entry::EntryKind;
+use super::node_history::History;
 use super::time::seconds_since;
 
 /// An injected fault or a fence, from its start until it was healed.

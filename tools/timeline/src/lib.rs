@@ -5,15 +5,15 @@
 //! along one time axis.
 
 mod clock_skew;
-mod envelope;
+mod collector_envelope;
 mod fault_intervals;
-mod history;
 mod html;
 mod json_scanner;
 mod labels;
-mod legacy;
+mod legacy_journal;
 mod log_entry;
 mod log_reader;
+mod node_history;
 mod pipeline;
 mod svg;
 mod time;

@@ -4,11 +4,11 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead};
 
-use super::envelope::{Payload, Unwrapper, is_frame, parse_object};
-use super::history::History;
+use super::collector_envelope::{Payload, Unwrapper, is_frame, parse_object};
 use super::json_scanner::{self, Record};
 use super::labels::Subject;
 use super::log_entry;
+use super::node_history::History;
 use super::time;
 
 /// Reads `input` to its end. The inner error explains why the file has nothing to show.

@@ -12,9 +12,9 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
 use crate::fault_intervals::{self, Fault};
-use crate::history::History;
 use crate::html::{self, Link, Page};
 use crate::labels::Subject;
+use crate::node_history::History;
 use crate::svg::{self, Axis};
 use crate::{clock_skew, log_reader, violations};
 

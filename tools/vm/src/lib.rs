@@ -26,14 +26,14 @@
 mod agent_client;
 #[doc(hidden)]
 pub mod apt;
-mod channel;
 mod depmod_index;
 mod error;
 mod guest;
+mod guest_messages;
+mod host_guest_protocol;
 mod initramfs;
 mod kernel;
 mod kernel_search;
-mod messages;
 mod module_search;
 mod qemu;
 mod qmp;
@@ -44,9 +44,9 @@ mod snapshot;
 pub use agent_client::{Agent, Control, Running, own_streams};
 pub use error::Error;
 pub use guest::init::run_if_guest_init;
+pub use guest_messages::{Exit, Identity, KillScope, Task};
 pub use initramfs::Initramfs;
 pub use kernel::Kernel;
-pub use messages::{Exit, Identity, KillScope, Task};
 pub use qemu::{Hardware, Machine, VmConfig};
 pub use snapshot::{Booted, Snapshot};
 

@@ -22,9 +22,9 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::which;
 
-use super::channel::kind;
+use super::guest_messages::GuestConfig;
+use super::host_guest_protocol::kind;
 use super::initramfs::LIBRARY_PATH;
-use super::messages::GuestConfig;
 use super::{Agent, Error, Identity, Initramfs, Kernel, depmod_index};
 use crate::guest::init::{ERROR_PREFIX, MODULES_DIR};
 

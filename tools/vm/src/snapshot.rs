@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Select};
 
-use super::channel::kind;
+use super::host_guest_protocol::kind;
 use super::kernel::memfd_with;
 use super::qemu::{Origin, RESPONSE_TIMEOUT, timeout_error};
 use super::qmp::Monitor;

@@ -9,13 +9,13 @@ use super::context::{DiskContext, DiskTimer, TIMER_COUNT};
 use super::slot_liveness::{Left, Slot, SlotVerdict};
 use super::status::{Diagnostics, Findings};
 use super::timeout_negotiation::Negotiation;
+use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::{ItemId, NodeNum, NodeSet, OpId, RequestId};
 use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
 use crate::messages::disk_log::DiskNote;
 use crate::messages::heartbeat_block::{Block, Found, Own, SEQ_LIMIT, next_seq};
 use crate::messages::node_event::Cause;
-use crate::name::Name;
 use crate::time::Instant;
 use crate::timers::Timers;
 

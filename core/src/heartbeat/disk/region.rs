@@ -9,6 +9,7 @@ use super::slot_liveness;
 use super::status::{BeatCount, DiskPhase, DiskStatus};
 use super::timeout_negotiation::{HangStep, NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG};
 use crate::effect::{Effect, Effects};
+use crate::entry_name::Name;
 use crate::error::{Errno, Refusal};
 use crate::fence::FenceReason;
 use crate::ids::{ItemId, NodeNum, OpId, RequestId};
@@ -17,7 +18,6 @@ use crate::messages::disk_log::DiskNote;
 use crate::messages::heartbeat_block::{Block, next_seq};
 use crate::messages::net_wire::Kind;
 use crate::messages::node_event::Cause;
-use crate::name::Name;
 use crate::net::{Outgoing, SendError, User};
 use crate::time::Instant;
 

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::PERIOD;
+use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::{NodeNum, NodeSet};
 use crate::messages::heartbeat_block::{Block, Own};
-use crate::name::Name;
 use crate::time::Instant;
 
 /// Writes by unconfigured nodes are tracked in windows of this many heartbeat cycles. Such a node stays in

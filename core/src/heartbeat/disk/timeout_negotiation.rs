@@ -9,9 +9,9 @@ use core::time::Duration;
 
 use crc32fast::Hasher;
 
+use crate::entry_name::Name;
 use crate::ids::{NodeNum, NodeSet};
 use crate::messages::disk_log::DiskNote;
-use crate::name::Name;
 use crate::time::Instant;
 
 /// The request for more time. The payload is the sender's node number (`O2HB_NEGO_TIMEOUT_MSG`).

@@ -18,7 +18,7 @@ use uo2cb_core::Caller;
 use uo2cb_test_support::poll::TIMEOUT;
 use uo2cb_test_support::skip;
 
-use crate::convert::default_attr;
+use crate::type_conversion::default_attr;
 
 use super::super::{Credentials, Failure, Inside, MountId, Resolver, Step};
 

@@ -1,7 +1,7 @@
 //! Tests of the resolver with real calling processes.
 
-mod compare;
 mod credentials;
 mod fixture;
+mod kernel_comparison;
 mod namespaces;
 mod same_root;

@@ -16,7 +16,7 @@ use uo2cb_sys::timeout::{self, WaitTarget};
 use uo2cb_sys::unix_socket::connect_with_timeout;
 
 use super::Fenced;
-use super::socket::{error_with_path, is_backlog_full, peer_pid, pid_from_socket_name};
+use super::socket_file::{error_with_path, is_backlog_full, peer_pid, pid_from_socket_name};
 
 /// How long to wait for a node's reply.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -17,7 +17,7 @@ use super::fence_record::Fenced;
 use super::lab_discovery::{lab_command, running_labs};
 use super::node_info;
 use super::runtime_dir::{LAB, is_generated_name, is_private_dir, runtime_dirs, sockets, sockets_in};
-use super::socket::StaleSocket;
+use super::socket_file::StaleSocket;
 use crate::mountpoint::{Tree, canonical, parallel_map};
 
 /// How long after a fence the "no such node" errors still mention it.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::socket::files_with_extension;
+use super::socket_file::files_with_extension;
 
 /// The record of a node that has self-fenced.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

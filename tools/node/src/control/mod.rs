@@ -12,7 +12,7 @@ pub(crate) mod fence_record;
 mod lab_discovery;
 mod node_info;
 mod runtime_dir;
-pub(crate) mod socket;
+pub(crate) mod socket_file;
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub use fence_record::Fenced;
 pub use lab_discovery::{lab_command, running_labs, supervisors};
 pub(crate) use node_info::{MountedTree, NodeInfo};
 pub use runtime_dir::{LAB, new_socket, sockets, sockets_in};
-pub use socket::{listen, peer_pid};
+pub use socket_file::{listen, peer_pid};
 pub use uo2cb_sys::escape::escape_path;
 
 /// Version of the control protocol and of all JSON output; see `docs/control-socket-and-json.md`. It is

@@ -15,7 +15,7 @@ use uo2cb_protocol::make;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Device, Id, Mount, Mounts};
 
-use super::socket::record_path;
+use super::socket_file::record_path;
 use crate::error::view_name;
 use crate::version::commit;
 
@@ -62,7 +62,7 @@ impl NodeInfo {
             view: view_name(tree.view).to_owned(),
         };
         let text = serde_json::to_vec(&MountRecord { mounts: self.trees.iter().map(tree).collect() })?;
-        super::socket::remove_record(socket);
+        super::socket_file::remove_record(socket);
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(record_path(socket))?;
         file.write_all(&text)

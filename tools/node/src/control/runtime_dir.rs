@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_sys::escape::escape_path;
 
-use super::socket::{StaleSocket, files_with_extension, remove_record};
+use super::socket_file::{StaleSocket, files_with_extension, remove_record};
 
 /// Name of the subdirectory of a lab directory that contains the control sockets of its nodes.
 pub const LAB: &str = "run";

@@ -26,6 +26,6 @@ pub(crate) mod net;
 pub(crate) mod node;
 mod node_identity;
 mod prefault;
-pub(crate) mod shutdown;
+pub(crate) mod shutdown_handle;
 pub(crate) mod status;
 pub(crate) mod threads;

@@ -27,7 +27,7 @@ use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::{Entry, Tree};
 use super::kernel_mirror::{self, KernelMirror};
 use super::monitor::{Monitor, SubscriptionOptions};
-use super::shutdown::ShutdownHandle;
+use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use super::{abort, failpoint, fence, prefault, status};
 use crate::control::{self, NodeInfo};

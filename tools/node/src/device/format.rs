@@ -8,7 +8,7 @@ use uo2cb_blockio::Device as _;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::layout;
+use super::slot_layout;
 
 /// The first block of the region. Both uo2cb and the kernel reject block 0.
 pub const START_BLOCK: u64 = 1;
@@ -31,7 +31,7 @@ pub fn create(path: &Path, slots: u32, block_bytes: Option<u32>) -> Result<u32, 
     let mut fill = || {
         write(block_bytes.unwrap_or(MIN_BLOCK_BYTES)).map_err(failed)?;
         // The alignment that direct I/O requires can be detected only after the file has data.
-        let needed = layout::open(path).map_or(MIN_BLOCK_BYTES, |file| file.info().sector_bytes);
+        let needed = slot_layout::open(path).map_or(MIN_BLOCK_BYTES, |file| file.info().sector_bytes);
         match block_bytes {
             Some(requested) if requested < needed => Err(CommandError::new(format!(
                 "{}: this file system requires writes of at least {needed} bytes; use --block-bytes \

@@ -20,7 +20,7 @@ use uo2cb_protocol::{Disk, Status, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::layout::SlotArea;
+use super::slot_layout::SlotArea;
 use crate::control::{Client, sockets, sockets_in};
 
 /// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,

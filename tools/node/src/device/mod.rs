@@ -3,4 +3,4 @@
 pub mod exclusive;
 pub mod format;
 pub mod in_use;
-pub mod layout;
+pub mod slot_layout;

@@ -14,16 +14,16 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod conf;
+mod cluster_conf;
+mod conf_syntax;
 mod node_list;
 mod settings;
-mod stanzas;
 mod validation;
 
 use std::fmt;
 use std::net::SocketAddrV4;
 
-pub use conf::Conf;
+pub use cluster_conf::Conf;
 pub use settings::Settings;
 pub(crate) use validation::bad_name;
 pub use validation::{Mistake, Mistakes};

@@ -14,7 +14,7 @@ use rustix::stdio::{stderr, stdin, stdout};
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
 use super::super::disk_images::Disk;
-use super::super::overlay::{self, with_path};
+use super::super::mount_helpers::{self, with_path};
 use super::super::paths::{KERNEL_SYSFS, in_root};
 use super::system_dir_overlay::ignore_missing;
 
@@ -65,21 +65,21 @@ pub(in super::super) fn populate(
     for disk in disks {
         let (metadata, target) = (fs::metadata(&disk.source)?, dev.join(&disk.name));
         if metadata.is_file() {
-            overlay::bind(&disk.source, &target, false)
+            mount_helpers::bind(&disk.source, &target, false)
         } else {
             copy_node(&disk.source, &metadata, &target)
         }?;
     }
     symlink("null", dev.join("kmsg"))?;
     if Path::new("/dev/pts").is_dir() {
-        overlay::bind(Path::new("/dev/pts"), &dev.join("pts"), true)?;
+        mount_helpers::bind(Path::new("/dev/pts"), &dev.join("pts"), true)?;
     }
     match shm {
         Some(shm) => {
             fs::create_dir(dev.join("shm"))?;
             move_mount(shm, c"", CWD, dev.join("shm"), MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
         }
-        None => overlay::mount_tmpfs(&dev.join("shm"), "1777")?,
+        None => mount_helpers::mount_tmpfs(&dev.join("shm"), "1777")?,
     }
     for (name, kind) in [("mqueue", "mqueue"), ("hugepages", "hugetlbfs")] {
         fs::create_dir(dev.join(name))?;
@@ -117,8 +117,11 @@ impl Builder<'_> {
         } else if kind.is_block_device() && self.disks_in_use.contains(&metadata.rdev()) {
             // Create the device node, so that tools can list the disk. The `nodev` flag makes opening it fail
             // with EACCES.
-            overlay::bind(path, &target, false)?;
-            overlay::restrict(&target, MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV)
+            mount_helpers::bind(path, &target, false)?;
+            mount_helpers::restrict(
+                &target,
+                MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV,
+            )
         } else if kind.is_block_device()
             || kind.is_char_device() && (is_harmless() || self.terminals.contains(&metadata.rdev()))
         {
@@ -132,10 +135,10 @@ impl Builder<'_> {
 /// Gives access to a device, but not to the host's inode, so that chmod(2) and chown(2) do not reach the host.
 fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> {
     match mknodat(CWD, target, FileType::from_raw_mode(metadata.mode()), Mode::empty(), metadata.rdev()) {
-        Ok(()) => overlay::copy_owner_and_mode(path, target),
+        Ok(()) => mount_helpers::copy_owner_and_mode(path, target),
         // Fall back on a read-only bind mount. It protects the host's inode, but still allows I/O on the
         // device.
-        Err(_) => overlay::bind_read_only(path, target, false),
+        Err(_) => mount_helpers::bind_read_only(path, target, false),
     }
 }
 

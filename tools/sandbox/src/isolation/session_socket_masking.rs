@@ -7,7 +7,7 @@ use std::{fs, io};
 use rustix::mount::mount_bind;
 use uo2cb_sys::mountinfo::Mounts;
 
-use super::super::overlay::{self, with_path};
+use super::super::mount_helpers::{self, with_path};
 use super::super::paths::{INTERNAL_DIR, in_root};
 use super::system_dir_overlay::ignore_missing;
 
@@ -20,7 +20,7 @@ pub(in super::super) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[P
     if !users.is_dir() {
         return Ok(());
     }
-    overlay::bind(users, &in_root(root, users), true)?;
+    mount_helpers::bind(users, &in_root(root, users), true)?;
     let cover = in_root(root, INTERNAL_DIR).join("hidden-socket");
     fs::write(&cover, "")?;
     let mut pending = vec![(users.to_owned(), 1)];

@@ -14,7 +14,7 @@ use rustix::thread::{UnshareFlags, unshare_unsafe};
 use uo2cb_sys::error::CommandError;
 
 use super::super::etc_overlay;
-use super::super::overlay::{create_mount_point, stop_mount_propagation, with_path};
+use super::super::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
 use super::super::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR};
 use super::{run_in_child, system_dir_overlay};
 

@@ -6,7 +6,7 @@ use std::{fs, io};
 use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
-use super::super::overlay::{self, with_path};
+use super::super::mount_helpers::{self, with_path};
 use super::super::paths::{INTERNAL_DIR, in_root};
 
 /// The top-level directories of the operating system. All others hold the user's data.
@@ -42,14 +42,14 @@ pub(in super::super) fn populate(
         let added = if kind.is_symlink() {
             fs::read_link(&path).and_then(|link| std::os::unix::fs::symlink(link, &target))
         } else if !kind.is_dir() {
-            overlay::bind_read_only(&path, &target, false)
+            mount_helpers::bind_read_only(&path, &target, false)
         } else if is_system(&path) {
             fs::create_dir(&target).and_then(|()| builder.directory(&path, true))
         } else if path == Path::new("/root") && access(&path, Access::EXEC_OK).is_err() {
             // An ordinary user is root in the sandbox, and programs such as Ansible write to root's home directory.
-            overlay::mount_tmpfs(&target, "0700")
+            mount_helpers::mount_tmpfs(&target, "0700")
         } else {
-            overlay::bind(&path, &target, true)
+            mount_helpers::bind(&path, &target, true)
         };
         ignore_missing(added).map_err(with_path(&path))?;
     }
@@ -80,8 +80,8 @@ impl Builder<'_> {
         // user change root's files anyway. If the overlay mount fails, bind the directory read-only. It fails
         // if overlays are nested too deeply, or if the file system cannot be a lower layer.
         let writable = try_overlay && access(path, Access::WRITE_OK).is_ok();
-        if !writable || overlay::mount_overlay(path, &target, &scratch).is_err() {
-            return overlay::bind_read_only(path, &target, true);
+        if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
+            return mount_helpers::bind_read_only(path, &target, true);
         }
         // An overlay does not include the mounts below its lower directory.
         for mount in outermost_below(self.mounts, path) {
@@ -106,9 +106,9 @@ impl Builder<'_> {
         if fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_COPY_BYTES) {
             // Copy a small file instead of bind-mounting it, so that programs can replace it by rename(2).
             fs::remove_file(&target)?;
-            return overlay::copy_file(path, &target);
+            return mount_helpers::copy_file(path, &target);
         }
-        overlay::bind_read_only(path, &target, false)
+        mount_helpers::bind_read_only(path, &target, false)
     }
 }
 

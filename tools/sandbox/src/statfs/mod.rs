@@ -23,9 +23,9 @@
 //! - This is not a security mechanism. A program that changes the path during the call may get the real type.
 
 mod filter;
+mod handler_pool;
 mod resolve;
 mod seccomp_notify;
-mod supervisor;
 
 use std::io;
 use std::path::Path;
@@ -35,8 +35,8 @@ use uo2cb_fusefs::resolve::MountId;
 
 pub(crate) use self::filter::{Action, explain_error};
 pub use self::filter::{ListenerReceiver, Rule, on_spawn};
+pub use self::handler_pool::serve;
 pub use self::seccomp_notify::{Call, Outcome};
-pub use self::supervisor::serve;
 
 /// Answers a call that a [`Rule`] has passed to the supervisor.
 pub type Handler = Box<dyn Fn(&Call) -> Outcome + Send + Sync>;

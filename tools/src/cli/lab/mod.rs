@@ -3,9 +3,9 @@
 mod check;
 mod disk;
 mod down;
-mod join;
 mod node_args;
 mod run;
+mod run_join;
 mod status;
 mod up;
 mod wait;
@@ -174,7 +174,7 @@ Examples:
     Check(Box<check::Check>),
     Down(down::Down),
     #[command(hide = true)]
-    Hold(join::Holder),
+    Hold(run_join::Holder),
 }
 
 impl Lab {

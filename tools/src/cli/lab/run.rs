@@ -28,8 +28,8 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::exec_error;
 use uo2cb_sys::{process_tree, which};
 
-use super::join;
 use super::node_args::{NodeList, parse_nodes};
+use super::run_join;
 use crate::cli::args::ShareOption;
 use crate::cli::vm::{self, SignalForwarder};
 
@@ -163,7 +163,7 @@ impl Run {
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
         let entered = if self.join {
             HostMounts::open_for_join(&shared).and_then(|mounts| {
-                join::enter(&lab_dir, num, daemon)?;
+                run_join::enter(&lab_dir, num, daemon)?;
                 mounts.attach().map(|()| None)
             })
         } else {

@@ -12,7 +12,7 @@ use std::process::Command;
 
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::wrap::wrap_text;
+use uo2cb_sys::word_wrap::wrap_text;
 
 use self::embedded_docs::Page;
 

@@ -1,6 +1,6 @@
 //! Formats a page of the manual as plain text for a terminal.
 
-use uo2cb_sys::wrap::wrap_text;
+use uo2cb_sys::word_wrap::wrap_text;
 
 use super::embedded_docs;
 use super::markdown::{self, Block, labelled_cells};

@@ -8,8 +8,8 @@ use ratatui::style::Modifier;
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Row, Table};
 
+use super::cell_text::{self, BOLD, Cells, DIM};
 use super::model::{Daemon, Daemons};
-use super::view::{self, BOLD, Cells, DIM};
 
 /// The width of the connection column, and the minimum and maximum width of a region's column.
 const CONNECTION_WIDTH: u16 = 30;
@@ -26,7 +26,7 @@ const LEGEND: &str = "TIMEOUT: idle timeout (connection), dead time (peer), writ
 /// The legend for the user heartbeat, which has no heartbeat timeouts.
 const USER_MODE_LEGEND: &str = "TIMEOUT: idle timeout of the connection";
 
-/// Headings of the columns within a cell. They line up with the text of `view::age`.
+/// Headings of the columns within a cell. They line up with the text of `cell_text::age`.
 const AGE_COLUMNS: &str = "LAST SEEN TIMEOUT";
 /// Height of the table header.
 const HEADER_LINES: u16 = 3;
@@ -54,7 +54,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, nodes: &mut Daemons, now: Instant) {
     let node = all[index].1;
     let [top, middle, keys] =
         Layout::vertical([Constraint::Length(2), Constraint::Fill(1), Constraint::Length(1)]).areas(area);
-    let about = Line::raw(view::header(node));
+    let about = Line::raw(cell_text::header(node));
     frame.render_widget(Text::from_iter([tabs(&all, index, area.width, now), about]), top);
     body(frame, middle, node, &mut row, &mut region, now);
     frame.render_widget(Line::styled(KEYS, DIM), keys);
@@ -64,7 +64,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, nodes: &mut Daemons, now: Instant) {
 /// A line with one tab per daemon. If they do not all fit, the first tabs are omitted so that the selected
 /// one is visible.
 fn tabs(all: &[(usize, &Daemon)], selected: usize, width: u16, now: Instant) -> Line<'static> {
-    let tabs: Vec<_> = all.iter().map(|(_, node)| view::tab(node, now)).collect();
+    let tabs: Vec<_> = all.iter().map(|(_, node)| cell_text::tab(node, now)).collect();
     let room = usize::from(width).saturating_sub("Seen by <  >".len());
     let fits = |from: usize| tabs[from..=selected].iter().map(|tab| tab.width() + 2).sum::<usize>() <= room;
     let from = (0..selected).find(|from| fits(*from)).unwrap_or(selected);
@@ -85,7 +85,7 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
     let regions: Vec<_> = node.status.regions.iter().collect();
     let some: Vec<_> = regions.iter().skip(*region).take(MAX_REGION_WIDTH.into()).copied().collect();
     let names =
-        view::members(&node.status, &some).iter().map(|member| member.name.len() + 2).max().unwrap_or(0);
+        cell_text::members(&node.status, &some).iter().map(|member| member.name.len() + 2).max().unwrap_or(0);
     let first = u16::try_from(names).unwrap_or(u16::MAX).min(area.width / 3).max(10);
     let room = area.width.saturating_sub(first + CONNECTION_WIDTH);
     let fit = usize::from(room / MIN_REGION_WIDTH).max(1);
@@ -93,10 +93,10 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
     let shown: Vec<_> = regions.iter().skip(*region).take(fit).copied().collect();
     let width =
         (room / u16::try_from(shown.len().max(1)).unwrap_or(1)).clamp(MIN_REGION_WIDTH, MAX_REGION_WIDTH);
-    let members = view::members(&node.status, &shown);
+    let members = cell_text::members(&node.status, &shown);
 
-    let notices = view::notices(node, now);
-    let notices = notices.iter().flat_map(|notice| view::wrapped(notice, area.width.into()));
+    let notices = cell_text::notices(node, now);
+    let notices = notices.iter().flat_map(|notice| cell_text::wrapped(notice, area.width.into()));
     // Subtract the table header and the line for the heading of the events.
     let free = usize::from(area.height.saturating_sub(HEADER_LINES + 1));
     let notices: Vec<_> = notices.take(free / 3).collect();
@@ -132,7 +132,7 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
         let title = if long.len() < width.into() { &long } else { &region.name };
         head(
             title,
-            view::phase(&node.status, region),
+            cell_text::phase(&node.status, region),
             if region.disk.is_some() { AGE_COLUMNS } else { "STATE" },
         )
     }));
@@ -167,7 +167,7 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
     let mut latest: Vec<Line<'_>> = Vec::new();
     // Show only events that fit completely. The newest event is always shown, even if it is cut off.
     for (time, text) in events.iter().rev() {
-        let text = view::wrapped(&Span::raw(text), usize::from(area.width).saturating_sub(TIME_WIDTH));
+        let text = cell_text::wrapped(&Span::raw(text), usize::from(area.width).saturating_sub(TIME_WIDTH));
         if !latest.is_empty() && latest.len() + text.len() > remaining {
             break;
         }

@@ -1,15 +1,15 @@
 //! `uo2cb top`: a live view of the nodes on this host.
 //!
-//! The threads in [`poll`] query the nodes, and [`model`] stores the results. [`view`] formats them, and
+//! The threads in [`poll`] query the nodes, and [`model`] stores the results. [`cell_text`] formats them, and
 //! [`draw`] lays them out on the [`terminal`].
 
+mod cell_text;
 mod draw;
 mod model;
 mod poll;
 mod terminal;
 #[cfg(test)]
 mod tests;
-mod view;
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;

@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use uo2cb_sys::escape::escape_xml;
 
-use super::super::history::RowState;
 use super::super::labels::Subject;
 use super::super::log_entry::EntryKind;
+use super::super::node_history::RowState;
 
 /// An element of the chart. Later shapes are drawn on top of earlier ones.
 #[derive(Clone, PartialEq, Debug)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use uo2cb_sys::wrap::wrap_text;
+use uo2cb_sys::word_wrap::wrap_text;
 
-use super::super::history::{History, RowKey};
+use super::super::node_history::{History, RowKey};
 use super::super::violations::Violation;
 use super::{Axis, FONT_SIZE, LEFT, LINE_HEIGHT, RIGHT, Shape, WIDTH, ellipsize, lanes, width};
 

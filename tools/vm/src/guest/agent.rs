@@ -24,9 +24,9 @@ use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use rustix::termios::{Winsize, tcsetwinsize};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-use super::shares::Shares;
-use crate::channel::{Port, Streams, forward_socket, kind, send_error};
-use crate::messages::{KillScope, Task};
+use super::shared_dirs::Shares;
+use crate::guest_messages::{KillScope, Task};
+use crate::host_guest_protocol::{Port, Streams, forward_socket, kind, send_error};
 
 /// The parent cgroup of all commands except those with `KillScope::System`.
 pub(super) const USERS_CGROUP: &str = "/sys/fs/cgroup/users";

@@ -17,10 +17,10 @@ use rustix::time::{ClockId, clock_settime};
 use uo2cb_lan::netns::{raise_loopback, set_up_interface};
 
 use super::agent::{USERS_CGROUP, serve};
-use super::shares::{EXCLUSIVE_FLAGS, Shares};
-use crate::channel::{Port, kind};
+use super::shared_dirs::{EXCLUSIVE_FLAGS, Shares};
 use crate::depmod_index;
-use crate::messages::GuestConfig;
+use crate::guest_messages::GuestConfig;
+use crate::host_guest_protocol::{Port, kind};
 
 /// The initramfs directory that holds the kernel modules. Their names sort in load order.
 pub(crate) const MODULES_DIR: &str = "modules";

@@ -2,4 +2,4 @@
 
 mod agent;
 pub(crate) mod init;
-mod shares;
+mod shared_dirs;

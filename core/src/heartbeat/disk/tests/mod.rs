@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::*;
+use crate::driver_interface::{Action, Input};
 use crate::error::Errno;
 use crate::fence::Beats;
 use crate::ids::{NodeNum, RequestId, View};
-use crate::io::{Action, Input};
 use crate::testing::{Harness, Registration};
 
 mod clock;

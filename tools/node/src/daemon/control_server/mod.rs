@@ -26,10 +26,10 @@ use self::limits::Sessions;
 use self::session::{Backend, Session};
 use super::failpoint;
 use super::monitor::Monitor;
-use super::shutdown::ShutdownHandle;
+use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use crate::control::NodeInfo;
-use crate::control::socket::{bind, remove_record};
+use crate::control::socket_file::{bind, remove_record};
 
 /// How long shutdown waits for clients to read their remaining lines.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -22,7 +22,7 @@ use super::outgoing::Outgoing;
 use super::protocol_conversion;
 use crate::control::{MAX_LINE_BYTES, NodeInfo, peer_pid};
 use crate::daemon::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions};
-use crate::daemon::shutdown::ShutdownHandle;
+use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::{failpoint, status};
 
 /// The node on which clients' requests operate.

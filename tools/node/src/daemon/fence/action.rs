@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use super::exec::Exec;
-use super::reboot::Reboot;
+use super::exec_action::Exec;
+use super::reboot_action::Reboot;
 use super::watchdog::Watchdog;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;

@@ -4,8 +4,8 @@
 //! [`FenceAction`], which is prepared at node startup.
 
 mod action;
-mod exec;
-mod reboot;
+mod exec_action;
+mod reboot_action;
 mod unmount_hook;
 mod watchdog;
 

@@ -14,10 +14,10 @@
 //! still writing, so the node must self-fence with a reboot.
 
 mod configfs;
+mod observed_state;
 mod private_disk;
 mod reboot_guard;
 mod region_refcount;
-mod state;
 mod volume_presence;
 
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ struct Shared {
     state: Mutex<State>,
     /// Notified after each round of synthetic heartbeats.
     stepped: Condvar,
-    observations: Mutex<state::Observations>,
+    observations: Mutex<observed_state::Observations>,
 }
 
 #[derive(Default)]

@@ -7,11 +7,11 @@
 //! and log lines go to a queue. Code that runs under the lock must not call into the monitor again.
 
 mod actions;
+mod call_tracing;
 mod consumers;
 mod kernel_mirror;
-mod pending;
+mod pending_requests;
 mod shutdown;
-mod trace;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -44,7 +44,7 @@ use super::threads::{self, ThreadKind};
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
 pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
-use pending::PendingTable;
+use pending_requests::PendingTable;
 use shutdown::StopLatch;
 
 /// The engine and the resources that execute its actions.
@@ -173,7 +173,7 @@ impl Monitor {
                 _ => respond,
             };
             let respond = match self.traces {
-                true => trace::traced(self, &state.engine, view, caller, &op, respond),
+                true => call_tracing::traced(self, &state.engine, view, caller, &op, respond),
                 false => respond,
             };
             let request = state.register_request(PendingRequest::Call(through, respond));

@@ -19,7 +19,7 @@ use crate::daemon::disk::DiskConfig;
 use crate::daemon::fence::{self, FenceAction};
 use crate::daemon::log::{Log, LogCallback, LogFormat, LogTarget};
 use crate::daemon::monitor::Monitor;
-use crate::daemon::shutdown::ShutdownHandle;
+use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::threads;
 use crate::error::Error;
 use crate::mountpoint::{self, Prepared};

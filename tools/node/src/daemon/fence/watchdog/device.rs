@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use rustix::ioctl::{Getter, Opcode, Updater, ioctl, opcode};
 use uo2cb_sys::escape::strip_errno;
 
-use super::driver;
-use super::policy::RebootRange;
+use super::driver_checks;
+use super::ping_policy::RebootRange;
 use super::timeout_probing::{Timeout, Timeouts};
 
 /// `struct watchdog_info` of linux/watchdog.h.
@@ -52,7 +52,7 @@ impl Device {
         if !found.file_type().is_char_device() {
             return Err("not a watchdog device".into());
         }
-        driver::can_be_disarmed(found.rdev())?;
+        driver_checks::can_be_disarmed(found.rdev())?;
         let opened = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOCTTY).open(path);
         let file = opened.map_err(|error| match Errno::from_io_error(&error) {
             Some(Errno::BUSY) => "the watchdog is in use by another program or node".into(),
@@ -64,7 +64,7 @@ impl Device {
         let info = open.info().map_err(|errno| errno.to_string())?;
         let identity = info.identity.split(|byte| *byte == 0).next().unwrap_or_default();
         let identity = String::from_utf8_lossy(identity).into_owned();
-        driver::can_reboot(&identity, info.options)?;
+        driver_checks::can_reboot(&identity, info.options)?;
         let timeouts = Timeouts::probe(&identity, |seconds| open.set_timeout(seconds));
         let timeouts = timeouts.ok_or("the watchdog does not accept a timeout of 60 s or less")?;
         if let Some(why) = timeouts.range().unsuitable_reason(write_timeout) {

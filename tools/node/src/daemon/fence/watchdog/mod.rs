@@ -1,14 +1,14 @@
 //! The `watchdog` fence action, which stops pinging a watchdog device so that it reboots the host. Unlike the
 //! other actions, it also works if this process is killed, stopped or hung.
 //!
-//! One thread periodically checks whether the heartbeat writes succeed (see `policy`). It must take the
+//! One thread periodically checks whether the heartbeat writes succeed (see `ping_policy`). It must take the
 //! monitor's lock for that, at the priority of the heartbeat threads. A stuck monitor or an overloaded host
 //! therefore also leads to a reboot. Each node needs its own device, because the kernel lets a watchdog be
 //! opened only once.
 
 mod device;
-mod driver;
-mod policy;
+mod driver_checks;
+mod ping_policy;
 mod timeout_probing;
 
 use std::path::Path;
@@ -23,7 +23,7 @@ use uo2cb_core::{Beats, Engine, Instant};
 use uo2cb_sys::escape::escape_path;
 
 use self::device::Device;
-use self::policy::{POLL_INTERVAL, Step};
+use self::ping_policy::{POLL_INTERVAL, Step};
 use crate::daemon::abort::{FenceHook, block_if_fencing, register, self_fence};
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
@@ -175,7 +175,7 @@ impl WatchdogThread {
                 }
             }
             if let Some((beats, now)) = read_beats(MONITOR_LOCK_TIMEOUT) {
-                self.act(policy::step(beats, now, self.device.range()));
+                self.act(ping_policy::step(beats, now, self.device.range()));
             }
         }
     }

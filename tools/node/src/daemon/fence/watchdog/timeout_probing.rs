@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::policy::{MAX_TIMEOUT, RebootRange};
+use super::ping_policy::{MAX_TIMEOUT, RebootRange};
 
 /// A timeout as it is set on the device, and the resulting maximum time from a ping to the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -41,7 +41,7 @@ fn sleeper(cwd: &Path) -> Child {
 
 #[test]
 fn agrees_with_the_kernel() {
-    if !in_own_mount_namespace("resolve::tests::compare::agrees_with_the_kernel") {
+    if !in_own_mount_namespace("resolve::tests::kernel_comparison::agrees_with_the_kernel") {
         return;
     }
     let served = MountedTree::new();

@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 fn rerun_in_child(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command
-        .args(["--exact", &format!("logger::{test}"), "--nocapture"])
+        .args(["--exact", &format!("custom_logger::{test}"), "--nocapture"])
         .env(CHILD_VAR, "1")
         .stdin(Stdio::null());
     command

@@ -8,7 +8,7 @@ use std::thread;
 use serde_json::Value;
 use uo2cb_tests::poll::until;
 
-use crate::compat::node::{TestDir, can_mount};
+use crate::compat::test_env::{TestDir, can_mount};
 use crate::compat::{RELEASED, recorded};
 
 const SECTOR: usize = 512;

@@ -10,9 +10,9 @@ use uo2cb_core::net::{Closing, NetEvent, NetRequest, PeerPhase};
 use uo2cb_core::nodeman::Address;
 use uo2cb_core::{Action, ConnectionId, Errno, Input, ItemId, NodeSet, View};
 
-use super::bytes::{Bytes, SLOT, crc32_step};
 use super::fixture::{DEAD_THRESHOLD, Fixture, disk_info};
-use super::tree;
+use super::input_decoding::{Bytes, SLOT, crc32_step};
+use super::tree_setup;
 
 const OWN: u8 = 2;
 const NODES: u8 = 5;
@@ -81,7 +81,7 @@ impl Harness {
     /// Creates a node with a steady region in which all other nodes heartbeat.
     fn new() -> Self {
         let fixture = Fixture::new(OWN, NODES, TIMEOUTS_MS, &["A"], NODES.into());
-        let disk = tree::dir(&fixture.engine, "cluster/c/heartbeat/A");
+        let disk = tree_setup::dir(&fixture.engine, "cluster/c/heartbeat/A");
         let mut harness = Self {
             fixture,
             disk,
@@ -348,7 +348,7 @@ impl Harness {
     fn remove_node(&mut self, num: u8) {
         let exists = |harness: &Self| {
             let path = format!("cluster/c/node/n{num}");
-            tree::find(&harness.fixture.engine, View::Config, &path).is_some()
+            tree_setup::find(&harness.fixture.engine, View::Config, &path).is_some()
         };
         let before = exists(self);
         self.fixture.rmdir("cluster/c/node", &format!("n{num}"));

@@ -7,8 +7,8 @@ use std::os::unix::fs::symlink;
 
 use serde_json::Value;
 
-use crate::compat::node::{TestDir, can_mount};
-use crate::compat::session::add;
+use crate::compat::node_session::add;
+use crate::compat::test_env::{TestDir, can_mount};
 use crate::compat::{RELEASED, expected_keys};
 
 /// Command lines that run in order in one directory. `PORT` is replaced with a free port.

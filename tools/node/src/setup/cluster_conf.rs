@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddrV4;
 
-use super::stanzas::{KINDS, Stanza, TOOLS_WOULD_REJECT, decode, stanzas};
+use super::conf_syntax::{KINDS, Stanza, TOOLS_WOULD_REJECT, decode, stanzas};
 use super::validation::{Diagnostics, Mistake, bad_name, conflicts, ip, number, port};
 use super::{Cluster, Member, Mistakes, Settings};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::integration::events::Watcher;
+use crate::integration::event_consumer::Watcher;
+use crate::integration::stress_workers::Workers;
 use crate::integration::test_env::TestEnv;
-use crate::integration::workers::Workers;
 
 #[test]
 fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {

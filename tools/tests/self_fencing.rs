@@ -232,7 +232,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
     }
     let Some(env) = TestEnv::mountable() else { return };
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", &format!("fences::{test}"), "--include-ignored", "--nocapture"]);
+    command.args(["--exact", &format!("self_fencing::{test}"), "--include-ignored", "--nocapture"]);
     // All threads share one heap, as in the daemon.
     let output = command.env(CHILD_MOUNT, &env.mount).env("MALLOC_ARENA_MAX", "1").output().unwrap();
     let stderr = text(&output.stderr);

@@ -7,10 +7,10 @@ use uo2cb_core::heartbeat::disk::{Access, DiskNote, DiskRequest, DiskResult, Slo
 use uo2cb_core::heartbeat::{Edge, Event};
 use uo2cb_core::{Action, ConsumerId, Errno, Input, ItemId, Note};
 
-use super::bytes::{Bytes, SLOT, corrupt, decode};
 use super::fixture::{DEAD_THRESHOLD, Fixture, disk_info};
-use super::reference::{LiveMap, Slot};
-use super::tree;
+use super::input_decoding::{Bytes, SLOT, corrupt, decode};
+use super::slot_model::{LiveMap, Slot};
+use super::tree_setup;
 
 const PERIOD: Duration = Duration::from_secs(2);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -71,7 +71,8 @@ struct Harness {
 pub fn fuzz_heartbeat(input: &[u8]) {
     let mut input = Bytes::new(input);
     let fixture = Fixture::new(0, NODES, [30_000, 2000, 2000], &REGIONS, SLOTS as u32);
-    let disks = REGIONS.map(|region| tree::dir(&fixture.engine, &format!("cluster/c/heartbeat/{region}")));
+    let disks =
+        REGIONS.map(|region| tree_setup::dir(&fixture.engine, &format!("cluster/c/heartbeat/{region}")));
     let mut harness = Harness {
         fixture,
         bytes: [[0; SLOT * SLOTS]; 2],

@@ -9,9 +9,9 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, pread, pwrite, retry_on_intr};
 
-use crate::align::{ALIGN, AlignedBuf};
+use crate::aligned_buffer::{ALIGN, AlignedBuf};
 use crate::device::{DescriptorError, Device, Info, Kind, OpenError};
-use crate::fd_holder::Holder;
+use crate::foreign_fd::Holder;
 
 /// Sector size of a regular file, unless its file system requires a larger one.
 const FILE_SECTOR_SIZE: u32 = 512;

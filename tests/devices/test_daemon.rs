@@ -10,7 +10,7 @@ use uo2cb::control::Client;
 use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::poll::{until, until_some};
 
-use crate::devices::device::Layout;
+use crate::devices::loop_device::Layout;
 
 const REGION: &str = "cluster/c/heartbeat/R";
 

@@ -6,14 +6,14 @@ use core::any::Any;
 use core::fmt::Debug;
 use core::time::Duration;
 
-use super::layer::Layer;
+use super::region_membership::Layer;
 use crate::call_context::Call;
 use crate::effect::{Effect, Effects};
+use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::fence::Good;
 use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::messages::node_event::{Cause, NodeEdge, NodeName, Telling};
-use crate::name::Name;
 use crate::net::SendError;
 use crate::nodeman::NodeManager;
 use crate::time::Instant;

@@ -208,6 +208,6 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
 
 /// Wraps a span into lines of at most `width` columns.
 pub(super) fn wrapped(span: &Span<'_>, width: usize) -> Vec<Line<'static>> {
-    let lines = uo2cb_sys::wrap::wrap_text(&span.content, width).into_iter();
+    let lines = uo2cb_sys::word_wrap::wrap_text(&span.content, width).into_iter();
     lines.map(|line| Line::styled(line, span.style)).collect()
 }

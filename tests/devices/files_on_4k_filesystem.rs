@@ -4,7 +4,7 @@ use std::process::Command;
 
 use uo2cb_tests::loop_device::LoopDevice;
 
-use crate::devices::device::output;
+use crate::devices::loop_device::output;
 
 /// The test script. It runs in its own mount namespace, so that it leaves no mounts behind.
 const SCRIPT: &str = r#"
@@ -24,7 +24,7 @@ pub(crate) fn large_sectors() {
     let dir = tempfile::tempdir().unwrap();
     let mut shell = Command::new("unshare");
     shell.args(["--mount", "--propagation", "slave", "sh", "-exc", SCRIPT, "sh"]);
-    shell.arg(device.path()).arg(dir.path()).arg(crate::devices::daemon::program());
+    shell.arg(device.path()).arg(dir.path()).arg(crate::devices::test_daemon::program());
     shell.arg(uo2cb_tests::port::reserve().to_string());
     let stdout = output(shell.env("UO2CB_RUNTIME_DIR", dir.path().join("run")));
     for part in [

@@ -6,8 +6,8 @@ use std::thread;
 use serde_json::Value;
 use uo2cb_tests::poll::until;
 
-use crate::devices::daemon::Daemon;
-use crate::devices::device::{Device, Layout, dump, output};
+use crate::devices::loop_device::{Device, Layout, dump, output};
+use crate::devices::test_daemon::Daemon;
 
 /// The columns of `debugfs.ocfs2 -R hb`: slot, node, seq, generation, checksum, dead_ms.
 type Row = (u64, u64, u64, u64, u64, u64);

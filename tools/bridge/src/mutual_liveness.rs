@@ -14,8 +14,8 @@ use uo2cb_process::spawn;
 use uo2cb_protocol::Request;
 use uo2cb_sys::error::CommandError;
 
-use super::events::{BridgeEvent, Reporter};
 use super::local_node_client::BridgedNode;
+use super::loop_events::{BridgeEvent, Reporter};
 
 /// The daemon considers the bridge hung after this time without a keepalive.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use core::time::Duration;
 
+use crate::driver_interface::Up;
+use crate::entry_name::Name;
 use crate::ids::{ItemId, NodeNum, NodeSet};
-use crate::io::Up;
 use crate::messages::node_event::{Cause, Edge, NodeEdge, NodeName, RegionName, Telling};
-use crate::name::Name;
 
 /// A region (the kernel's word for a heartbeat resource).
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -114,7 +114,7 @@ fn run_all_jobs(wrapper: &[&str]) {
         return;
     }
     run_job(wrapper, &[PYTHON, "test_stack.py"]);
-    run_job(wrapper, &["./tests", "--ignored", "--exact", "examples::the_example_with_a_lab_in_rust"]);
+    run_job(wrapper, &["./tests", "--ignored", "--exact", "ci_examples::the_example_with_a_lab_in_rust"]);
     if has_pytest() {
         run_job(wrapper, &[&PYTEST[..], &["test_lab.py"]].concat());
     }

@@ -8,7 +8,7 @@ use std::thread;
 
 use uo2cb_tests::{host_programs, skip};
 
-use crate::compat::node::can_mount;
+use crate::compat::test_env::can_mount;
 use crate::compat::{RELEASED, lines, recorded};
 
 /// Returns the help text of a command, or `None` if the command does not exist.

@@ -79,7 +79,7 @@ pub(crate) fn output(command: &mut Command) -> String {
 
 /// Builds a `uo2cb dump` command.
 pub(crate) fn dump(path: &Path, options: &[&str]) -> Command {
-    let mut command = Command::new(crate::devices::daemon::program());
+    let mut command = Command::new(crate::devices::test_daemon::program());
     command.arg("dump").arg(path).args(options);
     command
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use uo2cb_protocol::journal::TimeZero;
 
 use super::labels::Subject;
-use super::legacy::parse_legacy;
+use super::legacy_journal::parse_legacy;
 use super::log_entry::{EntryKind, LogEntry, NodeId, Origin};
 use super::time::format_duration;
 
