@@ -120,7 +120,7 @@ fn other_file_types_are_rejected() {
     assert_eq!(open_error(dir.path()), OpenError::NotADisk);
     let pipe = dir.path().join("pipe");
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
-    assert_eq!(open_error(&pipe), OpenError::NotADisk, "and nobody waits for its other end");
+    assert_eq!(open_error(&pipe), OpenError::NotADisk, "the open does not wait for the pipe's other end");
     let socket = dir.path().join("socket");
     let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     assert_eq!(open_error(&socket), OpenError::NotADisk);

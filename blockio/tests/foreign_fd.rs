@@ -70,7 +70,7 @@ impl OtherUserProcess {
         drop(ready_writer);
         let other = Self(pid);
         let ready = rustix::io::read(&ready, &mut [0; 1]);
-        assert_eq!(ready, Ok(1), "the other process opens what it is to open");
+        assert_eq!(ready, Ok(1), "the other process has opened its files");
         other
     }
 
@@ -98,7 +98,7 @@ impl Drop for OtherUserProcess {
 /// Creates a world-searchable directory, or reports a skipped test if the process is not root.
 fn public_dir() -> Option<tempfile::TempDir> {
     if !rustix::process::geteuid().is_root() {
-        skip("blockio: descriptors of other users: that needs root");
+        skip("blockio: descriptors of other users: it needs root");
         return None;
     }
     let dir = tempfile::tempdir().unwrap();

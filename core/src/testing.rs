@@ -104,7 +104,7 @@ impl Harness {
 
     pub(crate) fn tree(&mut self, view: View, op: Op<'_>) -> Result<Answer, Refusal> {
         let request = self.submit(view, op);
-        match self.answer(request).expect("an answer at once")? {
+        match self.answer(request).expect("an immediate reply")? {
             Reply::Tree(answer) => Ok(answer),
             Reply::Subscribed(up) => panic!("{up:?}"),
         }
@@ -144,7 +144,7 @@ impl Harness {
 
     pub(crate) fn rmdir(&mut self, path: &str) -> Result<(), Refusal> {
         let request = self.submit_rmdir(path);
-        self.done(request).expect("an answer at once")
+        self.done(request).expect("an immediate reply")
     }
 
     pub(crate) fn submit_write(&mut self, path: &str, text: &str) -> RequestId {
@@ -210,7 +210,7 @@ impl Harness {
 
     pub(crate) fn link(&mut self, target: &str, path: &str) -> Result<(), Refusal> {
         let request = self.submit_link(target, path);
-        self.done(request).expect("an answer at once")
+        self.done(request).expect("an immediate reply")
     }
 
     pub(crate) fn submit_unlink(&mut self, path: &str) -> RequestId {
@@ -220,7 +220,7 @@ impl Harness {
 
     pub(crate) fn unlink(&mut self, path: &str) -> Result<(), Refusal> {
         let request = self.submit_unlink(path);
-        self.done(request).expect("an answer at once")
+        self.done(request).expect("an immediate reply")
     }
 
     /// Creates node n`num` in cluster c, and sets all its attributes except `local`.
@@ -263,7 +263,7 @@ impl Harness {
             priority,
             patience: timeout_ms.map(Duration::from_millis),
         }));
-        match self.answer(request).expect("an answer at once")? {
+        match self.answer(request).expect("an immediate reply")? {
             Reply::Subscribed(up) => Ok(up.into_iter().map(|up| up.node.num.get()).collect()),
             Reply::Tree(answer) => panic!("{answer:?}"),
         }

@@ -137,7 +137,7 @@ mod tests {
     fn truncated_size_lasts_until_the_last_close() {
         let handles = Handles::default();
         handles.set_size(1, 7);
-        assert_eq!(handles.size(1), None, "nobody has it open");
+        assert_eq!(handles.size(1), None, "no handle is open");
         let (first, second, other) =
             (handles.open_file(1, None), handles.open_file(1, None), handles.open_file(2, None));
         handles.set_size(1, 7);

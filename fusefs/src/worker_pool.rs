@@ -183,7 +183,7 @@ mod tests {
         drop(releases);
         let deadline = Instant::now() + TEST_TIMEOUT;
         while start(&offload, 1, || 7).recv_timeout(TEST_TIMEOUT) != Ok(Ok(7)) {
-            assert!(Instant::now() < deadline, "what has ended at last still counts");
+            assert!(Instant::now() < deadline, "a finished job still counts against the limit");
         }
     }
 

@@ -75,7 +75,7 @@ fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
     let mut null_fs = Command::new(std::env::current_exe()?);
     null_fs.env(ROLE_VAR, "nothing");
     let servers = [Server::uo2cb(&dir.path().join("log"))?, Server::null_fs(null_fs)?];
-    println!("all on processor {cpu}; {TRIALS} turns of {ROUNDS} rounds of {CALLS} calls, lower quartiles");
+    println!("all on CPU {cpu}; {TRIALS} trials of {ROUNDS} rounds of {CALLS} calls, lower quartiles");
     println!("reading the clock takes {:.0} ns here", clock_read_nanos());
     println!(
         "{:14} | {:^17} | {:^20} | {:^17} | {:^17}",
@@ -188,7 +188,7 @@ fn quantile(mut times: Vec<f64>, divisor: usize) -> f64 {
 /// avoided because it often handles interrupts.
 fn pin_to_last_cpu() -> Result<usize, Error> {
     let all = sched_getaffinity(None)?;
-    let last = (0..CpuSet::MAX_CPU).rev().find(|cpu| all.is_set(*cpu)).ok_or("no processor")?;
+    let last = (0..CpuSet::MAX_CPU).rev().find(|cpu| all.is_set(*cpu)).ok_or("no CPU is available")?;
     let mut set = CpuSet::new();
     set.set(last);
     sched_setaffinity(None, &set)?;

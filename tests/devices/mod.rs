@@ -35,7 +35,7 @@ fn can_run() -> bool {
 fn has(program: &str, package: &str) -> bool {
     let found = Command::new(program).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok();
     if !found {
-        skip(&format!("volumes of ocfs2: there is no {program} (package {package})"));
+        skip(&format!("OCFS2 volumes: there is no {program} (package {package})"));
     }
     found
 }

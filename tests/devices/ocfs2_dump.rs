@@ -92,7 +92,7 @@ pub(crate) fn two_nodes() {
     );
     assert!(ours.iter().all(|row| row.3 != 0));
     // Retry, because on a busy host a node may not heartbeat between the two samples that `uo2cb dump` takes.
-    until("both are told to be alive", || {
+    until("both nodes are reported as alive", || {
         let text = output(&mut dump(device.path(), &[]));
         let alive = |(slot, _, _, generation, ..): &Row| {
             let (start, rest) = (format!("{slot}     alive"), format!("{generation:#018x}  14 s"));

@@ -23,7 +23,7 @@ pub(crate) fn duplicate_node_number() {
     // Start the second daemon half a heartbeat period after the first daemon has written its slot. If both
     // daemons wrote at nearly the same instant, the later writer would always read back its own block.
     let (mut before, mut beat) = (device.slot(LAYOUT, 1), Instant::now());
-    until("a beat of the first, seen at once", || {
+    until("a heartbeat of the first node is observed without delay", || {
         let (found, last) = (device.slot(LAYOUT, 1), beat);
         beat = Instant::now();
         std::mem::replace(&mut before, found) != before && beat - last < Duration::from_millis(200)

@@ -104,6 +104,6 @@ impl Daemon {
 
     /// Waits for the daemon to exit and returns its exit code.
     pub(crate) fn exit_status(&mut self) -> Option<i32> {
-        until_some("ended", || self.mount.try_wait().unwrap()).code()
+        until_some("the process has exited", || self.mount.try_wait().unwrap()).code()
     }
 }

@@ -144,7 +144,7 @@ fn a_call_completes_after_its_caller_is_killed() {
     drop(consumer);
     wait_for_exit("the killed ln", &mut child);
     assert_eq!(fs::read_link(&link).unwrap(), Path::new("../../../../cluster/c/node/s1"));
-    until("nobody waits", || env.client().status().unwrap()["waiting"] == 0);
+    until("no request is waiting", || env.client().status().unwrap()["waiting"] == 0);
     fs::remove_file(&link).unwrap();
     fs::remove_dir(env.at(NODE)).unwrap();
 }
@@ -153,7 +153,7 @@ fn a_call_completes_after_its_caller_is_killed() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn absolute_targets_work_from_other_mount_namespaces() {
-    if !can_mount_as_root("other name spaces") {
+    if !can_mount_as_root("other namespaces") {
         return;
     }
     let env = TestEnv::new();

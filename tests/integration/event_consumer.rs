@@ -72,6 +72,6 @@ impl Watcher {
     /// Panics if the consumer's thread has exited. While the daemon runs, that means a failed check or an
     /// eviction.
     pub(crate) fn check(&self) {
-        assert!(!self.thread.is_finished(), "the consumer failed or was expelled");
+        assert!(!self.thread.is_finished(), "the consumer failed or was evicted");
     }
 }

@@ -226,7 +226,7 @@ fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
     let layers = format!("lowerdir={}:{}", env.root().display(), lower.display());
     let mounted = Command::new("mount").args(["-t", "overlay", "none", "-o", &layers]).arg(&over).status();
     if !mounted.unwrap().success() {
-        skip("integration: overlays above the tree: the kernel mounts none");
+        skip("integration: overlays above the tree: the kernel cannot mount overlayfs");
         return;
     }
     let link = env.at(SHARED).join("x");

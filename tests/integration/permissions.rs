@@ -12,7 +12,7 @@ use crate::integration::test_env::{TestEnv, can_mount_as_root, stderr_of};
 const UID: u32 = 54_321;
 
 fn can_switch_user() -> bool {
-    can_mount_as_root("callers of other users and name spaces")
+    can_mount_as_root("callers of other users and namespaces")
 }
 
 fn mode(path: &Path, mode: u32) {

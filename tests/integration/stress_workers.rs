@@ -143,7 +143,7 @@ impl Workers {
     pub(crate) fn wait(&mut self, watcher: Option<&Watcher>) {
         let deadline = Instant::now() + TIMEOUT;
         while self.workers.iter().any(|worker| worker.final_line.is_none()) {
-            assert!(Instant::now() < deadline, "not all have ended");
+            assert!(Instant::now() < deadline, "not all workers have exited");
             self.listen(Instant::now() + Duration::from_millis(20), watcher);
         }
     }
@@ -246,7 +246,7 @@ impl Workers {
             self.workers[number] = self.spawn(number, objects, in_flight);
             return;
         }
-        assert!(worker.final_line.is_some(), "process {number} ended without a last line");
+        assert!(worker.final_line.is_some(), "process {number} exited without a final line");
         worker.killed = false;
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn can_mount() -> bool {
 pub(crate) fn can_mount_as_root(what: &str) -> bool {
     let root = geteuid().is_root();
     if !root {
-        skip(&format!("integration: {what}: that is for root"));
+        skip(&format!("integration: {what}: it needs root"));
     }
     root && can_mount()
 }
@@ -96,7 +96,7 @@ impl TestEnv {
 
     fn wait_until_mounted(&mut self) {
         until_some("mounted", || {
-            assert_eq!(self.daemon.try_wait().unwrap(), None, "the daemon ended at once");
+            assert_eq!(self.daemon.try_wait().unwrap(), None, "the daemon exited immediately");
             // Wait for the control socket instead of the tree. After a daemon was killed, the kernel still
             // serves the old tree from its cache.
             self.socket().exists().then_some(())

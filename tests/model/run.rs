@@ -22,7 +22,7 @@ use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL, refuse
 pub(crate) fn run(ops: &[Op]) -> u64 {
     let mut run = Run::new();
     ops.iter().chain([&Op::Shutdown]).for_each(|op| run.step(*op));
-    assert_eq!(run.engine.waiting(), 0, "somebody still waits");
+    assert_eq!(run.engine.waiting(), 0, "a request is still waiting");
     run.calls
 }
 
@@ -81,7 +81,7 @@ impl Run {
             self.calls += 1;
             let expected = self.model.apply(self.mono, &call);
             self.input(&call);
-            assert_eq!(self.drain(), expected, "what follows from {call:?}");
+            assert_eq!(self.drain(), expected, "the outputs of {call:?}");
             self.compare();
         }
     }

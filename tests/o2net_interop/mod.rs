@@ -84,7 +84,7 @@ fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<()
 /// Brings the subject back to the state in which every scenario begins.
 fn reset(env: &mut TestEnv) -> Result<(), Error> {
     if let Some(end) = env.subject.try_wait()? {
-        return Err(format!("it has ended: {end:?}").into());
+        return Err(format!("the subject has exited: {end:?}").into());
     }
     for node in 1..=4 {
         env.leave(node)?;

@@ -21,7 +21,7 @@ pub fn main(arguments: impl Iterator<Item = String>) -> io::Result<()> {
             Files::new(dir, name).write(pause)
         }
         ["check", dir, name, last] => Files::new(dir, name).check(last.parse().map_err(io::Error::other)?),
-        _ => Err(io::Error::other("write FOLDER NAME PAUSE, or check FOLDER NAME LAST")),
+        _ => Err(io::Error::other("write DIR NAME PAUSE, or check DIR NAME LAST")),
     }
 }
 

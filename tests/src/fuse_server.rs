@@ -66,7 +66,7 @@ impl Mount {
         let until = Instant::now() + TIMEOUT;
         while mount.mount_points().any(|dir| fs::metadata(dir).is_ok_and(|root| root.dev() == parent_dev)) {
             if let Some(status) = mount.server.try_wait()? {
-                return Err(format!("{name} ended at once: {status}").into());
+                return Err(format!("{name} exited immediately: {status}").into());
             }
             if Instant::now() > until {
                 return Err(format!("{name} does not show all trees after {TIMEOUT:?}").into());

@@ -16,7 +16,7 @@ pub fn target_dir() -> Result<PathBuf, Error> {
     }
     let program = std::env::current_exe()?;
     let dir = program.ancestors().find(|dir| dir.join(".rustc_info.json").is_file());
-    dir.map(Path::to_path_buf).ok_or_else(|| "no cargo target folder: set CARGO_TARGET_DIR".into())
+    dir.map(Path::to_path_buf).ok_or_else(|| "no cargo target directory: set CARGO_TARGET_DIR".into())
 }
 
 /// The path of one of this crate's binaries, such as the [probe](crate::probe).

@@ -267,7 +267,7 @@ fn verdict_is_written_before_shrinking() {
     });
     let broken: BrokenRule = serde_json::from_str(&verdict().unwrap()).unwrap();
     assert_eq!(broken.rule, "alive");
-    until("runs are played again", || {
+    until("runs are replayed", || {
         let runs = fs::read_dir(labs.at("check")).unwrap().flatten();
         runs.into_iter().any(|run| run.file_name().to_string_lossy().contains('-'))
     });
@@ -344,9 +344,9 @@ fn inconclusive_check_replaces_stale_results() {
     }
     let started_at = Instant::now();
     labs.fails("lab check --junit none/tests.xml -- ./stack.sh", "none/tests.xml: No such file or directory");
-    assert!(started_at.elapsed() < Duration::from_secs(10), "it is said before the runs");
+    assert!(started_at.elapsed() < Duration::from_secs(10), "the error is reported before the runs");
     let help = labs.ok("lab check --help");
-    assert!(!help.contains("--dir "), "each run has a folder of its own: {help}");
+    assert!(!help.contains("--dir "), "each run has its own directory: {help}");
 }
 
 /// The stack fails only on n1, and the other nodes just wait for it. The message must quote n1's error.
@@ -367,7 +367,7 @@ fn error_of_a_crashed_stack_is_quoted() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {
-    let Some(labs) = labs_with_example(User::Nobody, "").filter(|_| is_root("lab check without name spaces"))
+    let Some(labs) = labs_with_example(User::Nobody, "").filter(|_| is_root("lab check without namespaces"))
     else {
         return;
     };

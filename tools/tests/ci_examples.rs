@@ -151,7 +151,7 @@ fn lab_can_be_controlled_from_rust() {
     lab.call("wait agreed R --on 1").unwrap();
     assert_eq!(lab.status().unwrap().nodes[1].state, LabNodeState::Killed);
     drop(lab);
-    assert!(!dir.join("keeper").exists(), "the lab has ended");
+    assert!(!dir.join("keeper").exists(), "the lab has stopped");
     assert!(dir.join("n1.log").exists(), "its logs stay");
 
     let lab = Lab::builder().program(program()).up("--nodes 1 --mode user").unwrap();
@@ -265,7 +265,7 @@ fn in_a_container() {
     }
     let container = ["setpriv", "--no-new-privs", "unshare", "--user", "--map-root-user", "--mount"];
     if !succeeds(&[&AS_NOBODY[..], &container, &["true"]].concat()) {
-        return skip("the examples for CI in a container: nobody may make a user name space here");
+        return skip("the examples for CI in a container: the user nobody cannot create a user namespace");
     }
     let script = "set -e; mount --bind . .; cd \"$PWD\"; mount -o remount,bind,ro /; if touch /var/tmp/x; then exit 9; fi; exec \"$@\"";
     run_all_jobs(&[&container[..], &["sh", "-c", script, "sh"]].concat());

@@ -41,7 +41,7 @@ fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
     assert_eq!(env.ok("umount config/"), "");
     assert!(!mountpoint::ours(&env.mount));
     assert!(!socket.exists());
-    until("ended", || has_terminated(pid));
+    until("the process has exited", || has_terminated(pid));
     let log = env.log(pid);
     assert!(log.lines().last().unwrap().ends_with("INFO  stopped"), "{log}");
     env.fails("umount config", 1, "no uo2cb node of this user is mounted there");
@@ -118,7 +118,9 @@ fn format_writes_every_byte() {
     if hole("zeros") == 101 * 1024 {
         assert_eq!(hole("disk"), 101 * 1024);
     } else {
-        skip("that format writes every byte: zeros become holes on the file system of temporary files");
+        skip(
+            "the allocation by `uo2cb format`: the temporary directory's file system turns zeros into holes",
+        );
     }
     env.fails("format disk", 1, "File exists");
 }
@@ -135,7 +137,7 @@ fn unmounting_one_tree_stops_the_node() {
     assert_eq!(fs::read_to_string(debug.join("o2hb/livenodes")).unwrap(), "\n");
     env.fails("mount debug", 1, &format!("already mounted there (pid {pid})"));
     mountpoint::detach(&debug).unwrap();
-    until("ended", || has_terminated(pid));
+    until("the process has exited", || has_terminated(pid));
     assert!(!mountpoint::ours(&env.mount));
     assert!(env.log(pid).contains("debug was unmounted"));
     assert!(!env.run_dir().join(format!("{pid}.sock")).exists());
@@ -167,7 +169,7 @@ fn shutdown_is_clean_under_load() {
                 Some(signal) => kill(pid, signal),
             }
         });
-        until("ended", || has_terminated(pid));
+        until("the process has exited", || has_terminated(pid));
         assert!(!mountpoint::ours(&env.mount));
         let log = env.log(pid);
         assert!(!log.contains("left unanswered") && log.contains("INFO  stopped"), "{log}");
@@ -269,13 +271,15 @@ fn interrupted_demo_cleans_up() {
         assert!(lines.any(|line| line.starts_with(after_line)));
         match how {
             "Ctrl-C" => kill(child.id() as i32, libc::SIGINT),
-            "nobody reads on" => drop(lines),
+            "its output is closed" => drop(lines),
             _ => child.kill().unwrap(),
         }
         let output = child.wait_with_output().unwrap();
         let err = text(&output.stderr);
         assert!(output.status.code().is_none() || err.contains("demo: interrupted"), "{how}: {err}");
-        until("ended", || marked(&format!("{MARKER_VAR}={}", env.dir.path().display())).is_empty());
+        until("the process has exited", || {
+            marked(&format!("{MARKER_VAR}={}", env.dir.path().display())).is_empty()
+        });
         until("nothing is mounted", || !env.has_mounts());
         if how != "it is killed" {
             assert_no_files(&env);
@@ -286,7 +290,7 @@ fn interrupted_demo_cleans_up() {
         for (after_line, how) in [
             ("$ uo2cb lab up", "Ctrl-C"),
             ("3 nodes are up", "Ctrl-C"),
-            ("3 nodes are up", "nobody reads on"),
+            ("3 nodes are up", "its output is closed"),
             ("3 nodes are up", "it is killed"),
         ] {
             scope.spawn(move || interrupt(after_line, how));
@@ -326,7 +330,7 @@ fn watch_and_hold_exit_when_their_pipe_is_closed() {
         assert!(line.contains("up"), "{line}");
         drop(lines);
         // The command must exit even though no further event arrives.
-        let status = until_some("ended", || child.try_wait().unwrap());
+        let status = until_some("the process has exited", || child.try_wait().unwrap());
         assert!(status.success(), "{args}");
     }
     until("released", || env.status().regions[0].holds == 0);

@@ -95,7 +95,7 @@ fn node_exits_with_its_parent() {
         let node = env.pid();
         shell.kill().unwrap();
         shell.wait().unwrap();
-        until("ended with the shell", || has_terminated(node) && env.mounts().is_empty());
+        until("the node has exited with the shell", || has_terminated(node) && env.mounts().is_empty());
     }
 }
 

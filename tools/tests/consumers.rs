@@ -206,7 +206,7 @@ fn ephemeral_links_are_removed_with_their_client() {
     assert_eq!(hangs.wait().unwrap().signal(), Some(libc::SIGKILL));
     until("n2 is down", || hold.events().len() == 4);
     let why = format!("pid {} sent nothing for 300 ms; killed it", hangs.id());
-    until("the log says why", || env.log(env.pid()).contains(&why));
+    until("the log gives the reason", || env.log(env.pid()).contains(&why));
     assert_eq!(expect(Value::Null), json!({"expected": {"within_ms": null}}));
     for invalid in [
         json!({"request": "tie"}),

@@ -121,7 +121,7 @@ fn check_clean_leave(cluster: &mut Cluster) {
         );
         cluster.hold(3);
     }
-    println!("clean leave: {fastest} ms from the own holder to the last of the others");
+    println!("clean leave: {fastest} ms from the local holder to the last of the others");
     // On an idle host this takes less than 10 ms.
     assert!(fastest <= 1000, "{fastest} ms");
 }
@@ -186,18 +186,18 @@ fn run_failure_scenarios(user: User, fence: &'static str) {
 
     cluster.on(3, "kill -STOP $COROSYNC");
     cluster.wait_for_log(1, "n3 is dead or unreachable");
-    assert_eq!(cluster.links(3), ALL_NODES, "nobody has told it");
+    assert_eq!(cluster.links(3), ALL_NODES, "the fence has not been confirmed");
     cluster.on(3, "kill -CONT $COROSYNC");
     // The bridge on n3 gives up the region for one of two reasons. Either it learns that its peers have
     // removed n3, or n3 first forms a ring of its own and loses quorum.
     cluster.wait_for_log(3, "gave up the region: ");
-    cluster.assert_n3_gives_up("Corosync stands still");
-    cluster.fence_and_rejoin(&FailedState::RegionGivenUp, "Corosync stands still");
+    cluster.assert_n3_gives_up("Corosync is paused");
+    cluster.fence_and_rejoin(&FailedState::RegionGivenUp, "Corosync is paused");
 
     let own = "/sys/kernel/config/cluster/c/heartbeat/R/n3";
     cluster.on(3, &format!("rm {own}"));
     cluster.wait_for_log(3, "gave up the region: another process removed symlinks");
-    cluster.fence_and_rejoin(&FailedState::RegionGivenUp, "its link is removed by somebody else");
+    cluster.fence_and_rejoin(&FailedState::RegionGivenUp, "its link is removed by another process");
 
     check_total_quorum_loss(cluster);
 

@@ -49,7 +49,7 @@ fn the_example_prints_json_with_its_own_keys() {
     assert_eq!((&refused["level"], &refused["value"]), (&"WARN".into(), &"300".into()));
     assert!(refused["msg"].as_str().unwrap().starts_with("store cluster/c/node/n1/num"), "{refused}");
     assert!(lines.iter().all(|line| line["service"] == "my-stack" && line["time"].is_string()));
-    assert!(lines.iter().all(|line| line.get("message").is_none()), "it stands in `msg`");
+    assert!(lines.iter().all(|line| line.get("message").is_none()), "the text is in `msg`");
 }
 
 /// A drain that passes each message to a closure.
@@ -100,7 +100,7 @@ fn hung_logger_does_not_block_the_node() {
     let mut log = String::new();
     file.rewind().unwrap();
     file.read_to_string(&mut log).unwrap();
-    assert!(log.contains("mkdir cluster/c/99"), "the other log goes on: {log}");
+    assert!(log.contains("mkdir cluster/c/99"), "the other log continues: {log}");
     drop(hang);
 }
 
@@ -136,7 +136,7 @@ fn a_fence_does_not_wait_for_a_logger() {
         let node = node.start().unwrap();
         node.stopper().stop("now");
         node.finish();
-        unreachable!("the node has ended the process");
+        unreachable!("the node has terminated the process");
     }
     let started_at = Instant::now();
     let output = rerun_in_child("a_fence_does_not_wait_for_a_logger").output().unwrap();

@@ -40,7 +40,7 @@ fn minimal_example_agent_manages_links(user: User) {
     members(&[1, 2], "n2 n1");
     assert!(events.next().unwrap().contains("n3 (3) down"));
     kill(holder.id() as i32, libc::SIGTERM);
-    assert!(events.next().unwrap().ends_with("released"), "it is told once");
+    assert!(events.next().unwrap().ends_with("released"), "the release is reported once");
     holder.wait().unwrap();
     labs.ok(&run(1, &format!("leave {UUID}")));
     labs.ok(&run(1, &format!("leave {UUID}")));

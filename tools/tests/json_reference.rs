@@ -177,7 +177,7 @@ fn collect_disk_problems() -> Printed {
         std::thread::sleep(Duration::from_millis(50));
     };
     let wanted = ["own_slot.time", "last_failure.time", "strangers[]", "other_dead_ms[].num", "warnings[]"];
-    until("all that can be said of a disk", || {
+    until("the status has all optional disk keys", || {
         disturb();
         printed.add_lines(STATUS, env.client().status().unwrap().to_string());
         wanted.iter().all(|key| printed.0[STATUS].contains(&format!("regions[].disk.{key}")))

@@ -91,13 +91,13 @@ fn links_control_membership(user: User) {
     let mut running = running.arg("echo here; sleep 600").stdout(Stdio::piped()).spawn().unwrap();
     BufReader::new(running.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
     labs.ok("lab kill 3");
-    assert!(!running.wait().unwrap().success(), "as on a machine");
+    assert!(!running.wait().unwrap().success(), "the command dies with its node");
     for node in 1..=2 {
         labs.sh(node, "rm heartbeat/R/n3");
     }
     labs.ok("lab wait down n3 --timeout 0");
     assert_eq!(labs.sh(1, "ls heartbeat/R; hostname"), "n1\nn2\nn1\n");
-    assert!(!labs.ok("lab status").contains("FAIL"), "nobody has to link a dead node");
+    assert!(!labs.ok("lab status").contains("FAIL"), "a dead node need not be linked");
     labs.sh(1, "rm heartbeat/R/n2");
     let status = labs.ok("lab status");
     let violation = "\nFAIL  live node evicted [alive]: n1 removed n2 from region R while n2 was still a live member (at 20";
@@ -183,7 +183,7 @@ fn a_lab_dies_with_its_parent() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let mut shell = labs.shell("\"$0\" lab up --mode user --die-with-parent && kill -9 $$");
     assert!(!shell.output().unwrap().status.success());
-    until("all has ended", || labs.processes("lab").is_empty());
+    until("the lab has exited", || labs.processes("lab").is_empty());
     assert!(labs.mounts().is_empty());
     labs.ok("lab down");
 }
@@ -196,7 +196,7 @@ fn lab_stops_when_its_directory_is_removed() {
     let supervisor = labs.supervisor_pid();
     // rm fails because it cannot remove the mounted trees.
     assert!(!labs.external("rm").args(["-rf", "lab"]).output().unwrap().status.success());
-    until("all has ended", || has_terminated(supervisor));
+    until("the lab has exited", || has_terminated(supervisor));
     assert!(labs.mounts().is_empty());
     labs.ok("lab up --mode user --nodes 1");
     labs.fails("lab disk 1 eio", "this lab has no disks");
@@ -233,7 +233,7 @@ fn pausing_a_node_pauses_its_commands() {
     });
     let grows = |name: &str| {
         let before = file(name);
-        until(&format!("{name} goes on"), || file(name) > before);
+        until(&format!("{name} resumes"), || file(name) > before);
     };
     ["plain", "world"].into_iter().for_each(grows);
     labs.ok("lab pause 2");
@@ -289,16 +289,16 @@ fn errors_are_reported_in_one_line() {
     let before = fs::metadata(labs.at("begun")).unwrap().permissions().mode() & 0o7777;
     labs.ok("lab --dir begun up --mode user --nodes 1");
     let mode = fs::metadata(labs.at("begun")).unwrap().permissions().mode();
-    assert_eq!(mode & 0o777, 0o700, "others cannot enter the trees, or lock the folder");
+    assert_eq!(mode & 0o777, 0o700, "other users cannot enter the trees or lock the directory");
     labs.ok("lab --dir begun down --keep");
     let mode = |dir: &str| fs::metadata(labs.at(dir)).unwrap().permissions().mode() & 0o7777;
-    assert_eq!(mode("begun"), before, "the folder is the user's again");
+    assert_eq!(mode("begun"), before, "the directory's mode is restored");
     fs::set_permissions(labs.at("begun"), Permissions::from_mode(0o2750)).unwrap();
     labs.ok("lab --dir begun up --mode user --nodes 1");
     assert_eq!(mode("begun"), 0o700);
     // The directory's original mode is restored even after the supervisor is killed.
     kill(labs.status("begun").pid as i32, libc::SIGKILL);
-    until("its nodes have ended", || labs.processes("begun").is_empty());
+    until("the nodes have exited", || labs.processes("begun").is_empty());
     labs.ok("lab --dir begun up --mode user --nodes 1");
     labs.ok("lab --dir begun down");
     assert_eq!(mode("begun"), 0o2750);
@@ -368,7 +368,7 @@ fn slow_commands_show_progress_on_a_terminal() {
     let commands = [("lab up --nodes 1", "starting 1 node ... "), (&node, "waiting until R is steady ... ")];
     let terminals = commands.map(|(args, what)| (Terminal::new(&labs, &format!("{program} {args}")), what));
     for (terminal, what) in terminals {
-        until("it says how long it has taken", || terminal.output().contains(what));
+        until("the elapsed time is printed", || terminal.output().contains(what));
         let end = ["\r\x1b[K1 node is up", "\r\x1b[Kmounted on "];
         until("it is done", || end.iter().any(|end| terminal.output().contains(end)));
     }

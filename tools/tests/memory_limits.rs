@@ -97,7 +97,7 @@ fn little_memory_is_locked() {
     drop(clients);
     println!("locked: {alone} kB with one disk, {with_clients} kB with 60 clients more");
     if alone == 0 {
-        skip("how much memory is locked: this system does not allow any");
+        skip("locked memory: this system does not allow mlock(2)");
     }
     assert!(alone <= 8 << 10, "{alone} kB");
     assert!(with_clients <= alone + (6 << 10), "{with_clients} kB");

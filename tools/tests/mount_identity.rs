@@ -57,7 +57,7 @@ fn race_mount_against_swaps(env: &TestEnv) {
     let (mut attempts, mut inconclusive) = (0, 0);
     while attempts < ATTEMPTS + inconclusive {
         attempts += 1;
-        assert!(inconclusive < ATTEMPTS, "the threads of this test get no processor");
+        assert!(inconclusive < ATTEMPTS, "the threads of this test are starved of CPU");
         symlink(&elsewhere, &link).unwrap();
         lchown(&link, Some(owner), None).unwrap();
         let stop = AtomicBool::new(false);
@@ -105,7 +105,7 @@ fn symlink_swap_cannot_redirect_a_mount_through_fusermount() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_link_of_another_user_is_not_followed() {
-    let Some(env) = TestEnv::for_root("that links of others are not followed") else { return };
+    let Some(env) = TestEnv::for_root("symlinks of other users in a mount point's path") else { return };
     let link = env.path("link");
     symlink("config", &link).unwrap();
     env.ok("mount link");
@@ -146,7 +146,7 @@ fn a_link_is_followed_without_inotify() {
     let output = command.output().unwrap();
     let stderr = text(&output.stderr);
     if stderr.contains("unshare: ") {
-        return skip("mounting without inotify: there are no user name spaces");
+        return skip("mounting without inotify: there are no user namespaces");
     }
     assert!(output.status.success(), "{stderr}");
 }
@@ -171,11 +171,11 @@ fn two_nodes_at_one_path_are_distinguished() {
     assert_ne!(over, under);
     env.fails("status", 1, &format!("(pid {under})"));
     env.ok("umount config");
-    until("ended", || has_terminated(over));
+    until("the process has exited", || has_terminated(over));
     assert!(!has_terminated(under));
     // The hidden mount cannot be unmounted, and nothing else may be unmounted in its place.
     kill(under, libc::SIGTERM);
-    until("ended", || has_terminated(under));
+    until("the process has exited", || has_terminated(under));
     assert!(env.log(under).contains("cannot unmount"));
     const TMPFS: i64 = 0x0102_1994;
     assert_eq!(rustix::fs::statfs(&env.mount).unwrap().f_type, TMPFS, "the other mount stays");
@@ -195,7 +195,7 @@ fn hold_mount_namespace(env: &TestEnv) -> Child {
 #[test]
 #[ignore = "host tier: needs root"]
 fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
-    let Some(env) = TestEnv::for_root("a mount that is left in one name space") else { return };
+    let Some(env) = TestEnv::for_root("a mount that remains in one namespace") else { return };
     let first = env.mount();
     let mut holder = hold_mount_namespace(&env);
     // Detach lazily, because another test may be inspecting all mounts of the host, which makes them busy.
@@ -208,10 +208,10 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
     assert_ne!(first, second);
     // Stopping the first node must not unmount the second.
     kill(first, libc::SIGTERM);
-    until("ended", || has_terminated(first));
+    until("the process has exited", || has_terminated(first));
     assert_eq!(env.pid_at("config"), second);
     env.ok("umount config");
-    until("ended", || has_terminated(second));
+    until("the process has exited", || has_terminated(second));
     holder.kill().unwrap();
     holder.wait().unwrap();
 }
@@ -220,7 +220,7 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn stopping_node_unmounts_only_its_own_mount() {
-    let Some(env) = TestEnv::for_root("that a node takes away its own mount only") else { return };
+    let Some(env) = TestEnv::for_root("a node that unmounts only its own mount") else { return };
     let (deep, renamed) = (env.path("deep"), env.path("renamed"));
     fs::create_dir_all(deep.join("config")).unwrap();
     env.ok("mount deep/config");
@@ -231,7 +231,7 @@ fn stopping_node_unmounts_only_its_own_mount() {
     fs::write(deep.join("config/precious"), "").unwrap();
     assert_eq!(env.pid_at("renamed/config/cluster"), pid);
     kill(pid, libc::SIGTERM);
-    until("ended", || has_terminated(pid));
+    until("the process has exited", || has_terminated(pid));
     assert!(env.mounts().is_empty());
     assert!(deep.join("config/precious").exists());
     unmount(deep.join("config"), UnmountFlags::DETACH).unwrap();
@@ -404,7 +404,7 @@ fn second_signal_still_unmounts() {
         for signal in [libc::SIGSTOP, libc::SIGTERM, libc::SIGINT, libc::SIGCONT] {
             kill(pid, signal);
         }
-        until("ended", || has_terminated(pid));
+        until("the process has exited", || has_terminated(pid));
         assert!(env.mounts().is_empty());
     }
 }

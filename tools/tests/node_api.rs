@@ -143,7 +143,7 @@ fn panicking_callback_is_unsubscribed_and_the_call_completes() {
     }
     assert_eq!(received.try_iter().collect::<Vec<_>>(), [0, 1, 2, 3]);
     assert_eq!(node.state().consumers, 1);
-    assert_eq!(catch_panic(|| drop(broken)).as_deref(), Some("on purpose"), "the program hears of it");
+    assert_eq!(catch_panic(|| drop(broken)).as_deref(), Some("on purpose"), "the panic reaches the program");
 }
 
 #[test]

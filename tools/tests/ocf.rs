@@ -132,7 +132,7 @@ fn notifications_become_links() {
         assert_eq!((status, node.links().as_str()), (OCF_SUCCESS, "n1 n2 n3"));
     }
     node.notify("pre", "stop", "n3");
-    assert_eq!(node.links(), "n1 n2 n3", "who is to be fenced still writes");
+    assert_eq!(node.links(), "n1 n2 n3", "a node that is yet to be fenced may still write");
     for (active, why) in [
         ("n1 n2 n3", "its stop has failed, it is to be fenced, or runs again"),
         ("", "Pacemaker does not answer"),
@@ -334,7 +334,7 @@ fn output_of_all_pacemaker_versions_is_parsed() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fencing_property_is_evaluated_as_by_pacemaker() {
-    if !has_file("/usr/sbin/crm_mon", "what Pacemaker makes of its properties") {
+    if !has_file("/usr/sbin/crm_mon", "Pacemaker's evaluation of its properties") {
         return;
     }
     let Some(node) = Node::new() else { return };

@@ -59,7 +59,7 @@ impl NodeShell {
             assert_ne!(
                 self.stdout.read_line(&mut line).unwrap(),
                 0,
-                "{command}: the machine has ended: {output}"
+                "{command}: the node has exited: {output}"
             );
             match line.strip_prefix("status ") {
                 Some(status) => {
@@ -149,7 +149,7 @@ impl Cluster {
     #[track_caller]
     fn expect_state(&mut self, what: &str, nodes: [Expected; 3]) {
         for (num, (links, expected)) in (1..).zip(nodes) {
-            until(&format!("{what}: n{num} is told {expected:?}"), || {
+            until(&format!("{what}: n{num} receives {expected:?}"), || {
                 let events = self.new_events(num);
                 assert!(
                     expected.starts_with(&events.iter().map(String::as_str).collect::<Vec<_>>()),
@@ -284,7 +284,7 @@ fn nodes_leave_and_rejoin() {
     });
     cluster.on(1, "crm_resource --wait");
     // The monitors on the other nodes may or may not have seen n2's failed start.
-    assert!(!cluster.new_events(1).contains(&"unmounted".into()), "the others go on");
+    assert!(!cluster.new_events(1).contains(&"unmounted".into()), "the other nodes keep their mounts");
 }
 
 #[test]

@@ -465,7 +465,7 @@ fn sandbox_exits_with_its_parent(user: User) {
     lines.next().unwrap();
     job.kill().unwrap();
     job.wait().unwrap();
-    until("ended", || has_terminated(run));
+    until("the process has exited", || has_terminated(run));
     // No process is left that could write to the pipe.
     assert_eq!(lines.next(), None, "{user:?}");
 }

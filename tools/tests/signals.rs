@@ -96,11 +96,11 @@ fn old_log_is_kept_if_reopening_fails() {
     let pid = env.pid();
     fs::rename(env.path("logs"), env.path("away")).unwrap();
     kill(pid, libc::SIGHUP);
-    until("it is told", || {
+    until("the effect of SIGHUP is visible", || {
         env.read("away/log").contains("logs/log: No such file or directory; continuing with the old file")
     });
     fs::create_dir(env.at("nothing")).unwrap_err();
-    until("the log goes on where it is", || env.read("away/log").contains("nothing"));
+    until("the log continues in the moved file", || env.read("away/log").contains("nothing"));
     assert_eq!(env.status().log.as_deref(), env.path("away/log").to_str());
     env.ok("umount config");
 }
@@ -116,7 +116,7 @@ fn log_on_a_descriptor_is_not_reopened() {
     let pid = node.id() as i32;
     kill(pid, libc::SIGHUP);
     fs::create_dir(env.at("nothing")).unwrap_err();
-    until("the log goes on", || env.read("first").contains("nothing"));
+    until("the log continues", || env.read("first").contains("nothing"));
     assert_eq!((env.read("second"), env.read("err")), (String::new(), String::new()));
     env.ok("umount config");
     assert!(node.wait().unwrap().success());
@@ -139,7 +139,7 @@ fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
     std::thread::sleep(std::time::Duration::from_millis(300));
     assert_eq!(env.pid(), pid);
     drop(terminal);
-    until("it has ended with its terminal", || !env.has_mounts());
+    until("the process has exited with its terminal", || !env.has_mounts());
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn hold_and_supervisor_survive_nonfatal_signals() {
         send(supervisor, signal);
     }
     env.link("n1");
-    until("it is still told", || hold.lines().len() == 2);
+    until("events are still delivered", || hold.lines().len() == 2);
     assert_contains_all(&env.ok("lab status"), &["n1"]);
     env.ok("lab down");
     hold.signal(libc::SIGTERM);

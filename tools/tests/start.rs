@@ -26,7 +26,7 @@ fn create_file_system(env: &TestEnv, name: &str, program: &str, options: &[&str]
     mkfs.env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").args(options).arg(name);
     let made = crate::common::was_installed(mkfs.output());
     if !made {
-        skip(&format!("regions on file systems that others have made: there is no {program}"));
+        skip(&format!("regions on existing file systems: there is no {program}"));
     }
     made
 }

@@ -225,7 +225,7 @@ fn charts_in_the_documentation_are_up_to_date() {
         let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(chart);
         assert!(
             fs::read(path).unwrap() == fs::read(kept).unwrap(),
-            "make it anew: cd {}; uo2cb timeline {} -o {chart}",
+            "regenerate it: cd {}; uo2cb timeline {} -o {chart}",
             dir.display(),
             logs.join(" ")
         );
@@ -286,7 +286,7 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
         skip("the page of uo2cb timeline in a browser: there is no chromium");
         return None;
     };
-    until("the browser has ended", || browser.try_wait().unwrap().is_some());
+    until("the browser has exited", || browser.try_wait().unwrap().is_some());
     let dom = fs::read_to_string(at("dom")).unwrap();
     let report = dom.split_once("<pre>").and_then(|(_, rest)| rest.split_once("</pre>"));
     let report: LayoutReport = serde_json::from_str(report.unwrap_or_else(|| panic!("{dom}")).0).unwrap();

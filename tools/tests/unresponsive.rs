@@ -126,7 +126,7 @@ fn unresponsive_mounts_are_probed_in_parallel() {
     for pid in &stopped {
         kill(*pid, libc::SIGCONT);
         kill(*pid, libc::SIGTERM);
-        until("ended", || has_terminated(*pid));
+        until("the process has exited", || has_terminated(*pid));
     }
     assert!(text(&status.stderr).contains("no uo2cb node is running"), "{}", text(&status.stderr));
     // Probed sequentially, the five mounts would take three seconds each.

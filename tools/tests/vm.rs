@@ -96,7 +96,7 @@ fn vm_options_take_effect() {
     // Check that the recorded output of the kernel's dlmfs is still current. Other tests compare the emulated
     // dlmfs with that recording.
     assert_eq!(env.read("dlmfs.txt"), include_str!("run/dlm/kernel.txt"));
-    if has_file("/sbin/modprobe", "modules in a machine") {
+    if has_file("/sbin/modprobe", "modules in a VM") {
         // The same kernel, with another copy of one module in updates/.
         let rebuilt = r#"set -e; cd "$1"/lib/modules/*; stock=$PWD; new=$2/lib/modules/${stock##*/}
             mkdir -p "$new/updates"; ln -s "$1/boot" "$2"; ln -s "$stock"/* "$new"
@@ -125,7 +125,7 @@ fn signals_reach_the_command_and_nothing_outlives_its_caller() {
     let qemu: i32 = children.collect::<String>().trim().parse().unwrap();
     kill(pid, libc::SIGKILL);
     vm.wait().unwrap();
-    until("QEMU has ended", || has_terminated(qemu));
+    until("QEMU has exited", || has_terminated(qemu));
 }
 
 #[test]

@@ -195,7 +195,7 @@ fn changing_the_script_releases_requests_and_resets_counters() {
     for script in ["eio@2", "hang,stale", ""] {
         let reader = spawn_blocked_read(&faulty);
         faulty.change(script.parse().unwrap_or_default());
-        until("it goes on", || reader.is_finished());
+        until("the read completes", || reader.is_finished());
         assert_eq!(reader.join().unwrap(), [0; 4], "{script}");
         if script == "eio@2" {
             first_bytes(&*faulty);

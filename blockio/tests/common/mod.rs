@@ -50,7 +50,7 @@ pub(crate) fn run_all(queue: &mut dyn Queue, count: usize) -> Vec<OwnedCompletio
     let mut ended = Vec::new();
     let deadline = Instant::now() + Duration::from_secs(60);
     while ended.len() < count {
-        assert!(Instant::now() < deadline, "{} of {count} have ended: {ended:?}", ended.len());
+        assert!(Instant::now() < deadline, "{} of {count} have completed: {ended:?}", ended.len());
         let each = &mut |Completion { disk, tag, op, result, bytes }: Completion<'_>| {
             ended.push(OwnedCompletion { disk, tag, op, result, bytes: bytes.to_vec() });
         };

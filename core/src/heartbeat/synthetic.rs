@@ -205,7 +205,7 @@ mod tests {
                     let pending = &mut self.pending_changes[usize::from(node)];
                     let index = pending.iter().position(|pending| *pending == up);
                     pending
-                        .drain(..=index.unwrap_or_else(|| panic!("node {node}, up: {up}: nobody said so")));
+                        .drain(..=index.unwrap_or_else(|| panic!("node {node}, up: {up}: unexpected event")));
                 }
             }
         }

@@ -374,8 +374,9 @@ impl Sim {
             if let Some(other) =
                 active.iter().find(|other| self.nodes[&one.node].tree.get(&other.node) != Some(other))
             {
-                self.violation =
-                    Some(format!("{one:?} and {other:?} go on, and the first has not linked the other"));
+                self.violation = Some(format!(
+                    "{one:?} and {other:?} keep running, and the first has not linked the other"
+                ));
             }
         }
     }

@@ -27,7 +27,7 @@ impl Server {
     pub(crate) fn uo2cb(log: &Path) -> Result<Self, Error> {
         let mut daemon = Command::new(host_programs::release_uo2cb()?);
         daemon.arg("mount");
-        let log = log.to_str().ok_or("a temporary folder of a strange name")?;
+        let log = log.to_str().ok_or("the temporary directory's path is not UTF-8")?;
         let mount = Mount::start(daemon, &["--heartbeat-mode", "user", "--foreground", "--log", log])?;
         let cluster = mount.root().join("cluster/c");
         fs::create_dir(&cluster)?;

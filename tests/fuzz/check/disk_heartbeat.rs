@@ -301,7 +301,7 @@ impl Harness {
         if fence {
             return;
         }
-        assert_eq!(lines, self.own_slot_warnings, "lines about the own slot");
+        assert_eq!(lines, self.own_slot_warnings, "warnings about the local node's slot");
         self.own_slot_warnings = [0; 2];
         assert_eq!(self.delivered, self.expected, "events");
         self.delivered.clear();
@@ -344,8 +344,8 @@ impl Harness {
                 let generation = if state.removed { 0 } else { state.generation };
                 // The sequence number is strictly increasing.
                 state.seq = now.unix.as_secs().max(state.seq + 1);
-                assert_eq!((slot, block.node, block.seq), (0, 0, state.seq), "the own block");
-                assert_eq!((block.generation, block.dead_ms), (generation, 6000), "the own block");
+                assert_eq!((slot, block.node, block.seq), (0, 0, state.seq), "the local node's block");
+                assert_eq!((block.generation, block.dead_ms), (generation, 6000), "the local node's block");
             }
             _ => {}
         }

@@ -23,7 +23,7 @@ impl Run {
         let mut actions: Vec<_> = iter::from_fn(|| self.poll_action()).filter(other).collect();
         match (actions.pop(), actions.pop()) {
             (Some(Action::Reply { result: Ok(Reply::Tree(answer)), .. }), None) => answer,
-            several => panic!("not one answer to a look: {several:?}"),
+            several => panic!("expected exactly one reply to a query: {several:?}"),
         }
     }
 
@@ -70,7 +70,7 @@ impl Run {
             let cached = !path.is_empty() && !matches!(object, Object::Attribute(..));
             cached.then(|| (self.dir(parent(path)), leaf(path).as_bytes().to_vec()))
         };
-        assert_eq!(self.cache, self.objects.iter().filter_map(entry).collect(), "what a cache has");
+        assert_eq!(self.cache, self.objects.iter().filter_map(entry).collect(), "the cached entries");
         self.compare_status();
     }
 
@@ -92,7 +92,7 @@ impl Run {
         assert!(union.iter().map(|num| u64::from(num.get())).eq(all), "up in all: {union}");
         let counts = (self.engine.waiting(), status.consumers, status.method);
         let expected = (self.model.waiting(), self.model.consumers().len(), Some(self.model.method));
-        assert_eq!(counts, expected, "who waits, consumers, method");
+        assert_eq!(counts, expected, "waiting requests, consumers, method");
         let deadline = self.engine.poll_timeout().map(Instant::since_start);
         let expected = self.model.deadline();
         let others = self.listens && !self.model.up().is_empty();

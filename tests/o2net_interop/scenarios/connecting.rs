@@ -13,7 +13,7 @@ use crate::o2net_interop::test_env::{TestEnv, WAIT_TIMEOUT};
 
 pub(super) const ALL: &[Scenario] = &[
     ("it connects to a lower number, which leaves", connect_and_leave),
-    ("nobody listens there", refused),
+    ("a peer that does not listen", refused),
     ("it is refused after the connection was made", closed),
     ("its peer is silent", silent),
     ("its peer's handshake differs", differs),

@@ -23,7 +23,7 @@ pub(super) const ALL: &[Scenario] = &[
     ("a flood of handshakes that differ", mismatches),
     ("a flood of requests", requests),
     ("a flood of negotiation", negotiation),
-    ("floods from all sides at once", all_sides),
+    ("floods from all sides simultaneously", all_sides),
     ("the system has no room for another connection", out_of_descriptors),
 ];
 
@@ -81,7 +81,7 @@ pub(super) fn measured(
     let Some((before, after)) = before.zip(Usage::of(env)?) else { return Ok(()) };
     let log: usize = env.lines().iter().map(|line| line.text.len() + 1).sum();
     println!(
-        "    {count} in {:.2} s: processor {:?}, memory {} KiB before and {} after, descriptors {} and {}, log {log} \
+        "    {count} in {:.2} s: CPU {:?}, memory {} KiB before and {} after, descriptors {} and {}, log {log} \
          bytes in {} lines, no beat for {:.2} s at most",
         took.as_secs_f64(),
         after.cpu.saturating_sub(before.cpu),
@@ -99,7 +99,7 @@ pub(super) fn measured(
         |env: &mut TestEnv| Ok(Usage::of(env)?.is_some_and(|now| now.descriptors <= before.descriptors));
     uo2cb_tests::nodes::wait("descriptors as before", WAIT_TIMEOUT, || same(env))?;
     // Working off the backlog may take a while.
-    uo2cb_tests::nodes::wait("a second without much use of the processor", WAIT_TIMEOUT, || {
+    uo2cb_tests::nodes::wait("a second with little CPU use", WAIT_TIMEOUT, || {
         let (baseline, begin) = (Usage::of(env)?, Instant::now());
         std::thread::sleep(Duration::from_secs(1));
         let used = Usage::of(env)?.zip(baseline).map(|(now, baseline)| now.cpu.saturating_sub(baseline.cpu));
@@ -286,7 +286,7 @@ fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
 fn out_of_descriptors(env: &mut TestEnv) -> Result<(), Error> {
     let pid = env.subject.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
     let Some(pid) = pid else {
-        println!("    not played: nothing limits a kernel");
+        println!("    skipped: the kernel has no such limit");
         return Ok(());
     };
     let limit = |limit: Rlimit| prlimit(Some(pid), Resource::Nofile, limit);

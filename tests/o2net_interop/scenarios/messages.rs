@@ -14,7 +14,7 @@ pub(super) const ALL: &[Scenario] = &[
     ("a message is none", invalid),
     ("a request has no handler", unhandled),
     ("a request is too long for its handler", too_long),
-    ("a status nobody waits for, and keepalives", ignored),
+    ("an unexpected status, and keepalives", ignored),
     ("a negotiation comes while nothing hangs", negotiation),
     ("a connection ends inside a message", interrupted),
     ("a flood of keepalives", flood),
@@ -183,7 +183,7 @@ fn never_reads(env: &mut TestEnv) -> Result<(), Error> {
         Ok(sent)
     })?;
     if sent >= 64 << 20 {
-        return Err("it takes requests without end whose answers nobody reads".into());
+        return Err("the subject accepts unlimited requests although its replies are not read".into());
     }
     env.expect_no_line(LOST)?;
     // Once the peer reads, the subject answers all requests that it has received.

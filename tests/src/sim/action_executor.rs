@@ -53,7 +53,7 @@ impl Simulation {
             Action::Note(note @ (Note::Net(_) | Note::Quorum(_))) | Action::Watched(_, note)
                 if self.config.faults.is_empty() && self.now > SETTLE_TIME =>
             {
-                panic!("a quiet cluster says nothing: node {n}: {note}")
+                panic!("a quiet cluster logs nothing: node {n}: {note}")
             }
             Action::Note(Note::Disk { note, .. }) => {
                 let ok = !note.is_error() || !self.config.faults.is_empty();

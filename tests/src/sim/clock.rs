@@ -54,9 +54,6 @@ impl Simulation {
         *last = seq;
         // The sequence number ignores a clock that is more than a thousand years ahead.
         let follows = seq == clock.max(before + 1) || clock >= SEQ_LIMIT / 2;
-        assert!(
-            follows,
-            "seq is the wall clock where that goes on: node {n}: {seq} behind {before} at {clock}"
-        );
+        assert!(follows, "seq follows an advancing wall clock: node {n}: {seq} behind {before} at {clock}");
     }
 }

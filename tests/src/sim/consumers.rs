@@ -93,7 +93,7 @@ impl Simulation {
         }
         let consumer = node.consumers.get_mut(&id);
         let consumer =
-            consumer.unwrap_or_else(|| panic!("only consumers are told: node {n}, {id:?}: {event:?}"));
+            consumer.unwrap_or_else(|| panic!("only consumers receive events: node {n}, {id:?}: {event:?}"));
         valid &= !std::mem::replace(&mut consumer.delivering, true);
         valid &= match edge {
             Edge::Up => consumer.up.insert(num),

@@ -115,7 +115,7 @@ impl Simulation {
         self.nodes[n].stopping = true;
         self.input(n, Input::Shutdown, Completion::None);
         let open = &self.nodes[n].requests;
-        assert!(open.is_empty(), "a shutdown answers every request at once: node {n}: {open:?}");
+        assert!(open.is_empty(), "a shutdown answers every request immediately: node {n}: {open:?}");
     }
 
     /// Passes the completion of a disk request to the engine.

@@ -99,7 +99,7 @@ impl Simulation {
             let wrong = known && self.is_guaranteed_live(writer, run, observer, slot);
             assert!(
                 !wrong,
-                "a node declared dead has fenced: node {b} declares {num} dead, which lives in region {at}"
+                "a node declared dead has fenced: node {b} declares {num} dead, which is alive in region {at}"
             );
         }
     }

@@ -31,14 +31,14 @@ impl Simulation {
             }
         }
         let fences = actions.iter().any(|action| matches!(action, Action::Fence { .. }));
-        assert!(fences || !must_fence, "a fence at its deadline: node {n} goes on");
+        assert!(fences || !must_fence, "a fence at its deadline: node {n} keeps running");
         self.check_quorum(n, &actions);
         if fences {
             let by_quorum =
                 |action: &Action| matches!(action, Action::Fence { reason: FenceReason::Quorum(_), .. });
             let due = must_fence || actions.iter().any(by_quorum);
             assert!(due, "no fence before its deadline: node {n}");
-            assert!(!self.config.user, "nobody fences where userspace decides: node {n}");
+            assert!(!self.config.user, "no self-fence with the user heartbeat: node {n}");
             assert!(!actions.iter().any(Action::writes), "no write after a fence: node {n}");
             assert!(!self.config.faults.is_empty(), "without faults nothing fails: node {n} fences");
             return self.fenced(n);

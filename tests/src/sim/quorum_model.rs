@@ -203,7 +203,7 @@ impl Simulation {
                 node.quorum.peers.entry(peer).or_default().silent = true;
                 let ok = since.is_some_and(|since| now == since + idle || (delayed && now > since + idle));
                 let ok = ok || node.timeouts_differ;
-                assert!(ok, "{IDLE_RULE}: node {n} says that {peer} is idle since {since:?}");
+                assert!(ok, "{IDLE_RULE}: node {n} reports {peer} as idle since {since:?}");
             }
             NetNote::NotConnected(address) => {
                 let peer = address.num.get();
@@ -245,7 +245,10 @@ impl Simulation {
             }
             "o2quo_conn_up" => {
                 model.connected.insert(peer);
-                assert!(compatible, "who has other times is refused: node {n} connects to {peer}");
+                assert!(
+                    compatible,
+                    "a peer with different timeouts is rejected: node {n} connects to {peer}"
+                );
                 model.hold_unless(peer, model.heartbeating.contains(&peer));
                 let contact = model.peers.entry(peer).or_default();
                 // A message on an idle connection cancels the scheduled quorum decision. Establishing a new
@@ -265,7 +268,7 @@ impl Simulation {
             "o2quo_hb_still_up" => {
                 let due = model.peers.entry(peer).or_default().due.take();
                 let ok = due.is_some_and(|due| now == due || (delayed && now > due));
-                assert!(ok, "{DELAY_RULE}: node {n} says that {peer} is still up, not at {due:?}");
+                assert!(ok, "{DELAY_RULE}: node {n} reports {peer} as still up, not at {due:?}");
                 model.pending = true;
                 model.drop_hold(peer);
             }
@@ -296,7 +299,7 @@ impl Simulation {
             *peer == node.own || (stream.is_some() && !silent)
         };
         let all_heard = model.connected.iter().all(heard);
-        assert!(all_heard, "quorum knows who is connected: node {n}: {model:?}");
+        assert!(all_heard, "quorum tracks the connected nodes: node {n}: {model:?}");
         let undecided =
             node.quorum.peers.iter().find(|(_, peer)| peer.due.is_some_and(|due| due <= self.now));
         assert!(undecided.is_none(), "{DELAY_RULE}: node {n}: {undecided:?}");
@@ -309,6 +312,6 @@ impl Simulation {
             || self.config.user
             || node.listens.is_none()
             || node.live.is(&node.quorum.heartbeating);
-        assert!(same, "quorum knows who heartbeats: node {n}: {:?}", node.quorum.heartbeating);
+        assert!(same, "quorum tracks the heartbeating nodes: node {n}: {:?}", node.quorum.heartbeating);
     }
 }

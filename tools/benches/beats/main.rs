@@ -132,7 +132,7 @@ fn costs() {
     println!(
         "{BEATS} beats of every disk, one each {PERIOD:?}: CPU time, and what of one core that is; the median of"
     );
-    println!("{TRIALS} turns, with what is said of that one, and the cheapest and the dearest\n");
+    println!("{TRIALS} trials, with the remarks of that trial, and the minimum and the maximum\n");
     println!(
         "{:<20} {:>5} {:>5} {:>12} {:>16} {:>6} {:>6} {:>6} {:>9}  mean period",
         "", "disks", "slots", "s/1000 beats", "", "x bare", "x per", "x all", "% of core"

@@ -24,7 +24,7 @@ pub(super) fn measure() {
     }
     let (connected, alone) = (median(&mut connected), median(&mut alone));
     println!(
-        "\n{NODES} quiet nodes on one disk, processor of each, median of {TRIALS} turns of {} s:",
+        "\n{NODES} quiet nodes on one disk, CPU use of each, median of {TRIALS} trials of {} s:",
         IDLE_DURATION.as_secs()
     );
     println!("  without connections             {alone:.3} %");

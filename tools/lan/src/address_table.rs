@@ -50,7 +50,7 @@ mod tests {
     fn virtual_address_moves_between_ports() {
         let (mut all, address) = (AddressTable::default(), [0, 0, 0x5e, 0, 1, 51]);
         let ports = |all: &AddressTable, address| [1, 2, 3].map(|port| all.is_at(address, port));
-        assert_eq!(ports(&all, address), [true; 3], "nobody knows yet where it is");
+        assert_eq!(ports(&all, address), [true; 3], "the address has not been learned yet");
         all.learn(address, 1, |_| true);
         assert_eq!(ports(&all, address), [true, false, false]);
         all.learn(address, 2, |other| other != 1);

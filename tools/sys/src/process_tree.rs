@@ -183,12 +183,12 @@ mod tests {
         let is_listed = Cell::new(true);
         let stopped = stop(|| if is_listed.replace(false) { HashSet::from([pid]) } else { HashSet::new() });
         assert!(stopped.0.is_empty());
-        until("it goes on", || state() == Some('S'));
+        until("the process resumes", || state() == Some('S'));
         let stopped = stop(|| HashSet::from([pid]));
-        until("it stands still", || state() == Some('T'));
+        until("the process is stopped", || state() == Some('T'));
         // Dropping `stopped` resumes the process without searching the process tree again.
         drop(stopped);
-        until("it goes on", || state() == Some('S'));
+        until("the process resumes", || state() == Some('S'));
         child.kill().and_then(|()| child.wait()).unwrap();
     }
 }

@@ -48,7 +48,7 @@ impl Daemon {
 
     #[track_caller]
     pub fn wait_for_exit(&mut self) -> ExitStatus {
-        until_some("it has ended", || self.child.try_wait().unwrap())
+        until_some("the process has exited", || self.child.try_wait().unwrap())
     }
 }
 

@@ -79,7 +79,7 @@ impl Labs {
         symlink(tree.join("node/n2"), tree.join("heartbeat/R/n2")).unwrap();
         processes::kill(supervisor, libc::SIGCONT);
         until(
-            "it judges again",
+            "the checker is active again",
             || matches!(&self.status("lab").blind[..], [gap] if gap.nodes == ["n1"] && gap.to.is_some()),
         );
     }

@@ -409,7 +409,7 @@ impl Subscriber {
 
     /// Waits for the process to exit and returns its exit code.
     pub fn wait_for_exit(&mut self) -> Option<i32> {
-        until("the follower has ended", || self.child.try_wait().unwrap().is_some());
+        until("the subscriber has exited", || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap().code()
     }
 }

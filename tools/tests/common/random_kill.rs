@@ -66,7 +66,7 @@ impl<'a> MarkedProcesses<'a> {
     pub fn assert_cleaned_up(&self) {
         let what = &self.killed;
         until(&format!("{what}: no process is left"), || self.all().is_empty());
-        until(&format!("{what}: no name space is left"), || self.namespaces.are_unused());
+        until(&format!("{what}: no namespace is left"), || self.namespaces.are_unused());
         assert!(!self.env.has_mounts(), "{what}: mounts");
         assert_eq!(files(self.env), self.files, "{what}: files");
     }

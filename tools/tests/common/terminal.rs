@@ -57,7 +57,7 @@ impl Terminal {
 
     /// Waits for the command to exit.
     pub fn wait_for_exit(&mut self) {
-        until("it has ended", || self.child.try_wait().unwrap().is_some());
+        until("the process has exited", || self.child.try_wait().unwrap().is_some());
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) struct Cluster {
 
 /// Whether Corosync is installed and `user` can create network namespaces. Reports a skip if not.
 pub(crate) fn can_run(user: User) -> bool {
-    has_file("/usr/sbin/corosync", "the bridge of Corosync") && can_unshare(user)
+    has_file("/usr/sbin/corosync", "the Corosync bridge") && can_unshare(user)
 }
 
 impl Cluster {
@@ -120,7 +120,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         let mut out = String::new();
         loop {
             let mut line = String::new();
-            assert_ne!(shell.stdout.read_line(&mut line).unwrap(), 0, "n{node} has ended: {command}: {out}");
+            assert_ne!(shell.stdout.read_line(&mut line).unwrap(), 0, "n{node} has exited: {command}: {out}");
             if line == "END\n" {
                 return out.trim_end().to_owned();
             }
@@ -187,7 +187,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     /// occurrence.
     #[track_caller]
     pub(crate) fn wait_for_event(&mut self, node: usize, expected: &str) -> u64 {
-        until_some(&format!("the holder on n{node} hears: {expected}"), || {
+        until_some(&format!("the holder on n{node} receives: {expected}"), || {
             self.events(node).into_iter().rfind(|(event, _)| event == expected).map(|(_, time)| time)
         })
     }
@@ -196,7 +196,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     /// or 0 for the bridge's final error message, which has no timestamp.
     #[track_caller]
     pub(crate) fn wait_for_log(&mut self, node: usize, expected: &str) -> u64 {
-        until_some(&format!("the bridge on n{node} says: {expected}"), || {
+        until_some(&format!("the bridge on n{node} logs: {expected}"), || {
             let lines = self.read(&format!("bridgen{node}"));
             lines.lines().rfind(|line| line.contains(expected)).map(|line| {
                 line.split(' ').next().filter(|time| time.ends_with('Z')).map_or(0, ms_since_midnight)

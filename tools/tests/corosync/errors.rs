@@ -182,7 +182,7 @@ fn check_paused_corosync(cluster: &mut Cluster) {
     let requests = "uo2cb bridge join T 2>&1 & JOIN=$!; uo2cb bridge fenced n7 2>&1; wait $JOIN; echo $?";
     let output = cluster.on(3, &format!("{pause} {requests}"));
     assert_eq!(output, "uo2cb: n7: no such node in the Corosync nodelist\n0");
-    assert_eq!(cluster.events(3), [], "nobody was told that n3 is down");
+    assert_eq!(cluster.events(3), [], "no consumer received a down event for n3");
     let stop_bridge = format!("kill $HOLDER; wait $HOLDER; {pause} kill $BRIDGE; wait $BRIDGE; echo $?");
     assert_eq!(cluster.on(3, &stop_bridge), "0", "it leaves in order");
     cluster.on(3, "uo2cb umount /run/tree; export UO2CB_MOUNT=/sys/kernel/config");

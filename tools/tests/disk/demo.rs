@@ -41,7 +41,7 @@ fn partition_demo_matches_kernel_timing() {
         &out,
         &["half-quorum of 1 out of 2 nodes which doesn't include the lowest active node 1"],
     );
-    assert_eq!(out.matches("n2 (2) down").count(), 1, "told once: {out}");
+    assert_eq!(out.matches("n2 (2) down").count(), 1, "reported once: {out}");
 }
 
 #[test]

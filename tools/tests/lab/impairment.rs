@@ -66,7 +66,7 @@ fn frames_are_lost_and_reordered() {
     assert_contains_all(&status, &["loss       n1 -> n2 30 %\n", "delay      n1 -> n2 by 50 to 150 ms, n2"]);
     ok(python(1, SENDER).arg(DATAGRAM_COUNT.to_string()));
 
-    assert_eq!(lines.next().unwrap(), "True", "TCP has repeated and sorted what it had to");
+    assert_eq!(lines.next().unwrap(), "True", "TCP delivered all data in order");
     let numbers: Vec<usize> = lines.map(|line| line.parse().unwrap()).collect();
     let share = numbers.len() as f64 / DATAGRAM_COUNT as f64;
     assert!((0.62..0.78).contains(&share), "{share} have arrived");

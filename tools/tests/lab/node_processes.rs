@@ -57,13 +57,13 @@ fn no_process_outlives_its_node_or_supervisor() {
         }
         if kill_supervisor {
             kill(labs.supervisor_pid(), libc::SIGKILL);
-            until("its nodes end with the keeper", || labs.processes("lab").is_empty());
+            until("the nodes exit with the supervisor", || labs.processes("lab").is_empty());
         } else {
             kill(labs.status("lab").nodes[0].lab.pid.unwrap() as i32, libc::SIGKILL);
             until("it is known as killed", || labs.node(1).0 == "killed");
         }
         assert!(!running.wait().unwrap().success());
-        until("both have ended", || has_terminated(started));
+        until("both have exited", || has_terminated(started));
         // The trees of a dead node are unmounted.
         assert_eq!(labs.mounts().len(), if kill_supervisor { 0 } else { 3 });
         if kill_supervisor && paused {

@@ -46,7 +46,7 @@ fn daemons_are_found_by_later_commands(user: User) {
     }
     // As on a real host, the daemon dies with the node, and /run is empty after the next boot.
     labs.ok("lab kill 1");
-    until("the daemon has ended", || !processes::all().any(|pid| processes::cmdline(pid).contains(&mark)));
+    until("the daemon has exited", || !processes::all().any(|pid| processes::cmdline(pid).contains(&mark)));
     labs.ok("lab start 1");
     assert!(!run("1 --join", &["ls", "/run/daemon.pid"]).output().unwrap().status.success());
 }

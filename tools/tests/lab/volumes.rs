@@ -20,7 +20,7 @@ fn create_volume(path: &Path, options: &str) -> bool {
     let made = mkfs.args(options.split_whitespace()).arg(path).output();
     let made = crate::common::was_installed(made);
     if !made {
-        skip("volumes that users have: there is no mkfs.ocfs2");
+        skip("user-supplied volumes: there is no mkfs.ocfs2");
     }
     made
 }

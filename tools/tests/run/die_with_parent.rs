@@ -19,7 +19,7 @@ fn exits_with_the_shell(env: &TestEnv, line: &str) {
     assert!(environment.split(|byte| *byte == 0).any(|variable| variable == owner.as_bytes()), "{line}");
     shell.kill().unwrap();
     shell.wait().unwrap();
-    until("ended with the shell", || has_terminated(node) && env.mounts().is_empty());
+    until("the node has exited with the shell", || has_terminated(node) && env.mounts().is_empty());
 }
 
 #[test]

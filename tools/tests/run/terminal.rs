@@ -50,7 +50,9 @@ fn job_control_keys_reach_the_command(user: User) {
         ("  bg\n", "prompt "),
     ]);
     std::fs::write(env.path("go"), "").unwrap();
-    until("it has ended", || !processes::all().any(|pid| processes::cmdline(pid).contains(&condition)));
+    until("the process has exited", || {
+        !processes::all().any(|pid| processes::cmdline(pid).contains(&condition))
+    });
     interact(&[
         ("  echo on\"\"wards\n", "onwards"),
         ("", "prompt "),

@@ -185,7 +185,7 @@ fn malformed_header_closes_the_connection() {
         let mut header = [0; 24];
         header[..bytes.len()].copy_from_slice(bytes);
         net.receive(connection, &header[..23]);
-        assert!(net.closed().is_empty(), "it is judged as a whole");
+        assert!(net.closed().is_empty(), "only a complete header is validated");
         net.receive(connection, &header[23..]);
         assert_eq!(net.closed(), [(0, connection)]);
         let peer = "node n2 (num 2) at 10.9.0.2:7777";

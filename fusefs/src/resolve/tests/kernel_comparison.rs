@@ -104,5 +104,5 @@ fn agrees_with_the_kernel() {
         caller.wait().unwrap();
     }
     println!("{found} found, {refused} refused");
-    assert!(found > 2000 && refused > 2000, "too one-sided to tell anything");
+    assert!(found > 2000 && refused > 2000, "too few found or rejected targets for a meaningful comparison");
 }

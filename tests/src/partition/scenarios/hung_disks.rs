@@ -106,7 +106,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Messages { round: ROUND, count: (0, 0) },
             fence(&[1, 2], TIMEOUT),
         ]),
-    scenario("1f", "two nodes, both hang, the lower goes on after 17 s", 2, 46.0)
+    scenario("1f", "two nodes, both hang, the lower resumes after 17 s", 2, 46.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (17.0, Step::Release(&[1]))])
         .expect(&[
             // Node 1 approves two timeout extensions before its own disk resumes.
@@ -116,7 +116,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Never { nodes: &[1], text: SORRY },
             Expect::Members(&[1]),
         ]),
-    scenario("1h", "two nodes, both hang, the higher goes on after 17 s", 2, 34.0)
+    scenario("1h", "two nodes, both hang, the higher resumes after 17 s", 2, 34.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (17.0, Step::Release(&[2]))])
         .expect(&[
             fence(&[1], (23.0, 26.0)),

@@ -66,7 +66,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Lists { node: 3, live: &[1, 2, 3], connected: &[1, 2] },
             Expect::NoSyn,
         ]),
-    scenario("u2", "userspace: two nodes, 2 cut, nobody removes it; healed after 40 s", 2, 75.0)
+    scenario("u2", "userspace: two nodes, 2 isolated but still linked; healed after 40 s", 2, 75.0)
         .user()
         .steps(&[(0.0, Step::Hold(&[1, 2])), (0.0, Step::Split(&[&[1], &[2]])), (40.0, Step::Heal)])
         .expect(&[

@@ -142,7 +142,7 @@ mod tests {
         assert!(send(&mailbox, &[1, 2], &waker));
         assert!(!send(&mailbox, &[3], &waker), "once is enough");
         assert_eq!(take(), [1, 2, 3]);
-        assert!(!send(&mailbox, &[4], &waker), "it works, and looks again before it waits");
+        assert!(!send(&mailbox, &[4], &waker), "a busy thread checks the mailbox before it waits");
         assert_eq!((take(), take()), (vec![4], vec![]));
         assert!(send(&mailbox, &[5], &waker), "it may be waiting");
         assert_eq!((take(), take()), (vec![5], vec![]));
@@ -160,7 +160,7 @@ mod tests {
         mailbox.halt();
         drop(held);
         mailbox.push(2);
-        assert!(!waker.answer(), "a halt wakes nobody");
+        assert!(!waker.answer(), "a halt wakes no thread");
         mailbox.close();
         assert!(waker.answer(), "a close does");
         mailbox.push(3);

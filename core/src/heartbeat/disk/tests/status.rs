@@ -223,7 +223,7 @@ fn unconfigured_writer_is_detected_within_the_read_range() {
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
     sim.peer_heartbeats('R', 2, 7, 100..101);
     sim.peer_heartbeats('R', 7, 7, 100..101);
-    assert_eq!(sim.disk_status().findings.strangers, nodes(&[2]), "7 is beyond what is read");
+    assert_eq!(sim.disk_status().findings.strangers, nodes(&[2]), "slot 7 is outside the range that is read");
     // The unconfigured node does not become live, and is dropped from the list after it stops writing.
     assert_eq!(sim.region_status().up.len(), 1);
     sim.wait(2000 * 8);

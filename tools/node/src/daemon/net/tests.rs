@@ -83,7 +83,7 @@ impl Fixture {
     }
 
     fn next(&self) -> Recorded {
-        self.events.recv_timeout(TIMEOUT).expect("nothing was said")
+        self.events.recv_timeout(TIMEOUT).expect("no event arrived")
     }
 
     fn request(&self, request: NetRequest) {
