@@ -19,7 +19,7 @@ const SCRIPT: &str = include_str!("kernel_interop.scenario");
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn scenarios() {
-    parallel::run_group("mixed", nodes::can_run(), |uo2cb| {
+    parallel::run_group("kernel_interop", nodes::can_run(), |uo2cb| {
         let (long, filters): (Vec<_>, Vec<_>) =
             parallel::selectors().into_iter().partition(|value| value == "long");
         let length = if long.is_empty() { "usual" } else { "long" };
@@ -27,7 +27,7 @@ fn scenarios() {
         let run = |name: &'static str| {
             let mounts = name.contains("mounted");
             if let Some(why) = ocfs2_volume::can_make().err().filter(|_| mounts) {
-                uo2cb_tests::skip(&format!("mixed: {name}: {why}"));
+                uo2cb_tests::skip(&format!("kernel_interop: {name}: {why}"));
                 return Ok(());
             }
             let nodes = if name.contains("two") { 0..3 } else { 0..2 };
@@ -41,7 +41,7 @@ fn scenarios() {
             scenario::run_script(name, SCRIPT, &format!("length = {length}\nplay {name}"), &cluster, &boot)
         };
         let names = scenario::names(SCRIPT).filter(|name| length == "long" || !name.contains("two"));
-        Ok(parallel::run_scenarios("mixed", &filters, names.map(|name| (name, move || run(name)))))
+        Ok(parallel::run_scenarios("kernel_interop", &filters, names.map(|name| (name, move || run(name)))))
     });
 }
 

@@ -20,7 +20,7 @@ const TOOLS: [&str; 5] = ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.o
 fn scenarios() {
     let precondition =
         ocfs2_volume::can_make().and_then(|()| guest::can_boot().map_err(|error| error.to_string()));
-    parallel::run_group("follows", precondition, |uo2cb| {
+    parallel::run_group("kernel_mirror", precondition, |uo2cb| {
         let selectors = parallel::selectors();
         let leaves = selectors.iter().find_map(|selector| selector.strip_prefix("leaves="));
         let rounds = leaves.map_or(Ok(0), str::parse).map_err(|error| format!("leaves: {error}"))?;
@@ -57,7 +57,7 @@ fn scenarios() {
         let run = &run;
         let chosen = cases.into_iter().filter(|(_, chosen, _)| *chosen);
         Ok(parallel::run_scenarios(
-            "follows",
+            "kernel_mirror",
             &[],
             chosen.map(|(name, _, steps)| (name, move || run(name, &steps))),
         ))

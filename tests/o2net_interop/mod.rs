@@ -29,19 +29,21 @@ const SHARDING_THRESHOLD: usize = 20;
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn kernel() {
-    parallel::run_group("peers", nodes::can_run(), |uo2cb| Ok(run_chosen(Kind::Kernel, uo2cb)));
+    parallel::run_group("o2net_interop", nodes::can_run(), |uo2cb| Ok(run_chosen(Kind::Kernel, uo2cb)));
 }
 
 #[test]
 #[ignore = "host tier: needs root and iproute2, for network namespaces"]
 fn daemon() {
-    parallel::run_group("peers", nodes::can_run(), |uo2cb| Ok(run_chosen(Kind::Daemon, uo2cb)));
+    parallel::run_group("o2net_interop", nodes::can_run(), |uo2cb| Ok(run_chosen(Kind::Daemon, uo2cb)));
 }
 
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn two_daemons_send_what_two_kernels_sent() {
-    parallel::run_group("peers", nodes::can_run(), |uo2cb| traffic_comparison::compare(uo2cb).map(|()| true));
+    parallel::run_group("o2net_interop", nodes::can_run(), |uo2cb| {
+        traffic_comparison::compare(uo2cb).map(|()| true)
+    });
 }
 
 /// Runs the chosen scenarios with subjects of one kind. Returns whether all passed.
@@ -54,7 +56,7 @@ fn run_chosen(kind: Kind, uo2cb: &Path) -> bool {
         let all: Vec<_> = scenarios.iter().skip(part).step_by(share).copied().collect();
         (format!("{} {part}", kind.letter()), move || run_on_subject(kind, uo2cb, &all))
     });
-    parallel::run_scenarios("peers", &[], jobs)
+    parallel::run_scenarios("o2net_interop", &[], jobs)
 }
 
 /// Runs the scenarios in order on one subject.

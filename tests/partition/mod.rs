@@ -43,13 +43,13 @@ struct Case {
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn only_daemons() {
-    parallel::run_group("cut", nodes::can_run(), |uo2cb| run_chosen(uo2cb, false));
+    parallel::run_group("partition", nodes::can_run(), |uo2cb| run_chosen(uo2cb, false));
 }
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn with_kernels() {
-    parallel::run_group("cut", nodes::can_run(), |uo2cb| run_chosen(uo2cb, true));
+    parallel::run_group("partition", nodes::can_run(), |uo2cb| run_chosen(uo2cb, true));
 }
 
 /// Runs the selected cases, and returns whether all passed. If `with_kernel` is true, only the cases that
@@ -80,7 +80,7 @@ fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
         failed += failures.count();
         rest = later;
     }
-    println!("cut: {failed} of {} failed, {:.0} s", cases.len(), begin.elapsed().as_secs_f64());
+    println!("partition: {failed} of {} failed, {:.0} s", cases.len(), begin.elapsed().as_secs_f64());
     Ok(failed == 0)
 }
 
@@ -127,7 +127,7 @@ fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
 fn report(case: &Case, result: Result<History, Error>, lines: bool) -> bool {
     let letters: String = case.kinds.iter().map(|kind| kind.letter()).collect();
     let Scenario { name, description: what, .. } = case.scenario;
-    println!("\ncut: {name} {letters}: {what}");
+    println!("\npartition: {name} {letters}: {what}");
     let history = match result {
         Ok(history) => history,
         Err(error) => {
@@ -147,7 +147,7 @@ fn report(case: &Case, result: Result<History, Error>, lines: bool) -> bool {
         }
     }
     match verdicts.iter().find(|checked| !checked.passed) {
-        None => println!("cut: {name} {letters}: good"),
+        None => println!("partition: {name} {letters}: good"),
         Some(Verdict { what, kernel, observed: seen, .. }) => {
             println!("failed: {name} {letters}: {what}: {seen} instead of {kernel}");
         }

@@ -24,7 +24,7 @@ use uo2cb_tests::{parallel, scenario};
 #[ignore = "manual: takes minutes per round"]
 fn scenarios() {
     let params = parallel::selectors();
-    parallel::run_group("machines", Ok(()), |uo2cb| run(uo2cb, &params).map(|()| true));
+    parallel::run_group("vm_failover", Ok(()), |uo2cb| run(uo2cb, &params).map(|()| true));
 }
 
 fn run(uo2cb: &Path, params: &[String]) -> Result<(), Error> {
