@@ -28,7 +28,8 @@ pub struct Identity {
 pub(super) struct GuestConfig {
     pub(super) identity: Identity,
     /// The shared directories. They are not `PathBuf`s, because serde requires paths to be UTF-8.
-    pub(super) folders: Vec<OsString>,
+    #[serde(rename = "folders")]
+    pub(super) shared_dirs: Vec<OsString>,
     /// Whether the guest may cache reads and writes in the shared directories.
     pub(super) cache: bool,
     /// The host's time since the Unix epoch.

@@ -263,9 +263,14 @@ impl Machine {
                 Ok(kind::BOOTED) if !identity_sent => {
                     identity_sent = true;
                     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                    let (identity, folders) = (identity.clone(), self.shared_dirs.clone());
-                    let all =
-                        serde_json::to_vec(&GuestConfig { identity, folders, cache: self.cache, now, seed });
+                    let (identity, shared_dirs) = (identity.clone(), self.shared_dirs.clone());
+                    let all = serde_json::to_vec(&GuestConfig {
+                        identity,
+                        shared_dirs,
+                        cache: self.cache,
+                        now,
+                        seed,
+                    });
                     // This fails only if the VM has exited, which the next iteration detects.
                     let _ = self.agent.send_control(kind::IDENTITY, &all.map_err(io::Error::from)?);
                 }

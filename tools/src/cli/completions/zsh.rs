@@ -20,17 +20,17 @@ pub(super) const ZSH: Shell = Shell { name: "zsh", script: SCRIPT, write_candida
 const SCRIPT: &str = r#"#compdef uo2cb
 _uo2cb() {
     local answer typed=$PREFIX
-    local -a folders others
+    local -a directories others
     [[ $compstate[quote] == "'" ]] || typed=${(Q)PREFIX}
     for answer in "${(@0)$(VARIABLE=zsh uo2cb -- "${(@Q)words[1,CURRENT-1]}" "$typed" 2>/dev/null)}"; do
         case $answer in
             '') ;;
             *[^[:print:][:space:]]*) [[ -n $compstate[quote] ]] || others+=("$answer") ;;
-            */) folders+=("${answer%/}") ;;
+            */) directories+=("${answer%/}") ;;
             *) others+=("$answer") ;;
         esac
     done
-    (( $#folders )) && _describe -V values folders -S / -r /
+    (( $#directories )) && _describe -V values directories -S / -r /
     (( $#others )) && _describe -V values others
 }
 if [[ $funcstack[1] == _uo2cb ]]; then

@@ -70,13 +70,13 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     mount_fs("devtmpfs", "/dev", "devtmpfs", MountFlags::empty(), "")?;
     let port = open_port()?;
     // The snapshot is taken here, so all earlier steps are common to all clones.
-    let GuestConfig { identity, folders, cache, now, seed } = wait_for_identity(&port)?;
+    let GuestConfig { identity, shared_dirs, cache, now, seed } = wait_for_identity(&port)?;
     let now = Timespec { tv_sec: now.as_secs() as i64, tv_nsec: now.subsec_nanos().into() };
     clock_settime(ClockId::Realtime, now)?;
     reseed_rng(&seed)?;
     let shared = mount_root(cache)?;
     lists.as_ref().map(depmod_index::install).transpose()?;
-    for dir in &folders {
+    for dir in &shared_dirs {
         let result = shared.share(Path::new(dir));
         result.map_err(|error| io::Error::other(format!("{}: {error}", Path::new(dir).display())))?;
     }
