@@ -85,7 +85,7 @@ pub(super) struct Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if self.unpartitioned.as_ref().is_some_and(has_table) {
+        if self.unpartitioned.as_ref().is_some_and(has_typed_mbr_entry) {
             self.warn_of_partitions();
         }
     }
@@ -107,7 +107,7 @@ const FAKE_MAJOR: u32 = 511;
 
 impl Disk {
     fn warn_of_partitions(&self) {
-        warn(&format!(
+        warn_verbatim(&format!(
             "/dev/{} has a partition table, but partitions such as /dev/{} need a loop device; run uo2cb as root",
             self.name,
             partition_name(&self.name, 1)
@@ -230,7 +230,7 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         // This user may not create loop devices.
         Err(_) => {
             disk.backing = Backing::File(found.len() / 1024);
-            if has_table(&image) {
+            if has_typed_mbr_entry(&image) {
                 disk.warn_of_partitions();
             } else {
                 disk.unpartitioned = Some(image);
@@ -247,7 +247,8 @@ fn attach(image: &File) -> io::Result<(PathBuf, File)> {
 }
 
 /// Whether a disk or image starts with an MBR that lists a partition. A GPT disk has such an MBR too.
-pub(super) fn has_table(disk: &File) -> bool {
+/// Unlike the node's `has_partitions`, this also counts an entry of length zero.
+pub(super) fn has_typed_mbr_entry(disk: &File) -> bool {
     let mut sector = [0; 512];
     if disk.read_exact_at(&mut sector, 0).is_err() || sector[510..] != [0x55, 0xaa] {
         return false;
@@ -257,7 +258,8 @@ pub(super) fn has_table(disk: &File) -> bool {
     entries.clone().all(|entry| matches!(entry[0], 0 | 0x80)) && entries.any(|entry| entry[4] != 0)
 }
 
-pub(super) fn warn(message: &str) {
+/// Prints a warning. Unlike [`uo2cb_sys::error::warn`], it keeps "(os error N)" suffixes and escapes nothing.
+pub(super) fn warn_verbatim(message: &str) {
     let _ = writeln!(io::stderr(), "uo2cb: warning: {message}");
 }
 

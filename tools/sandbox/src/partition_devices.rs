@@ -21,7 +21,7 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open}
 use uo2cb_fusefs::sysctl_overlay::{partition_name, partition_number};
 use uo2cb_sys::which;
 
-use super::disk_images::{Disk, has_table, warn};
+use super::disk_images::{Disk, has_typed_mbr_entry, warn_verbatim};
 use super::mount_helpers::with_path;
 use super::statfs::IoctlHandler;
 
@@ -64,7 +64,9 @@ pub(super) fn handler(disks: &[Disk]) -> IoctlHandler {
             _ => return None,
         };
         let updated = disks.update(name).map_err(|error| {
-            warn(&format!("cannot create the device nodes for the partitions of /dev/{name}: {error}"));
+            warn_verbatim(&format!(
+                "cannot create the device nodes for the partitions of /dev/{name}: {error}"
+            ));
             Errno::IO
         });
         Some(result.and(updated))
@@ -101,7 +103,9 @@ impl Disks {
     /// without partition table parsers.
     fn scan(&self, disk: &str) {
         let path = format!("/dev/{disk}");
-        if !self.partitions(disk).is_empty() || !File::open(&path).is_ok_and(|file| has_table(&file)) {
+        if !self.partitions(disk).is_empty()
+            || !File::open(&path).is_ok_and(|file| has_typed_mbr_entry(&file))
+        {
             return;
         }
         let mut partx = which::command("partx");
@@ -110,7 +114,7 @@ impl Disks {
             // Ignore a failed wait. It fails if init's main thread has reaped partx first, and in that case
             // partx has also exited.
             Ok(mut child) => drop(child.wait()),
-            Err(error) => warn(&format!(
+            Err(error) => warn_verbatim(&format!(
                 "the kernel cannot read the partition table of {path}, and partx cannot be run ({error}); \
                  install util-linux"
             )),

@@ -43,7 +43,11 @@ impl CommandError {
     /// Prints the error on standard error and returns the exit status.
     pub fn report(&self) -> ExitCode {
         // Ignore a closed standard error, because the exit status still signals the failure.
-        let _ = writeln!(std::io::stderr(), "uo2cb: {}", escape_control_chars(&strip_errno(&self.message)));
+        let _ = writeln!(
+            std::io::stderr(),
+            "uo2cb: {}",
+            escape_control_chars(&strip_embedded_errnos(&self.message))
+        );
         ExitCode::from(self.code)
     }
 
@@ -58,11 +62,16 @@ impl CommandError {
 
 /// Prints a warning on standard error. The exit status is not affected.
 pub fn warn(message: &str) {
-    let _ = writeln!(std::io::stderr(), "uo2cb: warning: {}", escape_control_chars(&strip_errno(message)));
+    let _ = writeln!(
+        std::io::stderr(),
+        "uo2cb: warning: {}",
+        escape_control_chars(&strip_embedded_errnos(message))
+    );
 }
 
-/// Removes the "(os error N)" suffixes that the standard library appends to system error messages.
-fn strip_errno(message: &str) -> String {
+/// Removes the "(os error N)" suffixes that the standard library appends to system error messages, wherever
+/// they occur in `message`. The text after each suffix is kept.
+fn strip_embedded_errnos(message: &str) -> String {
     let mut out = String::new();
     for (index, part) in message.split(" (os error ").enumerate() {
         out += if index == 0 { part } else { part.split_once(')').map_or("", |(_, rest)| rest) };
@@ -76,8 +85,11 @@ mod tests {
 
     #[test]
     fn os_error_numbers_are_stripped() {
-        assert_eq!(strip_errno("log x: No such file (os error 2), really"), "log x: No such file, really");
-        assert_eq!(strip_errno("as it is"), "as it is");
+        assert_eq!(
+            strip_embedded_errnos("log x: No such file (os error 2), really"),
+            "log x: No such file, really"
+        );
+        assert_eq!(strip_embedded_errnos("as it is"), "as it is");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use uo2cb_sys::escape::{escape_path, strip_errno as plain_io};
+use uo2cb_sys::escape::{escape_path, strip_errno};
 
 use super::module_search::{installed_modules, module_name};
 use super::qemu::REQUIRED_MODULES;
@@ -160,7 +160,7 @@ impl Kernel {
             return Err(Error::new(format!("{release} has modules, but no vmlinuz")));
         };
         File::open(image)
-            .map_err(|error| Error::new(format!("{}: {}", escape_path(image), plain_io(&error))))?;
+            .map_err(|error| Error::new(format!("{}: {}", escape_path(image), strip_errno(&error))))?;
         let has_modules =
             |dir: &&PathBuf| ["kernel", "updates", "extra"].iter().any(|name| dir.join(name).is_dir());
         let Some(module_dir) = module_dirs.iter().find(has_modules) else {
