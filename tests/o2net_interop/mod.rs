@@ -69,7 +69,9 @@ fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<()
         env.mark();
         let begin = Instant::now();
         match scenario(&mut env).and_then(|()| reset(&mut env)) {
-            Ok(()) => println!("peers: {letter}: {name}: good, {:.1} s", begin.elapsed().as_secs_f64()),
+            Ok(()) => {
+                println!("o2net_interop: {letter}: {name}: good, {:.1} s", begin.elapsed().as_secs_f64())
+            }
             Err(error) => {
                 failed += 1;
                 println!("failed: {letter}: {name}: {error}");
