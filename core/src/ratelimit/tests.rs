@@ -125,6 +125,6 @@ fn negotiation_by_many_nodes_in_many_regions_is_not_limited() {
         assert!((0..32).all(|region| limiter.filter(at(0), ask(node, region, node)).is_some()));
     }
     // Repeated requests from one node are a flood, regardless of the node numbers in their payloads.
-    let said = (0..200).filter(|said| limiter.filter(at(1), ask(3, 0, *said)).is_some()).count();
-    assert_eq!(said, 19);
+    let logged = (0..200).filter(|node| limiter.filter(at(1), ask(3, 0, *node)).is_some()).count();
+    assert_eq!(logged, 19);
 }
