@@ -11,10 +11,6 @@ use core::time::Duration;
 use crate::ids::{NodeNum, NodeSet};
 use crate::time::Instant;
 
-/// The length of one round of fencing. If the fences are spread over a longer time, they count as a fencing
-/// loop.
-const FENCING_ROUND_DURATION: Duration = Duration::from_secs(5);
-
 /// The placement constraints of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Service {
@@ -56,7 +52,7 @@ pub enum Event {
     Demoted(NodeNum, Instance),
     /// The fault begins.
     Fault(Fault),
-    /// The fault is healed.
+    /// The fault is healed, or a fenced node may return. Services must have failed over by now.
     Healed,
 }
 
@@ -78,12 +74,11 @@ pub struct Fence {
     pub of: NodeNum,
 }
 
-/// A violation. The variants are ordered by severity, worst first. Services are identified by their index in
-/// the checker's list of services.
+/// A violation. Services are identified by their index in the checker's list of services.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the fields say it")]
 pub enum Violation {
-    /// These services never started before the fault.
+    /// These services never started.
     Start(Vec<usize>),
     /// Split brain. These services were active, or promoted, on more nodes than allowed. `since` is the start
     /// of the first overlap and `time` is the total duration.
@@ -93,11 +88,11 @@ pub enum Violation {
     Minority { by: NodeNum, of: NodeSet },
     /// A fencing race left all nodes powered off at the same time.
     AllDead(Vec<Fence>),
-    /// A fencing loop, with more than one round of fencing.
+    /// A fencing loop, in which a fenced node rebooted and fenced another node.
     Loop(Vec<Fence>),
     /// No failover. These services ran before the fault, but were not running on any node when the fault
-    /// healed. `promoted` is true if the missing role is the promoted one. `back` is true if the services
-    /// recovered afterwards.
+    /// healed or when the cluster had stabilized afterwards. `promoted` is true if the missing role is the
+    /// promoted one. `back` is true if the services were running in the end.
     Nobody { services: Vec<usize>, promoted: bool, back: bool },
     /// The cluster did not stabilize after the fault.
     Rest,
@@ -124,9 +119,18 @@ pub struct Checker {
     nodes: usize,
     now: Instant,
     active: BTreeMap<Role, NodeSet>,
+    /// The roles that are now running on more nodes than allowed.
+    over_limit: BTreeSet<Role>,
+    /// The services that are active on a node, but do not work there.
+    unavailable: BTreeSet<(NodeNum, usize)>,
     off: NodeSet,
     /// The nodes in `off` that were fenced.
     fenced: NodeSet,
+    /// The nodes that have booted after being fenced.
+    rebooted: NodeSet,
+    /// Whether a node in `rebooted` has fenced another node.
+    fencing_loop: bool,
+    healed: bool,
     paused: NodeSet,
     /// The services that have been active at any time.
     ever_active: BTreeSet<usize>,
@@ -146,9 +150,8 @@ pub struct Checker {
     down_since: BTreeMap<(usize, bool), Option<Instant>>,
     /// The longest completed outage of each service.
     downtime: BTreeMap<usize, Duration>,
-    /// The roles that were down when the fault healed, with the same keys as `down_since`. The value says
-    /// whether the role has recovered since.
-    not_failed_over: BTreeMap<(usize, bool), bool>,
+    /// The roles that were down when the fault healed, as keys of `down_since`.
+    not_failed_over: BTreeSet<(usize, bool)>,
 }
 
 impl Checker {
@@ -159,8 +162,13 @@ impl Checker {
             nodes,
             now: Instant::default(),
             active: BTreeMap::new(),
+            over_limit: BTreeSet::new(),
+            unavailable: BTreeSet::new(),
             off: NodeSet::default(),
             fenced: NodeSet::default(),
+            rebooted: NodeSet::default(),
+            fencing_loop: false,
+            healed: false,
             paused: NodeSet::default(),
             ever_active: BTreeSet::new(),
             booted: false,
@@ -170,7 +178,7 @@ impl Checker {
             split_brain: BTreeMap::new(),
             down_since: BTreeMap::new(),
             downtime: BTreeMap::new(),
-            not_failed_over: BTreeMap::new(),
+            not_failed_over: BTreeSet::new(),
         }
     }
 
@@ -184,6 +192,9 @@ impl Checker {
                 self.booted = true;
                 self.reset_node(node);
                 self.off.remove(node);
+                if self.fenced.contains(node) {
+                    self.rebooted.insert(node);
+                }
                 self.fenced.remove(node);
             }
             Event::Off(node, by) => {
@@ -193,6 +204,7 @@ impl Checker {
                 if let Some(by) = by.filter(|_| self.fault.is_some() && !self.fenced.contains(node)) {
                     self.fenced.insert(node);
                     self.fences.push(Fence { at: now, by, of: node });
+                    self.fencing_loop |= by != node && self.rebooted.contains(by);
                 }
                 if self.off.len() == self.nodes && self.fault.is_some() && !self.fences.is_empty() {
                     self.fencing_race.get_or_insert_with(|| self.fences.clone());
@@ -211,6 +223,7 @@ impl Checker {
             Event::Inactive(node, instance) => {
                 self.leave((instance, false), node);
                 self.leave((instance, true), node);
+                self.unavailable.remove(&(node, instance.service));
             }
             Event::Promoted(node, instance) => {
                 self.active.entry((instance, true)).or_default().insert(node);
@@ -224,10 +237,31 @@ impl Checker {
             }
             Event::Healed => {
                 let gone = self.down_since.iter().filter(|(_, since)| since.is_some());
-                self.not_failed_over = gone.map(|(role, _)| (*role, false)).collect();
+                self.not_failed_over.extend(gone.map(|(role, _)| *role));
+                self.healed = true;
             }
         }
-        self.update_outages(now);
+        match event {
+            Event::Active(_, of)
+            | Event::Inactive(_, of)
+            | Event::Promoted(_, of)
+            | Event::Demoted(_, of) => {
+                self.update_service(of.service);
+            }
+            _ => (0..self.services.len()).for_each(|service| self.update_service(service)),
+        }
+    }
+
+    /// Records whether an active service works on `node`. A service that has failed still counts toward a
+    /// split brain until it is stopped, but it no longer counts as available.
+    pub fn set_available(&mut self, now: Instant, node: NodeNum, service: usize, available: bool) {
+        self.advance_to(now);
+        if available {
+            self.unavailable.remove(&(node, service));
+        } else {
+            self.unavailable.insert((node, service));
+        }
+        self.update_service(service);
     }
 
     fn leave(&mut self, role: Role, node: NodeNum) {
@@ -239,6 +273,7 @@ impl Checker {
         for nodes in self.active.values_mut() {
             nodes.remove(node);
         }
+        self.unavailable.retain(|(on, _)| *on != node);
         self.paused.remove(node);
     }
 
@@ -251,35 +286,37 @@ impl Checker {
     fn advance_to(&mut self, now: Instant) {
         let before = core::mem::replace(&mut self.now, now);
         let passed = now.since(before);
-        let all: Vec<_> = self.active.iter().map(|(role, nodes)| (*role, self.running(nodes))).collect();
-        for ((instance, promoted), nodes) in all {
-            let Some(service) = self.services.get(instance.service) else { continue };
-            let most = if promoted { service.promoted } else { service.most };
-            if nodes.len() > most && !passed.is_zero() {
-                let new = (NodeSet::EMPTY, before, Duration::ZERO);
-                let (on, _, time) = self.split_brain.entry((instance.service, promoted)).or_insert(new);
-                on.extend(&nodes);
-                *time += passed;
-            }
+        for role @ (instance, promoted) in self.over_limit.iter().filter(|_| !passed.is_zero()) {
+            let nodes = self.running(&self.active[role]);
+            let new = (NodeSet::EMPTY, before, Duration::ZERO);
+            let (on, _, time) = self.split_brain.entry((instance.service, *promoted)).or_insert(new);
+            on.extend(&nodes);
+            *time += passed;
         }
     }
 
-    /// Records the start and end of service outages.
-    fn update_outages(&mut self, now: Instant) {
-        let runs = |(service, promoted): (usize, bool)| {
-            let mut all =
-                self.active.iter().filter(|((one, role), _)| one.service == service && *role == promoted);
-            all.any(|(_, nodes)| !self.running(nodes).is_empty())
-        };
-        let now_running: Vec<_> = self.down_since.keys().map(|role| (*role, runs(*role))).collect();
-        for (role, runs) in now_running {
-            let since = self.down_since.entry(role).or_default();
-            if !runs {
-                since.get_or_insert(now);
+    /// Compares a service with its limits, and records the start or end of its outage.
+    fn update_service(&mut self, service: usize) {
+        let Some(limits) = self.services.get(service) else { return };
+        let roles = (Instance { service, number: 0 }, false)..=(Instance { service, number: u32::MAX }, true);
+        let mut available = [false; 2];
+        for (role @ (_, promoted), nodes) in self.active.range(roles) {
+            let nodes = self.running(nodes);
+            available[usize::from(*promoted)] |=
+                nodes.iter().any(|node| !self.unavailable.contains(&(node, service)));
+            if nodes.len() > if *promoted { limits.promoted } else { limits.most } {
+                self.over_limit.insert(*role);
+            } else {
+                self.over_limit.remove(role);
+            }
+        }
+        for promoted in [false, true] {
+            let Some(since) = self.down_since.get_mut(&(service, promoted)) else { continue };
+            if !available[usize::from(promoted)] {
+                since.get_or_insert(self.now);
             } else if let Some(since) = since.take() {
-                let away = self.downtime.entry(role.0).or_default();
-                *away = (*away).max(now.since(since));
-                self.not_failed_over.entry(role).and_modify(|back| *back = true);
+                let away = self.downtime.entry(service).or_default();
+                *away = (*away).max(self.now.since(since));
             }
         }
     }
@@ -306,24 +343,22 @@ impl Checker {
         &self.fences
     }
 
-    /// Whether there has been a second round of fencing, which indicates a fencing loop.
+    /// Whether there is a fencing loop, because a fenced node has rebooted and fenced another node.
     pub fn goes_on(&self) -> bool {
-        self.fences
-            .first()
-            .zip(self.fences.last())
-            .is_some_and(|(first, last)| last.at > first.at.after(FENCING_ROUND_DURATION))
+        self.fencing_loop
     }
 
-    /// Finishes the check and returns all violations. `stable` is true if the cluster has no pending actions
-    /// after the fault.
+    /// Whether fencing has left all nodes powered off at the same time.
+    pub fn all_nodes_were_off(&self) -> bool {
+        self.fencing_race.is_some()
+    }
+
+    /// Finishes the check and returns all violations, the worst first. `stable` is true if the cluster has no
+    /// pending actions after the fault.
     pub fn end(mut self, now: Instant, stable: bool) -> Vec<Violation> {
         self.advance_to(now);
         let mut violations = Vec::new();
-        let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
         let (fault, is_first) = self.fault.unwrap_or_default();
-        if !never.is_empty() && !is_first {
-            violations.push(Violation::Start(never));
-        }
         // Report services that overlapped on the same nodes as one violation.
         let mut groups = Vec::<(bool, NodeSet, Vec<usize>, Instant, Duration)>::new();
         for ((service, promoted), (on, since, time)) in core::mem::take(&mut self.split_brain) {
@@ -352,10 +387,10 @@ impl Checker {
             violations.push(Violation::Loop(self.fences.clone()));
         }
         let mut no_failover = BTreeMap::<(bool, bool), Vec<usize>>::new();
-        for ((service, promoted), back) in
-            core::mem::take(&mut self.not_failed_over).into_iter().filter(|_| !all_dead)
-        {
-            no_failover.entry((promoted, back)).or_default().push(service);
+        for (role @ (service, promoted), since) in self.down_since.iter().filter(|_| !all_dead) {
+            if self.not_failed_over.contains(role) || self.healed && stable && since.is_some() {
+                no_failover.entry((*promoted, since.is_none())).or_default().push(*service);
+            }
         }
         let no_failover = no_failover.into_iter();
         violations.extend(no_failover.map(|((promoted, back), services)| Violation::Nobody {
@@ -363,6 +398,11 @@ impl Checker {
             promoted,
             back,
         }));
+        // A fault that precedes the first boot may keep the services from starting until it is healed.
+        let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
+        if !never.is_empty() && (!is_first || self.healed) {
+            violations.push(Violation::Start(never));
+        }
         if !stable {
             violations.push(Violation::Rest);
         }
@@ -459,7 +499,7 @@ mod tests {
             &[Event::Off(two, Some(one))],
         ];
         assert!(
-            matches!(&violations(2, &again.concat())[..], [Violation::Loop(fences)] if fences.len() == 2)
+            matches!(&violations(2, &again.concat())[..], [Violation::Loop(fences), Violation::Nobody { back: false, .. }] if fences.len() == 2)
         );
     }
 
@@ -480,7 +520,42 @@ mod tests {
         let later = [Event::Resumes(two); 6];
         assert_eq!(violations(2, &[&first[..], &later, &[off]].concat()), []);
         let again = violations(2, &[&first[..], &later, &[Event::Boots(one), off]].concat());
-        assert!(matches!(&again[..], [Violation::Loop(_)]), "{again:?}");
+        assert_eq!(again, [], "a node that is fenced twice, but fences no node itself, is not in a loop");
+    }
+
+    #[test]
+    fn expected_services_must_run_in_the_end() {
+        let [one, two] = [1, 2].map(node);
+        let fault = Event::Fault(Fault::default());
+        assert_eq!(violations(2, &[fault, Event::Boots(one), Event::Healed]), [Violation::Start(vec![0])]);
+        let failover = [Event::Active(one, DATA), fault, Event::Off(one, None), Event::Active(two, DATA)];
+        assert_eq!(
+            violations(2, &[&failover[..], &[Event::Healed, Event::Inactive(two, DATA)]].concat()),
+            [Violation::Nobody { services: vec![0], promoted: false, back: false }]
+        );
+    }
+
+    #[test]
+    fn split_brain_is_reported_before_a_service_that_never_started() {
+        let mut checker = Checker::new(vec![Service { most: 1, promoted: 0, expected: true }; 2], 2);
+        [1, 2].into_iter().for_each(|on| checker.handle(Instant::default(), Event::Active(node(on), DATA)));
+        let all = checker.end(Instant::at(Duration::from_secs(1)), true);
+        assert!(matches!(&all[..], [Violation::Twice { .. }, Violation::Start(_)]), "{all:?}");
+    }
+
+    #[test]
+    fn failed_service_is_unavailable_but_still_active() {
+        let at = |second| Instant::at(Duration::from_secs(second));
+        let after_failure = |event| {
+            let mut checker = Checker::new(vec![Service { most: 1, promoted: 0, expected: true }], 2);
+            checker.handle(at(0), Event::Active(node(1), DATA));
+            checker.handle(at(1), Event::Fault(Fault::default()));
+            checker.set_available(at(2), node(1), 0, false);
+            checker.handle(at(3), event);
+            checker.end(at(4), true)
+        };
+        assert!(matches!(after_failure(Event::Healed)[..], [Violation::Nobody { back: false, .. }]));
+        assert!(matches!(after_failure(Event::Active(node(2), DATA))[..], [Violation::Twice { .. }]));
     }
 
     #[test]
