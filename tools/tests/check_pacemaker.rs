@@ -7,7 +7,7 @@ use std::thread;
 
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{User, assert_contains_all, has_file, text};
-use uo2cb::protocol::Checked;
+use uo2cb::protocol::{Checked, CheckedScenario};
 use uo2cb_test_support::{create_executable, poll};
 
 /// The example cluster: two nodes with one service, and a fence device for each node.
@@ -28,8 +28,7 @@ fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, St
 
 fn pacemaker_labs(user: User) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| can_unshare(user))?;
-    let all = has_file("/usr/sbin/pacemakerd", "somebody's Pacemaker")
-        && has_file("/usr/sbin/corosync", "somebody's Corosync");
+    let all = has_file("/usr/sbin/pacemakerd", "Pacemaker") && has_file("/usr/sbin/corosync", "Corosync");
     all.then_some(labs)
 }
 
@@ -151,7 +150,7 @@ fn detects_split_brain_without_fencing_as_an_ordinary_user() {
     );
     assert!(output.contains(" s (risk of data corruption)\n      scenario: network partition ("), "{output}");
     assert!(
-        output.contains(" isolated)\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n"),
+        output.contains(" isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n"),
         "{output}"
     );
     assert!(output.ends_with("not tested: the real fence devices, resource agents and disks\n"), "{output}");
@@ -193,14 +192,173 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     );
 }
 
+/// Runs the check with `--json`. Returns the exit status, the result, and one line for each run.
+fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, Checked, Vec<String>) {
+    let (status, output, errors) = check(labs, files, &format!("--no-shrink --json {options}"));
+    let checked: Checked = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
+    let line = |run: &CheckedScenario| format!("{} {} {}: {}", run.result, run.fault, run.node, run.text);
+    let lines = checked.scenarios.iter().flatten().map(line).collect();
+    (status, checked, lines)
+}
+
+/// The rule of each violation, preceded by its scenario.
+fn rules(checked: &Checked) -> Vec<String> {
+    checked
+        .broken
+        .iter()
+        .map(|broken| format!("{} {}", broken.fault.as_deref().unwrap(), broken.rule))
+        .collect()
+}
+
+/// Adds XML to the example CIB before the end tag of `parent`.
+fn cib_with(cib: &str, parent: &str, xml: &str) -> String {
+    let end = format!("</{parent}>");
+    let cib = cib.replace(&format!("<{parent}/>"), &format!("<{parent}>{end}"));
+    assert!(cib.contains(&end));
+    cib.replacen(&end, &format!("{xml}{end}"), 1)
+}
+
+/// The example cluster with a service that stays where it is, and with a file of Corosync 2.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let sticky = "<rsc_defaults><meta_attributes id='d'><nvpair id='s' name='resource-stickiness' value='1'/></meta_attributes></rsc_defaults>";
+    let files = [&*CONF.replace("knet", "udpu"), &cib_with(CIB, "configuration", sticky)];
+    let (status, checked, runs) = check_json(&labs, files, "--faults pause,daemon,stop,cold --jobs 2");
+    let failover = "nord: sued fenced nord with power-nord; shop moved to sued";
+    let expected = ["pause", "daemon", "stop"].map(|fault| format!("pass {fault} {failover}"));
+    assert_eq!((status, &runs[..3]), (Some(0), &expected[..]), "{checked:?}");
+    assert_eq!(
+        runs[3],
+        "pass cold nord: nord stayed unclean; nothing started until the partition was healed"
+    );
+    assert!(
+        checked
+            .untested
+            .unwrap()
+            .contains(&"the Corosync transport as configured (the lab used no encryption)".into())
+    );
+    assert!(checked.hints[0].text.starts_with("if nord or sued loses power, so does its BMC"));
+}
+
+/// The configuration is in crmsh syntax.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker and crmsh"]
+fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
+    let Some(labs) = pacemaker_labs(User::Current).filter(|_| has_file("/usr/sbin/crm", "crmsh")) else {
+        return;
+    };
+    let cib = "node 1: nord\nnode 2: sued\nprimitive ip IPaddr2 \\\n\tparams ip=192.0.2.9\nprimitive old Dummy\n\
+               location a old -inf: nord\nlocation b old -inf: sued\n\
+               property cib-bootstrap-options: \\\n\tstonith-enabled=false \\\n\tno-quorum-policy=ignore\n";
+    let (status, checked, _) =
+        check_json(&labs, [CONF, cib], "--faults daemon,stop,cold --jobs 2 --junit tests.xml");
+    let expected = ["daemon twice", "cold twice", "stop nobody", "daemon start", "stop start", "cold start"];
+    assert_eq!((status, rules(&checked)), (Some(1), expected.map(String::from).to_vec()), "{checked:?}");
+    assert_eq!(
+        checked.broken[0].why,
+        Some(vec!["fencing is disabled: stonith-enabled=false (cib.xml:9)".into()])
+    );
+    assert_eq!(checked.broken[2].text, "ip failed and was not recovered on any node");
+    assert_contains_all(
+        &labs.read("tests.xml"),
+        &["failures=\"3\"", "<failure type=\"twice\"", "[start]: old did not start"],
+    );
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn every_node_that_runs_a_resource_is_failed() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let resources = ["scratch", "ledger"]
+        .map(|id| format!("<primitive id='{id}' class='ocf' provider='heartbeat' type='Dummy'/>"));
+    let constraints = "<rsc_location id='a' rsc='shop' node='nord' score='50'/>
+        <rsc_location id='b' rsc='scratch' node='sued' score='-INFINITY' resource-discovery='never'/>
+        <rsc_location id='cli-ban-ledger' rsc='ledger' node='nord' score='-INFINITY'/>";
+    let cib = cib_with(&cib_with(CIB, "resources", &resources.concat()), "constraints", constraints);
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults power");
+    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
+    assert_eq!(
+        runs[0],
+        "pass power nord: sued fenced nord with power-nord; shop moved to sued; scratch stopped because it is local to its node"
+    );
+    assert!(runs[1].starts_with("fail power sued: nord fenced sued with power-sued"), "{runs:?}");
+    assert!(
+        checked.broken[0].why.as_ref().unwrap()[0].ends_with("constraint cli-ban-ledger (cib.xml:34)"),
+        "{checked:?}"
+    );
+}
+
+/// The example cluster with watchdog fencing instead of its fence devices.
+fn diskless_sbd_cib() -> String {
+    let (start, end) = (CIB.find("<primitive id=\"power-nord\"").unwrap(), CIB.find("</resources>").unwrap());
+    let timeout = "<nvpair id='watchdog' name='stonith-watchdog-timeout' value='10s'/>";
+    cib_with(&[&CIB[..start], &CIB[end..]].concat(), "cluster_property_set", timeout)
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn diskless_sbd_needs_more_than_two_nodes() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let (status, checked, _) = check_json(&labs, [CONF, &diskless_sbd_cib()], "--faults power");
+    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
+    assert_eq!(checked.broken[0].text, "sued reset itself, so shop did not run on any node");
+
+    let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";
+    let conf = CONF.replace("two_node: 1", "").replace("nodelist {", third);
+    let (status, checked, runs) = check_json(&labs, [&conf, &diskless_sbd_cib()], "--faults pause");
+    assert_eq!(status, Some(0), "{checked:?}");
+    assert!(
+        runs[0].starts_with("pass pause nord: nord was reset by its watchdog; shop moved to sued"),
+        "{runs:?}"
+    );
+}
+
+/// The cluster survives the crash with the vote of its quorum device, but the check does not know its fence agent.
+#[test]
+#[ignore = "cluster tier: needs Pacemaker and a quorum device"]
+fn unknown_fence_agent_makes_a_scenario_inconclusive() {
+    let has_qnetd = |_: &Labs| has_file("/usr/bin/corosync-qnetd", "a quorum device");
+    let Some(labs) = pacemaker_labs(User::Current).filter(has_qnetd) else { return };
+    let conf = CONF.replace(
+        "two_node: 1",
+        "device {\nmodel: net\nvotes: 1\nnet {\nhost: 192.0.2.9\nalgorithm: ffsplit\n}\n}",
+    );
+    let cib = CIB.replace("fence_ipmilan", "fence_homemade");
+    let (status, checked, runs) = check_json(&labs, [&conf, &cib], "--faults power --junit tests.xml");
+    let expected = "inconclusive power nord: sued fenced nord with power-nord; shop moved to sued";
+    assert_eq!((status, &*runs[0]), (Some(3), expected), "{checked:?}");
+    let reason = "the check does not know what fence_homemade does";
+    assert!(checked.broken.is_empty() && checked.error.is_some_and(|error| error.ends_with(reason)));
+    assert_contains_all(&labs.read("tests.xml"), &["failures=\"0\" errors=\"1\"", reason]);
+}
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn storage_fencing_leaves_the_node_running() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let cib = CIB
+        .replace("fence_ipmilan", "fence_scsi")
+        .replace("external/ipmi", "fence_scsi")
+        .replace("\"hostname\"", "\"pcmk_host_list\"");
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults pause");
+    assert_eq!((status, &*checked.broken[0].rule), (Some(1), "twice"), "{checked:?}");
+    assert!(checked.broken[0].text.starts_with("shop-web was active on nord and sued"), "{checked:?}");
+    assert!(
+        runs[0].contains("sued cut nord off from storage with power-nord, and nord kept running"),
+        "{runs:?}"
+    );
+}
+
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn unusable_configurations_are_rejected_early() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     fs::write(labs.at("corosync.conf"), CONF).unwrap();
-    fs::write(labs.at("cib.xml"), "node 1: nord\nprimitive x Dummy\n").unwrap();
+    fs::write(labs.at("cib.xml"), "node 1: nord\nprimitive x\n").unwrap();
     for (args, why) in [
-        ("--pacemaker cib.xml --corosync corosync.conf", "cib.xml: not XML; this looks like crmsh output."),
+        ("--pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
         ("--pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
         (
             "--pacemaker cib.xml --corosync corosync.conf --faults kill",
@@ -210,14 +368,17 @@ fn unusable_configurations_are_rejected_early() {
         labs.fails(&format!("lab check {args}"), why);
     }
     let token = CONF.replace("version: 2", "token: 5s");
-    let old = CONF.replace("knet", "udpu");
+    let maintenance = CIB.replace("stonith-enabled", "maintenance-mode");
     let invalid = CIB.replace("<group id", "<group colour=\"red\" id");
     for (files, why) in [
         (
             [&*token, CIB],
             "the cluster did not start in the lab: Value of key \"totem.token\" is expected to be integer",
         ),
-        ([&old, CIB], "crypto_cipher & crypto_hash are only valid for the Knet transport"),
+        (
+            [CONF, &maintenance],
+            "nothing can be tested: shop would not run because maintenance-mode=true (cib.xml:6) is set",
+        ),
         ([CONF, &invalid], "cib.xml: Pacemaker rejected the CIB: line 11: "),
     ] {
         let (status, _, errors) = check(&labs, files, "--faults cold");

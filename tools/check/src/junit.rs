@@ -8,33 +8,57 @@ use uo2cb_sys::escape::escape_xml;
 
 use crate::artifacts::TIMELINE_FILE;
 
-/// Formats a JUnit report. Each test has a name, a duration and, if it failed, a violation. `error` is the
-/// reason why the check is inconclusive.
-pub(crate) fn format_junit(
-    tests: &[(String, Duration, Option<BrokenRule>)],
-    duration: Duration,
-    error: Option<&str>,
-) -> String {
-    let test = |(name, duration, violation): &(String, Duration, Option<BrokenRule>)| {
-        let failure = violation.as_ref().map_or_else(String::new, |violation| {
-            let (rule, dir) = (&violation.rule, escape_xml(&violation.folder));
-            // Only the Pacemaker check sets `fault`.
-            let name = if violation.fault.is_some() { pacemaker_violation(rule) } else { stack_violation(rule) };
-            let message = escape_xml(&format!("{name}: {}", violation.text));
-            let causes: String =
-                violation.why.iter().flatten().map(|causes| format!("cause: {}\n", escape_xml(causes))).collect();
-            format!("<failure type=\"{rule}\" message=\"{message}\">{causes}timeline: {dir}/{TIMELINE_FILE}</failure>")
-        });
-        let (name, duration) = (escape_xml(name), duration.as_secs_f64());
-        format!("<testcase classname=\"stack\" name=\"{name}\" time=\"{duration:.1}\">{failure}</testcase>\n")
+/// The result of one run.
+pub(crate) struct TestCase {
+    pub(crate) name: String,
+    pub(crate) duration: Duration,
+    /// The violations, the worst first.
+    pub(crate) violations: Vec<BrokenRule>,
+    /// The reason why a run without a violation is inconclusive, if it is.
+    pub(crate) doubt: Option<String>,
+}
+
+/// Formats the `failure` element of a run. Its attributes describe the worst violation.
+fn format_failure(worst: &BrokenRule, others: &[BrokenRule]) -> String {
+    let message = |violation: &BrokenRule| {
+        let rule = &violation.rule;
+        // Only the Pacemaker check sets `fault`.
+        let name = if violation.fault.is_some() { pacemaker_violation(rule) } else { stack_violation(rule) };
+        escape_xml(&format!("{name}: {}", violation.text))
     };
-    let (errors, time) = (usize::from(error.is_some()), duration.as_secs_f64());
-    let failures = tests.iter().filter(|(.., violation)| violation.is_some()).count();
+    let causes = |violation: &BrokenRule| -> String {
+        violation.why.iter().flatten().map(|cause| format!("cause: {}\n", escape_xml(cause))).collect()
+    };
+    let others: String =
+        others.iter().map(|other| format!("{}\n{}", message(other), causes(other))).collect();
+    let (rule, dir) = (&worst.rule, escape_xml(&worst.folder));
+    format!(
+        "<failure type=\"{rule}\" message=\"{}\">{}{others}timeline: {dir}/{TIMELINE_FILE}</failure>",
+        message(worst),
+        causes(worst)
+    )
+}
+
+/// Formats a JUnit report. `error` is the reason why the check stopped early.
+pub(crate) fn format_junit(tests: &[TestCase], duration: Duration, error: Option<&str>) -> String {
+    let test = |test: &TestCase| {
+        let result = match (test.violations.split_first(), &test.doubt) {
+            (Some((worst, others)), _) => format_failure(worst, others),
+            (None, Some(doubt)) => {
+                format!("<error type=\"inconclusive\" message=\"{}\"/>", escape_xml(doubt))
+            }
+            (None, None) => String::new(),
+        };
+        let (name, duration) = (escape_xml(&test.name), test.duration.as_secs_f64());
+        format!("<testcase classname=\"stack\" name=\"{name}\" time=\"{duration:.1}\">{result}</testcase>\n")
+    };
+    let (count, time) = (tests.len() + usize::from(error.is_some()), duration.as_secs_f64());
+    let failures = tests.iter().filter(|test| !test.violations.is_empty()).count();
+    let errors = tests.iter().filter(|test| test.doubt.is_some()).count() + usize::from(error.is_some());
     let error = error.map_or_else(String::new, |error| {
         let error = escape_xml(error);
         format!("<testcase classname=\"stack\" name=\"check\"><error message=\"{error}\"/></testcase>\n")
     });
-    let count = tests.len() + errors;
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"uo2cb lab check\" tests=\"{count}\" failures=\"{failures}\" errors=\"{errors}\" time=\"{time:.1}\">\n{}{error}</testsuite>\n",
         tests.iter().map(test).collect::<String>()

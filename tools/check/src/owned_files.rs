@@ -28,8 +28,9 @@ use crate::lab_command::run_lab_command;
 const MANIFEST: &str = ".uo2cb-check";
 /// The subdirectory in which the Pacemaker check places fault markers for its mock agents.
 pub(crate) const FAULT_MARKERS: &str = "fail";
-/// The files of a Pacemaker scenario that do not belong to one node.
-const SCENARIO_FILES: [&str; 14] = [
+/// The files of a Pacemaker scenario that do not belong to one node, including those of earlier versions.
+const SCENARIO_FILES: [&str; 15] = [
+    "mocks",
     "node.sh",
     "resource.sh",
     "fence.sh",
@@ -81,8 +82,10 @@ impl Layout {
             }
             Self::Pacemaker { .. } => {
                 paths.extend(SCENARIO_FILES.map(|name| dir.join(name)));
-                let markers =
-                    |node| ["ready", "off", "random"].map(|name| dir.join(format!("{name}.n{node}")));
+                let markers = |node| {
+                    ["ready", "off", "random", "peers", "isolated"]
+                        .map(|name| dir.join(format!("{name}.n{node}")))
+                };
                 paths.extend((1..=nodes).flat_map(markers));
                 fault_markers(dir)
             }
@@ -100,13 +103,14 @@ impl Layout {
     }
 }
 
-/// The fault markers in a scenario's directory, such as `fail/power.n1` and `fail/stop.web.n2`.
+/// The fault markers in a scenario's directory, such as `fail/power.n1`. Earlier versions also wrote
+/// `fail/slow.n1` and markers such as `fail/stop.web.n2`.
 pub(crate) fn fault_markers(dir: &Path) -> Vec<std::path::PathBuf> {
     let is_marker = |name: &str| {
         name.rsplit_once(".n").is_some_and(|(fault, node)| {
             let action = fault.split_once('.').map(|(action, _resource)| action);
             node.parse::<u8>().is_ok()
-                && (matches!(fault, "power" | "slow") || matches!(action, Some("monitor" | "stop")))
+                && (matches!(fault, "power" | "cut" | "slow") || matches!(action, Some("monitor" | "stop")))
         })
     };
     let entries = fs::read_dir(dir.join(FAULT_MARKERS)).into_iter().flatten().flatten();

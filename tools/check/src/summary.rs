@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use rustix::fs::{Access, access};
 use uo2cb_process::{check_stdout, json_line, print_text, set_progress_line};
-use uo2cb_protocol::{BrokenRule, Checked};
+use uo2cb_protocol::Checked;
 use uo2cb_sys::error::CommandError;
 
-use crate::junit::format_junit;
+use crate::junit::{TestCase, format_junit};
 
 const INCONCLUSIVE_STATUS: u8 = 3;
 /// The error that the JUnit file contains until all runs have finished. It remains in the file if the check
@@ -21,8 +21,7 @@ const UNFINISHED: &str = "the check was terminated before it finished";
 #[derive(Default)]
 pub(crate) struct Summary {
     pub(crate) json: Checked,
-    /// The name, duration and first violation of each run.
-    pub(crate) tests: Vec<(String, Duration, Option<BrokenRule>)>,
+    pub(crate) tests: Vec<TestCase>,
     /// Console lines that precede the verdict.
     pub(crate) notes: String,
     /// The totals for the verdict line, for example `20 runs (215 faults, 3 min 2 s)`.
@@ -95,8 +94,8 @@ impl Reporter {
 
     /// Reports the result in all formats. `error` is the reason why the check stopped early.
     ///
-    /// A violation gives FAIL even after an error. Without a violation, any error gives INCONCLUSIVE, including an
-    /// error in writing the report.
+    /// A violation gives FAIL even after an error. Without a violation, an inconclusive run or any error gives
+    /// INCONCLUSIVE, including an error in writing the report.
     pub(crate) fn conclude(
         &self,
         mut summary: Summary,
@@ -117,18 +116,22 @@ impl Reporter {
         if let Some(usage) = error.take_if(|fail| fail.code != 1) {
             return Err(usage);
         }
-        summary.json.error = error.as_ref().map(|fail| fail.message.clone());
-        let (violations, totals) = (summary.json.broken.len(), &summary.totals);
+        let (violations, totals) =
+            (summary.tests.iter().filter(|test| !test.violations.is_empty()).count(), &summary.totals);
+        let doubts: Vec<_> = summary.tests.iter().filter_map(|test| test.doubt.as_ref()).collect();
+        let inconclusive =
+            doubts.first().map(|why| format!("no verdict in {} of {totals}: {why}", doubts.len()));
+        summary.json.error = error.as_ref().map(|fail| fail.message.clone()).or(inconclusive.clone());
         if self.json {
             print_text(&json_line(&summary.json));
-        } else if violations == 0 && !summary.tests.is_empty() {
+        } else if violations == 0 && !summary.tests.is_empty() && inconclusive.is_none() {
             let verdict = if error.is_none() { "PASS " } else { "stopped early:" };
             self.print(&format!("{verdict} no violations in {totals}\n"));
         }
         if let (None, Err(write_error)) = (&error, check_stdout()) {
             error = Some(self.update_junit(&summary, false).err().unwrap_or(write_error));
         }
-        match error {
+        match error.or(inconclusive.filter(|_| violations == 0).map(CommandError::new)) {
             None if violations == 0 => Ok(()),
             Some(fail) if violations == 0 => Err(CommandError {
                 code: INCONCLUSIVE_STATUS,

@@ -1,12 +1,13 @@
-//! Read-only queries on Pacemaker's CIB. Resolves cluster properties, and the settings that a resource
-//! inherits from its template, group, clone and the defaults.
+//! Locates elements and settings in Pacemaker's CIB, so that they can be quoted or edited.
+//!
+//! This module does not decide which of several settings applies, and evaluates no rule. Effective values come
+//! from Pacemaker; see [`crate::scheduler`].
 
-use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use roxmltree::{Document, Node, NodeId};
 
-/// Cluster properties that Pacemaker 3 renamed, as pairs of the old name (which all versions accept) and the
+/// Cluster properties that Pacemaker 3.0.2 renamed, as pairs of the old name (which all versions accept) and the
 /// new name.
 pub(crate) const RENAMED_PROPERTIES: [(&str, &str); 6] = [
     ("stonith-enabled", "fencing-enabled"),
@@ -34,12 +35,20 @@ pub(crate) struct Setting<'a> {
 
 impl Setting<'_> {
     pub(crate) fn is_true(self) -> bool {
-        ["true", "yes", "on", "1", "y"].iter().any(|word| self.value.eq_ignore_ascii_case(word))
+        is_true(self.value)
+    }
+
+    pub(crate) fn is_false(self) -> bool {
+        ["false", "no", "off", "0", "n"].iter().any(|word| self.is(word))
     }
 
     pub(crate) fn is(self, value: &str) -> bool {
         self.value.eq_ignore_ascii_case(value)
     }
+}
+
+pub(crate) fn is_true(value: &str) -> bool {
+    ["true", "yes", "on", "1", "y"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
 impl<'input> Cib<'input> {
@@ -74,47 +83,64 @@ impl<'input> Cib<'input> {
     }
 
     /// Returns the element that `node` refers to with `id-ref`, or `node` itself if it is not a reference.
-    fn resolve_ref<'a>(&'a self, node: Node<'a, 'a>) -> Node<'a, 'a> {
+    pub(crate) fn resolve_ref<'a>(&'a self, node: Node<'a, 'a>) -> Node<'a, 'a> {
         node.attribute("id-ref").and_then(|id| self.by_id(id)).unwrap_or(node)
     }
 
-    /// Looks up the nvpair called `name` in the attribute sets directly below `node`. `blocks` is the tag
-    /// name of the sets, such as `meta_attributes`. The set with the highest score takes precedence.
-    pub(crate) fn nvpair<'a>(
+    /// Returns every nvpair called `name` in the attribute sets directly below `node`. `sets` is the tag name
+    /// of the sets, such as `meta_attributes`.
+    pub(crate) fn nvpairs<'a>(
         &'a self,
         node: Node<'a, 'a>,
-        blocks: &'static str,
+        sets: &'static str,
         name: &str,
-    ) -> Option<Setting<'a>> {
-        let mut blocks: Vec<_> = children(node, blocks).map(|block| self.resolve_ref(block)).collect();
-        blocks.sort_by_key(|block| Reverse(block.attribute("score").map_or(0, parse_score)));
-        blocks.into_iter().flat_map(|block| children(block, "nvpair")).find_map(|pair| {
-            let node = self.resolve_ref(pair);
-            let name = pair.attribute("name").or(node.attribute("name")).filter(|found| *found == name)?;
-            Some(Setting { name, value: node.attribute("value")?, node, attribute: "value" })
-        })
+    ) -> Vec<Setting<'a>> {
+        let pairs = children(node, sets).flat_map(|set| children(self.resolve_ref(set), "nvpair"));
+        pairs.filter_map(|pair| self.setting(pair)).filter(|setting| setting.name == name).collect()
     }
 
-    /// Looks up a cluster property by its old name. If Pacemaker 3 renamed the property, the new name takes
-    /// precedence.
-    pub(crate) fn property(&self, name: &str) -> Option<Setting<'_>> {
-        let new = RENAMED_PROPERTIES.iter().find(|(old, _)| *old == name).map(|(_, new)| *new);
-        let config = self.section("crm_config")?;
-        new.into_iter().chain([name]).find_map(|name| self.nvpair(config, "cluster_property_set", name))
+    /// Returns the name and value of an nvpair, which may take either from the nvpair that it refers to.
+    pub(crate) fn setting<'a>(&'a self, pair: Node<'a, 'a>) -> Option<Setting<'a>> {
+        let node = self.resolve_ref(pair);
+        let name = pair.attribute("name").or(node.attribute("name"))?;
+        Some(Setting { name, value: node.attribute("value")?, node, attribute: "value" })
     }
 
-    pub(crate) fn property_value(&self, name: &str) -> Option<&str> {
-        self.property(name).map(|setting| setting.value)
+    /// Returns every nvpair called `name`, in any attribute set of the configuration.
+    pub(crate) fn all_nvpairs<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Setting<'a>> {
+        self.elements("nvpair").filter_map(|pair| self.setting(pair)).filter(move |pair| pair.name == name)
     }
 
-    pub(crate) fn fencing_enabled(&self) -> bool {
-        self.property("stonith-enabled").is_none_or(Setting::is_true)
+    /// Returns the nvpairs in `crm_config` that have exactly this name.
+    pub(crate) fn named_properties(&self, name: &str) -> Vec<Setting<'_>> {
+        let config = self.section("crm_config");
+        config.map(|config| self.nvpairs(config, "cluster_property_set", name)).unwrap_or_default()
     }
 
-    /// Returns the `stonith-watchdog-timeout` setting if it is enabled. With this setting, the cluster
-    /// assumes that a lost node is reset by its own watchdog.
-    pub(crate) fn watchdog_timeout(&self) -> Option<Setting<'_>> {
-        self.property("stonith-watchdog-timeout").filter(|time| !time.value.starts_with('0'))
+    /// Returns the settings of a cluster property, given its old name. If the CIB uses the property's new name
+    /// and the cluster's Pacemaker knows that name, returns those settings instead.
+    pub(crate) fn properties(&self, name: &str) -> Vec<Setting<'_>> {
+        let new = RENAMED_PROPERTIES.iter().find(|(old, _)| *old == name && self.knows_new_names());
+        let renamed = new.map(|(_, new)| self.named_properties(new)).filter(|all| !all.is_empty());
+        renamed.unwrap_or_else(|| self.named_properties(name))
+    }
+
+    /// Returns the first setting of a cluster property that satisfies `predicate`.
+    pub(crate) fn property(
+        &self,
+        name: &str,
+        predicate: impl Fn(Setting<'_>) -> bool,
+    ) -> Option<Setting<'_>> {
+        self.properties(name).into_iter().find(|setting| predicate(*setting))
+    }
+
+    /// Returns the version of the cluster's Pacemaker, if the CIB records it.
+    pub(crate) fn dc_version(&self) -> Option<[u32; 3]> {
+        parse_version(self.named_properties("dc-version").first()?.value)
+    }
+
+    pub(crate) fn knows_new_names(&self) -> bool {
+        self.dc_version().is_none_or(|version| version >= [3, 0, 2])
     }
 
     /// Returns the primitive, followed by its template if it has one.
@@ -131,55 +157,35 @@ impl<'input> Cib<'input> {
         self.agent(primitive, "class") == "stonith"
     }
 
-    pub(crate) fn parameter<'a>(&'a self, primitive: Node<'a, 'a>, name: &str) -> Option<Setting<'a>> {
-        let mut all = self.with_template(primitive).chain(collective_parents(primitive));
-        all.find_map(|one| self.nvpair(one, "instance_attributes", name))
-    }
-
-    /// Returns every setting of the meta attribute `name` that applies to a resource, in this order: on the
-    /// primitive, its template, its group and its clone. If there is none, returns the setting from the
-    /// resource defaults.
-    pub(crate) fn meta_settings<'a>(
+    /// Returns the settings that a resource may take the attribute `name` from: those of the primitive, its
+    /// template, its group, its clone and the resource defaults.
+    pub(crate) fn candidates<'a>(
         &'a self,
         primitive: Node<'a, 'a>,
+        sets: &'static str,
         name: &str,
-    ) -> impl Iterator<Item = Setting<'a>> {
-        let all = self.with_template(primitive).chain(collective_parents(primitive));
-        let mut own = all.filter_map(move |one| self.nvpair(one, "meta_attributes", name)).peekable();
-        let defaults = self.section("rsc_defaults").filter(|_| own.peek().is_none());
-        own.chain(defaults.and_then(|defaults| self.nvpair(defaults, "meta_attributes", name)))
+    ) -> Vec<Setting<'a>> {
+        let owners = self.with_template(primitive).chain(collective_parents(primitive));
+        owners.chain(self.section("rsc_defaults")).flat_map(|owner| self.nvpairs(owner, sets, name)).collect()
     }
 
-    pub(crate) fn meta<'a>(&'a self, primitive: Node<'a, 'a>, name: &str) -> Option<Setting<'a>> {
-        self.meta_settings(primitive, name).next()
+    /// Locates the setting from which a resource gets the parameter `name` with the effective `value`.
+    pub(crate) fn parameter<'a>(&'a self, resource: &str, name: &str, value: &str) -> Option<Setting<'a>> {
+        let all = self.candidates(self.by_id(resource)?, "instance_attributes", name);
+        all.into_iter().find(|setting| setting.value == value)
     }
 
-    pub(crate) fn is_promotable(&self, primitive: Node<'_, '_>) -> bool {
-        let promotable = self.meta(primitive, "promotable").is_some_and(Setting::is_true);
-        collective_parents(primitive)
-            .any(|one| one.has_tag_name("master") || promotable && one.has_tag_name("clone"))
-    }
-
-    /// Returns the `target-role=Stopped` setting that disables a resource, if any.
-    pub(crate) fn disabled_by<'a>(&'a self, primitive: Node<'a, 'a>) -> Option<Setting<'a>> {
-        self.meta_settings(primitive, "target-role").find(|role| role.is("stopped"))
-    }
-
-    /// Returns the `requires` setting that lets a resource start without waiting for fencing, if any.
-    pub(crate) fn starts_without_fencing<'a>(&'a self, primitive: Node<'a, 'a>) -> Option<Setting<'a>> {
-        self.meta(primitive, "requires").filter(|what| what.is("nothing") || what.is("quorum"))
-    }
-
-    /// Returns the `on-fail` setting of a resource's operation, falling back to the operation defaults.
-    pub(crate) fn on_fail<'a>(&'a self, primitive: Node<'a, 'a>, action: &str) -> Option<Setting<'a>> {
+    /// Returns the settings that a resource's stop operation may take `on-fail` from.
+    pub(crate) fn stop_on_fail<'a>(&'a self, primitive: Node<'a, 'a>) -> Vec<Setting<'a>> {
         let name = "on-fail";
         let lists = self.with_template(primitive).flat_map(|one| children(one, "operations"));
         let all = lists.flat_map(|list| children(self.resolve_ref(list), "op"));
-        let own = all.filter(|op| op.attribute("name") == Some(action)).find_map(|node| {
+        let owners = all.filter(|op| op.attribute("name") == Some("stop")).chain(self.section("op_defaults"));
+        let settings = |node: Node<'a, 'a>| {
             let direct = node.attribute(name).map(|value| Setting { name, value, node, attribute: name });
-            direct.or_else(|| self.nvpair(node, "meta_attributes", name))
-        });
-        own.or_else(|| self.nvpair(self.section("op_defaults")?, "meta_attributes", name))
+            direct.into_iter().chain(self.nvpairs(node, "meta_attributes", name))
+        };
+        owners.flat_map(settings).collect()
     }
 
     /// Returns the `node` elements of the CIB's nodes section.
@@ -203,6 +209,13 @@ pub(crate) fn referable_ids<'a>(primitive: Node<'a, 'a>) -> impl Iterator<Item =
         .chain(primitive.attribute("template"))
 }
 
+/// Returns the IDs of the resources, templates and tags that a constraint refers to.
+pub(crate) fn constrained_ids<'a>(constraint: Node<'a, 'a>) -> impl Iterator<Item = &'a str> {
+    let direct =
+        ["rsc", "with-rsc", "first", "then"].into_iter().filter_map(move |key| constraint.attribute(key));
+    direct.chain(constraint.descendants().filter(|one| one.has_tag_name("resource_ref")).map(id))
+}
+
 pub(crate) fn children<'a>(node: Node<'a, 'a>, name: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
     node.children().filter(move |child| child.has_tag_name(name))
 }
@@ -223,6 +236,12 @@ pub(crate) const INFINITY: i64 = 1_000_000;
 pub(crate) fn parse_score(text: &str) -> i64 {
     let number = text.to_uppercase().replace("INFINITY", "1000000").parse().unwrap_or(0_i64);
     number.clamp(-INFINITY, INFINITY)
+}
+
+/// Parses the start of a version such as `2.1.5-a3f44794f94`.
+pub(crate) fn parse_version(text: &str) -> Option<[u32; 3]> {
+    let mut numbers = text.split(|char: char| !char.is_ascii_digit()).map(|number| number.parse().ok());
+    Some([numbers.next()??, numbers.next()??, numbers.next()??])
 }
 
 /// Parses a duration such as `15`, `2.5`, `15s`, `1500ms`, `2min` or `PT1M30S` into seconds. Invalid text
@@ -256,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_specific_setting_takes_precedence() {
+    fn candidates_include_references_templates_parents_and_defaults() {
         let text = "<cib><configuration>
             <crm_config><cluster_property_set id='c'><nvpair name='fencing-enabled' value='No'/></cluster_property_set></crm_config>
             <resources>
@@ -277,25 +296,21 @@ mod tests {
           </configuration><status><primitive id='gone'/></status></cib>";
         let cib = Cib::parse(text).unwrap();
         let [a, b, d] = ["a", "b", "d"].map(|id| cib.by_id(id).unwrap());
-        let found =
-            |setting: Option<Setting<'_>>| setting.map(|one| format!("{}:{}", one.value, line(one.node)));
-        assert!(
-            cib.is_fence_device(a)
-                && !cib.is_fence_device(b)
-                && !cib.fencing_enabled()
-                && cib.elements("primitive").count() == 3
-        );
-        for (setting, expected) in [
-            (cib.parameter(a, "delay"), Some("5:5")),
-            (cib.parameter(b, "delay"), Some("5:5")),
-            (cib.parameter(d, "wait"), Some("5:5")),
-            (cib.parameter(d, "delay"), None),
-            (cib.meta(a, "requires"), Some("fencing:16")),
-            (cib.meta(b, "requires"), Some("quorum:11")),
-            (cib.on_fail(a, "stop"), Some("block:6")),
-            (cib.on_fail(b, "stop"), Some("ignore:17")),
+        assert!(cib.is_fence_device(a) && !cib.is_fence_device(b) && cib.elements("primitive").count() == 3);
+        for (settings, expected) in [
+            (cib.properties("stonith-enabled"), "No:2"),
+            (cib.candidates(a, "instance_attributes", "delay"), "5:5"),
+            (cib.candidates(b, "instance_attributes", "delay"), "5:5"),
+            (cib.candidates(d, "instance_attributes", "wait"), "5:5"),
+            (cib.candidates(d, "instance_attributes", "delay"), ""),
+            (cib.candidates(a, "meta_attributes", "requires"), "fencing:16"),
+            (cib.candidates(b, "meta_attributes", "requires"), "nothing:10 quorum:11 fencing:16"),
+            (cib.stop_on_fail(a), "block:6 ignore:17"),
+            (cib.stop_on_fail(b), "ignore:17"),
         ] {
-            assert_eq!(found(setting).as_deref(), expected);
+            let found: Vec<_> =
+                settings.iter().map(|one| format!("{}:{}", one.value, line(one.node))).collect();
+            assert_eq!(found.join(" "), expected);
         }
     }
 

@@ -1,72 +1,43 @@
-//! Models fence devices: their target nodes, their delays, and the outcome of a fencing race between two
-//! nodes.
+//! Models the cluster's fence devices: the nodes that each can fence, its delays, and the machines that it
+//! cannot tell apart.
 
-use roxmltree::Node;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::cib::{Cib, Setting, id, parse_score, parse_seconds};
-use super::corosync_conf::Section;
+use super::cib::{Cib, is_true, parse_score, parse_seconds};
+use super::fence_agents::{FenceAgent, FenceKind};
+use super::scheduler::Parameters;
 
-/// Seconds from a fence request to power-off. If the target sends its own request within this window, both
-/// nodes are fenced.
-const POWER_OFF_SECS: f64 = 2.0;
-/// A difference between two nodes' fencing delays, in seconds, that is large enough to avoid a fencing race.
-pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
+/// The parameters in which cluster-glue plugins list their targets.
+const PLUGIN_HOST_LISTS: [&str; 4] = ["hostlist", "hostname", "HOSTLIST", "nodename"];
 
-/// The simulated behavior of a fence device when it is asked to fence a node.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FenceBehavior {
-    PowerOff,
-    /// The device waits for a crash dump (kdump) that never starts, so it fails.
-    Fail,
-    /// The device is a heuristic that only decides whether the next device is used. It always succeeds.
-    Succeed,
-    /// The device is Pacemaker's own `fence_watchdog`, which lists the nodes that have a watchdog.
-    Watchdog,
+/// A fence device with its effective parameters.
+#[derive(Clone, Debug, Default)]
+pub struct FenceDevice {
+    /// The ID of the primitive.
+    pub name: String,
+    pub(crate) agent: FenceAgent,
+    /// The device's parameters on each node. Rules can make them differ.
+    pub(crate) parameters: Vec<Parameters>,
+    /// The nodes that may use the device.
+    pub(crate) allowed_on: BTreeSet<usize>,
+    /// The nodes for which Pacemaker may choose this device.
+    pub(crate) targets: BTreeMap<usize, Target>,
 }
 
-pub(crate) fn fence_behavior(cib: &Cib<'_>, device: Node<'_, '_>) -> FenceBehavior {
-    match cib.agent(device, "type") {
-        "fence_kdump" | "external/kdumpcheck" => FenceBehavior::Fail,
-        "fence_watchdog" => FenceBehavior::Watchdog,
-        agent if agent.starts_with("fence_heuristics") => FenceBehavior::Succeed,
-        _ => FenceBehavior::PowerOff,
-    }
-}
-
-/// Returns the parameter that lists a device's target nodes. Legacy (Linux-HA) agents may use `hostname` or
-/// `hostlist` instead of Pacemaker's parameters.
-pub(crate) fn host_list<'a>(cib: &'a Cib<'_>, device: Node<'a, 'a>) -> Option<Setting<'a>> {
-    let is_legacy = !cib.agent(device, "type").starts_with("fence_");
-    let legacy_names = ["hostname", "hostlist"].into_iter().filter(|_| is_legacy);
-    ["pcmk_host_list", "pcmk_host_map"]
-        .into_iter()
-        .chain(legacy_names)
-        .find_map(|name| cib.parameter(device, name))
-}
-
-/// Looks up `node` in a list such as `a b` or `a:1;b:2`. Returns the node's mapped value, which is empty in a
-/// plain list.
-pub(crate) fn list_entry<'a>(list: &'a str, node: &str) -> Option<&'a str> {
-    let all = list.split([' ', '\t', ',', ';']).map(|one| one.split_once([':', '=']).unwrap_or((one, "")));
-    all.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(node)).map(|(_, value)| value)
-}
-
-/// Returns the fence devices that can power off `node`, ordered by fencing level.
-pub(crate) fn devices_for<'a>(cib: &'a Cib<'_>, node: &str) -> Vec<Node<'a, 'a>> {
-    let can_fence = |device: &Node<'_, '_>| {
-        let listed = host_list(cib, *device).is_none_or(|list| list_entry(list.value, node).is_some());
-        cib.is_fence_device(*device) && fence_behavior(cib, *device) == FenceBehavior::PowerOff && listed
-    };
-    let levels =
-        cib.elements("fencing-level").filter(|level| level.attribute("target").is_none_or(|one| one == node));
-    let levels: Vec<_> =
-        levels.filter_map(|level| level.attribute("index").zip(level.attribute("devices"))).collect();
-    let mut all: Vec<_> = cib.elements("primitive").filter(can_fence).collect();
-    all.sort_by_cached_key(|device| {
-        let device_levels = levels.iter().filter(|(_, devices)| list_entry(devices, id(*device)).is_some());
-        device_levels.map(|(index, _)| parse_score(index)).min().unwrap_or(i64::MAX)
-    });
-    all
+/// How a device is used for one node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Target {
+    /// The lowest fencing level that contains the device, if any.
+    pub(crate) level: Option<i64>,
+    /// Whether only levels with a pattern or an attribute, which may not match the node, contain the device.
+    is_uncertain: bool,
+    pub(crate) delay: Delay,
+    /// Identifiers of the outlets or machines that the device switches for this node.
+    outlets: BTreeSet<String>,
+    /// The other nodes for which one of these outlets is switched too.
+    pub(crate) confused_with: BTreeSet<usize>,
+    /// Whether `confused_with` might be incomplete.
+    pub(crate) may_be_confused: bool,
 }
 
 /// The delay before a node is fenced, in seconds. It consists of a fixed part and a random part of at most
@@ -77,132 +48,249 @@ pub(crate) struct Delay {
     pub(crate) random: f64,
 }
 
-impl Delay {
-    pub(crate) fn for_target(cib: &Cib<'_>, device: Node<'_, '_>, node: &str) -> Self {
-        let param = |name| cib.parameter(device, name).map_or("", |setting| setting.value);
-        let base = param("pcmk_delay_base");
-        let base =
-            parse_seconds(if base.contains(':') { list_entry(base, node).unwrap_or_default() } else { base });
-        // `pcmk_delay_max` also caps `pcmk_delay_base`.
-        let max = Some(parse_seconds(param("pcmk_delay_max"))).filter(|max| *max > 0.0).unwrap_or(base);
-        Self { fixed: base.min(max) + parse_seconds(param("delay")), random: (max - base).max(0.0) }
-    }
-}
-
-/// A possible fencing race: two nodes that both keep running after a partition, and can each fence the other.
-#[derive(Clone, Copy, Debug)]
-pub struct FencingRace {
-    pub(crate) delays: [Delay; 2],
-    /// The `priority-fencing-delay` in seconds. Pacemaker waits this much longer before fencing the node
-    /// whose resources have the higher total priority.
-    priority_delay: f64,
-}
-
-/// Precomputed values for the random fencing delays, which make a scenario reproducible.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct DelaySample {
-    /// The random part of each node's delay, in seconds.
-    pub seconds: [f64; 2],
-    /// The probability, in percent, that both nodes are fenced.
-    pub percent: f64,
-}
-
-impl FencingRace {
-    pub(crate) fn new(cib: &Cib<'_>, conf: &Section, nodes: &[String]) -> Option<Self> {
-        let [one, other] = nodes else { return None };
-        let ignores_quorum = cib.property("no-quorum-policy").is_some_and(|policy| policy.is("ignore"));
-        let one_vote_is_quorum =
-            conf.value("quorum two_node") == Some("1") || conf.value("quorum expected_votes") == Some("1");
-        let both_continue =
-            ignores_quorum || one_vote_is_quorum && conf.value("quorum device model").is_none();
-        let delay = |node| Some(Delay::for_target(cib, *devices_for(cib, node).first()?, node));
-        let (delays, priority) = ([delay(one)?, delay(other)?], cib.property_value("priority-fencing-delay"));
-        both_continue.then_some(Self { delays, priority_delay: priority.map_or(0.0, parse_seconds) })
-    }
-
-    /// Chooses values for the random delays that produce the more likely outcome of the race. Returns `None`
-    /// if neither delay is random. `priorities` holds the total priority of the resources on each node.
-    pub fn sample_delays(&self, priorities: [i64; 2]) -> Option<DelaySample> {
-        let [one, other] = self.delays;
-        if one.random + other.random == 0.0 {
-            return None;
+/// Splits a list such as `a b` or `a:1,2;b:3` into names and their values. The values are empty in a plain list.
+fn entries(list: &str) -> Vec<(&str, Vec<&str>)> {
+    let mut all = Vec::<(&str, Vec<&str>)>::new();
+    for word in list.split([' ', '\t', '\n', ';']) {
+        let mut has_value = false;
+        for part in word.split(',').filter(|part| !part.is_empty()) {
+            match (part.split_once([':', '=']), all.last_mut().filter(|_| has_value)) {
+                (None, Some((_, values))) => values.push(part),
+                (None, None) => all.push((part, Vec::new())),
+                (Some((name, value)), _) => {
+                    all.push((name, vec![value]));
+                    has_value = true;
+                }
+            }
         }
-        // The outcome depends only on the difference between the two nodes' delays. `lead` is the fixed part
-        // of that difference.
-        let lead =
-            one.fixed - other.fixed + self.priority_delay * (priorities[0] - priorities[1]).signum() as f64;
-        let (min_lead, max_lead) = (lead - other.random, lead + one.random);
-        // The random delays are uniformly distributed. Divide each into 100 steps and evaluate all pairs.
-        let steps = |delay: Delay| (0..100).map(move |step| delay.random * (f64::from(step) + 0.5) / 100.0);
-        let leads = steps(one).flat_map(|own| steps(other).map(move |others| lead + own - others));
-        let percent = leads.filter(|lead| lead.abs() < POWER_OFF_SECS).count() as f64 / 100.0;
-        let wanted = if percent >= 50.0 {
-            0.0
-        } else {
-            SAFE_DELAY_GAP_SECS.max(lead.abs()).copysign(min_lead + max_lead)
-        };
-        let offset = wanted.clamp(min_lead, max_lead) - lead;
-        Some(DelaySample { seconds: [offset.max(0.0), (-offset).max(0.0)], percent })
     }
+    all
+}
+
+/// Looks up `node` in a list, and returns its values.
+pub(crate) fn list_entry<'a>(list: &'a str, node: &str) -> Option<Vec<&'a str>> {
+    entries(list).into_iter().find(|(name, _)| name.eq_ignore_ascii_case(node)).map(|(_, values)| values)
+}
+
+impl FenceDevice {
+    /// Returns a parameter's value on a node, or an empty string.
+    pub(crate) fn parameter(&self, node: usize, name: &str) -> &str {
+        self.parameters.get(node).and_then(|all| all.get(name)).map_or("", String::as_str)
+    }
+
+    fn first_parameter(&self, node: usize, names: &[&str]) -> Option<&str> {
+        names.iter().map(|name| self.parameter(node, name)).find(|value| !value.is_empty())
+    }
+
+    /// The kind of the device. Some parameters change what an agent does.
+    pub(crate) fn kind(&self) -> FenceKind {
+        let cuts_network =
+            self.first_parameter(0, &["network-fencing", "network_fencing"]).is_some_and(is_true);
+        if cuts_network { FenceKind::Unknown } else { self.agent.kind }
+    }
+
+    /// Whether a successful action keeps the target away from the shared data.
+    pub(crate) fn can_fence(&self) -> bool {
+        use FenceKind::{Bmc, Fabric, Ports, Reservation, SbdDisk, Unknown};
+        matches!(self.kind(), Bmc | Ports | SbdDisk | Fabric | Reservation | Unknown)
+    }
+
+    pub(crate) fn has_random_delay(&self) -> bool {
+        self.targets.values().any(|target| target.delay.random > 0.0)
+    }
+
+    /// The names that the agent prints for its `list` action on the node `on`. A device with ports is assumed
+    /// to know each node by its name or by its entry in `pcmk_host_map`.
+    pub(crate) fn listed_names<'a>(&'a self, on: usize, nodes: &'a [String]) -> Vec<&'a str> {
+        match self.first_parameter(on, &PLUGIN_HOST_LISTS).filter(|_| self.agent.is_plugin()) {
+            Some(list) => entries(list).into_iter().map(|(name, _)| name).collect(),
+            None if self.agent.actions().contains("list") => {
+                nodes.iter().flat_map(|node| self.ports(on, node)).collect()
+            }
+            None => Vec::new(),
+        }
+    }
+
+    /// The names under which Pacemaker passes `node` to the agent.
+    fn ports<'a>(&'a self, on: usize, node: &'a str) -> Vec<&'a str> {
+        let mapped = list_entry(self.parameter(on, "pcmk_host_map"), node);
+        mapped.filter(|ports| !ports.is_empty()).unwrap_or_else(|| vec![node])
+    }
+
+    /// Whether the fencer on the node `on` considers the device able to fence `node`. See `pcmk_host_check` in
+    /// pacemaker-fenced(7).
+    pub(crate) fn is_eligible(&self, on: usize, node: &str, nodes: &[String]) -> bool {
+        let lists = ["pcmk_host_list", "pcmk_host_map"];
+        let check = match self.parameter(on, "pcmk_host_check") {
+            "" if self.first_parameter(on, &lists).is_some() => "static-list",
+            "" if self.agent.actions().contains("list") => "dynamic-list",
+            check => check,
+        };
+        match check {
+            "static-list" => lists.iter().any(|list| list_entry(self.parameter(on, list), node).is_some()),
+            "dynamic-list" => {
+                let listed = self.listed_names(on, nodes);
+                self.ports(on, node)
+                    .iter()
+                    .all(|port| listed.iter().any(|name| name.eq_ignore_ascii_case(port)))
+            }
+            _ => true,
+        }
+    }
+
+    fn delay(&self, on: usize, node: &str) -> Delay {
+        let base = self.parameter(on, "pcmk_delay_base");
+        let own = || list_entry(base, node).and_then(|values| values.first().copied()).unwrap_or_default();
+        let base = parse_seconds(if base.contains(':') { own() } else { base });
+        // `pcmk_delay_max` also caps `pcmk_delay_base`.
+        let max = Some(parse_seconds(self.parameter(on, "pcmk_delay_max")))
+            .filter(|max| *max > 0.0)
+            .unwrap_or(base);
+        let agent = self.agent.parse_delay(self.parameter(on, "delay")).unwrap_or(0);
+        Delay { fixed: base.min(max) + f64::from(agent), random: (max - base).max(0.0) }
+    }
+
+    /// Identifies what the device switches when the node `on` asks it to fence `node`. Two devices with the same
+    /// address are the same hardware.
+    fn outlets(&self, on: usize, node: &str) -> Vec<String> {
+        let address = self.first_parameter(on, &["ip", "ipaddr"]);
+        let fixed = self
+            .first_parameter(on, &["plug", "port"])
+            .filter(|port| *port != "dynamic" && !self.agent.is_plugin());
+        let is_mapped = list_entry(self.parameter(on, "pcmk_host_map"), node).is_some();
+        let ports = match (self.kind(), fixed) {
+            _ if !self.can_fence() => Vec::new(),
+            (_, Some(fixed)) => fixed.split(',').collect(),
+            // Without an address of its own, a BMC agent uses the port as the address.
+            (FenceKind::Bmc, None) if address.is_some() || !is_mapped => vec![""],
+            (_, None) => self.ports(on, node),
+        };
+        let details =
+            ["ipport", "target", "systems_uri", "switch"].map(|name| self.parameter(on, name)).join(" ");
+        let hardware =
+            address.map_or_else(|| format!("device {}", self.name), |ip| format!("address {ip} {details}"));
+        ports.into_iter().map(|port| format!("{hardware} {port}")).collect()
+    }
+}
+
+/// Fills in the `targets` of each device.
+pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: &[String]) {
+    for (index, node) in nodes.iter().enumerate() {
+        let levels = cib.elements("fencing-level");
+        let levels: Vec<_> = levels
+            .filter(|level| level.attribute("target").is_none_or(|one| one.eq_ignore_ascii_case(node)))
+            .collect();
+        for device in devices.iter_mut() {
+            let own = || {
+                levels.iter().filter(|level| {
+                    list_entry(level.attribute("devices").unwrap_or_default(), &device.name).is_some()
+                })
+            };
+            let level = own().filter_map(|level| level.attribute("index")).map(parse_score).min();
+            if level.is_none() && levels.iter().any(|level| level.has_attribute("target")) {
+                continue;
+            }
+            let peers = device.allowed_on.iter().copied().filter(|on| *on != index);
+            let users: Vec<_> = peers.filter(|on| device.is_eligible(*on, node, nodes)).collect();
+            let Some(first) = users.first() else { continue };
+            let target = Target {
+                level,
+                is_uncertain: !levels.is_empty() && !own().any(|level| level.has_attribute("target")),
+                delay: device.delay(*first, node),
+                outlets: users.iter().flat_map(|on| device.outlets(*on, node)).collect(),
+                ..Target::default()
+            };
+            device.targets.insert(index, target);
+        }
+    }
+    let all: Vec<_> = devices.iter().flat_map(|device| device.targets.clone()).collect();
+    for (node, target) in devices.iter_mut().flat_map(|device| &mut device.targets) {
+        for (other, rival) in all.iter().filter(|(other, _)| other != node) {
+            match !target.outlets.is_disjoint(&rival.outlets) {
+                true if target.is_uncertain || rival.is_uncertain => target.may_be_confused = true,
+                true => drop(target.confused_with.insert(*other)),
+                false => {}
+            }
+        }
+    }
+}
+
+/// Returns the devices with which other nodes can fence `node`, ordered by fencing level.
+pub(crate) fn devices_for(devices: &[FenceDevice], node: usize) -> Vec<&FenceDevice> {
+    let mut all: Vec<_> =
+        devices.iter().filter(|device| device.can_fence() && device.targets.contains_key(&node)).collect();
+    all.sort_by_key(|device| device.targets[&node].level.unwrap_or(i64::MAX));
+    all
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{CONF, build_model, cib_with, files, nvpairs};
+    use super::super::fixtures::device;
+    use super::*;
+
+    /// For each device, lists its targets. A target that the device confuses with another node is followed by `!`,
+    /// or by `?` if that is uncertain.
+    fn targets(mut devices: Vec<FenceDevice>, levels: &str) -> Vec<String> {
+        let nodes = ["a", "b", "c"].map(String::from);
+        let cib = format!("<cib><configuration>{levels}</configuration></cib>");
+        devices.iter_mut().for_each(|device| device.targets.clear());
+        assign_targets(&mut devices, &Cib::parse(&cib).unwrap(), &nodes);
+        let describe = |(node, target): (&usize, &Target)| {
+            let mark = if !target.confused_with.is_empty() {
+                "!"
+            } else if target.may_be_confused {
+                "?"
+            } else {
+                ""
+            };
+            format!("{}{mark}", nodes[*node])
+        };
+        devices.iter().map(|device| device.targets.iter().map(describe).collect()).collect()
+    }
 
     #[test]
-    fn sampled_delays_produce_the_more_likely_outcome() {
-        for (nord, sued, option, priorities, expected) in [
-            ("", "", "", [0, 0], None),
-            ("pcmk_delay_base=20 pcmk_delay_max=15", "", "", [0, 0], None),
-            // The expected percentages of the next three cases are 1 - (1 - 2/15)², 2/15, and 1 - (1 - 2/3)².
-            ("pcmk_delay_max=15", "pcmk_delay_max=15s", "", [0, 0], Some(([10, 0], 25))),
-            ("", "pcmk_delay_max=15", "", [0, 0], Some(([0, 10], 13))),
-            ("pcmk_delay_max=3", "pcmk_delay_max=3", "", [0, 0], Some(([0, 0], 89))),
-            ("delay=1", "pcmk_delay_max=3", "", [0, 0], Some(([0, 1], 100))),
-            ("pcmk_delay_max=15 delay=20", "pcmk_delay_max=15", "", [0, 0], Some(([0, 0], 0))),
-            (
-                "pcmk_delay_max=15",
-                "pcmk_delay_max=15",
-                "priority-fencing-delay=30",
-                [1, 5],
-                Some(([0, 0], 0)),
-            ),
-            (
-                "pcmk_delay_max=15",
-                "pcmk_delay_max=15",
-                "priority-fencing-delay=30",
-                [1, 1],
-                Some(([10, 0], 25)),
-            ),
+    fn a_device_must_switch_a_different_outlet_for_each_target() {
+        for (agent, parameters, expected) in [
+            ("fence_ipmilan", "ip=x pcmk_host_list=a", "a"),
+            ("fence_ipmilan", "ip=x", "a!b!c!"),
+            ("fence_ipmilan", "ip=x pcmk_host_list=a,b", "a!b!"),
+            ("fence_ipmilan", "ip=x pcmk_host_map=a:1;b:2", "a!b!"),
+            ("fence_ipmilan", "pcmk_host_map=a:bmc-a;b:bmc-b", "ab"),
+            ("fence_ipmilan", "ip=x pcmk_host_check=dynamic-list", ""),
+            ("external/ipmi", "hostname=B ipaddr=x", "b"),
+            ("external/vcenter", "HOSTLIST=a=vm1;c=vm3", "ac"),
+            ("fence_apc", "pcmk_host_map=a:1,4;b:2,4;c:3", "a!b!c"),
+            ("fence_apc", "plug=3 pcmk_host_list=a,b", "a!b!"),
+            ("fence_virsh", "pcmk_host_list=vm-a,c pcmk_host_map=a:vm-a", "ac"),
+            ("fence_virsh", "pcmk_host_check=dynamic-list pcmk_host_map=a:vm-a", "abc"),
+            ("fence_scsi", "", "abc"),
+            ("fence_kdump", "", "abc"),
         ] {
-            let [nord, sued, option] = [nord, sued, option].map(|settings| nvpairs("", settings));
-            let cib = cib_with(&[
-                ("power-nord-attributes", &nord),
-                ("power-sued-attributes", &sued),
-                ("options", &option),
-            ]);
-            let draw = build_model(&files(CONF, &cib)).race.unwrap().sample_delays(priorities);
-            let draw = draw.map(|draw| (draw.seconds.map(|time| time as u32), draw.percent.round() as u32));
-            assert_eq!(draw, expected, "{nord} {sued} {option}");
+            assert_eq!(targets(vec![device("d", agent, parameters)], ""), [expected], "{agent} {parameters}");
         }
     }
 
     #[test]
-    fn race_requires_that_both_nodes_can_fence() {
-        let races = |conf: &str, cib: &str| build_model(&files(conf, cib)).race.is_some();
-        let (alone, ignores) = (
-            CONF.replace("two_node: 1", ""),
-            cib_with(&[("options", &nvpairs("", "no-quorum-policy=ignore"))]),
-        );
-        assert!(!races(&alone, &cib_with(&[])) && races(&alone, &ignores));
-        let dumps = cib_with(&[]).replace("fence_ipmilan", "fence_kdump");
-        assert!(!races(CONF, &dumps));
-        assert_eq!(build_model(&files(CONF, &dumps)).unfenceable, [0]);
-        assert!(races(
-            CONF,
-            &cib_with(&[])
-                .replace("\"pcmk_host_list\" value=\"nord\"", "\"pcmk_host_map\" value=\"x:1,2 NORD:3\"")
-        ));
+    fn devices_with_the_same_address_are_the_same_bmc() {
+        let pair = |second| {
+            vec![device("d", "fence_ipmilan", "ip=x pcmk_host_list=a"), device("e", "fence_ipmilan", second)]
+        };
+        assert_eq!(targets(pair("ip=x pcmk_host_list=b"), ""), ["a!", "b!"]);
+        assert_eq!(targets(pair("ip=x ipport=624 pcmk_host_list=b"), ""), ["a", "b"]);
+    }
+
+    #[test]
+    fn fencing_levels_and_bans_can_replace_a_host_list() {
+        let bmcs = || ["d", "e", "f"].map(|name| device(name, "fence_ipmilan", "")).to_vec();
+        let levels = |key: &str| {
+            let level =
+                |(node, device)| format!("<fencing-level index='1' {key}='{node}' devices='{device}'/>");
+            [("a", "d"), ("b", "e"), ("c", "f")].map(level).concat()
+        };
+        assert_eq!(targets(bmcs(), &levels("target")), ["a", "b", "c"]);
+        assert_eq!(targets(bmcs(), &levels("target-pattern")), ["a?b?c?"; 3]);
+        let only_on_b =
+            FenceDevice { allowed_on: [1].into(), ..device("d", "fence_ipmilan", "pcmk_host_list=a,b") };
+        assert_eq!(targets(vec![only_on_b], ""), ["a"]);
     }
 }

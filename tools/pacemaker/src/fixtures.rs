@@ -2,9 +2,17 @@
 //! each node.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::cib::Cib;
+use super::fence_agents::FenceAgent;
+use super::fencing::{FenceDevice, assign_targets};
 use super::input::ClusterFiles;
+use super::lab_corosync::LabCorosyncConf;
 use super::model::ClusterModel;
+use super::portable_cib::PortableCib;
+use super::scheduler::Parameters;
+use super::tools::Tools;
 
 pub(crate) const CIB: &str = include_str!("../../examples/cib.xml");
 pub(crate) const CONF: &str = include_str!("../../examples/corosync.conf");
@@ -13,8 +21,40 @@ pub(crate) fn files(conf: &str, cib: &str) -> ClusterFiles {
     ClusterFiles::from_text(Path::new("corosync.conf"), conf, Path::new("cib.xml"), cib).unwrap()
 }
 
-pub(crate) fn build_model(files: &ClusterFiles) -> ClusterModel {
-    ClusterModel::new(files, Path::new("/nowhere")).unwrap()
+/// Builds a model with the help of the host's Pacemaker.
+pub(crate) fn build_model(conf: &str, cib: &str) -> ClusterModel {
+    ClusterModel::new(&files(conf, cib), &Tools::default()).unwrap()
+}
+
+/// Converts a CIB for an installation that has no schemas.
+pub(crate) fn portable(cib: &str) -> PortableCib {
+    let files = files(CONF, cib);
+    let cib = files.parse().unwrap();
+    let network = LabCorosyncConf::new(&files, &cib, &mut Vec::new()).unwrap();
+    PortableCib::new(&files, &cib, &network, &Tools { root: Some("/nowhere".into()) })
+}
+
+/// Returns the XML of an OCF resource.
+pub(crate) fn primitive(id: &str, agent: &str, inner: &str) -> String {
+    format!("<primitive id='{id}' class='ocf' provider='heartbeat' type='{agent}'>{inner}</primitive>")
+}
+
+/// Parses settings such as `a=1 b=2`.
+pub(crate) fn parameters(settings: &str) -> Parameters {
+    settings
+        .split(' ')
+        .filter_map(|one| one.split_once('='))
+        .map(|(name, value)| (name.into(), value.into()))
+        .collect()
+}
+
+/// Returns a fence device that all nodes of a cluster with the nodes a, b and c may use.
+pub(crate) fn device(name: &str, agent: &str, settings: &str) -> FenceDevice {
+    let (name, agent, parameters) = (name.into(), FenceAgent::new(agent), vec![parameters(settings); 3]);
+    let mut devices =
+        [FenceDevice { name, agent, parameters, allowed_on: (0..3).collect(), ..FenceDevice::default() }];
+    assign_targets(&mut devices, &Cib::parse("<cib/>").unwrap(), &["a", "b", "c"].map(String::from));
+    devices[0].clone()
 }
 
 /// Returns the example CIB with XML fragments inserted. Each pair is a parent element and the fragment to
@@ -22,7 +62,10 @@ pub(crate) fn build_model(files: &ClusterFiles) -> ClusterModel {
 /// given by ID, the fragment becomes its first child.
 pub(crate) fn cib_with(more: &[(&str, &str)]) -> String {
     more.iter().fold(
-        CIB.replace("<nodes/>", "<nodes></nodes>").replace("<constraints/>", "<constraints></constraints>"),
+        CIB.replace("<status/>", "")
+            .replace("pacemaker-3.0", "pacemaker-3.5")
+            .replace("<nodes/>", "<nodes></nodes>")
+            .replace("<constraints/>", "<constraints></constraints>"),
         |mut cib, (parent, more)| {
             let first = cib.find(&format!("id=\"{parent}\"")).map(|at| at + cib[at..].find('>').unwrap() + 1);
             cib.insert_str(cib.find(&format!("</{parent}>")).or(first).unwrap(), more);
@@ -34,11 +77,14 @@ pub(crate) fn cib_with(more: &[(&str, &str)]) -> String {
 /// Converts settings such as `a=1 b=2` to `nvpair` elements. `block` is a space-separated list of the
 /// elements to wrap them in, outermost first.
 pub(crate) fn nvpairs(block: &str, settings: &str) -> String {
-    let pair = |(name, value)| format!("<nvpair name=\"{name}\" value=\"{value}\"/>");
+    static IDS: AtomicUsize = AtomicUsize::new(0);
+    let id = || format!("id{}", IDS.fetch_add(1, Ordering::Relaxed));
+    let pair = |(name, value)| format!("<nvpair id=\"{}\" name=\"{name}\" value=\"{value}\"/>", id());
     let pairs: String = settings.split(' ').filter_map(|one| one.split_once('=')).map(pair).collect();
-    block
-        .split(' ')
-        .filter(|name| !name.is_empty())
-        .rev()
-        .fold(pairs, |inner, name| format!("<{name}>{inner}</{name}>"))
+    block.split(' ').filter(|name| !name.is_empty()).rev().fold(pairs, |inner, name| {
+        match name.ends_with("_defaults") {
+            true => format!("<{name}>{inner}</{name}>"),
+            false => format!("<{name} id=\"{}\">{inner}</{name}>", id()),
+        }
+    })
 }

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use roxmltree::Node;
 use uo2cb_sys::encoding;
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{as_operand, escape_path, shell_quote};
 
-use super::cib::{Cib, Setting, line};
+use super::cib::{Cib, Setting, id, line};
 use super::corosync_conf::Section;
-use super::error::ConfigError;
+use super::tools::Tools;
 use super::xml_edit::newlines_only;
 
 /// The path of corosync.conf on a cluster node.
@@ -20,17 +21,22 @@ pub const COROSYNC_CONF_PATH: &str = "/etc/corosync/corosync.conf";
 pub const CIB_PATH: &str = "/var/lib/pacemaker/cib/cib.xml";
 /// The maximum size of an input file, in MiB.
 const MAX_FILE_MIB: u64 = 16;
-/// The maximum number of primitives, including fence devices.
-const MAX_RESOURCES: usize = 1_000;
+/// The maximum number of primitives other than fence devices, and the maximum number of fence devices.
+const MAX_RESOURCES: usize = 500;
+const MAX_FENCE_DEVICES: usize = 100;
+/// The words with which the statements of `crm configure show` usually begin.
+const CRMSH_KEYWORDS: [&str; 7] = ["node", "primitive", "property", "group", "clone", "ms", "rsc_defaults"];
 /// The hint that tells the user how to export the CIB from a cluster.
 const EXPORT_HINT: &str =
     "export the CIB on a cluster node with `pcs cluster cib`, `crm configure show xml` or `cibadmin -Q`";
 
 /// A cluster's CIB and corosync.conf, either as the user supplied them or with a suggested fix applied.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ClusterFiles {
     pub(crate) conf: Section,
     pub(crate) cib: String,
+    /// The user's text, if crmsh has converted it to `cib`.
+    crmsh_text: Option<String>,
     /// The path of corosync.conf, for messages that point to a setting.
     pub(crate) conf_path: PathBuf,
     /// The path of the CIB, for error messages.
@@ -38,10 +44,27 @@ pub struct ClusterFiles {
 }
 
 impl ClusterFiles {
-    /// Reads and parses both files. Fails if the CIB uses a feature that the check does not support.
-    pub fn read(corosync: &Path, cib: &Path) -> Result<Self, ConfigError> {
-        let text = read_text(cib)?;
-        Self::from_text(corosync, &read_text(corosync)?, cib, &text)
+    /// Reads and parses both files. Converts the output of `crm configure show` if crmsh is installed.
+    pub fn read(corosync: &Path, cib: &Path, tools: &Tools) -> Result<Self, CommandError> {
+        let (text, conf) = (read_text(cib)?, read_text(corosync)?);
+        let is_statement =
+            |line: &str| line.split_once(' ').is_some_and(|(word, _)| CRMSH_KEYWORDS.contains(&word));
+        let first = text.lines().position(is_statement).filter(|_| extract_cib(&text, cib).is_err());
+        let Some(first) = first.filter(|_| tools.is_installed("crm")) else {
+            return Self::from_text(corosync, &conf, cib, &text);
+        };
+        // Text copied from a terminal may have shell prompts before and after the statements.
+        let is_prompt = |line: &str| {
+            !line.starts_with('#') && line.trim_end().ends_with(['#', '$']) && !line.contains('=')
+        };
+        let statements: Vec<_> = text.lines().skip(first).filter(|line| !is_prompt(line)).collect();
+        let xml = tools.convert_crmsh(&(statements.join("\n") + "\n"), cib)?;
+        Ok(Self { crmsh_text: Some(text), ..Self::from_text(corosync, &conf, cib, &xml)? })
+    }
+
+    /// Returns a copy with another CIB.
+    pub(crate) fn with_cib(&self, cib: String) -> Self {
+        Self { cib, ..self.clone() }
     }
 
     pub(crate) fn from_text(
@@ -49,60 +72,79 @@ impl ClusterFiles {
         conf: &str,
         cib_path: &Path,
         cib: &str,
-    ) -> Result<Self, ConfigError> {
-        let cib = extract_cib(cib, cib_path).map_err(|why| ConfigError::new(cib_path, why))?;
+    ) -> Result<Self, CommandError> {
+        let cib = extract_cib(cib, cib_path).map_err(|why| CommandError::at(cib_path, why))?;
         if conf.trim_start().starts_with('<') {
-            return Err(ConfigError::new(
+            return Err(CommandError::at(
                 conf_path,
                 format!("this is XML, not a corosync.conf; copy {COROSYNC_CONF_PATH} from a cluster node"),
             ));
         }
-        let conf = Section::parse(conf).map_err(|why| ConfigError::new(conf_path, why))?;
-        let files = Self { conf, cib, conf_path: conf_path.into(), cib_path: cib_path.into() };
+        let conf = Section::parse(conf).map_err(|why| CommandError::at(conf_path, why))?;
+        let files =
+            Self { conf, cib, crmsh_text: None, conf_path: conf_path.into(), cib_path: cib_path.into() };
         files.check_supported()?;
         Ok(files)
     }
 
-    pub(crate) fn parse(&self) -> Result<Cib<'_>, ConfigError> {
+    pub(crate) fn parse(&self) -> Result<Cib<'_>, CommandError> {
         Cib::parse(&self.cib)
-            .map_err(|error| ConfigError::new(&self.cib_path, format!("invalid XML: {error}")))
+            .map_err(|error| CommandError::at(&self.cib_path, format!("invalid XML: {error}")))
     }
 
-    /// Fails if the CIB is incomplete, has too many resources, or uses bundles or remote nodes.
-    fn check_supported(&self) -> Result<(), ConfigError> {
+    /// Fails if the CIB is incomplete or has too many resources.
+    fn check_supported(&self) -> Result<(), CommandError> {
         let cib = self.parse()?;
         if !cib.root().has_tag_name("cib") || cib.section("resources").is_none() {
-            return Err(ConfigError::new(&self.cib_path, format!("not a complete CIB; {EXPORT_HINT}")));
+            return Err(CommandError::at(&self.cib_path, format!("not a complete CIB; {EXPORT_HINT}")));
         }
-        let reject =
-            |what: &str, node| Err(ConfigError::new(&self.cib_path, format!("line {}: {what}", line(node))));
-        if let Some(bundle) = cib.elements("bundle").next() {
-            return reject("bundles are not supported; remove this one from the CIB", bundle);
+        for (is_device, limit, what) in
+            [(false, MAX_RESOURCES, "resources"), (true, MAX_FENCE_DEVICES, "fence devices")]
+        {
+            if cib
+                .elements("primitive")
+                .filter(|one| cib.is_fence_device(*one) == is_device)
+                .nth(limit)
+                .is_some()
+            {
+                let why = format!("more than {limit} {what} are not supported; remove some from the CIB");
+                return Err(CommandError::at(&self.cib_path, why));
+            }
         }
-        if let Some(excess) = cib.elements("primitive").nth(MAX_RESOURCES) {
-            return reject(
-                &format!("more than {MAX_RESOURCES} resources are not supported; remove some from the CIB"),
-                excess,
-            );
-        }
-        let is_remote = |node: &Node<'_, '_>| {
-            node.attribute("type") == Some("remote") || node.attribute("name") == Some("remote-node")
-        };
-        match cib.config_nodes().find(is_remote) {
-            Some(remote) => reject("remote nodes are not supported; remove them from the CIB", remote),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Formats the location of an element, such as `cib.xml:5`.
     pub(crate) fn location(&self, node: Node<'_, '_>) -> String {
-        format!("{}:{}", display_name(&self.cib_path), line(node))
+        let name = display_name(&self.cib_path);
+        let line = self.crmsh_text.as_ref().map_or(Some(line(node) as usize), |text| crmsh_line(text, node));
+        line.map_or_else(|| name.clone(), |line| format!("{name}:{line}"))
     }
 
     /// Formats a setting with its location, such as `stonith-enabled=false (cib.xml:5)`.
     pub(crate) fn quote(&self, setting: Setting<'_>) -> String {
         format!("{}={} ({})", setting.name, setting.value, self.location(setting.node))
     }
+}
+
+/// Finds the line of crmsh text from which an element of the converted CIB was made.
+fn crmsh_line(text: &str, node: Node<'_, '_>) -> Option<usize> {
+    let lines: Vec<_> = text.lines().collect();
+    // A statement begins with a keyword, followed by the ID of the element that it defines.
+    let defines = |line: &str, id: &str| {
+        let name = line.split_whitespace().nth(1).filter(|_| !line.starts_with([' ', '\t', '#']));
+        name.is_some_and(|name| name.trim_end_matches(':') == id)
+    };
+    let statement = node.ancestors().find_map(|one| lines.iter().position(|line| defines(line, id(one))));
+    let name = match node.tag_name().name() {
+        "nvpair" => node.attribute("name")?,
+        "op" => "on-fail",
+        _ => return statement.map(|index| index + 1),
+    };
+    let assignment = format!("{name}=");
+    let assigns = |line: &&str| line.split_whitespace().any(|word| word.starts_with(&assignment));
+    let start = statement.unwrap_or(0);
+    lines[start..].iter().position(assigns).map(|offset| start + offset + 1)
 }
 
 /// Returns the last component of `path`, escaped for display.
@@ -121,17 +163,36 @@ fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
     if rest.is_empty() {
         return Err(wrong_format_message(text, path));
     }
-    let last = ["</cib>", "</configuration>"].iter().find_map(|tag| Some(rest.rfind(tag)? + tag.len()));
-    let rest = &rest[..last.unwrap_or(rest.len())];
-    // Drop the XML declaration, because it may name another encoding and the text is now UTF-8.
-    let end = rest.find("?>").filter(|_| rest.trim_start().starts_with("<?xml"));
-    let (declaration, rest) = rest.split_at(end.map_or(0, |end| end + 2));
-    let empty = newlines_only(before) + &newlines_only(declaration);
-    Ok(match rest.trim_start().starts_with("<configuration") {
-        // `pcs cluster cib --config` prints only the configuration section.
-        true => format!("{empty}<cib admin_epoch=\"0\" epoch=\"1\" num_updates=\"0\">{rest}</cib>"),
-        false => empty + rest,
+    // Drop the XML declaration, because it may name another encoding and the text is now UTF-8. Drop the
+    // comments around the root element too, because they may contain any tag.
+    let mut body = rest;
+    while let Some((_, close)) =
+        [("<?xml", "?>"), ("<!--", "-->")].iter().find(|(open, _)| body.trim_start().starts_with(open))
+    {
+        let Some((_, after)) = body.split_once(close) else { break };
+        body = after;
+    }
+    let empty = newlines_only(before) + &newlines_only(&rest[..rest.len() - body.len()]);
+    // `pcs cluster cib --config` prints only the configuration section.
+    let is_section = body.trim_start().starts_with("<configuration");
+    let body = &body[..end_of(body, if is_section { "</configuration>" } else { "</cib>" })];
+    Ok(match is_section {
+        true => format!("{empty}<cib admin_epoch=\"0\" epoch=\"1\" num_updates=\"0\">{body}</cib>"),
+        false => empty + body,
     })
+}
+
+/// Returns the offset after the first `end_tag` that is not in a comment, or the length of `text`.
+fn end_of(text: &str, end_tag: &str) -> usize {
+    let mut offset = 0;
+    while let Some(start) = text[offset..].find('<').map(|found| offset + found) {
+        if text[start..].starts_with(end_tag) {
+            return start + end_tag.len();
+        }
+        let comment_length = text[start..].starts_with("<!--").then(|| text[start..].find("-->"));
+        offset = start + comment_length.map_or(1, |length| length.unwrap_or(text.len() - start));
+    }
+    text.len()
 }
 
 /// Guesses the format of a text that is not a CIB, and returns an error message that explains how to get the
@@ -142,8 +203,8 @@ fn wrong_format_message(text: &str, path: &Path) -> String {
         let crmsh = |what| format!("{what}: cibadmin --empty > new.xml; CIB_file=new.xml crm");
         Some(match (words.next()?, words.next()?) {
             ("totem" | "nodelist" | "quorum", "{") => "this looks like a corosync.conf, so pass it with --corosync".into(),
-            ("node" | "primitive" | "property" | "group" | "clone" | "ms" | "rsc_defaults", _) => {
-                let convert = crmsh("this looks like crmsh output. Convert it on a host that has crmsh");
+            (keyword, _) if CRMSH_KEYWORDS.contains(&keyword) => {
+                let convert = crmsh("this looks like crmsh output. Install crmsh, or convert it on a host that has crmsh");
                 format!("{convert} -F configure load replace {}", shell_quote([as_operand(path)]))
             }
             ("crm", "configure") => crmsh("these are crm commands. Apply them to a CIB file") + " configure ...",
@@ -167,24 +228,24 @@ fn wrong_format_message(text: &str, path: &Path) -> String {
 
 /// Reads a text file in UTF-8, UTF-16 or Latin-1 and normalizes its line endings. Rejects archives,
 /// compressed files and oversized files.
-fn read_text(path: &Path) -> Result<String, ConfigError> {
+fn read_text(path: &Path) -> Result<String, CommandError> {
     const CONTENTS_HINT: &str = "pass the cib.xml and corosync.conf files that it contains";
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take((MAX_FILE_MIB << 20) + 1).read_to_end(&mut bytes));
     read.map_err(|error| match error.kind() {
-        ErrorKind::IsADirectory => ConfigError::new(path, format!("is a directory; {CONTENTS_HINT}")),
+        ErrorKind::IsADirectory => CommandError::at(path, format!("is a directory; {CONTENTS_HINT}")),
         ErrorKind::NotFound | ErrorKind::PermissionDenied if path.ends_with(&CIB_PATH[1..]) => {
-            ConfigError::new(path, format!("{error}; {EXPORT_HINT}, and pass the file with --pacemaker"))
+            CommandError::at(path, format!("{error}; {EXPORT_HINT}, and pass the file with --pacemaker"))
         }
         ErrorKind::NotFound if path.ends_with(&COROSYNC_CONF_PATH[1..]) => {
-            ConfigError::new(path, format!("{error}; pass your cluster's corosync.conf with --corosync"))
+            CommandError::at(path, format!("{error}; pass your cluster's corosync.conf with --corosync"))
         }
-        _ => ConfigError::new(path, error),
+        _ => CommandError::at(path, error),
     })?;
     let compressed = encoding::decompressor_for(&bytes);
     let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| display_name(path).contains(end));
     let extract_error = |what, command: &str, then| {
-        Err(ConfigError::new(
+        Err(CommandError::at(
             path,
             format!("is {what}; extract it with `{command} {}`{then}", shell_quote([as_operand(path)])),
         ))
@@ -196,7 +257,7 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
     } else if let Some(command) = compressed {
         return extract_error("compressed", &format!("{command} -k"), String::new());
     } else if bytes.len() as u64 > MAX_FILE_MIB << 20 {
-        return Err(ConfigError::new(
+        return Err(CommandError::at(
             path,
             format!(
                 "is larger than {MAX_FILE_MIB} MiB; use `pcs cluster cib --config` to omit the status section"
@@ -231,7 +292,9 @@ mod tests {
         let [conf, cib] = ["corosync.conf", name].map(|name| dir.path().join(name));
         fs::write(&conf, "totem {\n}\n").unwrap();
         fs::write(&cib, bytes).unwrap();
-        ClusterFiles::read(&conf, &cib).map_err(|error| error.to_string())
+        // This root file system has no crmsh.
+        ClusterFiles::read(&conf, &cib, &Tools { root: Some(dir.path().into()) })
+            .map_err(|error| error.message)
     }
 
     #[test]
@@ -250,17 +313,31 @@ mod tests {
             ("a", b"<resources/>", "not a complete CIB"),
             ("a", b"<cib/>", "not a complete CIB"),
             ("a", b"<cib><a></cib>", "invalid XML: "),
-            ("a", within("\n<bundle id='x'/>").as_bytes(), "line 2: bundles"),
-            ("a", within("<primitive type='remote'/>").as_bytes(), "line 1: remote nodes"),
-            ("a", within(&"<primitive/>".repeat(1_001)).as_bytes(), "more than 1000 resources"),
+            ("a", within(&"<primitive/>".repeat(501)).as_bytes(), "more than 500 resources"),
+            (
+                "a",
+                within(&"<primitive class='stonith'/>".repeat(101)).as_bytes(),
+                "more than 100 fence devices",
+            ),
             ("a", within(&"<a>".repeat(100_000)).as_bytes(), "invalid XML: "),
         ] {
             let message = files(name, text).unwrap_err();
             assert!(message.contains(why), "{message}");
         }
         assert!(wrong_format_message("node 1: a", Path::new("-a")).ends_with(" load replace ./-a"));
-        let message = read_text(Path::new("/dev/zero")).unwrap_err().to_string();
+        let message = read_text(Path::new("/dev/zero")).unwrap_err().message;
         assert!(message.starts_with("/dev/zero: is larger than 16 MiB"), "{message}");
+    }
+
+    #[test]
+    fn settings_are_located_in_crmsh_text() {
+        let text = "primitive a Dummy \\\n\tmeta requires=quorum\nprimitive b Dummy \\\n\tmeta requires=nothing\n\
+                    location ban b -inf: n1\nproperty stonith-enabled=false\n";
+        let xml = "<cib><configuration><nvpair id='fencing' name='stonith-enabled'/><rsc_location id='ban'/>
+            <primitive id='b'><nvpair id='requires' name='requires'/></primitive></configuration></cib>";
+        let cib = Cib::parse(xml).unwrap();
+        let lines = ["requires", "ban", "fencing"].map(|id| crmsh_line(text, cib.by_id(id).unwrap()));
+        assert_eq!(lines, [Some(4), Some(5), Some(6)]);
     }
 
     #[test]
@@ -274,6 +351,9 @@ mod tests {
             plain.replace('\n', "\r").replace(' ', "\u{a0}").into_bytes(),
             format!("[root@a ~]# cibadmin -Q{plain}\n[root@a ~]# ").into_bytes(),
             format!("\n{CONFIGURATION}\n").into_bytes(),
+            format!("<!-- saved on Monday -->\n{CONFIGURATION}").into_bytes(),
+            format!("{plain}\n<!-- nothing after </cib> -->").into_bytes(),
+            plain.replace("<resources>", "<!-- </cib> --><resources>").into_bytes(),
             utf16(&format!("\u{feff}{}", declared("UTF-16")), u16::to_le_bytes),
             utf16(&plain, u16::to_be_bytes),
             declared("ISO-8859-1").chars().map(|char| char as u8).collect(),

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::cib::Cib;
-use super::corosync_conf::Section;
-use super::error::ConfigError;
+use uo2cb_sys::error::CommandError;
+
+use super::cib::{Cib, id};
+use super::corosync_conf::{Entry, Section};
 use super::input::{ClusterFiles, display_name};
+use super::wording::join_with_and;
 
 /// The maximum number of cluster nodes that the check supports.
 const MAX_NODES: usize = 16;
@@ -23,8 +25,23 @@ const DEFAULT_TOKEN_COEFFICIENT_MS: u64 = 650;
 const KEPT_SECTIONS: [&str; 3] = ["totem", "nodelist", "quorum"];
 /// Settings that are removed from the kept sections: encryption keys, commands, and settings specific to the
 /// real cluster's network.
-const REMOVED_KEYS: [&str; 7] =
-    ["key", "keyfile", "heuristics", "bindnetaddr", "mcastaddr", "ip_version", "force_ip_version"];
+const REMOVED_KEYS: [&str; 9] = [
+    "key",
+    "keyfile",
+    "heuristics",
+    "bindnetaddr",
+    "mcastaddr",
+    "ip_version",
+    "force_ip_version",
+    "knet_mtu",
+    "netmtu",
+];
+/// Settings that Corosync 3 does not support with the transports of Corosync 2. None of them affects
+/// membership when all rings of a node fail together.
+const COROSYNC_2_KEYS: [&str; 7] =
+    ["crypto_", "secauth", "rrp_", "interface", "ring1_addr", "transport", "vsftype"];
+/// The default of the quorum device's `sync_timeout`, in milliseconds.
+const DEFAULT_SYNC_TIMEOUT_MS: u32 = 30_000;
 
 /// The Corosync configuration of a lab, and the addresses that it uses.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +57,8 @@ pub struct LabCorosyncConf {
     hosts: BTreeMap<String, String>,
     /// Whether the cluster uses a quorum device, which runs on an additional lab node.
     pub quorum_device: bool,
+    /// The longest time for which the quorum device can delay a membership change. Zero without a device.
+    pub sync_timeout: Duration,
     /// The time that Corosync needs to detect a node failure.
     pub detection_time: Duration,
 }
@@ -50,24 +69,38 @@ impl LabCorosyncConf {
         files: &ClusterFiles,
         cib: &Cib<'_>,
         notes: &mut Vec<String>,
-    ) -> Result<Self, ConfigError> {
-        let nodes = node_names(files, cib)?;
-        let mut network = Self {
-            detection_time: failure_detection_time(&files.conf, nodes.len()),
-            nodes,
-            ..Self::default()
-        };
+    ) -> Result<Self, CommandError> {
         let mut conf = files.conf.clone();
+        let mut changes = Vec::new();
+        if conf.members().is_empty() {
+            add_nodelist(&mut conf, cib);
+            changes.push("a nodelist made from the CIB");
+        }
+        let nodes = node_names(files, &conf, cib)?;
+        let mut network =
+            Self { detection_time: failure_detection_time(&conf, nodes.len()), nodes, ..Self::default() };
+        let is_udp = uses_udp(&files.conf);
+        if is_udp {
+            changes.extend(convert_to_udpu(&mut conf));
+        }
+        if !changes.is_empty() {
+            let changes: Vec<_> = changes.into_iter().map(str::to_owned).collect();
+            notes.push(format!(
+                "the Corosync transport as configured (the lab used {})",
+                join_with_and(&changes)
+            ));
+        }
         conf.0.retain(|(name, _)| KEPT_SECTIONS.contains(&name.as_str()));
         conf.remove_matching(&|name| name.split('.').any(|word| REMOVED_KEYS.contains(&word)));
-        // The `udp` and `udpu` transports derive a missing node ID from the node's address. Addresses differ
-        // in the lab, so set the IDs explicitly.
-        let derives_ids = matches!(conf.value("totem transport"), Some("udp" | "udpu"));
+        if conf.value("totem cluster_name").is_none() {
+            conf.section_or_insert(&["totem"]).set("cluster_name", Some("lab"));
+        }
         for (member, number) in
             conf.sections_mut("nodelist").flat_map(|list| list.sections_mut("node")).zip(1..)
         {
             let id = member.value("nodeid").map_or_else(|| number.to_string(), str::to_owned);
-            if derives_ids {
+            // The UDP transports derive a missing node ID from the node's address, which differs in the lab.
+            if is_udp {
                 member.set("nodeid", Some(&id));
             }
             network.ids.push(id);
@@ -80,6 +113,10 @@ impl LabCorosyncConf {
         for device in conf.sections_mut("quorum").flat_map(|quorum| quorum.sections_mut("device")) {
             for net in device.sections_mut("net") {
                 network.quorum_device = true;
+                let configured =
+                    files.conf.value("quorum device sync_timeout").and_then(|ms| ms.parse().ok());
+                network.sync_timeout =
+                    Duration::from_millis(configured.unwrap_or(DEFAULT_SYNC_TIMEOUT_MS).into());
                 if net.value("tls").is_some_and(|tls| tls != "off") {
                     notes.push("TLS on the connection to the quorum device".into());
                 }
@@ -130,6 +167,45 @@ impl LabCorosyncConf {
     }
 }
 
+/// Whether the cluster uses UDP instead of knet. Corosync 2 has no knet, and defaults to UDP multicast.
+fn uses_udp(conf: &Section) -> bool {
+    let is_corosync_2 = || {
+        // knet needs a nodelist with 16-bit node IDs, and with names if there are several rings.
+        let suits_knet = |member: &&Section| {
+            member.value("nodeid").is_some_and(|id| id.parse::<u16>().is_ok())
+                && (member.value("name").is_some() || member.value("ring1_addr").is_none())
+        };
+        let members = conf.members();
+        conf.value("totem rrp_mode").is_some() || members.is_empty() || !members.iter().all(suits_knet)
+    };
+    conf.value("totem transport").map_or_else(is_corosync_2, |transport| transport != "knet")
+}
+
+/// Converts a configuration to UDP unicast as Corosync 3 supports it. Returns descriptions of the changes.
+fn convert_to_udpu(conf: &mut Section) -> Vec<&'static str> {
+    let is_set = |key: &str| {
+        conf.value(&format!("totem {key}")).is_some_and(|value| !["none", "off"].contains(&value))
+    };
+    let changes = [
+        (conf.value("totem transport") != Some("udpu"), "udpu instead of multicast"),
+        (["crypto_cipher", "crypto_hash", "secauth"].into_iter().any(is_set), "no encryption"),
+        (is_set("rrp_mode") || conf.value("nodelist node ring1_addr").is_some(), "a single ring"),
+    ];
+    conf.remove_matching(&|name| COROSYNC_2_KEYS.iter().any(|key| name.starts_with(key)));
+    conf.section_or_insert(&["totem"]).set("transport", Some("udpu"));
+    changes.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+}
+
+/// Adds a nodelist with the cluster nodes of the CIB. With multicast, Corosync 2 needs no nodelist.
+fn add_nodelist(conf: &mut Section, cib: &Cib<'_>) {
+    for node in cib.nodes().filter(|node| node.attribute("type") != Some("remote")) {
+        let mut member = Section::default();
+        member.set("ring0_addr", node.attribute("uname"));
+        member.set("nodeid", Some(id(node)).filter(|id| id.parse::<u32>().is_ok()));
+        conf.section_or_insert(&["nodelist"]).0.push(("node".into(), Entry::Section(member)));
+    }
+}
+
 /// Returns a node's lab address on a ring. Each ring has its own subnet, and 10.9.1.0 is reserved for the
 /// lab's gateway.
 fn address(number: usize, ring: usize) -> String {
@@ -142,11 +218,16 @@ fn is_address(text: &str) -> bool {
 
 /// Returns the validated node names. Each is taken from the node's `name`, its `ring0_addr` host name or the
 /// CIB, in that order of preference.
-fn node_names(files: &ClusterFiles, cib: &Cib<'_>) -> Result<Vec<String>, ConfigError> {
-    let reject = |why: String| Err(ConfigError::new(&files.conf_path, why));
-    let (members, known): (_, Vec<_>) = (files.conf.members(), cib.nodes().collect());
+fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec<String>, CommandError> {
+    let reject = |why: String| Err(CommandError::at(&files.conf_path, why));
+    let (members, known): (_, Vec<_>) =
+        (conf.members(), cib.nodes().filter(|node| node.attribute("type") != Some("remote")).collect());
     match members.len() {
-        0 => return reject("has no nodelist; the check needs one that lists all cluster nodes".into()),
+        0 => {
+            return reject(
+                "has no nodelist, and the CIB lists no nodes; add a nodelist with all cluster nodes".into(),
+            );
+        }
         1 => {
             return reject(
                 "has only one node, so failover is impossible; pass your cluster's corosync.conf with --corosync"
@@ -208,7 +289,7 @@ mod tests {
     fn network(conf: &str, cib: &str) -> Result<(LabCorosyncConf, Vec<String>), String> {
         let (files, mut notes) = (files(conf, cib), Vec::new());
         let network = LabCorosyncConf::new(&files, &files.parse().unwrap(), &mut notes)
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| error.message)?;
         Ok((network, notes))
     }
 
@@ -219,8 +300,8 @@ mod tests {
             system {\n state_dir: /etc\n}
             totem {\n key: secret\n token: 5000\n ip_version: ipv6\n interface {\n bindnetaddr: 192.0.2.0\n}\n}
             nodelist {
-                node {\n name: a\n ring0_addr: 2001:db8::1\n ring1_addr: a-back\n}
-                node {\n ring0_addr: b.example.org\n ring1_addr: 192.0.2.2\n}
+                node {\n nodeid: 1\n name: a\n ring0_addr: 2001:db8::1\n ring1_addr: a-back\n}
+                node {\n nodeid: 2\n name: b.example.org\n ring0_addr: b.example.org\n ring1_addr: 192.0.2.2\n}
             }
             quorum {\n device.heuristics.exec_a: /bin/ping\n device {\n model: net
                 heuristics {\n mode: on\n exec_b: /bin/ping\n}\n net {\n host: 192.0.2.9\n port: 1\n}\n}\n}";
@@ -243,7 +324,24 @@ mod tests {
             (lab.value("quorum device net host"), network.detection_time.as_secs()),
             (Some("10.9.0.3"), 11)
         );
-        assert_eq!(notes, ["quorum device heuristics (corosync.conf:32), which were disabled"]);
+        assert_eq!(notes, ["quorum device heuristics (corosync.conf:35), which were disabled"]);
+    }
+
+    #[test]
+    fn corosync_2_files_are_converted() {
+        let cib = CIB
+            .replace("<nodes/>", "<nodes><node id='1084783216' uname='a'/><node id='7' uname='b'/></nodes>");
+        let conf = "totem {\n secauth: on\n crypto_hash: sha1\n rrp_mode: passive\n netmtu: 9000
+            interface {\n ringnumber: 0\n mcastaddr: 239.1.1.1\n}\n}\nquorum {\n expected_votes: 2\n}";
+        let (network, notes) = network(conf, &cib).unwrap();
+        assert_eq!(
+            network.corosync.split_whitespace().take(7).collect::<Vec<_>>().join(" "),
+            "totem { transport: udpu cluster_name: lab }"
+        );
+        assert_eq!((network.nodes.join(" "), network.ids.join(" ")), ("a b".into(), "1084783216 7".into()));
+        let changes =
+            "a nodelist made from the CIB, udpu instead of multicast, no encryption and a single ring";
+        assert_eq!(notes, [format!("the Corosync transport as configured (the lab used {changes})")]);
     }
 
     #[test]

@@ -1,37 +1,56 @@
-//! Parses a Pacemaker cluster's CIB and corosync.conf, rewrites them for a lab, and diagnoses violations.
+//! Prepares a Pacemaker cluster's CIB and corosync.conf for a lab, and judges what happened there.
 //!
-//! This crate is the model behind `uo2cb lab check --pacemaker`. It reads files but starts no process. `uo2cb-check`
-//! runs the labs, and the checker in `uo2cb-core` finds the violations. Programs use the `uo2cb` crate instead.
+//! This crate is the model behind `uo2cb lab check --pacemaker`. It runs Pacemaker's tools on copies of the CIB, but
+//! starts no cluster. `uo2cb-check` runs the labs. Programs use the `uo2cb` crate instead.
 //!
 //! 1. [`ClusterFiles`] reads the user's configuration.
-//! 2. [`ClusterModel`] models the cluster, and replaces its addresses and agents with the lab's addresses and
-//!    mock agents.
-//! 3. While a [`Scenario`] runs, [`status_parser`] parses the output of the nodes, and [`messages`] describes
-//!    the results.
-//! 4. [`Failure`] finds the setting that explains a violation. The resulting [`Diagnosis`] contains a
-//!    corrected configuration.
+//! 2. [`ClusterModel`] asks Pacemaker what the CIB means, and derives the lab's configuration and the behavior of
+//!    the mock agents. The crate itself evaluates no rule and no attribute set.
+//! 3. While a [`Scenario`] runs, all events are appended to one [`History`].
+//! 4. A [`Replay`] of the history yields the [`Verdict`].
+//! 5. [`ClusterModel::diagnose`] finds the setting that explains a [`Violation`], and may suggest a [`Fix`].
 
 mod cib;
 mod corosync_conf;
 mod diagnosis;
-mod error;
-mod expected_stopped;
+mod expectations;
+mod fence_agents;
 mod fencing;
+mod fencing_race;
 #[cfg(test)]
 mod fixtures;
+mod history;
 mod input;
 mod lab_cib;
 mod lab_corosync;
-pub mod messages;
+mod messages;
+mod mock_config;
 mod model;
+mod portable_cib;
+mod replay;
+mod resource_agents;
+mod sbd;
 mod scenario;
+mod scheduler;
+mod secrets;
 pub mod status_parser;
+mod tools;
+mod verdict;
+mod wording;
 mod xml_edit;
 
-pub use diagnosis::{Diagnosis, Failure};
-pub use error::ConfigError;
-pub use fencing::{DelaySample, FencingRace};
+pub use diagnosis::{Diagnosis, Fix};
+pub use expectations::Excuse;
+pub use fencing::FenceDevice;
+pub use fencing_race::{DelaySample, FencingRace};
+pub use history::{Entry, Event, FenceStep, History};
 pub use input::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles};
+pub use lab_cib::Formation;
 pub use lab_corosync::LabCorosyncConf;
-pub use model::{ClusterModel, FORMATION_PROPERTIES, Resource};
+pub use model::{ClusterModel, Resource, Role};
+pub use replay::{Injection, Replay};
+pub use sbd::Sbd;
 pub use scenario::Scenario;
+pub use tools::{Tools, clear_cib_env};
+pub use verdict::{Rule, Verdict, Violation};
+pub use wording::join_with_and;

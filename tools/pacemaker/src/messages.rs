@@ -1,191 +1,294 @@
-//! Formats scenarios, events and violations for the user, with the node and resource names of the user's
-//! cluster.
+//! Describes a cluster, its scenarios and their events, with the user's node and resource names.
 
-use uo2cb_core::NodeNum;
-use uo2cb_core::judge::service::{Event, Fence, Instance, Violation};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::ClusterModel;
+use super::expectations::Excuse;
+use super::fence_agents::FenceKind;
+use super::fencing;
+use super::history::{Entry, Event, FenceStep};
+use super::model::{ClusterModel, Role};
+use super::replay::{FenceMethod, Fencing, Replay};
 use super::scenario::Scenario;
+use super::wording::{abbreviate, join_with_and};
 
-/// The maximum number of items in a list of resource names.
-const MAX_LISTED: usize = 3;
-/// An agent is assumed to write data if its lowercase name contains one of these strings. `ADDRESS_AGENTS` is
-/// the same kind of list for agents that only route clients to a node.
-const DATA_AGENTS: [&str; 17] = [
-    "filesystem",
-    "lvm",
-    "drbd",
-    "zfs",
-    "raid",
-    "iscsi",
-    "nfsserver",
-    "sql",
-    "maria",
-    "galera",
-    "postgres",
-    "oracle",
-    "db2",
-    "hana",
-    "redis",
-    "virtualdomain",
-    "xen",
-];
-const ADDRESS_AGENTS: [&str; 6] = ["ipaddr", "ipv6addr", "vip", "awseip", "-move-", "azure-lb"];
+/// The maximum number of fence actions in the description of a run.
+const MAX_FENCINGS: usize = 4;
 
-/// Joins items as in `a, b and c`.
-pub fn join_with_and(items: &[String]) -> String {
-    match items {
-        [] => String::new(),
-        [one] => one.clone(),
-        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+impl ClusterModel {
+    /// Describes the cluster in one line, such as `ost, west: store (4 resources), 2 fence devices`.
+    pub fn header(&self) -> String {
+        let count = |number, noun| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
+        let devices = match self.devices.len() {
+            0 if self.has_watchdog_fencing() => "watchdog fencing (diskless SBD)".to_owned(),
+            0 => "no fence device".to_owned(),
+            devices => count(devices, "fence device"),
+        };
+        let names = self.role_list(&self.all_roles().collect::<Vec<_>>());
+        format!(
+            "{}: {names} ({}), {devices}",
+            self.nodes().join(", "),
+            count(self.resources.len(), "resource")
+        )
     }
-}
 
-/// Returns the title of a scenario. `target` is the index of the target node, and `failed_resource` is the
-/// index of the resource that fails to stop.
-pub fn scenario_title(
-    scenario: Scenario,
-    model: &ClusterModel,
-    target: usize,
-    failed_resource: Option<usize>,
-) -> String {
-    let node = &model.nodes()[target];
-    match scenario {
-        Scenario::NodeCrash => format!("node crash on {node}"),
-        Scenario::Partition => format!("network partition ({node} isolated)"),
-        Scenario::NodeHang => format!("node hang on {node}"),
-        Scenario::CorosyncCrash => format!("Corosync crash on {node}"),
-        Scenario::PartitionedStart => format!("start during a partition ({node} isolated)"),
-        Scenario::StopFailure => format!(
-            "stop failure of {} on {node}",
-            failed_resource.map_or("a resource", |index| &model.resources[index].name)
-        ),
+    /// Returns the title of a scenario. `failed_resource` is the index of the resource that fails to stop.
+    pub fn scenario_title(
+        &self,
+        scenario: Scenario,
+        target: usize,
+        failed_resource: Option<usize>,
+    ) -> String {
+        let node = &self.nodes()[target];
+        match scenario {
+            Scenario::NodeCrash => format!("node crash on {node}"),
+            Scenario::Partition => format!("network partition ({node} isolated)"),
+            Scenario::NodeHang => format!("node hang on {node}"),
+            Scenario::CorosyncCrash => format!("Corosync crash on {node}"),
+            Scenario::PartitionedStart => format!("start during a partition ({node} isolated)"),
+            Scenario::StopFailure => {
+                format!(
+                    "stop failure of {} on {node}",
+                    failed_resource.map_or("a resource", |index| &self.resources[index].name)
+                )
+            }
+        }
     }
-}
 
-/// Formats a list of resources. A group's name replaces its members if all of them are in the list, and long
-/// lists are abbreviated.
-pub fn format_resources(services: &[usize], model: &ClusterModel) -> String {
-    let mut names = Vec::<String>::new();
-    for service in services {
-        let Some(resource) = model.resources.get(*service) else { continue };
-        let members = || {
-            model
-                .resources
+    /// Lists the risks that no scenario shows.
+    pub fn warnings(&self) -> Vec<String> {
+        let nodes = |applies: &dyn Fn(usize) -> bool| {
+            let relies_on_devices =
+                self.options.fencing_enabled && !self.has_watchdog_fencing() && !self.devices.is_empty();
+            let all: BTreeSet<_> =
+                (0..self.nodes().len()).filter(|node| relies_on_devices && applies(*node)).collect();
+            (!all.is_empty()).then(|| self.node_list(&all, " or "))
+        };
+        let unfenceable = nodes(&|node| fencing::devices_for(&self.devices, node).is_empty()).map(|names| {
+            format!("no fence device can fence {names}, so resources cannot fail over from there")
+        });
+        let bmc_only = nodes(&|node| self.has_only_bmc(node)).map(|names| {
+            format!("if {names} loses power, so does its BMC, and without a second fencing level nothing fails over")
+        });
+        self.ignored_settings.iter().cloned().chain(unfenceable).chain(bmc_only).collect()
+    }
+
+    /// Lists the parts of the cluster that were simulated or not exercised.
+    pub fn untested(&self) -> Vec<String> {
+        let devices = self.devices.iter().filter_map(|device| {
+            let name = &device.name;
+            let has_names = ["pcmk_host_list", "pcmk_host_map", "plug", "port"]
                 .iter()
-                .enumerate()
-                .filter(|(_, one)| one.group.is_some() && one.group == resource.group)
+                .any(|key| !device.parameter(0, key).is_empty());
+            Some(match device.kind() {
+                FenceKind::Kdump => format!("kdump fencing ({name} was simulated as failing)"),
+                FenceKind::Manual => format!("manual fencing ({name} was simulated as failing)"),
+                FenceKind::Ping => format!(
+                    "the ping targets of {name} (only an isolated node was assumed not to reach them)"
+                ),
+                FenceKind::SbdDisk => {
+                    format!("SBD disks and their timeouts ({name} reset its target after 2 s)")
+                }
+                FenceKind::Fabric | FenceKind::Reservation => {
+                    format!("a reboot after storage fencing ({name} left its target running)")
+                }
+                FenceKind::Ports if !has_names && !device.agent.is_plugin() => {
+                    format!("whether {name} knows the nodes by their cluster names (it has no pcmk_host_map)")
+                }
+                _ => return None,
+            })
+        });
+        let sbd = self.sbd.iter().map(|sbd| {
+            format!("sbd's own settings (the watchdog timeout was assumed to be {} s)", sbd.timeout.as_secs())
+        });
+        let always = "the real fence devices, resource agents and disks".to_owned();
+        let stopped = self
+            .describe_excuses(&self.excuses, true, "")
+            .into_iter()
+            .map(|text| text.replacen("  because", ", which never started because", 1));
+        [always]
+            .into_iter()
+            .chain(self.notes.iter().cloned())
+            .chain(devices)
+            .chain(sbd)
+            .chain(stopped)
+            .collect()
+    }
+
+    /// Joins node names. `conjunction` stands before the last one.
+    pub(crate) fn node_list(&self, nodes: &BTreeSet<usize>, conjunction: &str) -> String {
+        join_with_and(&nodes.iter().map(|node| self.nodes()[*node].clone()).collect::<Vec<_>>())
+            .replace(" and ", conjunction)
+    }
+
+    /// Lists the resources of these roles. A group's name replaces its members if all of them are in the list, and
+    /// long lists are abbreviated.
+    pub(crate) fn role_list(&self, roles: &[Role]) -> String {
+        let listed: BTreeSet<_> = roles.iter().map(|role| role.resource).collect();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (index, resource) in self.resources.iter().enumerate() {
+            resource.group.iter().for_each(|group| groups.entry(group).or_default().push(index));
+        }
+        groups.retain(|_, members| members.len() > 1 && members.iter().all(|member| listed.contains(member)));
+        let name = |index: &usize| {
+            let resource = &self.resources[*index];
+            resource
+                .group
+                .as_ref()
+                .filter(|group| groups.contains_key(group))
+                .unwrap_or(&resource.name)
+                .clone()
         };
-        let is_whole_group = members().count() > 1 && members().all(|(index, _)| services.contains(&index));
-        let name = resource.group.as_ref().filter(|_| is_whole_group).unwrap_or(&resource.name);
-        if !names.contains(name) {
-            names.push(name.clone());
+        let mut names: Vec<_> = listed.iter().map(name).collect();
+        names.dedup();
+        abbreviate(names)
+    }
+
+    /// Says something about roles. The first predicate is for started roles. The second is for promoted roles whose
+    /// resource is not already listed.
+    pub(crate) fn describe_roles(&self, roles: &[Role], predicates: [&str; 2]) -> String {
+        let (started, mut promoted): (Vec<Role>, Vec<Role>) = roles.iter().partition(|role| !role.promoted);
+        promoted.retain(|role| !started.contains(&Role { promoted: false, ..*role }));
+        let parts = [started, promoted].into_iter().zip(predicates).filter(|(roles, _)| !roles.is_empty());
+        parts
+            .map(|(roles, predicate)| format!("{} {predicate}", self.role_list(&roles)))
+            .collect::<Vec<_>>()
+            .join(", and ")
+    }
+
+    /// Returns one sentence for each reason among either the intended or the untestable excuses.
+    pub(crate) fn describe_excuses(
+        &self,
+        excuses: &BTreeMap<Role, Excuse>,
+        intended: bool,
+        predicate: &str,
+    ) -> Vec<String> {
+        let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+        for (role, excuse) in
+            excuses.iter().filter(|(_, excuse)| matches!(excuse, Excuse::Intended(_)) == intended)
+        {
+            let (Excuse::Intended(reason) | Excuse::Untestable(reason)) = excuse;
+            by_reason.entry(reason).or_default().push(*role);
         }
-    }
-    if names.len() > MAX_LISTED {
-        let more = names.len() - MAX_LISTED + 1;
-        names.truncate(MAX_LISTED - 1);
-        names.push(format!("{more} others"));
-    }
-    join_with_and(&names)
-}
-
-/// The name of a node in the user's cluster.
-pub fn node_name(node: NodeNum, model: &ClusterModel) -> String {
-    model.nodes().get(usize::from(node.get()) - 1).cloned().unwrap_or_default()
-}
-
-fn describe_fence(by: NodeNum, target: NodeNum, model: &ClusterModel) -> String {
-    match by == target {
-        true => format!("{} self-fenced", node_name(target, model)),
-        false => format!("{} fenced {}", node_name(by, model), node_name(target, model)),
-    }
-}
-
-/// Describes an event for the progress display.
-pub fn describe_event(event: &Event, model: &ClusterModel) -> String {
-    let node_event = |node, what| format!("{} {what}", node_name(node, model));
-    let resource_event = |node, of: Instance, what| {
-        format!("{} is {what} on {}", model.resources[of.service].name, node_name(node, model))
-    };
-    match *event {
-        Event::Boots(node) => node_event(node, "boots"),
-        Event::Off(node, None) => node_event(node, "crashes"),
-        Event::Off(node, Some(by)) => describe_fence(by, node, model),
-        Event::Pauses(node) => node_event(node, "is paused"),
-        Event::Resumes(node) => node_event(node, "resumes"),
-        Event::Active(node, of) => resource_event(node, of, "started"),
-        Event::Inactive(node, of) => resource_event(node, of, "stopped"),
-        Event::Promoted(node, of) => resource_event(node, of, "promoted"),
-        Event::Demoted(node, of) => resource_event(node, of, "demoted"),
-        Event::Fault(_) => "fault injected".into(),
-        Event::Healed => "fault healed, waiting for the cluster to stabilize".into(),
-    }
-}
-
-/// Describes the consequence of these resources being active or promoted on too many nodes.
-fn consequence(resources: &[usize], promoted: bool, model: &ClusterModel) -> &'static str {
-    let is = |index: &usize, keywords: &[&str]| {
-        keywords.iter().any(|word| model.resources[*index].agent.to_lowercase().contains(word))
-    };
-    if promoted && resources.iter().any(|index| is(index, &["drbd"])) {
-        " (the replicas diverge unless DRBD's own fencing prevents it)"
-    } else if promoted {
-        " (the replicas diverge)"
-    } else if resources.iter().any(|index| is(index, &DATA_AGENTS)) {
-        " (risk of data corruption)"
-    } else if resources.iter().all(|index| is(index, &ADDRESS_AGENTS)) {
-        " (duplicate IP address)"
-    } else {
-        ""
-    }
-}
-
-/// Returns the name of the violated rule and a description of the violation. `fault_time` is the time at
-/// which the fault was injected.
-pub fn describe_violation(
-    violation: &Violation,
-    model: &ClusterModel,
-    fault_time: std::time::Duration,
-) -> (&'static str, String) {
-    let fence = |one: &Fence| describe_fence(one.by, one.of, model);
-    let fences = |all: &[Fence]| join_with_and(&all.iter().map(fence).collect::<Vec<_>>());
-    let timed = |all: &[Fence]| {
-        let one = |one: &Fence| {
-            format!(
-                "{} after {:.1} s",
-                fence(one),
-                one.at.since_start().saturating_sub(fault_time).as_secs_f64()
-            )
+        let promoted = format!("in the promoted role {predicate}");
+        let sentence = |(reason, roles): (&String, Vec<Role>)| {
+            format!("{} because {reason}", self.describe_roles(&roles, [predicate, &promoted]))
         };
-        join_with_and(&all.iter().take(MAX_LISTED + 1).map(one).collect::<Vec<_>>())
-    };
-    match violation {
-        Violation::Start(all) => (
-            "start",
-            format!("{} did not start although no fault had been injected yet", format_resources(all, model)),
-        ),
-        Violation::Twice { services: all, promoted, on, time, .. } => {
-            let nodes: Vec<_> = on.iter().map(|node| node_name(node, model)).collect();
-            let (what, was) = (if *promoted { "promoted" } else { "active" }, format_resources(all, model));
-            let was = format!("{was} {}", if was.contains(" and ") { "were" } else { "was" });
-            let (time, harm) = (time.as_secs_f64(), consequence(all, *promoted, model));
-            ("twice", format!("{was} {what} on {} for {time:.1} s{harm}", join_with_and(&nodes)))
+        by_reason.into_iter().map(sentence).collect()
+    }
+
+    pub(crate) fn describe_fencing(&self, fencing: &Fencing) -> String {
+        let [by, target] = [fencing.by, fencing.target].map(|node| &self.nodes()[node]);
+        let (device, step) = match fencing.method {
+            FenceMethod::Watchdog => return format!("{target} was reset by its watchdog"),
+            FenceMethod::Panic => return format!("Pacemaker reset {target}"),
+            FenceMethod::Device(device, step) => (&self.devices[device].name, step),
+        };
+        match step {
+            FenceStep::Switching => format!("{by} fenced {target} with {device}"),
+            FenceStep::Isolated => {
+                format!("{by} cut {target} off from storage with {device}, and {target} kept running")
+            }
+            FenceStep::Failed => format!("{by} failed to fence {target} with {device}"),
+            FenceStep::Done | FenceStep::Unfenced => {
+                format!("{device} told {by} that it had fenced {target}, but switched nothing")
+            }
         }
-        Violation::AllDead(all) => ("all-dead", format!("{}, leaving all nodes down", fences(all))),
-        Violation::Minority { by, of } => {
-            let of: Vec<_> = of.iter().map(|node| node_name(node, model)).collect();
-            (
-                "minority",
-                format!("{} fenced {} while it was isolated", node_name(*by, model), join_with_and(&of)),
-            )
+    }
+
+    /// Describes an entry of the history for the progress display, if it is of interest.
+    pub fn describe_entry(&self, entry: &Entry) -> Option<String> {
+        let node = &self.nodes()[entry.node];
+        let resource = |index: usize, what| format!("{} {what} on {node}", self.resources[index].name);
+        Some(match entry.event {
+            Event::Boots => format!("{node} boots"),
+            Event::Off(None) => format!("{node} crashes"),
+            Event::Off(Some(_)) => format!("{node} is fenced"),
+            Event::Paused => format!("{node} is paused"),
+            Event::Started(instance) => resource(instance.service, "is started"),
+            Event::Stopped(instance) => resource(instance.service, "is stopped"),
+            Event::Promoted(instance) => resource(instance.service, "is promoted"),
+            Event::Demoted(instance) => resource(instance.service, "is demoted"),
+            Event::Fault(..) => "fault injected".into(),
+            Event::Healed => "fault healed, waiting for the cluster to stabilize".into(),
+            _ => return None,
+        })
+    }
+}
+
+impl Replay<'_> {
+    /// Describes who fenced whom, and with which device.
+    pub(crate) fn describe_fencings(&self) -> Vec<String> {
+        let (model, mut parts) = (self.model, Vec::new());
+        let is_relevant = |fencing: &&Fencing| match fencing.method {
+            FenceMethod::Device(device, FenceStep::Done) => {
+                !model.devices[device].can_fence() && self.effective_fencings().is_empty()
+            }
+            _ => true,
+        };
+        for text in self.fencings.iter().filter(is_relevant).map(|fencing| model.describe_fencing(fencing)) {
+            if !parts.contains(&text) && parts.len() < MAX_FENCINGS {
+                parts.push(text);
+            }
         }
-        Violation::Loop(all) => ("loop", timed(all)),
-        Violation::Nobody { services: all, promoted, back } => {
-            let what = if *promoted { "had no promoted instance" } else { "did not run on any node" };
-            let end = if *back { "until the fault was healed" } else { "during or after the fault" };
-            ("nobody", format!("{} {what} {end}", format_resources(all, model)))
+        if !self.unclean.is_empty() {
+            parts.push(format!("{} stayed unclean", model.node_list(&self.unclean, " and ")));
+        } else if let Some(fault) = self.injection.filter(|_| parts.is_empty()) {
+            let is_assumed = fault.scenario == Scenario::NodeCrash
+                && model.options.fencing_enabled
+                && model.has_watchdog_fencing();
+            parts.push(if is_assumed {
+                format!("the cluster waited for the watchdog of {}", model.nodes()[fault.target])
+            } else {
+                "no node was fenced".into()
+            });
         }
-        Violation::Rest => ("rest", "Pacemaker did not become idle within the time limit".to_owned()),
+        parts
+    }
+
+    /// Describes where the services went while the fault lasted.
+    pub(crate) fn describe_moves(&self) -> Vec<String> {
+        let Some((fault, (at_heal, _))) = self.injection.zip(self.at_heal.as_ref()) else {
+            return Vec::new();
+        };
+        let model = self.model;
+        let mut moves = BTreeMap::<String, Vec<Role>>::new();
+        let roles: BTreeSet<_> = self.before_fault.keys().chain(self.takeovers.keys()).collect();
+        for role in roles {
+            let [before, after] =
+                [&self.before_fault, at_heal].map(|roles| roles.get(role).cloned().unwrap_or_default());
+            let taken: BTreeSet<_> = self.takeovers.get(role).into_iter().flatten().copied().collect();
+            let list = |nodes: &BTreeSet<usize>| model.node_list(nodes, " and ");
+            let text = match &taken - &before {
+                new if before.is_empty() => format!("started on {}", list(&new)),
+                new if !new.is_empty() && after.is_disjoint(&new) && !after.is_empty() => {
+                    format!("moved to {} and back", list(&new))
+                }
+                new if !new.is_empty() => format!("moved to {}", list(&new)),
+                _ if !model.is_exclusive(*role) && before.len() > 1 => continue,
+                _ if !taken.is_empty() => format!("restarted on {}", list(&taken)),
+                _ if after.contains(&fault.target)
+                    && fault.resource.is_none()
+                    && !self.absent.contains(&fault.target) =>
+                {
+                    format!("stayed on {}", list(&after))
+                }
+                _ => continue,
+            };
+            moves.entry(text).or_default().push(*role);
+        }
+        let sentence = |(text, roles): (String, Vec<Role>)| {
+            model.describe_roles(&roles, [&text, &format!("in the promoted role {text}")])
+        };
+        let mut sentences: Vec<_> = moves.into_iter().map(sentence).collect();
+        if sentences.is_empty() && fault.scenario == Scenario::PartitionedStart {
+            sentences.push("nothing started until the partition was healed".into());
+        } else if sentences.is_empty() {
+            let elsewhere = |(role, nodes): (&Role, &BTreeSet<usize>)| {
+                nodes.iter().any(|node| *node != fault.target).then_some(*role)
+            };
+            let kept: Vec<_> = at_heal.iter().filter_map(elsewhere).collect();
+            sentences.extend((!kept.is_empty()).then(|| format!("{} kept running", model.role_list(&kept))));
+        }
+        sentences
     }
 }

@@ -1,33 +1,38 @@
-//! The model of the user's cluster: its configuration rewritten for a lab, and the facts that can be derived
-//! before any scenario runs.
+//! The user's cluster as Pacemaker sees it, and its configuration prepared for a lab.
 
-use std::path::Path;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use roxmltree::Node;
 use uo2cb_core::judge::service::Service;
+use uo2cb_sys::error::CommandError;
 
-use super::cib::{Cib, Setting, collective_parents, id, parse_score, parse_seconds};
-use super::error::ConfigError;
-use super::fencing::{self, FencingRace};
+use super::cib::{
+    Cib, Setting, children, collective_parents, id, is_true, parse_seconds, parse_version, referable_ids,
+};
+use super::expectations::Excuse;
+use super::fence_agents::{FenceAgent, FenceKind};
+use super::fencing::{self, FenceDevice};
+use super::fencing_race::FencingRace;
 use super::input::ClusterFiles;
+use super::lab_cib::{self, Formation};
 use super::lab_corosync::LabCorosyncConf;
-use super::xml_edit::Edits;
-use super::{expected_stopped, lab_cib};
+use super::portable_cib::PortableCib;
+use super::resource_agents::{Refusal, ResourceAgent};
+use super::sbd::Sbd;
+use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
+use super::secrets::References;
+use super::tools::Tools;
 
-/// Cluster properties that the lab sets until all nodes have joined. They shorten the wait for peers. On a
-/// busy host, they also ensure that a node that joins late is not fenced and still gets its resources.
-///
-/// They are not used when the scenario starts the cluster during a partition.
-pub const FORMATION_PROPERTIES: [(&str, &str); 3] =
-    [("dc-deadtime", "2s"), ("startup-fencing", "false"), ("stop-all-resources", "true")];
+/// The promotion score of a node for which the status section records none.
+pub(crate) const PROMOTION_SCORE: &str = "10";
 /// The settings whose values are durations that delay the cluster's actions.
-const DELAY_SETTINGS: [&str; 8] = [
-    "dc-deadtime",
+const DELAY_SETTINGS: [&str; 7] = [
     "transition-delay",
+    "crmd-transition-delay",
     "priority-fencing-delay",
     "stonith-watchdog-timeout",
-    "fencing-watchdog-timeout",
     "pcmk_delay_base",
     "delay",
     "start-delay",
@@ -35,174 +40,473 @@ const DELAY_SETTINGS: [&str; 8] = [
 /// The upper limit for the sum of the configured delays, in seconds.
 const MAX_TOTAL_DELAY_SECS: f64 = 3_600.0;
 
+/// A resource in the started or the promoted role.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Role {
+    /// The index in [`ClusterModel::resources`].
+    pub resource: usize,
+    /// Whether this is the promoted role.
+    pub promoted: bool,
+}
+
 /// A primitive resource that is not a fence device.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Resource {
     /// The ID of the primitive.
     pub name: String,
-    /// The resource agent's type, such as `Filesystem`.
+    /// The OCF provider and the type of the resource's agent in the lab.
+    pub(crate) provider: String,
     pub(crate) agent: String,
     /// The ID of the group that contains the resource, if any.
     pub(crate) group: Option<String>,
-    /// The limits that the checker applies to the resource.
-    pub service: Service,
-    /// The `priority` meta attribute, or 0.
-    pub priority: i64,
-    /// The reason why the resource is expected to stay stopped, if any.
-    pub stopped_reason: Option<String>,
-    /// Whether Pacemaker recovers from a failed stop without waiting for the node to be fenced. This depends
-    /// on the resource's `on-fail` and `requires` settings.
-    pub skips_fencing: bool,
+    /// The number of nodes on which one instance may be active, and the number of promoted instances allowed.
+    pub max_active: usize,
+    pub(crate) max_promoted: usize,
+    pub(crate) is_promotable: bool,
+    pub(crate) is_cluster_fs: bool,
+    pub(crate) needs_shared_disk: bool,
+    /// The nodes on which the real agent would refuse to start the resource.
+    pub(crate) refusals: BTreeMap<usize, Refusal>,
+    /// The effective `requires`, if it lets the resource start without waiting for fencing.
+    pub(crate) weak_requires: Option<String>,
+    /// The effective `on-fail` of the stop operation, if it is not `fence`.
+    pub(crate) stop_on_fail: Option<String>,
+    /// The bundle or remote node that the resource depends on, if any.
+    pub(crate) missing_dependency: Option<String>,
 }
 
-/// A model of the user's cluster, with its configuration rewritten for a lab.
-#[derive(Clone, Debug)]
+impl Resource {
+    /// Whether Pacemaker handles a failed stop without waiting for the node to be fenced.
+    pub fn skips_fencing(&self) -> bool {
+        self.weak_requires.is_some() || self.stop_on_fail.is_some()
+    }
+
+    pub(crate) fn limits(&self) -> Service {
+        // The verdict checks for missing roles itself, including promoted ones.
+        Service { most: self.max_active, promoted: self.max_promoted, expected: false }
+    }
+}
+
+/// The user's cluster as Pacemaker sees it, with its configuration prepared for a lab.
+#[derive(Clone, Debug, Default)]
 pub struct ClusterModel {
-    /// The nodes and their Corosync configuration.
-    pub network: LabCorosyncConf,
-    /// The lab's CIB, in which mock agents replace the real agents.
+    pub(crate) files: ClusterFiles,
+    pub(crate) scheduler: Scheduler,
+    pub(crate) options: ClusterOptions,
+    /// The lab's CIB, without the values that may be secret.
     pub cib: String,
-    /// All primitives except fence devices. The checker identifies a resource by its index here.
+    /// The lab's CIB for the time until all nodes have joined.
+    pub formation: Formation,
+    /// All primitives except fence devices. A resource is identified by its index here.
     pub resources: Vec<Resource>,
-    /// The number of fence devices.
-    pub fence_device_count: usize,
+    /// The fence devices. A device is identified by its index here.
+    pub devices: Vec<FenceDevice>,
+    /// The nodes on which Pacemaker runs each role while the cluster is healthy.
+    pub(crate) placement: BTreeMap<Role, BTreeSet<usize>>,
+    /// The roles that need not run in the healthy cluster. All others must run.
+    pub(crate) excuses: BTreeMap<Role, Excuse>,
+    pub(crate) has_remote_nodes: bool,
     /// The possible fencing race, if the cluster has two nodes that would fence each other.
     pub race: Option<FencingRace>,
-    /// The indices of the nodes that no fence device can fence.
-    pub unfenceable: Vec<usize>,
+    /// The sbd daemons, if the nodes run them.
+    pub sbd: Option<Sbd>,
     /// Descriptions of the features that the lab omits or only simulates.
-    pub notes: Vec<String>,
-    /// Whether the cluster uses watchdog fencing (SBD).
-    pub sbd: bool,
+    pub(crate) notes: Vec<String>,
+    /// Descriptions of settings that have no effect in the real cluster.
+    pub(crate) ignored_settings: Vec<String>,
     /// The longest time that a healthy cluster may wait because of its configured delays.
     pub configured_delay: Duration,
-    /// The user's values for the properties in [`FORMATION_PROPERTIES`], which are restored after cluster
-    /// formation.
-    pub original_properties: [Option<String>; 3],
+    /// The time for which Pacemaker may be idle although it has work to do.
+    pub transition_delay: Duration,
 }
 
 impl ClusterModel {
-    /// Builds the model. `root` is the root file system of the Pacemaker installation that will run it.
-    pub fn new(files: &ClusterFiles, root: &Path) -> Result<Self, ConfigError> {
-        let (cib, mut notes) = (files.parse()?, Vec::new());
-        let network = LabCorosyncConf::new(files, &cib, &mut notes)?;
-        let (devices, primitives): (Vec<_>, Vec<_>) =
-            cib.elements("primitive").partition(|one| cib.is_fence_device(*one));
-        if primitives.is_empty() {
-            return Err(ConfigError::new(
-                &files.cib_path,
-                "defines no resources, so there is nothing to check",
-            ));
-        }
-        let nodes = &network.nodes;
-        let resource =
-            |(primitive, idle): (&Node<'_, '_>, _)| Resource::new(&cib, *primitive, nodes.len(), idle);
-        let sbd = cib.watchdog_timeout().is_some();
-        if sbd {
-            notes.push("real watchdogs (a simulated one reset any node that had no quorum for 5 s)".into());
-        }
-        let needs_device = cib.fencing_enabled() && !sbd && !devices.is_empty();
-        let is_unfenceable =
-            |index: &usize| needs_device && fencing::devices_for(&cib, &nodes[*index]).is_empty();
-        Ok(Self {
-            resources: primitives
-                .iter()
-                .zip(expected_stopped::reasons(files, &cib, &primitives))
-                .map(resource)
-                .collect(),
-            cib: lab_cib::rewrite(files, &cib, &network, root, &mut notes),
-            fence_device_count: devices.len(),
-            race: FencingRace::new(&cib, &files.conf, nodes),
-            unfenceable: (0..nodes.len()).filter(is_unfenceable).collect(),
-            notes,
-            sbd,
-            configured_delay: total_delay(&cib),
-            original_properties: FORMATION_PROPERTIES
-                .map(|(name, _)| cib.property_value(name).map(str::to_owned)),
+    /// Builds the model with the help of the Pacemaker installation that will run it. Fails if that Pacemaker
+    /// rejects the CIB.
+    pub fn new(files: &ClusterFiles, tools: &Tools) -> Result<Self, CommandError> {
+        let (original, mut notes) = (files.parse()?, Vec::new());
+        let network = LabCorosyncConf::new(files, &original, &mut notes)?;
+        let portable = PortableCib::new(files, &original, &network, tools);
+        let invalid = |error| CommandError::at(&files.cib_path, format!("invalid XML: {error}"));
+        let cib = Cib::parse(&portable.text).map_err(invalid)?;
+        check_agents(files, &cib)?;
+        tools.check_installed(network.quorum_device)?;
+        // Validate a copy without secrets first, because Pacemaker's error messages may quote the CIB.
+        tools.upgrade(&lab_cib::rewrite(&portable.text, &cib, &[]), &files.cib_path)?;
+        notes.extend(portable.notes.iter().cloned().chain(version_note(&original, tools)?));
+
+        let attributes = status_attributes(&original, &network);
+        let scheduler = Scheduler {
+            tools: tools.clone(),
             network,
-        })
+            attributes,
+            tickets: granted_tickets(&original),
+            ..Scheduler::default()
+        };
+        let mut model = Self {
+            files: files.clone(),
+            options: scheduler.options(&portable.text)?,
+            scheduler,
+            has_remote_nodes: portable.has_remote_nodes,
+            notes,
+            ignored_settings: portable.warnings.clone(),
+            configured_delay: total_delay(&cib, &DELAY_SETTINGS),
+            transition_delay: total_delay(&cib, &DELAY_SETTINGS[..2]),
+            ..Self::default()
+        };
+        model.add_primitives(&portable, &cib)?;
+        model.add_fencing_exceptions(&portable.text, &cib)?;
+        model.add_placement(&original)?;
+        model.sbd = Sbd::new(files, &original, model.network(), &model.devices);
+        model.race = model.can_race().then(|| FencingRace::new(&model.devices)).flatten();
+
+        let text = lab_cib::rewrite(&portable.text, &cib, &model.devices);
+        model.cib = tools.upgrade(&text, &files.cib_path)?;
+        model.formation = Formation::new(&model.cib, &Cib::parse(&model.cib).map_err(invalid)?);
+        Ok(model)
     }
 
-    /// Returns the lab's CIB with the [`FORMATION_PROPERTIES`], which apply until all nodes have joined.
-    pub fn formation_cib(&self) -> Result<String, roxmltree::Error> {
-        FORMATION_PROPERTIES.into_iter().try_fold(self.cib.clone(), |cib, (name, value)| {
-            let mut edits = Edits::new(&cib);
-            edits.set_property(&Cib::parse(&cib)?, name, value);
-            Ok(edits.apply())
-        })
+    /// Adds the resources and fence devices with their effective parameters.
+    fn add_primitives(&mut self, portable: &PortableCib, cib: &Cib<'_>) -> Result<(), CommandError> {
+        let mut all = self.scheduler.parameters(&portable.text, cib)?;
+        for primitive in cib.elements("primitive") {
+            let (name, agent) = (id(primitive).to_owned(), cib.agent(primitive, "type"));
+            // Pacemaker schedules nothing for a clone with `clone-max=0`.
+            let parameters = all.remove(&name).unwrap_or_else(|| vec![Parameters::new(); self.nodes().len()]);
+            if cib.is_fence_device(primitive) {
+                self.devices.push(FenceDevice {
+                    name,
+                    agent: FenceAgent::new(agent),
+                    parameters,
+                    ..FenceDevice::default()
+                });
+                continue;
+            }
+            let on_node =
+                |node: usize| ResourceAgent { resource: &name, name: agent, parameters: &parameters[node] };
+            let meta = |key: &str| parameters[0].get(&format!("CRM_meta_{key}"));
+            let number = |key| meta(key).and_then(|value| value.parse::<usize>().ok());
+            let max_promoted = number("promoted_max").or(number("master_max"));
+            for (node, attributes) in self.scheduler.attributes.iter_mut().enumerate() {
+                if max_promoted.is_some() {
+                    attributes.entry(format!("master-{name}")).or_insert_with(|| PROMOTION_SCORE.into());
+                }
+                let Some(mut attribute) = on_node(node).attribute() else { continue };
+                // An agent that monitors the network is assumed to find what it found in the real cluster.
+                let recorded = attributes.remove(&attribute.name).filter(|_| attribute.inactive.is_none());
+                attribute.active = recorded.unwrap_or(attribute.active);
+                self.scheduler.agent_attributes.insert((name.clone(), node), attribute);
+            }
+            let tags = cib.elements("tag").filter(|tag| {
+                children(*tag, "obj_ref").any(|member| referable_ids(primitive).any(|own| own == id(member)))
+            });
+            let refusal = |node| Some((node, on_node(node).refusal(self.options.fencing_enabled)?));
+            self.resources.push(Resource {
+                provider: lab_cib::lab_provider(
+                    cib.agent(primitive, "class"),
+                    cib.agent(primitive, "provider"),
+                ),
+                agent: agent.to_owned(),
+                group: collective_parents(primitive)
+                    .find(|one| one.has_tag_name("group"))
+                    .map(|group| id(group).into()),
+                // Each instance of a globally unique clone counts as a separate resource.
+                max_active: number("clone_max")
+                    .filter(|_| !meta("globally_unique").is_some_and(|unique| is_true(unique)))
+                    .unwrap_or(1),
+                max_promoted: max_promoted.unwrap_or(0),
+                is_promotable: max_promoted.is_some(),
+                is_cluster_fs: on_node(0).is_cluster_fs(),
+                needs_shared_disk: on_node(0).needs_shared_disk(),
+                refusals: (0..parameters.len()).filter_map(refusal).collect(),
+                missing_dependency: referable_ids(primitive)
+                    .chain(tags.map(id))
+                    .find_map(|id| portable.dependents.get(id))
+                    .cloned(),
+                name,
+                ..Resource::default()
+            });
+        }
+        Ok(())
+    }
+
+    /// Finds the resources for which Pacemaker does not wait for fencing.
+    fn add_fencing_exceptions(&mut self, text: &str, cib: &Cib<'_>) -> Result<(), CommandError> {
+        let requires =
+            self.group_by_settings(cib, |primitive| cib.candidates(primitive, "meta_attributes", "requires"));
+        for members in requires {
+            let value = self.scheduler.meta_attribute(text, &self.resources[members[0]].name, "requires")?;
+            let weak = value
+                .filter(|value| ["nothing", "quorum"].iter().any(|weak| value.eq_ignore_ascii_case(weak)));
+            members.into_iter().for_each(|index| self.resources[index].weak_requires.clone_from(&weak));
+        }
+        let on_fail = self.group_by_settings(cib, |primitive| cib.stop_on_fail(primitive));
+        let names: Vec<_> = on_fail.iter().map(|members| &*self.resources[members[0]].name).collect();
+        let values = if names.is_empty() {
+            Parameters::new()
+        } else {
+            self.scheduler.stop_on_fail(text, cib, &names)?
+        };
+        for members in on_fail {
+            let value = values
+                .get(&self.resources[members[0]].name)
+                .filter(|value| !value.eq_ignore_ascii_case("fence"));
+            members.into_iter().for_each(|index| self.resources[index].stop_on_fail = value.cloned());
+        }
+        Ok(())
+    }
+
+    /// Groups the resources that have the same agent and equivalent `candidates` for a setting. Pacemaker then
+    /// needs to be asked only once for each group. Resources without a candidate are omitted.
+    fn group_by_settings<'a>(
+        &self,
+        cib: &'a Cib<'a>,
+        candidates: impl Fn(Node<'a, 'a>) -> Vec<Setting<'a>>,
+    ) -> Vec<Vec<usize>> {
+        let mut groups = HashMap::<_, Vec<usize>>::new();
+        for (index, resource) in self.resources.iter().enumerate() {
+            let settings = cib.by_id(&resource.name).map(&candidates).unwrap_or_default();
+            // The position of a setting is irrelevant if it is the only one and has no rule.
+            let has_rule = |setting: &Setting<'_>| {
+                setting.node.parent().is_some_and(|set| children(set, "rule").next().is_some())
+            };
+            let is_simple = settings.len() == 1 && !has_rule(&settings[0]);
+            let key: Vec<_> = settings
+                .iter()
+                .map(|setting| (setting.value, (!is_simple).then(|| setting.node.id())))
+                .collect();
+            if !key.is_empty() {
+                groups.entry((key, &resource.provider, &resource.agent)).or_default().push(index);
+            }
+        }
+        groups.into_values().collect()
+    }
+
+    /// Asks Pacemaker what runs in the healthy cluster, and why the other roles do not.
+    fn add_placement(&mut self, cib: &Cib<'_>) -> Result<(), CommandError> {
+        let placement = self.scheduler.place(&self.files, &BTreeSet::new())?;
+        for device in &mut self.devices {
+            device.allowed_on = placement.allowed.get(&device.name).cloned().unwrap_or_default();
+        }
+        fencing::assign_targets(&mut self.devices, cib, &self.scheduler.network.nodes);
+        self.placement = self.roles(&placement);
+        self.excuses = self
+            .excuse_stopped(self.all_roles().filter(|role| !self.placement.contains_key(role)).collect())?;
+        Ok(())
+    }
+
+    /// Whether both nodes of a two-node cluster keep running, and therefore fence each other, after a partition.
+    fn can_race(&self) -> bool {
+        let is_one = |key| self.files.conf.value(key) == Some("1");
+        let one_vote_is_quorum =
+            (is_one("quorum two_node") || is_one("quorum expected_votes")) && !self.network().quorum_device;
+        self.nodes().len() == 2 && (self.options.ignores_quorum || one_vote_is_quorum)
+    }
+
+    pub(crate) fn all_roles(&self) -> impl Iterator<Item = Role> {
+        let roles = (0..self.resources.len())
+            .flat_map(|resource| [false, true].map(|promoted| Role { resource, promoted }));
+        roles.filter(|role| !role.promoted || self.resources[role.resource].is_promotable)
+    }
+
+    /// Maps each role of a placement to its nodes.
+    pub(crate) fn roles(&self, placement: &Placement) -> BTreeMap<Role, BTreeSet<usize>> {
+        let indices: HashMap<_, _> =
+            self.resources.iter().enumerate().map(|(index, one)| (&*one.name, index)).collect();
+        let mut roles = BTreeMap::<_, BTreeSet<_>>::new();
+        for promoted in [false, true] {
+            for (resource, node) in
+                placement.instances(promoted).filter_map(|(name, node)| Some((*indices.get(name)?, node)))
+            {
+                roles.entry(Role { resource, promoted }).or_default().insert(node);
+            }
+        }
+        roles
+    }
+
+    /// Returns the nodes that run one of `roles`. The node with the most single-instance or promoted roles is first.
+    pub(crate) fn busy_nodes(&self, roles: &BTreeMap<Role, BTreeSet<usize>>) -> Vec<usize> {
+        let on =
+            |node: usize| roles.iter().filter(move |(_, nodes)| nodes.contains(&node)).map(|(role, _)| *role);
+        let mut nodes: Vec<_> = (0..self.nodes().len()).filter(|node| on(*node).next().is_some()).collect();
+        nodes.sort_by_cached_key(|node| Reverse(on(*node).filter(|role| self.is_exclusive(*role)).count()));
+        nodes
+    }
+
+    /// Whether a role is one that moves from node to node, unlike an instance of a clone.
+    pub(crate) fn is_exclusive(&self, role: Role) -> bool {
+        role.promoted || self.resources[role.resource].max_active == 1
+    }
+
+    /// The nodes on which to inject a fault: every node that runs a resource, or the first node if none does.
+    pub fn targets(&self) -> Vec<usize> {
+        Some(self.busy_nodes(&self.placement)).filter(|nodes| !nodes.is_empty()).unwrap_or_else(|| vec![0])
+    }
+
+    /// Whether the cluster relies on watchdogs to fence a node that no device can fence.
+    pub(crate) fn has_watchdog_fencing(&self) -> bool {
+        self.sbd.as_ref().is_some_and(|sbd| sbd.mode != super::sbd::SbdMode::Passive)
+    }
+
+    /// Whether every device that can fence `node` is the node's own BMC.
+    pub(crate) fn has_only_bmc(&self, node: usize) -> bool {
+        let devices = fencing::devices_for(&self.devices, node);
+        !devices.is_empty() && devices.iter().all(|device| device.kind() == FenceKind::Bmc)
+    }
+
+    /// The nodes and their Corosync configuration.
+    pub fn network(&self) -> &LabCorosyncConf {
+        &self.scheduler.network
+    }
+
+    /// The tickets that the lab must grant, because the real cluster has them.
+    pub fn tickets(&self) -> &[String] {
+        &self.scheduler.tickets
     }
 
     /// The names of the nodes.
     pub fn nodes(&self) -> &[String] {
-        &self.network.nodes
+        &self.network().nodes
     }
 }
 
-impl Resource {
-    fn new(cib: &Cib<'_>, primitive: Node<'_, '_>, nodes: usize, idle: Option<String>) -> Self {
-        let meta = |name| cib.meta(primitive, name);
-        let number =
-            |names: &[&str]| names.iter().find_map(|name| cib.meta(primitive, name)?.value.parse().ok());
-        let mut service = Service { most: 1, promoted: 0, expected: idle.is_none() };
-        let is_clone = collective_parents(primitive).any(|one| !one.has_tag_name("group"));
-        // An anonymous clone may have up to `clone-max` active instances. A globally unique clone keeps the
-        // limit of 1, because each of its instances counts as a separate resource.
-        if is_clone && !meta("globally-unique").is_some_and(Setting::is_true) {
-            service.most = number(&["clone-max"]).unwrap_or(nodes);
+/// Fails if there is no resource, or if an agent's name is not usable as the path of its mock.
+fn check_agents(files: &ClusterFiles, cib: &Cib<'_>) -> Result<(), CommandError> {
+    let is_file_name = |name: &str| {
+        !name.is_empty()
+            && !name.starts_with(['.', '-'])
+            && !name.contains(|char: char| char == '/' || char.is_whitespace())
+    };
+    for primitive in cib.elements("primitive") {
+        let [class, provider, agent] = ["class", "provider", "type"].map(|key| cib.agent(primitive, key));
+        // Pacemaker reports a missing attribute itself.
+        let parts = agent.split('/').chain([class, provider]).filter(|part| !part.is_empty());
+        if !parts.into_iter().all(is_file_name) {
+            let why = format!(
+                "resource {} has an invalid agent name ({})",
+                id(primitive),
+                files.location(primitive)
+            );
+            return Err(CommandError::at(&files.cib_path, why));
         }
-        if cib.is_promotable(primitive) {
-            service.promoted = number(&["promoted-max", "master-max"]).unwrap_or(1);
-        }
-        Self {
-            name: id(primitive).into(),
-            agent: cib.agent(primitive, "type").into(),
-            group: collective_parents(primitive)
-                .find(|one| one.has_tag_name("group"))
-                .map(|group| id(group).into()),
-            service,
-            priority: meta("priority").map_or(0, |priority| parse_score(priority.value)),
-            stopped_reason: idle,
-            skips_fencing: cib.on_fail(primitive, "stop").is_some_and(|what| !what.is("fence"))
-                || cib.starts_without_fencing(primitive).is_some(),
-        }
+    }
+    match cib.elements("primitive").all(|primitive| cib.is_fence_device(primitive)) {
+        true => Err(CommandError::at(
+            &files.cib_path,
+            "defines no resources outside of bundles, so there is nothing to check",
+        )),
+        false => Ok(()),
     }
 }
 
-/// Returns the total of the configured delays. Each delay setting counts with its largest value, and the
-/// delays are assumed to occur one after another.
-fn total_delay(cib: &Cib<'_>) -> Duration {
-    let longest = |name: &str| {
+/// Returns a note if the cluster runs another release series of Pacemaker than the check.
+fn version_note(cib: &Cib<'_>, tools: &Tools) -> Result<Option<String>, CommandError> {
+    let Some([major, minor, _]) = cib.dc_version() else { return Ok(None) };
+    let installed = tools.version()?;
+    let differs = parse_version(&installed).is_some_and(|version| version[..2] != [major, minor]);
+    Ok(differs.then(|| {
+        format!("Pacemaker {major}.{minor}, which the cluster runs (the lab used {installed}; see --root)")
+    }))
+}
+
+/// Returns each node's attributes from the status section, if they can affect the placement. Fail counts and
+/// other records of past events are not among them.
+fn status_attributes(cib: &Cib<'_>, network: &LabCorosyncConf) -> Vec<Parameters> {
+    let references = References::new(cib);
+    let is_needed = |name: &str| {
+        references.needs_node_attribute(name)
+            && name != "terminate"
+            && (!name.starts_with('#') || name.starts_with("#health"))
+    };
+    let of_node = |node: &String| {
+        let states = children(cib.root(), "status").flat_map(|status| children(status, "node_state"));
+        let own = states
+            .filter(|state| state.attribute("uname").is_some_and(|name| name.eq_ignore_ascii_case(node)));
+        let pairs =
+            own.flat_map(|state| children(state, "transient_attributes")).flat_map(|all| all.descendants());
+        let pairs = pairs.filter_map(|pair| pair.attribute("name").zip(pair.attribute("value")));
+        pairs
+            .filter(|(name, _)| is_needed(name))
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
+    };
+    network.nodes.iter().map(of_node).collect()
+}
+
+/// Returns the tickets that the status section shows as granted.
+fn granted_tickets(cib: &Cib<'_>) -> Vec<String> {
+    let states = children(cib.root(), "status")
+        .flat_map(|status| status.descendants())
+        .filter(|one| one.has_tag_name("ticket_state"));
+    let is = |state: &Node<'_, '_>, key| state.attribute(key).is_some_and(is_true);
+    states
+        .filter(|state| is(state, "granted") && !is(state, "standby"))
+        .map(|state| id(state).to_owned())
+        .collect()
+}
+
+/// Returns an upper bound for the total of these delay settings. Each setting counts with its largest value,
+/// and the delays are assumed to occur one after another.
+fn total_delay(cib: &Cib<'_>, names: &[&str]) -> Duration {
+    let longest = |name: &&str| {
         let values = cib.config_nodes().filter_map(|node| match node.attribute("name") {
-            Some(found) if found == name => node.attribute("value"),
-            _ => node.attribute(name),
+            Some(found) if found == *name => node.attribute("value"),
+            _ => node.attribute(*name),
         });
         // A value may be a map with one delay per node, as in `pcmk_delay_base`.
         values.flat_map(|value| value.split([';', ':', ' '])).map(parse_seconds).fold(0.0, f64::max)
     };
-    Duration::from_secs_f64(DELAY_SETTINGS.map(longest).iter().sum::<f64>().min(MAX_TOTAL_DELAY_SECS))
+    Duration::from_secs_f64(names.iter().map(longest).sum::<f64>().min(MAX_TOTAL_DELAY_SECS))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{CONF, build_model, cib_with, files, nvpairs};
+    use super::super::fixtures::{CONF, build_model, cib_with, files, nvpairs, primitive};
+    use super::*;
 
     #[test]
-    fn instance_limits_follow_clone_meta_attributes() {
-        let clone = |tag, meta| {
-            format!("<{tag} id='c'>{}<primitive id='p'/></{tag}>", nvpairs("meta_attributes", meta))
-        };
-        for (tag, meta, expected) in [
-            ("clone", "", (2, 0)),
-            ("clone", "clone-max=1", (1, 0)),
-            ("clone", "globally-unique=true clone-max=4", (1, 0)),
-            ("clone", "promotable=true promoted-max=2", (2, 2)),
-            ("master", "", (2, 1)),
-            ("group", "promotable=true clone-max=2", (1, 0)),
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn instance_limits_and_targets_come_from_pacemaker() {
+        for (tag, meta, limits, targets) in [
+            ("clone", "", (2, 0), 2),
+            ("clone", "clone-max=1", (1, 0), 2),
+            ("clone", "globally-unique=true clone-max=4 clone-node-max=2", (1, 0), 2),
+            ("clone", "promotable=true promoted-max=2", (2, 2), 2),
+            ("master", "", (2, 1), 2),
+            ("group", "promotable=true clone-max=2 target-role=Stopped", (1, 0), 1),
         ] {
-            let service = &build_model(&files(CONF, &cib_with(&[("resources", &clone(tag, meta))])))
-                .resources[2]
-                .service;
-            assert_eq!((service.most, service.promoted), expected, "{tag} {meta}");
+            let clone = format!(
+                "<{tag} id='c'>{}{}</{tag}>",
+                nvpairs("meta_attributes", meta),
+                primitive("p", "Dummy", "")
+            );
+            let apart = "<rsc_location id='a' rsc='shop' node='nord' score='9'/><rsc_location id='b' rsc='c' node='sued' score='9'/>";
+            let model = build_model(CONF, &cib_with(&[("resources", &clone), ("constraints", apart)]));
+            let resource = &model.resources[2];
+            assert_eq!(
+                ((resource.max_active, resource.max_promoted), model.targets().len()),
+                (limits, targets),
+                "{tag} {meta}"
+            );
+        }
+    }
+
+    #[test]
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn invalid_boolean_selects_the_default() {
+        for (value, is_enabled) in [("enabled", true), ("off", false)] {
+            let cib = cib_with(&[])
+                .replace("\"stonith-enabled\" value=\"true\"", &format!("'stonith-enabled' value='{value}'"));
+            assert_eq!(build_model(CONF, &cib).options.fencing_enabled, is_enabled);
+        }
+    }
+
+    #[test]
+    fn agent_names_cannot_leave_the_agent_directory() {
+        for agent in ["../../bin/sh", "a b", "-x"] {
+            let files = files(CONF, &cib_with(&[("resources", &primitive("p", agent, ""))]));
+            let error = check_agents(&files, &files.parse().unwrap()).unwrap_err();
+            assert_eq!(error.message, "cib.xml: resource p has an invalid agent name (cib.xml:31)");
         }
     }
 
@@ -213,6 +517,6 @@ mod tests {
             ("power-nord-attributes", &nvpairs("", "pcmk_delay_base=nord:200s;sued:0s")),
             ("power-sued-attributes", &nvpairs("", "pcmk_delay_base=5")),
         ]);
-        assert_eq!(build_model(&files(CONF, &cib)).configured_delay.as_secs(), 320);
+        assert_eq!(total_delay(&Cib::parse(&cib).unwrap(), &DELAY_SETTINGS).as_secs(), 320);
     }
 }

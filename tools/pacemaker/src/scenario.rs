@@ -41,6 +41,11 @@ impl Scenario {
         }
     }
 
+    /// Whether the scenario isolates a node from the network.
+    pub fn is_partition(self) -> bool {
+        matches!(self, Self::Partition | Self::PartitionedStart)
+    }
+
     /// The scenario with this [`name`](Self::name).
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scenario| scenario.name() == name)

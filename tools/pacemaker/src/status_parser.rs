@@ -1,62 +1,35 @@
-//! Parses the output of lab nodes: the mock agents' event lines, the status from `crm_mon` and `crmadmin`,
-//! and startup errors.
+//! Parses the output of lab nodes: the status from Pacemaker's tools, and startup errors.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use roxmltree::{Document, Node};
-use uo2cb_core::NodeNum;
-use uo2cb_core::judge::service::{Event, Instance};
 
-use super::cib::children;
-use super::model::ClusterModel;
+use super::cib::{children, parse_seconds};
 
 /// The message that Corosync logs when it has lost a node.
 pub const NODE_LOST_MESSAGE: &str = "A processor failed";
 /// The message that Corosync logs when it was starved of CPU for almost the token timeout.
 pub const CPU_STALL_MESSAGE: &str = "Corosync main process was not scheduled";
 
-/// Parses an event line such as `1767225600.5 n1 up web`. Returns the time since the Unix epoch, and the
-/// event if it is relevant to the checker.
-pub fn parse_event(line: &str, model: &ClusterModel) -> Option<(Duration, Option<Event>)> {
-    let mut fields = line.split(' ');
-    // The shell uses the locale's decimal separator, which may be a comma.
-    let time = Duration::try_from_secs_f64(fields.next()?.replace(',', ".").parse().ok()?).ok()?;
-    let node = NodeNum::new(fields.next()?.strip_prefix('n')?.parse().ok()?)?;
-    let kind = fields.next()?;
-    let instance = fields.next().and_then(|name| {
-        let (name, number) = name.split_once(':').unwrap_or((name, "0"));
-        let service = model.resources.iter().position(|one| one.name == name)?;
-        Some(Instance { service, number: number.parse().unwrap_or_default() })
-    });
-    let event = match kind {
-        "boots" => Some(Event::Boots(node)),
-        "up" => instance.map(|of| Event::Active(node, of)),
-        "down" => instance.map(|of| Event::Inactive(node, of)),
-        // The `promoted-max` limit applies to all instances together, so the instance number is ignored.
-        "promoted" => instance.map(|of| Event::Promoted(node, Instance { number: 0, ..of })),
-        "demoted" => instance.map(|of| Event::Demoted(node, Instance { number: 0, ..of })),
-        _ => None,
-    };
-    Some((time, event))
-}
-
-/// Pacemaker's view of the cluster while no action is pending.
+/// Pacemaker's view of the cluster while no action is pending. Nodes are given by their index.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct StableState {
-    /// The names of the nodes that have joined.
-    pub online: Vec<String>,
-    /// Whether a node is unclean. Pacemaker is then waiting for it to be fenced, and may retry the fencing.
-    pub unclean: bool,
+    /// The nodes that Pacemaker is waiting to see fenced. It may retry the fencing.
+    pub unclean: BTreeSet<usize>,
+    /// Whether a resource action has failed.
+    pub has_failure: bool,
 }
 
-/// Parses the output of `crm_mon --output-as=xml`. Returns `None` if there is no DC, an `expected` node has
-/// not joined, or an action is pending.
-pub fn parse_stable_state(output: &str, expected: &[&String]) -> Option<StableState> {
+/// Parses the output of `crm_mon --output-as=xml`. Returns `None` if there is no DC, an action is pending, or the
+/// nodes that have joined are not exactly the `expected` ones. `names` has the names of all nodes.
+pub fn parse_stable_state(output: &str, names: &[String], expected: &BTreeSet<usize>) -> Option<StableState> {
     let document = Document::parse(&output[output.find('<')?..]).ok()?;
     let is = |node: &Node<'_, '_>, name, value| node.attribute(name) == Some(value);
-    let nodes = || children(document.root_element(), "nodes").flat_map(|all| children(all, "node"));
-    let online = nodes().filter(|node| is(node, "online", "true") && is(node, "pending", "false"));
-    let online: Vec<_> = online.filter_map(|node| node.attribute("name")).map(str::to_owned).collect();
+    let select = |applies: &dyn Fn(&Node<'_, '_>) -> bool| -> BTreeSet<_> {
+        let nodes = children(document.root_element(), "nodes").flat_map(|all| children(all, "node"));
+        let index = |name: &str| names.iter().position(|known| known.eq_ignore_ascii_case(name));
+        nodes.filter(applies).filter_map(|node| index(node.attribute("name")?)).collect()
+    };
     // Pending fencing counts as a pending action. This includes fencing that is still waiting for its
     // configured delay.
     let is_pending = |one: Node<'_, '_>| {
@@ -65,10 +38,24 @@ pub fn parse_stable_state(output: &str, expected: &[&String]) -> Option<StableSt
     };
     let has_dc =
         document.descendants().any(|one| one.has_tag_name("current_dc") && is(&one, "present", "true"));
-    let is_stable = has_dc
-        && expected.iter().all(|name| online.iter().any(|one| one.eq_ignore_ascii_case(name)))
-        && !document.descendants().any(is_pending);
-    is_stable.then(|| StableState { online, unclean: nodes().any(|node| is(&node, "unclean", "true")) })
+    let unclean = select(&|node| is(node, "unclean", "true"));
+    // A node whose resource has failed to stop is both online and unclean until it is fenced.
+    let online = select(&|node| is(node, "online", "true") && is(node, "pending", "false"));
+    let has_failure = document.descendants().any(|one| one.has_tag_name("failure"));
+    (has_dc && online == *expected && !document.descendants().any(is_pending))
+        .then_some(StableState { unclean, has_failure })
+}
+
+/// Returns whether a transition graph contains an action on a resource or a node.
+pub fn has_actions(graph: &str) -> bool {
+    graph.contains("<rsc_op ") || graph.contains("<crm_event ")
+}
+
+/// Returns the seconds by which `priority-fencing-delay` delays the fencing in a transition graph.
+pub fn priority_fencing_delay(graph: &str) -> f64 {
+    let value =
+        graph.split_once("CRM_meta_priority_fencing_delay=\"").and_then(|(_, rest)| rest.split('"').next());
+    value.map_or(0.0, parse_seconds)
 }
 
 /// Returns whether the output of `crmadmin -S` shows a controller in transition. Run `crmadmin -S` for every
@@ -81,7 +68,7 @@ pub fn is_in_transition(output: &str) -> bool {
 /// Returns the first Corosync or Pacemaker error in a node's output, without its timestamp or its location in
 /// the lab's files.
 pub fn first_error(output: &str) -> Option<&str> {
-    const ERROR_MARKERS: [&str; 4] = ["parser error: ", "error   [", "\terror: ", "\tcrit: "];
+    const ERROR_MARKERS: [&str; 5] = ["parser error: ", "error   [", "\terror: ", "\tcrit: ", "\temerg: "];
     let (line, offset) = output
         .lines()
         .find_map(|line| Some((line, ERROR_MARKERS.iter().find_map(|word| line.find(word))?)))?;
@@ -123,15 +110,15 @@ mod tests {
     fn stable_when_all_nodes_have_joined_and_nothing_is_pending() {
         let output = "<r><summary><current_dc present='true'/></summary><nodes>
             <node name='a' online='true' pending='false'/><node name='b' online='false' unclean='true'/></nodes></r>";
-        let [a, b] = ["A", "b"].map(String::from);
-        assert_eq!(
-            parse_stable_state(output, &[&a]),
-            Some(StableState { online: vec!["a".into()], unclean: true })
-        );
-        assert_eq!(parse_stable_state(output, &[&a, &b]), None);
-        assert_eq!(parse_stable_state(&output.replace("present='true'", ""), &[&a]), None);
+        let parse = |output: &str, expected: &[usize]| {
+            parse_stable_state(output, &["A", "b"].map(String::from), &expected.iter().copied().collect())
+        };
+        assert_eq!(parse(output, &[0]), Some(StableState { unclean: [1].into(), has_failure: false }));
+        assert_eq!(parse(output, &[0, 1]), None);
+        assert_eq!(parse(&output.replace("online='false'", "online='true' pending='false'"), &[0]), None);
+        assert_eq!(parse(&output.replace("present='true'", ""), &[0]), None);
         for more in ["<fence_event status='pending'/></r>", "<resource pending='Starting'/></r>"] {
-            assert_eq!(parse_stable_state(&output.replace("</r>", more), &[&a]), None);
+            assert_eq!(parse(&output.replace("</r>", more), &[0]), None);
         }
     }
 }

@@ -21,7 +21,12 @@ impl<'a> Edits<'a> {
     /// Removes an element but keeps its newlines, so that line numbers in Pacemaker's messages match the
     /// user's file.
     pub(crate) fn remove(&mut self, element: Node<'_, '_>) {
-        self.changes.push((element.range(), newlines_only(&self.text[element.range()])));
+        self.replace(element, "");
+    }
+
+    /// Replaces an element with `xml`, and keeps its newlines.
+    pub(crate) fn replace(&mut self, element: Node<'_, '_>, xml: &str) {
+        self.changes.push((element.range(), xml.to_owned() + &newlines_only(&self.text[element.range()])));
     }
 
     /// Sets an attribute, or removes it if `value` is `None`.
@@ -79,7 +84,7 @@ pub(crate) fn instance_attributes_xml(resource: &str, purpose: &str, params: &[(
     format!("<instance_attributes id=\"{id}\" score=\"INFINITY\">{pairs}</instance_attributes>")
 }
 
-fn nvpair_xml(id: &str, name: &str, value: &str) -> String {
+pub(crate) fn nvpair_xml(id: &str, name: &str, value: &str) -> String {
     format!("<nvpair id=\"{id}-{name}\" name=\"{name}\" value=\"{}\"/>", escape_xml(value))
 }
 
@@ -89,37 +94,45 @@ impl Edits<'_> {
         self.set(setting.node, setting.attribute, Some(value));
     }
 
-    /// Sets a cluster property, adding it if it is missing.
-    pub(crate) fn set_property(&mut self, cib: &Cib<'_>, name: &str, value: &str) {
-        if let Some(setting) = cib.property(name) {
-            self.change(setting, value);
-        } else if let Some(config) = cib.section("crm_config") {
-            let pair = nvpair_xml("lab", name, value);
-            match children(config, "cluster_property_set").find(|set| !set.has_attribute("id-ref")) {
-                Some(set) => self.prepend_children(set, &pair),
-                None => self.prepend_children(
-                    config,
-                    &format!("<cluster_property_set id=\"lab\">{pair}</cluster_property_set>"),
-                ),
+    /// Sets cluster properties in every set that has them. A missing property is added with the ID that
+    /// [`added_property_id`] returns. Call this at most once.
+    pub(crate) fn set_properties(&mut self, cib: &Cib<'_>, properties: &[(&str, &str)]) {
+        let mut added = String::new();
+        for (name, value) in properties {
+            let settings = cib.properties(name);
+            settings.iter().for_each(|setting| self.change(*setting, value));
+            if settings.is_empty() {
+                added += &nvpair_xml("lab", name, value);
             }
+        }
+        let Some(config) = cib.section("crm_config").filter(|_| !added.is_empty()) else { return };
+        let is_plain =
+            |set: &Node<'_, '_>| !set.has_attribute("id-ref") && children(*set, "rule").next().is_none();
+        match children(config, "cluster_property_set").find(is_plain) {
+            Some(set) => self.prepend_children(set, &added),
+            None => self.prepend_children(
+                config,
+                &format!("<cluster_property_set id=\"lab\">{added}</cluster_property_set>"),
+            ),
         }
     }
 
     /// Sets an instance attribute on the primitive itself, overriding any value from its template.
     pub(crate) fn set_parameter(&mut self, primitive: Node<'_, '_>, name: &str, value: &str) {
         let own = children(primitive, "instance_attributes").flat_map(|block| children(block, "nvpair"));
-        match own.into_iter().find(|pair| pair.attribute("name") == Some(name) && pair.has_attribute("value"))
-        {
-            Some(pair) => self.set(pair, "value", Some(value)),
-            None => {
-                let id = primitive.attribute("id").unwrap_or_default();
-                self.prepend_children(
-                    primitive,
-                    &instance_attributes_xml(id, name, &[(name, value.to_owned())]),
-                );
-            }
+        let own: Vec<_> =
+            own.filter(|pair| pair.attribute("name") == Some(name) && pair.has_attribute("value")).collect();
+        own.iter().for_each(|pair| self.set(*pair, "value", Some(value)));
+        if own.is_empty() {
+            let id = primitive.attribute("id").unwrap_or_default();
+            self.prepend_children(primitive, &instance_attributes_xml(id, name, &[(name, value.to_owned())]));
         }
     }
+}
+
+/// The ID of the nvpair that [`Edits::set_properties`] adds for a missing property.
+pub(crate) fn added_property_id(name: &str) -> String {
+    format!("lab-{name}")
 }
 
 #[cfg(test)]
@@ -135,11 +148,15 @@ mod tests {
     #[test]
     fn edits_preserve_the_surrounding_text() {
         let text = "<cib a='1'><!-- mine --><configuration><crm_config/><x>\n<primitive id='p'/></x></configuration></cib>";
-        let option = |text: &str, value| edited(text, |cib, edits| edits.set_property(cib, "o", value));
+        let option =
+            |text: &str, value| edited(text, |cib, edits| edits.set_properties(cib, &[("o", value)]));
         let set = option(&option(text, "1"), "a\"<b");
         assert!(set.starts_with("<cib a='1'><!-- mine --><configuration><crm_config><cluster_property_set"));
         assert_eq!(
-            (Cib::parse(&set).unwrap().property_value("o"), set.matches("<nvpair").count()),
+            (
+                Cib::parse(&set).unwrap().properties("o").first().map(|one| one.value),
+                set.matches("<nvpair").count()
+            ),
             (Some("a\"<b"), 1)
         );
         let delay = |text: &str, value| {

@@ -564,7 +564,7 @@ tables! {
     /// The result of `uo2cb lab check`.
     Checked {
         broken: Vec<BrokenRule>,
-        /// The error that stopped the check before all runs had finished, if any.
+        /// The error that stopped the check before all runs had finished, or the reason why a run is inconclusive.
         error: Option<String>,
         faults: usize,
         fences: usize,
@@ -574,10 +574,24 @@ tables! {
         ms: u64,
         notice_ms: Option<u64>,
         runs: usize,
+        /// With `--pacemaker`, the result of each run.
+        scenarios: Option<Vec<CheckedScenario>> | missing,
         unlinks: usize,
         /// With `--pacemaker`, the parts of the configuration that were not tested as configured.
         untested: Option<Vec<String>> | missing,
         waited: usize,
+    }
+
+    /// The result of one run of the Pacemaker check.
+    CheckedScenario {
+        fault: String,
+        node: String,
+        /// Why the run is inconclusive.
+        reasons: Vec<String>,
+        /// `pass`, `fail` or `inconclusive`.
+        result: String,
+        /// The fence actions, and where the services went.
+        text: String,
     }
 
     /// A warning about stack behavior that is suspicious but does not violate any rule.
@@ -587,7 +601,7 @@ tables! {
         text: String,
     }
 
-    /// The first rule violation in a run.
+    /// A rule violation. The stack check reports the first one of each run, and the Pacemaker check reports all.
     BrokenRule {
         at_ms: u64,
         /// The minimal set of faults that reproduces the violation, if one was found.

@@ -9,7 +9,7 @@ pub const STACK_RULES: [&str; 10] =
     ["alive", "data", "dead", "ended", "former life", "kernel", "rest", "start", "survivors", "unknown"];
 
 /// Pairs of rule name and display name, one for each rule of the Pacemaker check.
-const PACEMAKER: [(&str, &str); 7] = [
+const PACEMAKER: [(&str, &str); 9] = [
     ("all-dead", "fencing race"),
     ("loop", "fencing loop"),
     ("minority", "minority fenced the majority"),
@@ -17,6 +17,8 @@ const PACEMAKER: [(&str, &str); 7] = [
     ("rest", "cluster did not stabilize"),
     ("start", "resource did not start"),
     ("twice", "split brain"),
+    ("unfenced", "cluster file system without fencing"),
+    ("wrong-node", "wrong node may be fenced"),
 ];
 
 /// Names a violation of the stack check, for example `live node evicted [alive]`.

@@ -1,12 +1,15 @@
-//! The history file, to which the mock agents append their events.
+//! The history file, to which the mock agents, the nodes and the driver append their events.
 //!
 //! A lost line could hide a real violation or cause a false one. If a mock agent cannot write to the history,
 //! it therefore removes the marker file `intact`, which invalidates the history. Removal is used because
 //! unlink(2) works even on a full disk.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
+use uo2cb_pacemaker::{ClusterModel, History};
 use uo2cb_sys::error::CommandError;
 
 use crate::artifacts::check_writable;
@@ -14,19 +17,45 @@ use crate::artifacts::check_writable;
 pub(super) const EVENTS_FILE: &str = "events";
 pub(super) const INTACT_MARKER: &str = "intact";
 
-/// Reads the history of the scenario in `dir`, and fails if it is incomplete. `previous` is the history that
-/// the last call of this function returned.
-pub(super) fn read(dir: &Path, previous: &str) -> Result<String, CommandError> {
-    let path = dir.join(EVENTS_FILE);
-    let history = fs::read_to_string(&path).map_err(|error| CommandError::at(&path, error))?;
-    check_writable(dir)?;
-    if !dir.join(INTACT_MARKER).exists() || !history.starts_with(previous) {
-        return Err(CommandError::at(
-            &path,
-            "the history is incomplete because a write failed; is the disk full?",
-        ));
+/// The history file of the run in `dir`.
+pub(super) struct HistoryFile<'a> {
+    dir: &'a Path,
+    /// The complete lines that have been read so far.
+    text: String,
+    pub(super) history: History,
+}
+
+impl<'a> HistoryFile<'a> {
+    pub(super) fn new(dir: &'a Path, model: &ClusterModel) -> Self {
+        Self { dir, text: String::new(), history: History::new(model) }
     }
-    Ok(history)
+
+    /// Appends an event on the node with this index. It becomes part of `history` with the next update.
+    pub(super) fn append(&self, time: Duration, node: usize, event: &str) -> Result<(), CommandError> {
+        let path = self.dir.join(EVENTS_FILE);
+        let line = format!("{}.{:06} n{} {event}\n", time.as_secs(), time.subsec_micros(), node + 1);
+        let written =
+            File::options().append(true).open(&path).and_then(|mut file| file.write_all(line.as_bytes()));
+        written.map_err(|error| CommandError::at(&path, error))
+    }
+
+    /// Reads the new lines, and returns whether there were any. Fails if the history is incomplete.
+    pub(super) fn update(&mut self) -> Result<bool, CommandError> {
+        let path = self.dir.join(EVENTS_FILE);
+        let text = fs::read_to_string(&path).map_err(|error| CommandError::at(&path, error))?;
+        check_writable(self.dir)?;
+        let Some(new) = text.strip_prefix(&self.text).filter(|_| self.dir.join(INTACT_MARKER).exists())
+        else {
+            return Err(CommandError::at(
+                &path,
+                "the history is incomplete because a write failed; is the disk full?",
+            ));
+        };
+        let new = &new[..new.rfind('\n').map_or(0, |end| end + 1)];
+        self.history.append(new).map_err(|line| CommandError::at(&path, format!("invalid event: {line}")))?;
+        self.text += new;
+        Ok(!new.is_empty())
+    }
 }
 
 #[cfg(test)]
@@ -40,32 +69,53 @@ mod tests {
     /// outside the temporary directory.
     #[test]
     fn a_failed_write_of_a_mock_agent_invalidates_the_history() {
-        let resource = (include_str!("resource.sh"), "bash agent stop", EVENTS_FILE);
-        let fence = (include_str!("fence.sh"), "printf 'action=off\\nnodename=a\\n' | bash agent", "off.n1");
-        for (script, call, written) in [resource, fence] {
+        let resource = (include_str!("resource.sh"), "bash agent migrate_to");
+        let fence =
+            (include_str!("fence.sh"), "printf 'action=off\\nnodename=a\\nlab_device=d\\n' | bash agent");
+        for (script, call) in [resource, fence] {
             let dir = tempfile::tempdir().unwrap();
             let at = |name| dir.path().join(name);
-            fs::create_dir(at("fail")).unwrap();
-            for (name, text) in [
-                ("agent", script),
+            let script = script.replace("=/run/", "=./");
+            let files = [
+                ("agent", &*script),
                 ("names", "a n1\n"),
-                ("fail/stop.web.n1", ""),
+                ("mocks", "device d n1 none 0\n"),
                 (EVENTS_FILE, ""),
                 (INTACT_MARKER, ""),
-            ] {
-                fs::write(at(name), text).unwrap();
-            }
+            ];
+            files.into_iter().for_each(|(name, text)| fs::write(at(name), text).unwrap());
             let run = || {
-                let variables = [("LAB_RUN", "."), ("LAB_NODE", "n1"), ("OCF_RESOURCE_INSTANCE", "web")];
+                let variables = [
+                    ("LAB_RUN", "."),
+                    ("LAB_TREE", "."),
+                    ("LAB_NODE", "n1"),
+                    ("OCF_RESOURCE_INSTANCE", "web"),
+                ];
                 Command::new("sh").args(["-c", call]).envs(variables).current_dir(&dir).output().unwrap()
             };
             run();
-            let history = read(dir.path(), "").unwrap();
-            assert!(read(dir.path(), &format!("{history}truncated")).is_err());
-            fs::rename(at(written), at("saved")).and_then(|()| symlink("missing/file", at(written))).unwrap();
+            assert!(
+                fs::read_to_string(at(EVENTS_FILE)).unwrap().contains(" n1 ") && at(INTACT_MARKER).exists()
+            );
+            fs::remove_file(at(EVENTS_FILE)).and_then(|()| symlink("missing/file", at(EVENTS_FILE))).unwrap();
             run();
-            fs::rename(at("saved"), at(written)).unwrap();
-            assert!(read(dir.path(), &history).unwrap_err().message.contains("the history is incomplete"));
+            fs::remove_file(at(EVENTS_FILE)).and_then(|()| fs::write(at(EVENTS_FILE), "")).unwrap();
+            let error = HistoryFile::new(dir.path(), &ClusterModel::default()).update().unwrap_err();
+            assert!(error.message.contains("the history is incomplete"));
         }
+    }
+
+    #[test]
+    fn partial_lines_wait_and_damaged_histories_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(INTACT_MARKER), "").unwrap();
+        let mut file = HistoryFile::new(dir.path(), &ClusterModel::default());
+        let mut update = |text| {
+            fs::write(dir.path().join(EVENTS_FILE), text).unwrap();
+            file.update().map_err(|error| error.message)
+        };
+        assert_eq!((update("\n1.5 n1 bo"), update("\n1.5 n1 boo")), (Ok(true), Ok(false)));
+        assert!(update("\n1.5 n1 boo\n").unwrap_err().ends_with("invalid event: 1.5 n1 boo"));
+        assert!(update("").unwrap_err().contains("the history is incomplete"));
     }
 }

@@ -4,7 +4,7 @@
 run=$1 me=n$2 root=${3:-}
 if [ -z "${LAB_OWN:-}" ]; then
     # Pacemaker reboots the host when it panics. To prevent that, drop CAP_SYS_BOOT; /proc/sysrq-trigger is read-only here.
-    unset "${!CIB_@}" "${!PCMK_@}" # these refer to the caller's real cluster
+    unset "${!CIB_@}" "${!PCMK_@}" "${!SBD_@}" # these refer to the caller's real cluster
     export LAB_OWN=1 LAB_RUN=$run LAB_NODE=$me PATH=$PATH:/usr/sbin:/sbin LAB_TREE=/sys/kernel/config/cluster/c
     exec unshare --uts --mount --propagation private setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot bash "$0" "$@"
 fi
@@ -47,10 +47,15 @@ export HOSTNAME=$name
 cp "$run/corosync.conf" /etc/corosync/
 printf %0256d 0 >/etc/corosync/authkey # need not be secret here
 chmod 400 /etc/corosync/authkey
-mkdir /usr/lib/ocf/resource.d/lab
-install "$run/resource.sh" /usr/lib/ocf/resource.d/lab/resource
-install "$run/fence.sh" /run/agents/fence_lab
-[ ! -e "$run/sbd" ] || cp /bin/sleep /run/agents/sbd
+while read -r kind subject first second; do
+    case "$kind $subject" in
+    'ocf '*) install -D "$run/resource.sh" "/usr/lib/ocf/resource.d/$subject" || exit ;;
+    # For an agent such as external/ipmi, Pacemaker checks that /usr/sbin/external/ipmi exists, and runs /usr/sbin/ipmi.
+    'stonith '*) for file in "$subject" "${subject##*/}"; do install -D "$run/fence.sh" "/run/agents/$file" || exit; done ;;
+    "sbd $me") sbd_mode=$first watchdog=$second ;;
+    esac
+done <"$run/mocks"
+[ -z "${sbd_mode:-}" ] || cp "$BASH" /run/agents/sbd || exit
 mount -t overlay none -o lowerdir=/run/agents:/usr/sbin /usr/sbin || exit
 if ! chown hacluster:haclient /run/crm; then # an unprivileged user namespace maps only one user
     for file in passwd group; do sed -E 's/^(hacluster|haclient):([^:]*):[0-9]+:[0-9]*/\1:\2:0:0/; s/^(haclient:[^:]*):[0-9]+:/\1:0:/' "/etc/$file" >"/run/$file"; done
@@ -66,20 +71,34 @@ tail -qF "$PCMK_logfile" 2>/dev/null &
 say boots
 ! grep -q '^ *model: net' "$run/corosync.conf" || while sleep 1; do corosync-qdevice -f 2>/dev/null; done &
 
-if [ -e "$run/sbd" ]; then
-    export SBD_WATCHDOG_TIMEOUT=5
-    /usr/sbin/sbd infinity &
+# Prints the number of nodes in Corosync's membership.
+members() { corosync-quorumtool -l 2>/dev/null | grep -v Qdevice | grep -c '^ *[0-9]'; }
+is_healthy() {
+    local status
+    status=$(timeout 3 crm_mon -1 --output-as=xml --exclude=all --include=dc,nodes 2>/dev/null)
+    [[ $status = *'with_quorum="true"'* ]] && grep "<node name=\"$name\"" <<<"$status" | grep -q 'unclean="false"' &&
+        { [ "$sbd_mode" != two-node ] || [ "$(members)" = 2 ]; }
+}
+# The mock sbd does not signal Pacemaker to start, which some builds of Pacemaker wait for by default.
+export SBD_SYNC_RESOURCE_STARTUP=no
+if [ -n "${sbd_mode:-}" ]; then
+    export SBD_WATCHDOG_TIMEOUT=$watchdog
+    # Pacemaker looks for a process that runs /usr/sbin/sbd. The mock for external/sbd needs that path afterwards.
+    /usr/sbin/sbd -c ': >/run/sbd.ready; while sleep 3600; do :; done' &
     sbd=$!
     echo $sbd >/run/sbd.pid
-    # Like diskless SBD, reset the node if it loses quorum, if Pacemaker marks it unclean, or if Pacemaker kills sbd.
+    until [ -e /run/sbd.ready ]; do sleep 0.1; done
+    [ ! -e /run/agents/external/sbd ] || mount --bind /run/agents/external/sbd /usr/sbin/sbd || exit
+    # Reset the node if Pacemaker kills sbd. Without a disk, also reset it once it has been healthy and no longer is.
     while kill -0 $sbd 2>/dev/null; do
-        if corosync-quorumtool -s 2>/dev/null | grep -q 'Quorate: *Yes' &&
-            crm_mon -1 --output-as=xml 2>/dev/null | grep "<node name=\"$name\"" | grep -q 'unclean="false"'; then
+        if [ "$sbd_mode" = passive ]; then
+            :
+        elif is_healthy; then
             healthy=$SECONDS
-        elif [ -n "${healthy:-}" ] && [ $((SECONDS - healthy)) -gt 5 ]; then
+        elif [ -n "${healthy:-}" ] && [ $((SECONDS - healthy)) -gt "$watchdog" ]; then
             reset watchdog
         fi
-        sleep 0.5
+        sleep 0.7
     done && reset panic &
 fi
 
@@ -97,12 +116,15 @@ start() {
 
 while :; do # restart the daemons, as systemd does
     start
+    # Wait until Corosync has found the nodes that the driver says are reachable. This replaces Pacemaker's dc-deadtime.
+    end=$((SECONDS + 60))
+    until { read -r peers <"$run/peers.$me" && [ "$(members)" -ge "$peers" ]; } || [ $SECONDS -gt $end ]; do sleep 0.2; done
     if [ ! -e "$run/ready.$me" ]; then # start all nodes together, like `pcs cluster start --all`
-        all=$(wc -l <"$run/names") end=$((SECONDS + 60))
-        until [ ! -e "$run/together" ] || [ "$(corosync-quorumtool -l 2>/dev/null | grep -c '^ *[0-9]')" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.2; done
+        all=$(wc -l <"$run/names")
         : >"$run/ready.$me" || write_failed
         until ready=("$run"/ready.n[0-9]*) && [ "${#ready[@]}" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.1; done
     fi
+    rm -f /run/probed
     (
         # If Corosync is killed, restart it only after the fault is healed. Pacemaker waits for it.
         while kill -0 "$corosync" 2>/dev/null; do sleep 0.5; done

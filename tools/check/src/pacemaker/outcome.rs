@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use uo2cb_core::judge::service::Violation;
-use uo2cb_pacemaker::{ClusterModel, Scenario};
+use uo2cb_pacemaker::{ClusterModel, Scenario, Verdict};
 use uo2cb_sys::error::CommandError;
 
 use super::terminal_progress::ProgressLine;
@@ -21,6 +20,8 @@ pub(super) struct ScenarioRun<'a> {
     pub(super) progress: &'a ProgressLine,
     pub(super) model: &'a ClusterModel,
     pub(super) scenario: Scenario,
+    /// The index of the node on which to inject the fault.
+    pub(super) target: usize,
     /// The name of the run's directory.
     pub(super) name: &'a str,
 }
@@ -28,21 +29,20 @@ pub(super) struct ScenarioRun<'a> {
 /// The observations from one run of a scenario.
 #[derive(Default)]
 pub(super) struct ScenarioOutcome {
-    /// All violations, the most severe first.
-    pub(super) violations: Vec<Violation>,
-    /// When the fault was injected, relative to the start of the run.
-    pub(super) fault_time: Duration,
-    /// The index of the node on which the fault was injected.
-    pub(super) target_node: usize,
-    pub(super) failed_resource: Option<usize>,
+    pub(super) verdict: Verdict,
+    /// The start of the run, as Unix time.
+    pub(super) start_time: Duration,
+    /// The index of the node on which the fault was injected, or would have been.
+    pub(super) target: usize,
     /// The probability in percent that both nodes are fenced, if the result depends on random fencing delays.
     pub(super) race_percent: Option<f64>,
-    /// The indexes of the resources that were never active.
-    pub(super) never_active: Vec<usize>,
-    pub(super) fences: usize,
-    /// How long a service was unavailable.
-    pub(super) downtime: Duration,
     pub(super) duration: Duration,
     /// An error that occurred after a violation. The violation still counts.
     pub(super) error: Option<CommandError>,
+}
+
+impl ScenarioOutcome {
+    pub(super) fn title(&self, model: &ClusterModel, scenario: Scenario) -> String {
+        model.scenario_title(scenario, self.target, self.verdict.injection.and_then(|fault| fault.resource))
+    }
 }

@@ -1,40 +1,36 @@
-//! Formats the result of a scenario for the console and as JSON.
+//! Formats the result of a run for the console, as JSON and for JUnit.
 
-use uo2cb_core::judge::service::Violation;
-use uo2cb_pacemaker::messages::{describe_violation, join_with_and, node_name, scenario_title};
-use uo2cb_pacemaker::{ClusterModel, Scenario};
+use uo2cb_pacemaker::{ClusterModel, Scenario, Verdict, Violation, join_with_and};
 use uo2cb_protocol::violation_names::pacemaker_violation;
-use uo2cb_protocol::{BrokenRule, make};
+use uo2cb_protocol::{BrokenRule, CheckedScenario, make};
 
 use super::outcome::ScenarioOutcome;
 use crate::console_text::INDENT;
+use crate::junit::TestCase;
 
 pub(super) struct ScenarioResult {
     pub(super) scenario: Scenario,
     pub(super) outcome: ScenarioOutcome,
     pub(super) dir: String,
-    pub(super) explanation: Explanation,
+    /// The cause of each violation, if one is known.
+    pub(super) causes: Vec<Option<String>>,
+    pub(super) verification: Verification,
 }
 
-/// The causes of a failed scenario, and the result of re-running it with fixes.
+/// The result of re-running a failed scenario with fixes.
 #[derive(Clone, Default)]
-pub(super) struct Explanation {
-    pub(super) causes: Vec<String>,
+pub(super) struct Verification {
+    /// The causes that only the re-runs revealed.
+    pub(super) further_causes: Vec<String>,
     /// The fixes that were applied in the re-runs.
     pub(super) fixes: Vec<String>,
     /// The result of the last re-run, unless it passed.
-    pub(super) rerun_failure: Option<String>,
+    pub(super) failure: Option<String>,
 }
 
 impl ScenarioResult {
     pub(super) fn title(&self, model: &ClusterModel) -> String {
-        scenario_title(self.scenario, model, self.outcome.target_node, self.outcome.failed_resource)
-    }
-
-    /// The violated rule and its first cause. Scenarios with the same rule and cause need only one re-run.
-    pub(super) fn diagnosis(&self, model: &ClusterModel) -> Option<(String, String)> {
-        let rule = describe_violation(self.outcome.violations.first()?, model, self.outcome.fault_time).0;
-        Some((rule.to_owned(), self.explanation.causes.first()?.clone()))
+        self.outcome.title(model, self.scenario)
     }
 
     /// Returns a warning if the random fencing delays allow a fencing race.
@@ -43,79 +39,109 @@ impl ScenarioResult {
         Some(format!("the random fencing delays leave a {percent:.0} % chance of a fencing race"))
     }
 
-    /// Formats the PASS or FAIL lines for the console.
+    /// Formats the lines for the console.
     pub(super) fn text(&self, model: &ClusterModel) -> String {
-        let title = self.title(model);
-        let fail_line =
-            |breach| format!("FAIL  {}\n", format_violation(breach, model, self.outcome.fault_time));
-        let failures: String = self.outcome.violations.iter().take(2).map(fail_line).collect();
-        let first = match self.outcome.downtime.as_secs() {
-            _ if !failures.is_empty() => format!("{failures}{INDENT}scenario: {title}\n"),
-            0 => format!("PASS  {title}\n"),
-            away => format!("PASS  {title:<40} downtime {away} s\n"),
+        let verdict = &self.outcome.verdict;
+        let summary = match verdict.injection {
+            Some(_) => format!("{}: {}", self.title(model), verdict.story),
+            None => format!("{}: the fault was not injected", self.title(model)),
         };
-        first + &self.race_warning().map(|chance| format!("{INDENT}warning: {chance}\n")).unwrap_or_default()
+        let failure = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
+            let summary = if index == 0 { format!("{INDENT}scenario: {summary}\n") } else { String::new() };
+            let cause = cause.as_deref().unwrap_or("unknown (no known setting explains this violation)");
+            format!("FAIL  {}\n{summary}{INDENT}cause: {cause}\n", format_violation(violation))
+        };
+        let result = match verdict.downtime.as_secs() {
+            _ if !verdict.violations.is_empty() => {
+                verdict.violations.iter().zip(&self.causes).enumerate().map(failure).collect()
+            }
+            _ if !verdict.passed() => {
+                let reasons: String =
+                    verdict.doubts.iter().map(|doubt| format!("{INDENT}reason: {doubt}\n")).collect();
+                format!("INCONCLUSIVE  {summary}\n{reasons}")
+            }
+            0 => format!("PASS  {summary}\n"),
+            seconds => format!("PASS  {summary}; downtime {seconds} s\n"),
+        };
+        result + &self.race_warning().map(|chance| format!("{INDENT}warning: {chance}\n")).unwrap_or_default()
     }
 
-    pub(super) fn violation_record(&self, model: &ClusterModel) -> Option<BrokenRule> {
-        let (breach, reason) = (self.outcome.violations.first()?, &self.explanation);
-        let (rule, text) = describe_violation(breach, model, self.outcome.fault_time);
-        let (services, nodes, time) = match breach {
-            Violation::Twice { services, on, time, .. } => (&services[..], *on, Some(*time)),
-            Violation::Start(services) | Violation::Nobody { services, .. } => {
-                (&services[..], Default::default(), None)
-            }
-            Violation::AllDead(all) | Violation::Loop(all) => {
-                (&[][..], all.iter().map(|fence| fence.of).collect(), None)
-            }
-            Violation::Minority { .. } | Violation::Rest => (&[][..], Default::default(), None),
+    /// Returns the JSON records of the violations, the worst first.
+    pub(super) fn violation_records(&self, model: &ClusterModel) -> Vec<BrokenRule> {
+        let (outcome, none) = (&self.outcome, Verification::default());
+        let record = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
+            let verification = if index == 0 { &self.verification } else { &none };
+            let others = violation.nodes.iter().copied().filter(|node| *node != outcome.target);
+            make!(BrokenRule {
+                at_ms: violation.time.saturating_sub(outcome.start_time).as_millis() as u64,
+                fault: Some(self.scenario.name().to_owned()),
+                folder: self.dir.clone(),
+                nodes: [outcome.target]
+                    .into_iter()
+                    .chain(others)
+                    .map(|node| model.nodes()[node].clone())
+                    .collect(),
+                proved: Some(!verification.fixes.is_empty() && verification.failure.is_none()),
+                remedies: Some(verification.fixes.clone()),
+                resource: violation.roles.first().map(|role| model.resources[role.resource].name.clone()),
+                rule: violation.rule.name().to_owned(),
+                seconds: violation.duration.map(|time| time.as_secs()),
+                text: violation.text.clone(),
+                why: Some(cause.iter().chain(&verification.further_causes).cloned().collect()),
+            })
         };
-        let target = &model.nodes()[self.outcome.target_node];
-        let others = nodes.iter().map(|node| node_name(node, model)).filter(|name| name != target);
-        Some(make!(BrokenRule {
-            at_ms: breach.at().map_or(self.outcome.fault_time, |at| at.since_start()).as_millis() as u64,
-            fault: Some(self.scenario.name().to_owned()),
-            folder: self.dir.clone(),
-            nodes: [target.clone()].into_iter().chain(others).collect(),
-            proved: Some(!reason.fixes.is_empty() && reason.rerun_failure.is_none()),
-            remedies: Some(reason.fixes.clone()),
-            resource: services.first().map(|at| model.resources[*at].name.clone()),
-            rule: rule.to_owned(),
-            seconds: time.map(|time| time.as_secs()),
-            text,
-            why: Some(reason.causes.clone()),
-        }))
+        outcome.verdict.violations.iter().zip(&self.causes).enumerate().map(record).collect()
+    }
+
+    /// The reasons why the run is inconclusive. A run with a violation has none.
+    fn doubts(&self) -> &[String] {
+        if self.outcome.verdict.violations.is_empty() { &self.outcome.verdict.doubts } else { &[] }
+    }
+
+    pub(super) fn record(&self, model: &ClusterModel) -> CheckedScenario {
+        let verdict = &self.outcome.verdict;
+        let result = match self.doubts() {
+            [] if verdict.passed() => "pass",
+            [] => "fail",
+            _ => "inconclusive",
+        };
+        make!(CheckedScenario {
+            fault: self.scenario.name().to_owned(),
+            node: model.nodes()[self.outcome.target].clone(),
+            reasons: self.doubts().to_vec(),
+            result: result.to_owned(),
+            text: verdict.story.clone(),
+        })
+    }
+
+    pub(super) fn test_case(&self, model: &ClusterModel) -> TestCase {
+        TestCase {
+            name: self.title(model),
+            duration: self.outcome.duration,
+            violations: self.violation_records(model),
+            doubt: (!self.doubts().is_empty()).then(|| self.doubts().join("; ")),
+        }
     }
 }
 
-impl Explanation {
-    /// Formats the console line for the first entry in `causes`. If `same_as_above` is true, the line only
-    /// refers to the previous failure, which had the same cause.
-    pub(super) fn text(&self, same_as_above: bool) -> String {
-        let why = match self.causes.first() {
-            None => "unknown (no known setting explains this violation)",
-            Some(_) if same_as_above => "same as above",
-            Some(why) => why,
-        };
-        format!("{INDENT}cause: {why}\n")
-    }
-
-    /// The console lines for the re-runs of a scenario, with the causes that only the re-runs revealed.
-    pub(super) fn rerun_text(&self, scenario: &str) -> String {
-        let (remedies, result) =
-            (join_with_and(&self.fixes), self.rerun_failure.as_deref().unwrap_or("PASS"));
+impl Verification {
+    /// The console lines for the re-runs of the scenario with this title.
+    pub(super) fn text(&self, title: &str) -> String {
+        let (fixes, result) = (join_with_and(&self.fixes), self.failure.as_deref().unwrap_or("PASS"));
         let causes: String =
-            self.causes.iter().skip(1).map(|why| format!("{INDENT}further cause: {why}\n")).collect();
-        format!("re-run {remedies}: {result}\n{INDENT}scenario: {scenario}\n{causes}")
+            self.further_causes.iter().map(|why| format!("{INDENT}further cause: {why}\n")).collect();
+        format!("re-run {fixes}: {result}\n{INDENT}scenario: {title}\n{causes}")
     }
 }
 
-/// Formats a violation as `name [rule]: details`. `fault_time` is when the fault was injected.
-pub(super) fn format_violation(
-    violation: &Violation,
-    model: &ClusterModel,
-    fault_time: std::time::Duration,
-) -> String {
-    let (rule, details) = describe_violation(violation, model, fault_time);
-    format!("{}: {details}", pacemaker_violation(rule))
+/// Formats the result of a re-run that did not pass.
+pub(super) fn format_failure(verdict: &Verdict) -> Option<String> {
+    let violation =
+        verdict.violations.first().map(|violation| format!("FAIL, {}", format_violation(violation)));
+    violation.or_else(|| verdict.doubts.first().map(|doubt| format!("INCONCLUSIVE, {doubt}")))
+}
+
+/// Formats a violation as `name [rule]: details`.
+fn format_violation(violation: &Violation) -> String {
+    format!("{}: {}", pacemaker_violation(violation.rule.name()), violation.text)
 }

@@ -1,11 +1,12 @@
 #!/bin/bash
-# Mock resource agent. Records each start, stop, promotion and demotion in $LAB_RUN/events.
+# Mock resource agent, installed under the name of each real one. Records each start, stop, promotion and demotion in
+# $LAB_RUN/events. $LAB_RUN/mocks says which resources refuse to start or set node attributes.
 run=$LAB_RUN me=$LAB_NODE
 name=$OCF_RESOURCE_INSTANCE state=/run/resource.$OCF_RESOURCE_INSTANCE
-plain=${name%%:*}
+plain=${name%%:*} promotable=$OCF_RESKEY_CRM_meta_promoted_max$OCF_RESKEY_CRM_meta_master_max
 region=$name
 [ ${#name} -le 31 ] || region=${name:0:14}...${name: -14}
-own=$LAB_TREE/heartbeat/${OCF_RESKEY_lab_promotable:++}$region/$HOSTNAME
+own=$LAB_TREE/heartbeat/${promotable:++}$region/$HOSTNAME
 trap '' XFSZ
 write_failed() { rm -f "$run/intact"; } # makes the check discard the result, even if the disk is full
 set_role() { echo "$1" >"$state" || write_failed; }
@@ -13,41 +14,56 @@ say() {
     echo "$EPOCHREALTIME $me $1 $name" >>"$run/events" || write_failed
     # For the timeline chart, link this node in a region named after the resource (prefixed with + if promotable).
     case $1 in
-    up) [ -n "$OCF_RESKEY_lab_promotable" ] || link ;;
+    up) [ -n "$promotable" ] || link ;;
     promoted) link ;;
     down | demoted) rm -f "$own" ;;
     esac
 }
 link() { mkdir -p "${own%/*}" && ln -s "$LAB_TREE/node/$HOSTNAME" "$own"; } 2>/dev/null
-fails() { [ -e "$run/fail/$1.$plain.$me" ]; }
-# Simulates the duration of a stop. If the other nodes do not wait for fencing, a stop on an isolated node takes 10 s
-# longer (at most half its timeout). Otherwise it would be a matter of chance whether their takeover overlaps with it.
+# Follows the lines of the table that start with these two words and this node. Returns the OCF status of a start.
+apply() {
+    local kind resource node attribute value
+    while read -r kind resource node attribute value; do
+        [ "$resource $node" = "$2 $me" ] || continue
+        [ "$kind $1" != 'refuse start' ] || return 6
+        [ "$kind $1" != 'disk start' ] || [ ! -e "$run/isolated.$me" ] || return 1
+        [ "$kind" != "$1" ] || attrd_updater --name="$attribute" --update="$value" --delay=0 </dev/null
+    done <"$run/mocks"
+    return 0
+}
+# The driver creates this marker in the node's /run, so a reboot repairs the resource.
+is_broken() { [ -e "/run/broken.$plain" ] && [ ! -e "$run/healed" ] && [ -e "$state" ]; }
+# Simulates the duration of a stop. On an isolated node, a stop takes 10 s longer (at most half its timeout). If the
+# other nodes do not wait for fencing, it would otherwise be a matter of chance whether their takeover overlaps with it.
 ends() {
-    local slow=$run/fail/slow.$me end
-    if [ -n "$OCF_RESKEY_lab_hasty" ] && [ -e "$slow" ]; then
-        echo $((EPOCHSECONDS + 10)) >>"$slow" || write_failed
-        read -r end <"$slow" # all resources share the first deadline
-        while ((EPOCHSECONDS < end && SECONDS + 1 < ${OCF_RESKEY_CRM_meta_timeout:-20000} / 2000)); do sleep 0.5; done
+    local cut=$run/fail/cut.$me end
+    if [ -e "$cut" ]; then
+        [ -e /run/stop-deadline ] || echo $((EPOCHSECONDS + 10)) >/run/stop-deadline
+        read -r end </run/stop-deadline # all resources share the first deadline
+        while ((EPOCHSECONDS < end && SECONDS + 1 < ${OCF_RESKEY_CRM_meta_timeout:-20000} / 2000)) && [ -e "$cut" ]; do sleep 0.5; done
     fi
     sleep 1
 }
 case $1 in
 start)
-    [ -z "$OCF_RESKEY_lab_refuses" ] || exit 6
-    fails stop && [ -e "$state" ] && exit 1 # the instance that failed to stop is still active
+    ! is_broken || exit 1 # the instance that failed to stop is still active
+    # A rejoin may have erased the promotion score.
+    [ -z "$promotable" ] || apply attribute -
+    apply start "$plain" || exit
     [ -e "$state" ] || { set_role started; say up; }
-    [ -z "$OCF_RESKEY_lab_attribute" ] || attrd_updater -n "$OCF_RESKEY_lab_attribute" -U "${OCF_RESKEY_lab_value:-}" -d 0
-    # Pacemaker 2.0 has only crm_master.
-    [ -z "$OCF_RESKEY_lab_promotable" ] || crm_attribute --promotion -l reboot -v 10 2>/dev/null || crm_master -l reboot -v 10
     ;;
 promote) set_role promoted; say promoted ;;
 demote) [ ! -e "$state" ] || { ends; set_role started; say demoted; } ;;
 stop)
-    fails stop && { say stuck; exit 1; }
-    [ ! -e "$state" ] || { ends; rm -f "$state"; say down; }
+    ! is_broken || { say stuck; exit 1; }
+    [ ! -e "$state" ] || { ends; rm -f "$state"; say down; apply stop "$plain"; }
     ;;
 monitor)
-    fails monitor && [ -e "$state" ] && exit 1
+    if [ "${OCF_RESKEY_CRM_meta_interval:-0}" = 0 ]; then # a probe
+        [ -e /run/probed ] || { : >/run/probed; apply attribute -; }
+        [ -e "$state" ] || apply stop "$plain"
+    fi
+    ! is_broken || exit 1
     [ ! -e "$state" ] || read -r role <"$state"
     case $role in promoted) exit 8 ;; started) exit 0 ;; *) exit 7 ;; esac
     ;;

@@ -4,7 +4,6 @@
 use std::fs;
 
 use uo2cb_pacemaker::ClusterModel;
-use uo2cb_pacemaker::messages::scenario_title;
 use uo2cb_sys::error::CommandError;
 
 use super::driver::Driver;
@@ -14,12 +13,12 @@ use crate::artifacts::LAB_SUBDIR;
 use crate::lab_command::{run_lab_command, stop_with_timeline};
 use crate::owned_files::{FAULT_MARKERS, Layout, claim, clear};
 
-/// The maximum number of attempts for a scenario whose runs are inconclusive.
+/// The maximum number of attempts for a scenario whose runs are disturbed by the host.
 const MAX_ATTEMPTS: usize = 3;
 
 /// The files that a scenario writes.
 pub(super) fn layout(model: &ClusterModel) -> Layout {
-    Layout::Pacemaker { nodes: model.nodes().len() as u8 + u8::from(model.network.quorum_device) }
+    Layout::Pacemaker { nodes: model.nodes().len() as u8 + u8::from(model.network().quorum_device) }
 }
 
 impl ScenarioRun<'_> {
@@ -33,21 +32,21 @@ impl ScenarioRun<'_> {
         })
     }
 
-    /// Runs the scenario once. Returns `None` if the run is inconclusive because something other than the
-    /// injected fault disturbed the cluster.
+    /// Runs the scenario once. Returns `None` if something other than the injected fault disturbed the
+    /// cluster.
     fn attempt(self) -> Result<Option<ScenarioOutcome>, CommandError> {
-        let Self { common, cancel, model: plan, scenario: fault, .. } = self;
+        let Self { common, cancel, model, scenario, .. } = self;
         cancel.check()?;
         let run_dir = common.output.join(self.name);
         let failed = |error: std::io::Error| CommandError::at(&run_dir, error);
-        claim(&run_dir, layout(plan))?;
+        claim(&run_dir, layout(model))?;
         fs::create_dir_all(run_dir.join(FAULT_MARKERS)).map_err(failed)?;
         let dir = fs::canonicalize(&run_dir).map_err(failed)?;
-        write_scenario_files(plan, fault, &dir)?;
-        let (lab, mut names) = (dir.join(LAB_SUBDIR), plan.nodes().to_vec());
-        names.extend(plan.network.quorum_device.then(|| "quorum-device".to_owned()));
+        write_scenario_files(model, scenario, &dir)?;
+        let (lab, mut names) = (dir.join(LAB_SUBDIR), model.nodes().to_vec());
+        names.extend(model.network().quorum_device.then(|| "quorum-device".to_owned()));
         let up = format!(
-            "up --mode user --net namespaces --die-with-parent --nodes {} --names {}",
+            "up --mode user --net namespaces --die-with-parent --no-link-check --nodes {} --names {}",
             names.len(),
             names.join(",")
         );
@@ -59,25 +58,23 @@ impl ScenarioRun<'_> {
             Ok(driver) => driver.run(),
             Err(fail) => Err(CommandError::new(&fail.message)),
         };
-        let passed = result.as_ref().is_ok_and(|outcome| outcome.violations.is_empty());
-        let is_inconclusive = driver.as_ref().is_ok_and(|driver| driver.is_inconclusive);
+        let passed = result.as_ref().is_ok_and(|outcome| outcome.verdict.passed());
+        let is_disturbed = driver.as_ref().is_ok_and(|driver| driver.is_disturbed);
         let cleaned =
-            if is_inconclusive || !common.keep && (passed || result.is_err() && cancel.check().is_err()) {
+            if is_disturbed || !common.keep && (passed || result.is_err() && cancel.check().is_err()) {
                 clear(&dir)
             } else {
-                let run_title = result.as_ref().map_or_else(
-                    |_| self.name.into(),
-                    |one| scenario_title(fault, plan, one.target_node, one.failed_resource),
-                );
+                let run_title =
+                    result.as_ref().map_or_else(|_| self.name.into(), |one| one.title(model, scenario));
                 stop_with_timeline(&dir, &run_title, &["--resources"])
                     .and(fs::remove_file(dir.join("uo2cb")).map_err(failed))
             };
-        if is_inconclusive {
+        if is_disturbed {
             return cleaned.map(|()| None);
         }
         let mut outcome = result?;
         match outcome.error.take().or(cleaned.err()) {
-            Some(fail) if passed => Err(fail),
+            Some(fail) if outcome.verdict.violations.is_empty() => Err(fail),
             error => Ok(Some(ScenarioOutcome { error, ..outcome })),
         }
     }

@@ -14,13 +14,13 @@ pub(super) struct ProgressLine {
 }
 
 impl ProgressLine {
-    pub(super) fn new(runs: usize) -> Self {
-        Self { start_time: Instant::now(), state: Mutex::new((0, runs, String::new())) }
+    pub(super) fn new() -> Self {
+        Self { start_time: Instant::now(), state: Mutex::default() }
     }
 
-    /// Increments the total number of runs.
-    pub(super) fn add_run(&self) {
-        self.state.lock().1 += 1;
+    /// Adds to the total number of runs.
+    pub(super) fn add_runs(&self, runs: usize) {
+        self.state.lock().1 += runs;
     }
 
     pub(super) fn finish_run(&self) {

@@ -14,6 +14,7 @@ use super::outcome::{Run, RunOutcome};
 use super::workload::DATA_RULE;
 use crate::artifacts::output_path;
 use crate::console_text::{INDENT, format_elapsed};
+use crate::junit::TestCase;
 use crate::last_error::last_error_in;
 use crate::summary::Summary;
 
@@ -172,8 +173,12 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> Summary {
-        let tests =
-            self.runs.iter().map(|(seed, took, broken)| (format!("seed {seed}"), *took, broken.clone()));
+        let tests = self.runs.iter().map(|(seed, duration, broken)| TestCase {
+            name: format!("seed {seed}"),
+            duration: *duration,
+            violations: broken.iter().cloned().collect(),
+            doubt: None,
+        });
         let notes = self.warning().unwrap_or_default() + &self.activity_summary();
         Summary { json: self.json(), tests: tests.collect(), notes, totals: self.totals() }
     }

@@ -114,9 +114,12 @@ pub(crate) struct Up {
     /// Format of the node logs: plain text, or one JSON object per line (needed for a timeline)
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Json)]
     log_format: LogFormatArg,
-    /// Node names to use instead of n1, n2, ...; also disables the lab's own rule checker
+    /// Node names to use instead of n1, n2, ...
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     names: Vec<String>,
+    /// Disable the lab's checker of heartbeat symlinks, because the caller has its own checker
+    #[arg(long, hide = true)]
+    no_link_check: bool,
     /// Emulate the behavior of this kernel version, such as 7.3
     #[arg(long, value_name = "KERNEL", default_value_t)]
     like: Release,
@@ -189,9 +192,7 @@ impl Up {
         LabConfig {
             nodes: self.nodes,
             node_names: self.names.clone(),
-            // Disable the lab's symlink checker if `--names` is given. That option is passed by the Pacemaker
-            // check, which runs its own checker.
-            check_links: self.names.is_empty(),
+            check_links: !self.no_link_check,
             heartbeat_mode: self.mode,
             network_mode: match self.net {
                 _ if self.vm => NetworkMode::Vms,

@@ -1,9 +1,11 @@
 //! Drives one scenario in its lab: boots the cluster, injects the fault, waits for the cluster to stabilize,
 //! heals the fault, and waits for recovery.
+//!
+//! The driver appends its own actions and observations to the history. The verdict depends on nothing else.
 
-mod event_replay;
 mod nemesis;
 mod node_inspection;
+mod stabilization;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -11,326 +13,331 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use uo2cb_core::judge::service::Event;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
-use uo2cb_pacemaker::messages::{describe_event, scenario_title};
-use uo2cb_pacemaker::status_parser::{self, StableState};
-use uo2cb_pacemaker::{FORMATION_PROPERTIES, Scenario};
+use uo2cb_pacemaker::{Replay, Scenario, Violation, status_parser};
+use uo2cb_protocol::{Broken, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::psi::cpu_stall_time;
 
+use super::history_file::HistoryFile;
 use super::outcome::{ScenarioOutcome, ScenarioRun};
 use crate::artifacts::output_path;
 use crate::journal_writer::record_scenario;
 use crate::lab_command::check_logs;
 use crate::node_command::{StackLauncher, StackProcess};
 
-/// The interval at which the lab is polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the cluster must remain unchanged to count as stable.
-const QUIET_PERIOD: Duration = Duration::from_secs(3);
-/// How long the cluster may take to stabilize after startup or after a fault is injected. After the fault is
-/// healed, `RECOVERY_TIMEOUT` applies instead. The cluster's configured delays are added to both limits.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(150);
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
-/// The maximum factor by which CPU starvation extends a time limit.
-const MAX_TIMEOUT_FACTOR: u32 = 4;
-/// After this many failed attempts to stop a resource, the cluster is assumed to retry forever.
-const MAX_STOP_ATTEMPTS: usize = 20;
+/// The interval at which the lab and the history are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the lab supervisor may take to report its state.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lower bound for the default reboot time of a node.
 const MIN_BOOT_TIME: Duration = Duration::from_secs(8);
+/// The check uses no heartbeat region, but the lab's interfaces need a name for one.
+const NO_REGION: &str = "none";
 
-/// A set of nodes that can communicate with each other.
-type Group = BTreeSet<u8>;
+/// A set of nodes, given by their indices in the model.
+type Group = BTreeSet<usize>;
+
+/// The lab's number for the node with this index.
+fn lab_number(node: usize) -> u8 {
+    node as u8 + 1
+}
 
 pub(super) struct Driver<'a> {
     params: ScenarioRun<'a>,
     dir: &'a Path,
     lab_dir: LabDir,
     launcher: StackLauncher,
-    /// The start of the run, as Unix time.
-    start_time: Duration,
-    clock: Instant,
-    subscription: Subscription,
     snapshot: LabSnapshot,
-    stacks: BTreeMap<u8, StackProcess>,
+    stacks: BTreeMap<usize, StackProcess>,
     /// When each node was first seen to be off.
-    off_since: BTreeMap<u8, Instant>,
-    /// The events that the driver has caused, each with its Unix time. The events that the nodes have written
-    /// are in `history`.
-    driver_events: Vec<(Duration, Event)>,
-    history: String,
-    /// The number of events at the last update of the progress line.
-    shown_events: usize,
+    off_since: BTreeMap<usize, Instant>,
+    /// The groups that the nodes have been told to wait for.
+    announced_groups: Vec<Group>,
+    history: HistoryFile<'a>,
+    /// The state of the cluster according to `history`.
+    replay: Replay<'a>,
+    /// Whether fenced nodes are kept off, so that the others have to take over without them.
+    holds_nodes: bool,
     /// Whether Pacemaker has been ready on at least one node.
     is_up: bool,
-    /// Whether the run is inconclusive because the lab was starved of CPU for long enough to affect Corosync.
-    pub(super) is_inconclusive: bool,
+    /// Whether the run must be repeated because the lab was starved of CPU for long enough to affect Corosync.
+    pub(super) is_disturbed: bool,
     outcome: ScenarioOutcome,
 }
 
 impl<'a> Driver<'a> {
     pub(super) fn new(params: ScenarioRun<'a>, dir: &'a Path, lab: &Path) -> Result<Self, CommandError> {
-        let lab_dir = LabDir::open(lab)?;
         let root = params.root.filter(|root| *root != Path::new("/")).map(Path::to_path_buf);
         let shared_dirs = [dir.into()].into_iter().chain(root).collect();
+        let history = HistoryFile::new(dir, params.model);
         let mut driver = Self {
             params,
             dir,
+            lab_dir: LabDir::open(lab)?,
             launcher: StackLauncher {
                 lab: lab.into(),
                 command: Vec::new(),
-                region: "none".into(),
+                region: NO_REGION.into(),
                 vm: false,
                 shared_dirs,
             },
-            start_time: now(),
-            clock: Instant::now(),
-            subscription: Subscription::open(&lab_dir, "none", None)?,
             snapshot: LabSnapshot::default(),
             stacks: BTreeMap::new(),
             off_since: BTreeMap::new(),
-            driver_events: Vec::new(),
-            history: String::new(),
-            shown_events: 0,
+            announced_groups: Vec::new(),
+            replay: Replay::new(params.model, &history.history),
+            history,
+            holds_nodes: false,
             is_up: false,
-            is_inconclusive: false,
-            outcome: ScenarioOutcome::default(),
-            lab_dir,
+            is_disturbed: false,
+            outcome: ScenarioOutcome {
+                start_time: now(),
+                target: params.target,
+                ..ScenarioOutcome::default()
+            },
         };
-        while driver.snapshot.running.is_empty() {
-            driver.poll()?;
-        }
-        Ok(driver)
+        driver.update().map(|_| driver)
     }
 
     fn all_nodes(&self) -> Group {
-        (1..=self.params.model.nodes().len() as u8).collect()
+        (0..self.params.model.nodes().len()).collect()
     }
 
+    fn is_running(&self, node: usize) -> bool {
+        self.snapshot.running.contains_key(&lab_number(node))
+    }
+
+    /// Runs the scenario. A violation that occurred before an error is still reported.
     pub(super) fn run(&mut self) -> Result<ScenarioOutcome, CommandError> {
-        let (model, all) = (self.params.model, [self.all_nodes()]);
-        let (mut target, mut stabilized) = (1, true);
-        if self.params.scenario == Scenario::PartitionedStart {
-            let groups = self.inject(target)?;
-            self.boot_all()?;
-            self.wait_until_stable(&groups, SETTLE_TIMEOUT, QUIET_PERIOD)?;
-        } else {
-            self.boot_all()?;
-            self.form_cluster()?;
-            stabilized = self.wait_until_stable(&all, SETTLE_TIMEOUT, QUIET_PERIOD)?;
-            target = self.busiest_node();
-            let groups = self.inject(target)?;
-            self.wait(model.network.detection_time + Duration::from_secs(2))?;
-            self.wait_until_stable(&groups, SETTLE_TIMEOUT, QUIET_PERIOD)?;
+        let (ScenarioRun { model, scenario, .. }, clock) = (self.params, Instant::now());
+        let played = self.play();
+        let verdict = Replay::new(model, &self.history.history).verdict();
+        // An error may mean that the history has lost the line that ends an overlap.
+        let played = played.and_then(|()| self.update().map(drop));
+        if played.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
+            return played.map(|()| ScenarioOutcome::default());
         }
-        let chance = self.outcome.race_percent.filter(|_| !self.checker().fences().is_empty());
-        self.heal(target)?;
-        let scenario = scenario_title(
-            self.params.scenario,
-            model,
-            usize::from(target) - 1,
-            self.outcome.failed_resource,
-        );
-        record_scenario(
-            &self.lab_dir,
-            self.params.scenario,
-            &scenario,
-            self.start_time + self.outcome.fault_time,
-        )?;
-        self.wait(model.network.detection_time / 2)?;
-        stabilized &= self.wait_until_stable(&all, RECOVERY_TIMEOUT, QUIET_PERIOD)?;
-        self.history = self.read_events()?;
-        let checker = self.checker();
-        let (never_active, fences, downtime) =
-            (checker.never().collect(), checker.fences().len(), checker.away());
-        let (violations, duration) = (checker.end(self.run_time(now()), stabilized), self.clock.elapsed());
         let mut awake = self.all_nodes();
-        awake.retain(|node| self.params.scenario != Scenario::NodeHang || *node != target);
-        self.is_inconclusive =
-            !violations.is_empty() && self.has_logged(&awake, status_parser::CPU_STALL_MESSAGE);
+        awake.retain(|node| scenario != Scenario::NodeHang || *node != self.outcome.target);
+        self.is_disturbed |= !verdict.passed() && self.has_logged(&awake, status_parser::CPU_STALL_MESSAGE);
         let record = |violation| {
             send_request(
                 &self.lab_dir,
-                LabRequest::RecordViolation { violation: self.journal_entry(violation, target) },
+                LabRequest::RecordViolation { violation: self.journal_entry(violation) },
             )
             .map(drop)
         };
-        let error = violations.iter().try_for_each(record).and_then(|()| check_logs(&self.lab_dir)).err();
+        let recorded =
+            verdict.violations.iter().try_for_each(record).and_then(|()| check_logs(&self.lab_dir));
+        let race_percent = self.outcome.race_percent.filter(|_| verdict.fences > 0);
         Ok(ScenarioOutcome {
-            violations,
-            target_node: usize::from(target) - 1,
-            race_percent: chance,
-            never_active,
-            fences,
-            downtime,
-            duration,
-            error,
+            verdict,
+            race_percent,
+            duration: clock.elapsed(),
+            error: played.and(recorded).err(),
             ..self.outcome
         })
+    }
+
+    fn play(&mut self) -> Result<(), CommandError> {
+        let ScenarioRun { model, scenario, .. } = self.params;
+        if scenario == Scenario::PartitionedStart {
+            self.inject()?;
+            self.boot_all()?;
+        } else {
+            self.boot_all()?;
+            self.form_cluster()?;
+            if !self.stabilize()? || self.replay.roles().is_empty() {
+                return Ok(());
+            }
+            self.outcome.target = self.replay.choose_target(self.outcome.target);
+            self.inject()?;
+            // Corosync needs at least this long to detect a lost node, so it would be pointless to query it earlier.
+            let end = Instant::now() + model.network().detection_time / 2;
+            while Instant::now() < end {
+                self.poll()?;
+            }
+        }
+        if self.stabilize()? && self.holds_nodes && !self.off_since.is_empty() {
+            self.holds_nodes = false;
+            self.record("released")?;
+            if self.off_since.keys().any(|node| !self.stays_off(*node)) {
+                self.stabilize()?;
+            }
+        }
+        self.holds_nodes = false;
+        let is_decided = self.replay.is_decided();
+        if !is_decided {
+            self.heal()?;
+        }
+        if let Some(fault) = self.replay.injection {
+            record_scenario(
+                &self.lab_dir,
+                scenario,
+                &model.scenario_title(scenario, fault.target, fault.resource),
+                fault.time,
+            )?;
+        }
+        // A ticket manager would grant the tickets once the cluster has formed.
+        if !is_decided
+            && self.stabilize()?
+            && scenario == Scenario::PartitionedStart
+            && !model.tickets().is_empty()
+        {
+            self.grant_tickets()?;
+            self.stabilize()?;
+        }
+        Ok(())
     }
 
     /// Waits until all nodes have joined, and then restores the cluster properties that were overridden for
     /// cluster formation.
     fn form_cluster(&mut self) -> Result<(), CommandError> {
-        if !self.wait_until_stable(&[self.all_nodes()], SETTLE_TIMEOUT, Duration::ZERO)? {
-            return Err(self.startup_error());
-        }
-        for ((name, _), original) in FORMATION_PROPERTIES.iter().zip(&self.params.model.original_properties) {
-            let original = original.as_deref().map_or_else(|| vec!["-D"], |value| vec!["-v", value]);
-            let args = [&["crm_attribute", "-t", "crm_config", "-n", name][..], &original].concat();
-            let done = self.all_nodes().into_iter().find_map(|node| self.run_on_node(node, &args));
-            done.ok_or_else(|| {
-                CommandError::new(format!(
-                    "cannot set the cluster property {name} in the lab: crm_attribute failed"
-                ))
-            })?;
-        }
-        Ok(())
+        self.wait_until_stable()?.ok_or_else(|| self.startup_error())?;
+        self.grant_tickets()?;
+        self.params
+            .model
+            .formation
+            .restore
+            .iter()
+            .try_for_each(|[command, option, xml]| self.configure(&["cibadmin", command, option, xml]))
+    }
+
+    fn grant_tickets(&self) -> Result<(), CommandError> {
+        self.params
+            .model
+            .tickets()
+            .iter()
+            .try_for_each(|ticket| self.configure(&["crm_ticket", "--grant", "--force", "--ticket", ticket]))
+    }
+
+    /// Runs a command that changes the CIB, on the first node on which it succeeds.
+    fn configure(&self, command: &[&str]) -> Result<(), CommandError> {
+        let done = self.all_nodes().into_iter().find_map(|node| self.run_on_node(node, command));
+        done.map(drop).ok_or_else(|| {
+            CommandError::new(format!(
+                "cannot configure the cluster in the lab: `{}` failed",
+                command.join(" ")
+            ))
+        })
     }
 
     /// Starts all nodes, beginning with the host of the quorum device.
     fn boot_all(&mut self) -> Result<(), CommandError> {
-        let last = self.all_nodes().len() + usize::from(self.params.model.network.quorum_device);
-        (1..=last as u8).rev().try_for_each(|node| self.boot(node))
+        let count = self.all_nodes().len() + usize::from(self.params.model.network().quorum_device);
+        (0..count).rev().try_for_each(|node| self.boot(node))
     }
 
-    fn boot(&mut self, node: u8) -> Result<(), CommandError> {
-        let Some(node_pid) = self.snapshot.running.get(&node).copied() else { return Ok(()) };
+    fn boot(&mut self, node: usize) -> Result<(), CommandError> {
+        let number = lab_number(node);
+        let Some(node_pid) = self.snapshot.running.get(&number).copied() else { return Ok(()) };
         let mut args =
-            vec!["bash".into(), self.dir.join("node.sh").into(), self.dir.into(), node.to_string().into()];
+            vec!["bash".into(), self.dir.join("node.sh").into(), self.dir.into(), number.to_string().into()];
         args.extend(self.params.root.map(Into::into));
         self.launcher.command = args;
-        let path = output_path(self.dir, node);
+        let path = output_path(self.dir, number);
         let failed = |error: std::io::Error| CommandError::at(&path, error);
         File::options().create(true).append(true).open(&path).map_err(failed)?;
-        let _ = self.launcher.create_namespaces(node);
-        let stack = self.launcher.spawn(node, node_pid, self.dir).map_err(failed)?;
+        let _ = self.launcher.create_namespaces(number);
+        let stack = self.launcher.spawn(number, node_pid, self.dir).map_err(failed)?;
         self.stacks.insert(node, stack);
         Ok(())
     }
 
-    /// Updates the observed state of the lab, and reboots fenced nodes.
-    fn poll(&mut self) -> Result<(), CommandError> {
-        let ScenarioRun { common, cancel, model: plan, progress: screen, name, .. } = self.params;
-        cancel.check()?;
-        if let Some(snapshot) = self.subscription.next(POLL_INTERVAL)? {
-            self.snapshot = snapshot;
-            thread::sleep(POLL_INTERVAL / 5);
+    /// Appends an event on the target node to the history.
+    fn record(&mut self, event: &str) -> Result<(), CommandError> {
+        self.history.append(now(), self.outcome.target, event)?;
+        self.update().map(drop)
+    }
+
+    /// Reads the state of the lab and the history. Returns whether either has changed.
+    fn update(&mut self) -> Result<bool, CommandError> {
+        // A lasting subscription would receive a snapshot for every start and stop of a resource.
+        let snapshot = Subscription::open(&self.lab_dir, NO_REGION, None)?.next(SNAPSHOT_TIMEOUT)?;
+        let snapshot = snapshot.ok_or_else(|| CommandError::new("the lab supervisor is not responding"))?;
+        for fence in snapshot.fences.iter().skip(self.snapshot.fences.len()) {
+            self.history.append(
+                fence.time.unix(),
+                usize::from(fence.node) - 1,
+                &format!("off n{}", fence.by),
+            )?;
         }
-        self.history = self.read_events()?;
+        let nodes_changed = snapshot.running != self.snapshot.running;
+        self.snapshot = snapshot;
+        let history_changed = self.history.update()?;
+        if history_changed {
+            self.replay = Replay::new(self.params.model, &self.history.history);
+        }
+        let groups = self.groups();
+        if groups != self.announced_groups {
+            for (node, size) in
+                groups.iter().flat_map(|group| group.iter().map(|node| (lab_number(*node), group.len())))
+            {
+                self.write_marker(&format!("peers.n{node}"), &format!("{size}\n"))?;
+            }
+            self.announced_groups = groups;
+        }
+        Ok(nodes_changed || history_changed)
+    }
+
+    /// Waits for a moment, updates the state, and reboots fenced nodes. Returns whether anything has changed.
+    fn poll(&mut self) -> Result<bool, CommandError> {
+        let ScenarioRun { common, cancel, model, progress, name, .. } = self.params;
+        cancel.check()?;
+        thread::sleep(POLL_INTERVAL);
+        let has_changed = self.update()?;
         self.check_boot_scripts()?;
-        let events = self.events();
-        let latest = events.last().filter(|_| events.len() > self.shown_events);
-        screen.show(latest.map(|(_, event)| format!("{name}: {}", describe_event(event, plan))));
-        self.shown_events = events.len();
-        // By default, keep the node off for longer than Corosync needs to detect the failure, as a real
-        // reboot would.
-        let boot = common
+        let latest = self.history.history.entries().last().filter(|_| has_changed);
+        progress
+            .show(latest.and_then(|entry| model.describe_entry(entry)).map(|text| format!("{name}: {text}")));
+        // By default, keep the node off for longer than Corosync needs to detect the failure, as a real reboot would.
+        let boot_time = common
             .boot
-            .unwrap_or_else(|| MIN_BOOT_TIME.max(plan.network.detection_time + Duration::from_secs(3)));
+            .unwrap_or_else(|| MIN_BOOT_TIME.max(model.network().detection_time + Duration::from_secs(3)));
         for node in self.all_nodes() {
-            if let Some(node_pid) = self.snapshot.running.get(&node) {
-                let has_stack = self.stacks.get(&node).is_some_and(|stack| stack.node_pid == *node_pid);
-                if self.off_since.remove(&node).is_some() && !has_stack {
+            if let Some(node_pid) = self.snapshot.running.get(&lab_number(node)) {
+                self.off_since.remove(&node);
+                if self.stacks.get(&node).is_none_or(|stack| stack.node_pid != *node_pid) {
                     self.boot(node)?;
                 }
-            } else if self.off_since.entry(node).or_insert_with(Instant::now).elapsed() >= boot
+            } else if self.off_since.entry(node).or_insert_with(Instant::now).elapsed() >= boot_time
                 && !self.stays_off(node)
             {
                 self.off_since.insert(node, Instant::now());
-                send_without_reply(
-                    &self.lab_dir,
-                    &LabRequest::Node { request: NodeAction::Start, node, after_ms: None },
-                );
+                let request =
+                    LabRequest::Node { request: NodeAction::Start, node: lab_number(node), after_ms: None };
+                send_without_reply(&self.lab_dir, &request);
             }
         }
-        Ok(())
+        Ok(has_changed)
     }
 
-    fn wait(&mut self, time: Duration) -> Result<(), CommandError> {
-        let end = self.clock.elapsed() + time;
-        while self.clock.elapsed() < end {
-            self.poll()?;
-        }
-        Ok(())
-    }
-
-    /// Whether a node must stay off until the fault is healed, because it has lost power or a fence device
-    /// has powered it off instead of rebooting it.
-    fn stays_off(&self, node: u8) -> bool {
-        ["fail/power", "off"].iter().any(|why| self.dir.join(format!("{why}.n{node}")).exists())
-    }
-
-    /// Waits until every group of connected nodes has been stable for `stable_for`. Returns false on a
-    /// timeout, or if the cluster can never stabilize.
-    fn wait_until_stable(
-        &mut self,
-        groups: &[Group],
-        base_timeout: Duration,
-        stable_for: Duration,
-    ) -> Result<bool, CommandError> {
-        let ScenarioRun { common, model: plan, .. } = self.params;
-        let limit =
-            common.within.unwrap_or(base_timeout + plan.configured_delay + plan.network.detection_time);
-        let (start, before) = (Instant::now(), cpu_stall_time());
-        let mut stable: Option<(Vec<StableState>, Instant)> = None;
-        while start.elapsed()
-            < limit + cpu_stall_time().saturating_sub(before).min(limit * (MAX_TIMEOUT_FACTOR - 1))
-        {
-            self.poll()?;
-            // The run is inconclusive if Corosync loses a node before the fault is injected. `driver_events`
-            // is empty until the injection.
-            if self.driver_events.is_empty()
-                && self.has_logged(&self.all_nodes(), status_parser::NODE_LOST_MESSAGE)
-            {
-                self.is_inconclusive = true;
-                return Err(CommandError::new("Corosync lost a node before the fault was injected"));
-            }
-            if !self.is_up
-                && self.count_events("ended") >= plan.nodes().len()
-                && self.snapshot.fences.is_empty()
-            {
-                break;
-            }
-            let fault_active = self.driver_events.iter().all(|(_, event)| *event != Event::Healed);
-            if fault_active && (self.checker().goes_on() || self.count_events("stuck") >= MAX_STOP_ATTEMPTS) {
-                return Ok(false);
-            }
-            let is_rebooting = groups
+    /// Whether a node must stay off for now. A node that has crashed, or that a fence device has powered off instead
+    /// of rebooting it, stays off until the fault is healed.
+    fn stays_off(&self, node: usize) -> bool {
+        self.holds_nodes
+            || ["fail/power", "off"]
                 .iter()
-                .flatten()
-                .any(|node| self.off_since.contains_key(node) && !self.stays_off(*node));
-            let last =
-                self.history.lines().next_back().and_then(|line| status_parser::parse_event(line, plan));
-            let is_quiet = !is_rebooting && last.is_some_and(|(at, _)| now() >= at + QUIET_PERIOD);
-            let states = groups.iter().map(|group| is_quiet.then(|| self.stable_state(group))?);
-            let Some(states) = states.collect::<Option<Vec<_>>>() else {
-                stable = None;
-                continue;
-            };
-            self.is_up = true;
-            let since = stable
-                .take()
-                .filter(|(before, _)| *before == states)
-                .map_or_else(Instant::now, |(_, since)| since);
-            if since.elapsed() >= stable_for * if states.iter().any(|state| state.unclean) { 3 } else { 1 } {
-                let is_idle =
-                    !groups.iter().zip(&states).any(|(group, stable)| self.is_in_transition(group, stable));
-                // Read the history again, because Pacemaker may have just completed an action.
-                if is_idle && self.read_events()? == self.history {
-                    return Ok(true);
-                }
-                continue;
-            }
-            stable = Some((states, since));
-            thread::sleep(POLL_INTERVAL);
-        }
-        let has_acted =
-            !self.snapshot.fences.is_empty() || self.checker().never().count() < plan.resources.len();
-        if self.is_up || has_acted { Ok(false) } else { Err(self.startup_error()) }
+                .any(|why| self.dir.join(format!("{why}.n{}", lab_number(node))).exists())
+    }
+
+    /// Builds the lab journal's entry for a violation. The timeline positions the violation's marker by the entry's
+    /// time, nodes and resource.
+    fn journal_entry(&self, violation: &Violation) -> Broken {
+        let model = self.params.model;
+        make!(Broken {
+            nodes: violation.nodes.iter().map(|node| model.nodes()[*node].clone()).collect(),
+            region: violation
+                .roles
+                .first()
+                .map(|role| model.resources[role.resource].name.clone())
+                .unwrap_or_default(),
+            rule: violation.rule.name().to_owned(),
+            text: violation.text.clone(),
+            time: violation.time.into(),
+        })
     }
 }
 

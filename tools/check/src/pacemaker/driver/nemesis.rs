@@ -1,45 +1,35 @@
-//! Chooses the target of a scenario's fault, injects the fault, and heals it.
+//! Injects a scenario's fault, and heals it.
 
-use std::cmp::Reverse;
 use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use uo2cb_core::judge::service::{Event, Fault};
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault};
-use uo2cb_pacemaker::Scenario;
+use uo2cb_pacemaker::{Event, Scenario, status_parser};
 use uo2cb_protocol::{Cables, FaultKind, make};
 use uo2cb_sys::error::CommandError;
 
-use super::{Driver, Group, now};
+use super::{Driver, lab_number};
 use crate::owned_files::fault_markers;
-use crate::pacemaker::outcome::ScenarioRun;
-
-/// The time after which the SBD watchdog resets a hung node.
-const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Driver<'_> {
-    /// Returns the node that runs the most single-instance or promoted resources.
-    pub(super) fn busiest_node(&self) -> u8 {
-        let is_single = |(index, promoted): &(usize, bool)| {
-            *promoted || self.params.model.resources[*index].service.most == 1
-        };
-        let count =
-            |node: &u8| (self.active_resources(*node).into_iter().filter(is_single).count(), Reverse(*node));
-        self.all_nodes().into_iter().max_by_key(count).unwrap_or(1)
-    }
-
     /// Chooses the random fencing delays in advance, and writes them to files for the mock fence agent.
     fn choose_fence_delays(&mut self) -> Result<(), CommandError> {
         let model = self.params.model;
-        // A promoted instance adds 1 to the node's priority if its resource has a nonzero priority.
-        let priority = |(index, promoted): (usize, bool)| match model.resources[index].priority {
-            priority if promoted => i64::from(priority != 0),
-            priority => priority,
+        let Some(race) = model.race.filter(|race| race.is_random()) else { return Ok(()) };
+        // Ask the scheduler whether it would apply `priority-fencing-delay` if it lost a node. It never does before
+        // the first boot, when no resource is running.
+        let priority_delay = |node: usize| match self.is_up {
+            true => self
+                .transition_graph(&self.all_nodes(), &["--node-fail", &model.nodes()[node]])
+                .map(|graph| status_parser::priority_fencing_delay(&graph)),
+            false => Some(0.0),
         };
-        let priorities = [1, 2].map(|node| self.active_resources(node).into_iter().map(priority).sum());
-        let Some(sample) = model.race.and_then(|race| race.sample_delays(priorities)) else { return Ok(()) };
+        let [Some(first), Some(second)] = [0, 1].map(priority_delay) else {
+            return Err(CommandError::new("cannot query the fencing delays in the lab: crm_simulate failed"));
+        };
+        let Some(sample) = race.sample_delays([first, second]) else { return Ok(()) };
         self.outcome.race_percent = Some(sample.percent);
         sample
             .seconds
@@ -48,89 +38,85 @@ impl Driver<'_> {
             .try_for_each(|(time, node)| self.write_marker(&format!("random.n{node}"), &format!("{time:.1}")))
     }
 
-    /// Injects the fault on `target`. Returns the groups of nodes that can still communicate.
-    pub(super) fn inject(&mut self, target: u8) -> Result<Vec<Group>, CommandError> {
-        let ScenarioRun { model: plan, scenario: fault, .. } = self.params;
-        let is_partition = matches!(fault, Scenario::Partition | Scenario::PartitionedStart);
-        if is_partition {
-            self.choose_fence_delays()?;
-        }
-        self.outcome.fault_time = self.run_time(now()).since_start();
-        self.record(target, |node| {
-            Event::Fault(Fault {
-                alone: is_partition.then_some(node),
-                returns: fault == Scenario::StopFailure,
-            })
-        });
-        let (others, cables) = (&self.all_nodes() - &[target].into(), make!(Cables { node: Some(target) }));
-        let node_request = |request| LabRequest::Node { request, node: target, after_ms: None };
-        match fault {
+    fn request_on_target(&self, request: NodeAction) -> Result<(), CommandError> {
+        send_request(
+            &self.lab_dir,
+            LabRequest::Node { request, node: lab_number(self.outcome.target), after_ms: None },
+        )
+        .map(drop)
+    }
+
+    /// Injects the fault on the target node.
+    pub(super) fn inject(&mut self) -> Result<(), CommandError> {
+        let (scenario, target) = (self.params.scenario, self.outcome.target);
+        let (number, fault) = (lab_number(target), format!("fault {}", scenario.name()));
+        let cables = make!(Cables { node: Some(number) });
+        self.holds_nodes = self.params.common.boot.is_none();
+        match scenario {
             Scenario::NodeCrash => {
-                self.write_marker(&format!("fail/power.n{target}"), "")?;
-                self.record(target, |node| Event::Off(node, None));
-                send_request(&self.lab_dir, node_request(NodeAction::Kill)).map(|_| vec![others])
+                self.write_marker(&format!("fail/power.n{number}"), "")?;
+                self.record(&fault).and_then(|()| self.record("off"))?;
+                self.request_on_target(NodeAction::Kill)
             }
             Scenario::NodeHang => {
-                send_request(&self.lab_dir, node_request(NodeAction::Pause))?;
-                self.record(target, Event::Pauses);
-                if plan.sbd {
-                    // A hardware watchdog keeps running while its node hangs.
-                    let fault =
-                        make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(target), cables });
-                    let reset =
-                        ScheduledFault { number: 0, fault, at: WATCHDOG_TIMEOUT, duration: Duration::ZERO };
-                    send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![reset] })?;
-                }
-                Ok(vec![others])
+                self.record(&fault).and_then(|()| self.request_on_target(NodeAction::Pause))?;
+                self.record("paused")?;
+                let Some(sbd) = self.params.model.sbd.as_ref().filter(|sbd| sbd.nodes.contains(&target))
+                else {
+                    return Ok(());
+                };
+                // A hardware watchdog keeps running while its node hangs.
+                let fault = make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), cables });
+                let reset = ScheduledFault { number: 0, fault, at: sbd.timeout, duration: Duration::ZERO };
+                send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![reset] }).map(drop)
             }
             Scenario::Partition | Scenario::PartitionedStart => {
-                self.write_marker(&format!("fail/slow.n{target}"), "")?;
-                send_request(&self.lab_dir, LabRequest::Cut(cables)).map(|_| vec![[target].into(), others])
+                self.choose_fence_delays()?;
+                self.write_marker(&format!("fail/cut.n{number}"), "").and_then(|()| self.record(&fault))?;
+                send_request(&self.lab_dir, LabRequest::Cut(cables)).map(drop)
             }
             Scenario::CorosyncCrash => {
+                self.record(&fault)?;
                 let killed = self.run_on_node(target, &["sh", "-c", "kill -9 $(cat /run/corosync.pid)"]);
-                killed
-                    .map(|_| vec![self.all_nodes()])
-                    .ok_or_else(|| CommandError::new("cannot kill Corosync in the lab"))
+                killed.map(drop).ok_or_else(|| CommandError::new("cannot kill Corosync in the lab"))
             }
-            Scenario::StopFailure => self.inject_stop_failure(target).map(|()| vec![self.all_nodes()]),
+            Scenario::StopFailure => self.inject_stop_failure(&fault),
         }
     }
 
-    /// Makes a resource on this node fail both its monitor and its stop action. Chooses the resource that is
+    /// Makes a resource on the target node fail both its monitor and its stop action. Chooses the resource that is
     /// most likely to cause a violation.
-    fn inject_stop_failure(&mut self, node: u8) -> Result<(), CommandError> {
-        let model = self.params.model;
+    fn inject_stop_failure(&mut self, fault: &str) -> Result<(), CommandError> {
+        let (model, target) = (self.params.model, self.outcome.target);
+        let running = self.replay.roles().into_iter().filter(|(_, nodes)| nodes.contains(&target));
         let sort_key = |index: &usize| {
-            (!model.resources[*index].skips_fencing, model.resources[*index].service.most > 1, *index)
+            (!model.resources[*index].skips_fencing(), model.resources[*index].max_active > 1, *index)
         };
-        self.outcome.failed_resource =
-            self.active_resources(node).into_iter().map(|(index, _)| index).min_by_key(sort_key);
-        let Some(resource) = self.outcome.failed_resource.map(|index| &model.resources[index].name) else {
-            return Ok(());
+        let Some(index) = running.map(|(role, _)| role.resource).min_by_key(sort_key) else {
+            return self.record(fault);
         };
-        ["monitor", "stop"]
-            .iter()
-            .try_for_each(|action| self.write_marker(&format!("fail/{action}.{resource}.n{node}"), ""))?;
-        // Look up the resource's name on this node, because the instances of some clones have a numeric
-        // suffix.
-        let start_pattern = format!(" n{node} up ");
-        let mut started = self.history.lines().filter_map(|line| Some(line.split_once(&start_pattern)?.1));
-        let name = started.rfind(|name| name.split(':').next() == Some(resource)).unwrap_or(resource);
-        // This command fails if the monitor action detected the failure first and the node has already been
-        // fenced.
-        self.run_on_node(
-            node,
-            &["crm_resource", "--fail", "-r", name, "-N", &model.nodes()[usize::from(node) - 1]],
-        );
+        let name = &model.resources[index].name;
+        let started = self.history.history.entries().iter().rev().find_map(|entry| match entry.event {
+            Event::Started(instance) if entry.node == target && instance.service == index => {
+                Some(instance.number)
+            }
+            _ => None,
+        });
+        // The instances of a globally unique clone have their number as a suffix.
+        let instance = format!("{name}:{}", started.unwrap_or(0));
+        let script = "[ -e \"/run/resource.$2\" ] || set -- \"$1\" \"$1\" \"$3\"; : >\"/run/broken.$1\" && crm_resource --fail -r \"$2\" -N \"$3\"";
+        self.record(&format!("{fault} {name}"))?;
+        // This command fails if the monitor action detected the failure first and the node has already been fenced.
+        // The verdict requires evidence that the fault took effect.
+        self.run_on_node(target, &["sh", "-c", script, "fail", name, &instance, &model.nodes()[target]]);
         Ok(())
     }
 
     /// Heals the fault and lets powered-off nodes boot again.
-    pub(super) fn heal(&mut self, target: u8) -> Result<(), CommandError> {
-        self.driver_events.push((now(), Event::Healed));
-        self.write_marker("healed", "")?;
-        let powered_off = self.all_nodes().into_iter().map(|node| self.dir.join(format!("off.n{node}")));
+    pub(super) fn heal(&mut self) -> Result<(), CommandError> {
+        self.record("healed").and_then(|()| self.write_marker("healed", ""))?;
+        let powered_off =
+            self.all_nodes().into_iter().map(|node| self.dir.join(format!("off.n{}", lab_number(node))));
         for mark in fault_markers(self.dir).into_iter().chain(powered_off) {
             match fs::remove_file(&mark) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -139,19 +125,19 @@ impl Driver<'_> {
                 _ => {}
             }
         }
-        if self.params.scenario == Scenario::NodeHang && self.snapshot.running.contains_key(&target) {
-            self.record(target, Event::Resumes);
+        if self.params.scenario == Scenario::NodeHang
+            && self.is_running(self.outcome.target)
+            && self.replay.is_paused()
+        {
+            self.record("resumed")?;
             // Ignore errors, because the node may have just been fenced.
-            let _ = send_request(
-                &self.lab_dir,
-                LabRequest::Node { request: NodeAction::Resume, node: target, after_ms: None },
-            );
+            let _ = self.request_on_target(NodeAction::Resume);
         }
         send_request(&self.lab_dir, LabRequest::Heal(Cables::default())).map(drop)
     }
 
-    /// Writes a marker file for the mock agents.
-    fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {
+    /// Writes a marker file for the nodes and the mock agents.
+    pub(super) fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {
         fs::write(self.dir.join(name), text).map_err(|error| CommandError::at(&self.dir.join(name), error))
     }
 }

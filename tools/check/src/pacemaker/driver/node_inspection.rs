@@ -3,53 +3,61 @@
 use std::fs;
 use std::process::Stdio;
 
+use uo2cb_pacemaker::clear_cib_env;
 use uo2cb_pacemaker::status_parser::{self, StableState};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-use super::{Driver, Group};
+use super::{Driver, Group, lab_number};
 use crate::artifacts::output_path;
 use crate::last_error::last_error_in;
 use crate::node_command::StackProcess;
-use crate::pacemaker::setup::clear_cib_env;
 
 impl Driver<'_> {
     /// Runs a command in Pacemaker's namespaces on a node. Returns its stdout, or `None` if it fails.
-    pub(super) fn run_on_node(&self, node: u8, args: &[&str]) -> Option<String> {
-        let enter = "read -r anchor </run/anchor; PATH=$PATH:/usr/sbin:/sbin exec timeout 30 nsenter -t \"$anchor\" -m -u -r \"$@\"";
+    pub(super) fn run_on_node(&self, node: usize, args: &[&str]) -> Option<String> {
+        let enter = "read -r anchor </run/anchor; PATH=$PATH:/usr/sbin:/sbin CIB_shadow_dir=/run exec timeout 60 nsenter -t \"$anchor\" -m -u -r \"$@\"";
         let argv: Vec<_> = ["sh", "-c", enter, "in"].iter().chain(args).map(Into::into).collect();
-        let output = clear_cib_env(&mut self.launcher.command(node, &[], &argv).ok()?)
+        let output = clear_cib_env(&mut self.launcher.command(lab_number(node), &[], &argv).ok()?)
             .stderr(Stdio::null())
             .output()
             .ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Queries Pacemaker's status in a group. Returns `None` if the group is not yet stable.
-    pub(super) fn stable_state(&self, group: &Group) -> Option<StableState> {
-        let up: Vec<_> = group.iter().filter(|node| self.snapshot.running.contains_key(node)).collect();
-        let Some(first) = up.first() else { return Some(StableState::default()) };
-        let names: Vec<_> =
-            up.iter().map(|node| &self.params.model.nodes()[usize::from(**node) - 1]).collect();
-        status_parser::parse_stable_state(
-            &self.run_on_node(**first, &["crm_mon", "-1", "--output-as=xml"])?,
-            &names,
-        )
+    /// Returns the node of a group on which to query Pacemaker. The target of the fault is the last choice, because
+    /// its view is out of date when it resumes from a pause.
+    fn observer(&self, group: &Group) -> Option<usize> {
+        group.iter().copied().min_by_key(|node| *node == self.outcome.target)
     }
 
-    /// Whether the group's designated controller (DC) is still running a transition. This queries the DC with
-    /// `crmadmin`, because on a busy host a running transition may cause no visible activity for a while.
-    pub(super) fn is_in_transition(&self, group: &Group, state: &StableState) -> bool {
-        let node = group.iter().find(|node| self.snapshot.running.contains_key(node));
-        let ask = ["sh", "-c", "for node; do crmadmin -S \"$node\"; done; true", "ask"];
-        let args: Vec<_> = ask.into_iter().chain(state.online.iter().map(String::as_str)).collect();
-        node.and_then(|node| self.run_on_node(*node, &args))
-            .is_some_and(|response| status_parser::is_in_transition(&response))
+    /// Queries Pacemaker's status in a group. Returns `None` if the group is not yet stable.
+    pub(super) fn stable_state(&self, group: &Group) -> Option<StableState> {
+        let status = self.run_on_node(self.observer(group)?, &["crm_mon", "-1", "--output-as=xml"])?;
+        status_parser::parse_stable_state(&status, self.params.model.nodes(), group)
+    }
+
+    /// Whether a controller in the group is running a transition or an election. On a busy host, either may cause
+    /// no visible activity for a while.
+    pub(super) fn is_in_transition(&self, group: &Group) -> bool {
+        let ask = ["sh", "-c", "for node; do crmadmin -S \"$node\" || exit; done", "ask"];
+        let args: Vec<_> =
+            ask.into_iter().chain(group.iter().map(|node| &*self.params.model.nodes()[*node])).collect();
+        let response = self.observer(group).and_then(|node| self.run_on_node(node, &args));
+        response.is_none_or(|response| status_parser::is_in_transition(&response))
+    }
+
+    /// Returns the transition graph that the scheduler computes for the group's live CIB. `options` are passed to
+    /// `crm_simulate`.
+    pub(super) fn transition_graph(&self, group: &Group, options: &[&str]) -> Option<String> {
+        let script = "crm_simulate --live-check --run --save-graph=/run/graph.xml \"$@\" >/dev/null && cat /run/graph.xml";
+        self.run_on_node(self.observer(group)?, &[&["sh", "-c", script, "simulate"], options].concat())
     }
 
     /// The logs of Corosync and Pacemaker on a node.
-    fn log(&self, node: u8) -> String {
-        String::from_utf8_lossy(&fs::read(output_path(self.dir, node)).unwrap_or_default()).into_owned()
+    fn log(&self, node: usize) -> String {
+        String::from_utf8_lossy(&fs::read(output_path(self.dir, lab_number(node))).unwrap_or_default())
+            .into_owned()
     }
 
     pub(super) fn has_logged(&self, nodes: &Group, message: &str) -> bool {
@@ -64,8 +72,8 @@ impl Driver<'_> {
         }
         // Ignore exit statuses of 128 and above, which report a signal. The signal may be the SIGKILL of a
         // fence that the driver has not seen yet.
-        let exit = |(node, stack): (&u8, &mut StackProcess)| {
-            Some((*node, stack.own_exit_status()?.code().filter(|code| *code < 128)?))
+        let exit = |(node, stack): (&usize, &mut StackProcess)| {
+            Some((lab_number(*node), stack.own_exit_status()?.code().filter(|code| *code < 128)?))
         };
         let Some((node, code)) = self.stacks.iter_mut().find_map(exit) else { return Ok(()) };
         let log = output_path(&self.params.common.output.join(self.params.name), node);

@@ -1,0 +1,154 @@
+//! Waits until the cluster has finished reacting to a change.
+//!
+//! The cluster is stable when Pacemaker's membership matches the nodes that can communicate, no action is pending,
+//! and the scheduler finds nothing to do. If the scheduler does find work but the controller stays idle, Pacemaker
+//! has given up, for example on fencing. That state counts as stable after a longer wait.
+
+use std::time::{Duration, Instant};
+
+use uo2cb_pacemaker::status_parser::{self, StableState};
+use uo2cb_pacemaker::{Event, Scenario};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::psi::cpu_stall_time;
+
+use super::{Driver, Group};
+
+/// How long the history must remain unchanged before Pacemaker is queried, and the interval between queries.
+const QUERY_INTERVAL: Duration = Duration::from_millis(750);
+/// How long the controller must stay idle in spite of pending work, in addition to any `transition-delay`.
+const GIVE_UP_PERIOD: Duration = Duration::from_secs(6);
+/// How long the quorum device may need to connect and vote after a boot.
+const FIRST_VOTE_PERIOD: Duration = Duration::from_secs(8);
+/// How long the cluster may take to stabilize. Its configured delays are added to this limit, and so is
+/// `TIME_PER_INSTANCE` for each resource on each node.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(150);
+const TIME_PER_INSTANCE: Duration = Duration::from_millis(500);
+/// The maximum factor by which CPU starvation extends a time limit.
+const MAX_TIMEOUT_FACTOR: u32 = 4;
+/// After this many failed attempts to stop a resource, the cluster is assumed to retry forever.
+const MAX_STOP_ATTEMPTS: usize = 20;
+
+impl Driver<'_> {
+    /// The sets of running nodes that can communicate with each other.
+    pub(super) fn groups(&self) -> Vec<Group> {
+        let members = self
+            .all_nodes()
+            .into_iter()
+            .filter(|node| self.is_running(*node) && !self.replay.absent.contains(node));
+        let is_partitioned = self.params.scenario.is_partition() && self.replay.is_fault_active();
+        let (isolated, others): (Group, Group) =
+            members.partition(|node| is_partitioned && *node == self.outcome.target);
+        [isolated, others].into_iter().filter(|group| !group.is_empty()).collect()
+    }
+
+    fn time_limit(&self) -> Duration {
+        let (model, network) = (self.params.model, self.params.model.network());
+        let work = TIME_PER_INSTANCE * (model.resources.len() * model.nodes().len()) as u32;
+        self.params.common.within.unwrap_or(
+            SETTLE_TIMEOUT + work + model.configured_delay + network.detection_time + network.sync_timeout,
+        )
+    }
+
+    /// How long a state must last to rule out that a timer outside Pacemaker changes it.
+    fn hold_time(&self) -> Duration {
+        let model = self.params.model;
+        let watchdog = model
+            .sbd
+            .as_ref()
+            .filter(|sbd| sbd.resets_running_nodes())
+            .map(|sbd| sbd.timeout + Duration::from_secs(2));
+        let vote = (self.params.scenario == Scenario::PartitionedStart && model.network().quorum_device)
+            .then_some(FIRST_VOTE_PERIOD);
+        watchdog.max(vote).filter(|_| self.replay.is_fault_active()).unwrap_or_default()
+    }
+
+    /// Waits until the cluster is stable, and records the outcome in the history. Returns false on a timeout, or if
+    /// the run needs no more evidence.
+    pub(super) fn stabilize(&mut self) -> Result<bool, CommandError> {
+        let Some(states) = self.wait_until_stable()? else {
+            return if self.replay.is_decided() { Ok(false) } else { self.record("timeout").map(|()| false) };
+        };
+        let has_failure = states.iter().any(|state| state.has_failure);
+        let is_first_state = self.replay.injection.is_none_or(|fault| {
+            fault.scenario == Scenario::PartitionedStart && self.replay.is_fault_active()
+        });
+        if has_failure && is_first_state {
+            self.record("failure")?;
+        }
+        if self.replay.is_fault_active() {
+            // In the other scenarios, a state is stable only if Pacemaker has seen the target leave.
+            if self.params.scenario != Scenario::StopFailure || has_failure {
+                self.record("noticed")?;
+            }
+            // A fenced node that has rebooted into a partition regards all others as unclean, which means nothing.
+            if states.last().is_some_and(|state| state.unclean.contains(&self.outcome.target))
+                && !self.replay.has_fenced()
+            {
+                self.record("unclean")?;
+            }
+        }
+        self.record("stable").map(|()| true)
+    }
+
+    /// Returns the state of each group once all of them are stable.
+    pub(super) fn wait_until_stable(&mut self) -> Result<Option<Vec<StableState>>, CommandError> {
+        let (limit, start, stalled_before) = (self.time_limit(), Instant::now(), cpu_stall_time());
+        let (mut last_query, mut stable) = (Instant::now(), None::<(Vec<StableState>, Instant)>);
+        while start.elapsed()
+            < limit + cpu_stall_time().saturating_sub(stalled_before).min(limit * (MAX_TIMEOUT_FACTOR - 1))
+        {
+            let has_changed = self.poll()?;
+            if self.replay.injection.is_none()
+                && self.has_logged(&self.all_nodes(), status_parser::NODE_LOST_MESSAGE)
+            {
+                self.is_disturbed = true;
+                return Err(CommandError::new("Corosync lost a node before the fault was injected"));
+            }
+            let exits = self
+                .history
+                .history
+                .entries()
+                .iter()
+                .filter(|entry| matches!(entry.event, Event::DaemonExited { .. }));
+            if self.replay.is_decided()
+                || !self.is_up && exits.count() >= self.all_nodes().len() && !self.replay.has_fenced()
+            {
+                break;
+            } else if self.replay.is_fault_active() && self.replay.failed_stops >= MAX_STOP_ATTEMPTS {
+                return Ok(Some(Vec::new()));
+            } else if has_changed || self.off_since.keys().any(|node| !self.stays_off(*node)) {
+                (last_query, stable) = (Instant::now(), None);
+            }
+            if last_query.elapsed() < QUERY_INTERVAL {
+                continue;
+            }
+            let mut groups = self.groups();
+            groups.retain(|group| {
+                !self.replay.is_fault_active() || !group.iter().all(|node| self.replay.is_powerless(*node))
+            });
+            let states = groups
+                .iter()
+                .map(|group| self.stable_state(group).filter(|_| !self.is_in_transition(group)))
+                .collect::<Option<Vec<_>>>();
+            let since = stable
+                .take()
+                .filter(|(before, _)| Some(before) == states.as_ref())
+                .map_or_else(Instant::now, |(_, since)| since);
+            last_query = Instant::now();
+            let Some(states) = states else { continue };
+            self.is_up = true;
+            let has_no_work = |group| {
+                self.transition_graph(group, &[]).is_some_and(|graph| !status_parser::has_actions(&graph))
+            };
+            let has_given_up = since.elapsed() >= GIVE_UP_PERIOD + self.params.model.transition_delay;
+            if since.elapsed() < self.hold_time() || !has_given_up && !groups.iter().all(has_no_work) {
+                stable = Some((states, since));
+            } else if !self.update()? {
+                // The history is unchanged, so Pacemaker has not acted during the queries.
+                return Ok(Some(states));
+            }
+        }
+        let has_acted = self.replay.has_fenced() || !self.replay.roles().is_empty();
+        if self.is_up || has_acted { Ok(None) } else { Err(self.startup_error()) }
+    }
+}

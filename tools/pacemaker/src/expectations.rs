@@ -1,0 +1,482 @@
+//! Finds out why Pacemaker leaves a resource stopped, and whether that is intended.
+//!
+//! The method is an experiment. Each [`Relaxation`] undoes one kind of setting, and Pacemaker's scheduler is asked
+//! again. A resource that now runs was stopped by that kind of setting. Pacemaker thus follows the dependencies
+//! between resources, and evaluates the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roxmltree::Node;
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_xml;
+
+use super::cib::{Cib, INFINITY, Setting, children, constrained_ids, id, parse_score, referable_ids};
+use super::input::ClusterFiles;
+use super::model::{ClusterModel, PROMOTION_SCORE, Role};
+use super::xml_edit::Edits;
+
+/// Why a role does not run anywhere, if that is not a violation.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Excuse {
+    /// The configuration asks for it.
+    Intended(String),
+    /// The role might run in the real cluster, but the lab cannot tell. No scenario can pass.
+    Untestable(String),
+}
+
+/// A kind of setting that can keep a resource from running.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Relaxation {
+    /// `target-role` and clone limits of zero.
+    Disabled,
+    /// Maintenance mode and `is-managed=false`.
+    Unmanaged,
+    /// Settings that usually prevent a failover by accident: constraints left by `pcs resource move`, nodes in
+    /// standby, and rules on known node attributes.
+    Oversight,
+    /// Colocations by which a resource gives way to another, or follows an unpromoted instance.
+    GivesWay,
+    /// Conditions that the lab cannot reproduce: tickets, dates, and attributes that only real agents set.
+    External,
+    /// Location constraints that name nodes, and `symmetric-cluster=false`.
+    Pinned,
+}
+
+/// One setting or constraint, and how to undo it.
+pub(crate) struct Obstacle<'a> {
+    /// The setting with its location, for messages.
+    pub(crate) text: String,
+    pub(crate) node: Node<'a, 'a>,
+    /// The value that undoes a setting. `None` for a constraint.
+    pub(crate) value: Option<&'static str>,
+}
+
+impl Obstacle<'_> {
+    pub(crate) fn undo(&self, cib: &Cib<'_>, edits: &mut Edits<'_>) {
+        let rules: Vec<_> = children(self.node, "rule").map(|rule| cib.resolve_ref(rule)).collect();
+        match self.value {
+            Some(value) => edits.set(self.node, "value", Some(value)),
+            None if rules.is_empty() => edits.remove(self.node),
+            // Make each rule a slight preference for all nodes. An opt-in cluster needs that preference, and
+            // other constraints may refer to the rule.
+            None => rules.into_iter().for_each(|rule| {
+                [("score", Some("1")), ("score-attribute", None), ("boolean-op", Some("or"))]
+                    .into_iter()
+                    .for_each(|(name, value)| edits.set(rule, name, value));
+                let id = escape_xml(id(rule));
+                edits.prepend_children(
+                    rule,
+                    &format!("<expression id=\"lab-{id}\" attribute=\"#uname\" operation=\"defined\"/>"),
+                );
+            }),
+        }
+    }
+
+    /// Whether the setting belongs to the primitive, its group or its clone, or the constraint names one of them.
+    fn concerns(&self, primitive: Node<'_, '_>) -> bool {
+        let owner = self.node.ancestors().nth(2).map(id).filter(|_| self.value.is_some());
+        constrained_ids(self.node).chain(owner).any(|name| referable_ids(primitive).any(|own| own == name))
+    }
+}
+
+/// Finds the obstacles in a cluster's CIB.
+pub(crate) struct ObstacleFinder<'a> {
+    pub(crate) model: &'a ClusterModel,
+    pub(crate) files: &'a ClusterFiles,
+    pub(crate) cib: &'a Cib<'a>,
+}
+
+impl<'a> ObstacleFinder<'a> {
+    pub(crate) fn find(&self, kind: Relaxation) -> Vec<Obstacle<'a>> {
+        let is_on_node = |setting: Setting<'_>| setting.node.ancestors().any(|one| one.has_tag_name("node"));
+        let settings = |name, value, applies: &dyn Fn(Setting<'_>) -> bool| -> Vec<_> {
+            let obstacle = |setting: Setting<'a>| Obstacle {
+                text: self.files.quote(setting),
+                node: setting.node,
+                value: Some(value),
+            };
+            self.cib.all_nvpairs(name).filter(|setting| applies(*setting)).map(obstacle).collect()
+        };
+        let settings = match kind {
+            Relaxation::Disabled => {
+                let limits = ["clone-max", "promoted-max", "master-max"]
+                    .map(|name| settings(name, "1", &|max| max.is("0")));
+                let is_held_back =
+                    |role: Setting<'_>| ["stopped", "slave", "unpromoted"].iter().any(|one| role.is(one));
+                [settings("target-role", "Started", &is_held_back)].into_iter().chain(limits).collect()
+            }
+            Relaxation::Unmanaged => vec![
+                settings("maintenance-mode", "false", &|mode| mode.is_true()),
+                settings("stop-all-resources", "false", &|stop| stop.is_true()),
+                settings("maintenance", "false", &|mode| mode.is_true()),
+                settings("is-managed", "true", &|managed| managed.is_false()),
+                settings("is-managed-default", "true", &|managed| managed.is_false()),
+            ],
+            Relaxation::Oversight => ["standby", "maintenance"]
+                .map(|name| settings(name, "off", &|mode| mode.is_true() && is_on_node(mode)))
+                .into(),
+            Relaxation::Pinned => {
+                vec![settings("symmetric-cluster", "true", &|symmetric| symmetric.is_false())]
+            }
+            Relaxation::GivesWay | Relaxation::External => Vec::new(),
+        };
+        let constraints = self.cib.section("constraints").into_iter().flat_map(|all| all.children());
+        let constraint = |node| {
+            let (_, condition) = self.classify(node).filter(|(found, _)| *found == kind)?;
+            Some(Obstacle {
+                text: format!("constraint {} ({}){condition}", id(node), self.files.location(node)),
+                node,
+                value: None,
+            })
+        };
+        constraints.filter_map(constraint).chain(settings.into_iter().flatten()).collect()
+    }
+
+    /// Returns the kind of a constraint that may keep a resource from running. For an external condition, also
+    /// returns a phrase that describes it.
+    fn classify(&self, constraint: Node<'a, 'a>) -> Option<(Relaxation, String)> {
+        let score = constraint.attribute("score").map_or(0, parse_score);
+        let external = |condition: &str| Some((Relaxation::External, format!(" depends on {condition}")));
+        let kind = match constraint.tag_name().name() {
+            "rsc_ticket" => return external(&format!("the ticket {}", constraint.attribute("ticket")?)),
+            "rsc_colocation" => {
+                let follows_replica =
+                    matches!(constraint.attribute("with-rsc-role"), Some("Slave" | "Unpromoted"));
+                (score == -INFINITY || follows_replica).then_some(Relaxation::GivesWay)?
+            }
+            "rsc_location" => {
+                let rules = constraint.descendants().flat_map(|one| self.cib.resolve_ref(one).descendants());
+                let parts: Vec<_> = rules.filter(|one| one.is_element()).collect();
+                let names = parts
+                    .iter()
+                    .filter_map(|one| one.attribute("attribute").or(one.attribute("score-attribute")));
+                let mut attributes = names.filter(|name| !name.starts_with('#'));
+                if parts.iter().any(|one| one.has_tag_name("date_expression"))
+                    && !id(constraint).starts_with("cli-")
+                {
+                    return external("the date or time");
+                } else if let Some(name) = attributes.clone().find(|name| !self.is_reproduced(name)) {
+                    return external(&format!("the node attribute {name}, which only a real agent sets"));
+                } else if score >= 0 && children(constraint, "rule").next().is_none() {
+                    return None;
+                } else if id(constraint).starts_with("cli-") || attributes.next().is_some() {
+                    Relaxation::Oversight
+                } else {
+                    Relaxation::Pinned
+                }
+            }
+            _ => return None,
+        };
+        Some((kind, String::new()))
+    }
+
+    /// Whether a node attribute has the same values in the lab as in the real cluster, even after a failover.
+    fn is_reproduced(&self, name: &str) -> bool {
+        let mut permanent =
+            self.cib.nodes().flat_map(|node| node.descendants()).filter_map(|pair| pair.attribute("name"));
+        self.model.scheduler.agent_attributes.values().any(|attribute| attribute.name == name)
+            || permanent.any(|known| known == name) && !self.is_replication_state(name)
+    }
+
+    /// Replication agents store their state in permanent attributes, such as `pgsql-data-status`.
+    fn is_replication_state(&self, name: &str) -> bool {
+        let mut promotable = self.model.resources.iter().filter(|resource| resource.is_promotable);
+        promotable.any(|resource| {
+            name.starts_with(&format!("{}-", resource.name))
+                || name.starts_with("hana_") && resource.agent.starts_with("SAPHana")
+        })
+    }
+}
+
+/// For each role that one of the relaxations lets run, the first such relaxation and the setting to name.
+type Findings = BTreeMap<Role, (Relaxation, String)>;
+
+impl ClusterModel {
+    /// Applies the relaxations one on top of the other, while the nodes in `down` are offline.
+    fn relax(
+        &self,
+        mut stopped: BTreeSet<Role>,
+        down: &BTreeSet<usize>,
+        kinds: &[Relaxation],
+    ) -> Result<Findings, CommandError> {
+        let (mut files, mut scheduler, mut findings) =
+            (self.files.clone(), self.scheduler.clone(), Findings::new());
+        for &kind in kinds {
+            let cib = files.parse()?;
+            let obstacles = ObstacleFinder { model: self, files: &files, cib: &cib }.find(kind);
+            let mut reasons: Vec<_> = obstacles.iter().map(|obstacle| obstacle.text.clone()).collect();
+            // The real agents change the promotion scores and health attributes that the status section records.
+            for (name, value) in
+                scheduler.attributes.iter_mut().flatten().filter(|_| kind == Relaxation::External)
+            {
+                if name.starts_with("master-") && parse_score(value) <= 0
+                    || name.starts_with("#health")
+                    || name == "standby"
+                {
+                    reasons.push(format!("the status section has the node attribute {name}={value}"));
+                    *value = if name.starts_with("master-") { PROMOTION_SCORE } else { "0" }.to_owned();
+                }
+            }
+            if stopped.is_empty() || reasons.is_empty() {
+                continue;
+            }
+            let mut edits = Edits::new(&files.cib);
+            obstacles.iter().for_each(|obstacle| obstacle.undo(&cib, &mut edits));
+            let relaxed = files.with_cib(edits.apply());
+            let running = self.roles(&scheduler.place(&relaxed, down)?);
+            for role in stopped.iter().filter(|role| running.contains_key(role)) {
+                let primitive = cib.by_id(&self.resources[role.resource].name);
+                let own = obstacles
+                    .iter()
+                    .find(|obstacle| primitive.is_some_and(|primitive| obstacle.concerns(primitive)));
+                let reason = own.map_or_else(
+                    || reasons[..reasons.len().min(2)].join(" or "),
+                    |obstacle| obstacle.text.clone(),
+                );
+                findings.insert(*role, (kind, reason));
+            }
+            stopped.retain(|role| !running.contains_key(role));
+            files = relaxed;
+        }
+        Ok(findings)
+    }
+
+    /// Finds excuses for the roles that Pacemaker does not run in the healthy cluster.
+    pub(crate) fn excuse_stopped(
+        &self,
+        stopped: BTreeSet<Role>,
+    ) -> Result<BTreeMap<Role, Excuse>, CommandError> {
+        use Relaxation::{Disabled, External, GivesWay, Unmanaged};
+        let findings =
+            self.relax(stopped.clone(), &BTreeSet::new(), &[Disabled, Unmanaged, External, GivesWay])?;
+        let excuse = |role: &Role| match findings.get(role) {
+            Some((Disabled, setting)) => Some(Excuse::Intended(format!("{setting} is set"))),
+            Some((Unmanaged, setting)) => Some(Excuse::Untestable(format!("{setting} is set"))),
+            Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
+            Some((_, condition)) => Some(Excuse::Untestable(condition.clone())),
+            None => self.remote_node_excuse(),
+        };
+        Ok(stopped.iter().filter_map(|role| Some((*role, excuse(role)?))).collect())
+    }
+
+    fn remote_node_excuse(&self) -> Option<Excuse> {
+        self.has_remote_nodes
+            .then(|| Excuse::Untestable("a remote node, which was left out, may be needed".into()))
+    }
+
+    /// Finds excuses for the roles that were `lost` while the nodes in `down` were offline. `others_moved` tells
+    /// whether any other service failed over.
+    pub fn excuse_lost(
+        &self,
+        lost: &BTreeSet<Role>,
+        down: &BTreeSet<usize>,
+        others_moved: bool,
+    ) -> Result<BTreeMap<Role, Excuse>, CommandError> {
+        use Relaxation::{External, GivesWay, Oversight, Pinned};
+        // A role that the scheduler can place was lost for another reason, such as failed fencing.
+        let placed = self.roles(&self.scheduler.place(&self.files, down)?);
+        let stopped: BTreeSet<_> = lost.iter().copied().filter(|role| !placed.contains_key(role)).collect();
+        let (findings, cib) = (
+            self.relax(stopped.clone(), down, &[Oversight, GivesWay, External, Pinned])?,
+            self.files.parse()?,
+        );
+        let excuse = |role: &Role| match findings.get(role) {
+            Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
+            Some((External, condition)) => Some(Excuse::Untestable(condition.clone())),
+            Some((Pinned, _)) if self.is_node_local(&cib, role.resource) => {
+                Some(Excuse::Intended("it is local to its node".into()))
+            }
+            // Beside services that do fail over, a pinned resource may be either a mistake or a local helper.
+            Some((Pinned, setting)) if others_moved => Some(Excuse::Untestable(format!(
+                "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
+            ))),
+            Some(_) => None,
+            None => self.remote_node_excuse(),
+        };
+        Ok(stopped.iter().filter_map(|role| Some((*role, excuse(role)?))).collect())
+    }
+
+    /// Whether the CIB shows that a resource is pinned to its node on purpose. Its constraints turn off resource
+    /// discovery, it is named after a node, or another node has a counterpart that differs only by a number.
+    fn is_node_local(&self, cib: &Cib<'_>, index: usize) -> bool {
+        let resource = &self.resources[index];
+        let Some(primitive) = cib.by_id(&resource.name) else { return false };
+        let pins = ObstacleFinder { model: self, files: &self.files, cib }.find(Relaxation::Pinned);
+        let own: Vec<_> = pins.iter().filter(|pin| pin.value.is_none() && pin.concerns(primitive)).collect();
+        let discovery =
+            |constraint: Node<'_, '_>, value| constraint.attribute("resource-discovery") == Some(value);
+        let names_resource = |constraint: Node<'_, '_>| {
+            constrained_ids(constraint).any(|name| referable_ids(primitive).any(|own| own == name))
+        };
+        let is_declared = !own.is_empty() && own.iter().all(|pin| discovery(pin.node, "never"))
+            || cib.elements("rsc_location").any(|one| discovery(one, "exclusive") && names_resource(one));
+
+        let nodes_of = |resource| self.placement.get(&Role { resource, promoted: false });
+        let words = |name: &str| format!("-{}-", name.to_lowercase().replace(['_', '.'], "-"));
+        let is_named_after = |node: &usize| {
+            let host = words(self.nodes()[*node].split('.').next().unwrap_or_default());
+            referable_ids(primitive).any(|name| words(name).contains(&host))
+        };
+        let without_digits = |name: &str| name.replace(|char: char| char.is_ascii_digit(), "");
+        let is_counterpart = |other: usize| {
+            let twin = &self.resources[other];
+            twin.agent == resource.agent
+                && without_digits(&twin.name) == without_digits(&resource.name)
+                && nodes_of(other) != nodes_of(index)
+                && cib
+                    .by_id(&twin.name)
+                    .is_some_and(|twin| own.is_empty() || pins.iter().any(|pin| pin.concerns(twin)))
+        };
+        is_declared
+            || nodes_of(index).is_some_and(|nodes| nodes.iter().any(is_named_after))
+            || (0..self.resources.len()).any(is_counterpart)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{CONF, build_model, cib_with, nvpairs, primitive};
+    use super::*;
+
+    /// Formats the excuse for the started role of a resource.
+    fn excuse(model: &ClusterModel, excuses: &BTreeMap<Role, Excuse>, name: &str) -> String {
+        let resource = model.resources.iter().position(|resource| resource.name == name).unwrap();
+        match excuses.get(&Role { resource, promoted: false }) {
+            Some(Excuse::Intended(reason)) => format!("intended: {reason}"),
+            Some(Excuse::Untestable(reason)) => format!("untestable: {reason}"),
+            None => String::new(),
+        }
+    }
+
+    fn needs_attribute(name: &str) -> String {
+        format!(
+            "<rsc_location id='l' rsc='shop-web'><rule id='r' score='-INFINITY'><expression id='e' attribute='{name}' operation='not_defined'/></rule></rsc_location>"
+        )
+    }
+
+    #[test]
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn pacemaker_decides_which_resources_may_stay_stopped() {
+        let disabled = primitive("db", "Dummy", &nvpairs("meta_attributes", "target-role=Stopped"));
+        let rule = "<rule id='r' score='0'><rsc_expression id='e' class='systemd'/></rule><nvpair";
+        let by_class =
+            nvpairs("rsc_defaults meta_attributes", "target-role=Stopped").replacen("<nvpair", rule, 1);
+        let ticket = "<rsc_ticket id='t' rsc='shop' ticket='site'/>";
+        let status = |xml: &str| ("cib", format!("<status>{xml}</status>"));
+        let ready = nvpairs("transient_attributes instance_attributes", "ready=1");
+        for (more, expected) in [
+            (
+                vec![("shop-fs", nvpairs("meta_attributes", "target-role=Stopped"))],
+                ["intended: target-role=Stopped (cib.xml:12) is set"; 2],
+            ),
+            (vec![("configuration", by_class)], ["", "intended: target-role=Stopped (cib.xml:33) is set"]),
+            (
+                vec![("options", nvpairs("", "maintenance-mode=true"))],
+                ["untestable: maintenance-mode=true (cib.xml:5) is set"; 2],
+            ),
+            (
+                vec![("configuration", nvpairs("rsc_defaults meta_attributes", "is-managed=no"))],
+                ["untestable: is-managed=no (cib.xml:33) is set"; 2],
+            ),
+            (
+                vec![
+                    ("resources", disabled.clone()),
+                    ("constraints", "<rsc_order id='o' first='shop' then='db'/>".into()),
+                ],
+                [""; 2],
+            ),
+            (
+                vec![
+                    ("resources", disabled),
+                    (
+                        "constraints",
+                        "<rsc_colocation id='c' rsc='shop' with-rsc='db' score='INFINITY'/>".into(),
+                    ),
+                ],
+                ["intended: target-role=Stopped (cib.xml:31) is set"; 2],
+            ),
+            (
+                vec![("constraints", ticket.into())],
+                ["untestable: constraint t (cib.xml:32) depends on the ticket site"; 2],
+            ),
+            (
+                vec![
+                    ("constraints", ticket.into()),
+                    status("<tickets><ticket_state id='site' granted='true'/></tickets>"),
+                ],
+                [""; 2],
+            ),
+            (
+                vec![("constraints", needs_attribute("ready"))],
+                [
+                    "",
+                    "untestable: constraint l (cib.xml:32) depends on the node attribute ready, which only a real agent sets",
+                ],
+            ),
+            (
+                vec![
+                    ("constraints", needs_attribute("ready")),
+                    status(&format!("<node_state id='1' uname='nord'>{ready}</node_state>")),
+                ],
+                [""; 2],
+            ),
+            (
+                vec![
+                    ("constraints", needs_attribute("pingd")),
+                    ("resources", format!("<clone id='c'>{}</clone>", primitive("p", "ping", ""))),
+                ],
+                [""; 2],
+            ),
+        ] {
+            let more: Vec<_> = more.iter().map(|(parent, xml)| (*parent, &**xml)).collect();
+            let model = build_model(CONF, &cib_with(&more));
+            let names = ["shop-fs", "shop-web"];
+            assert_eq!(names.map(|name| excuse(&model, &model.excuses, name)), expected, "{more:?}");
+            let runs =
+                [0, 1].map(|resource| model.placement.contains_key(&Role { resource, promoted: false }));
+            assert_eq!(runs, expected.map(str::is_empty), "{more:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn only_resources_that_are_meant_to_stop_may_be_lost() {
+        let ban = |id: &str, name: &str, node: &str, more: &str| {
+            format!("<rsc_location id='{id}' rsc='{name}' node='{node}' score='-INFINITY' {more}/>")
+        };
+        let never = "resource-discovery='never'";
+        let (local, unclear) = (
+            "intended: it is local to its node",
+            "untestable: of constraint b (cib.xml:32); if that is intended, add resource-discovery=never to the constraint that bans it",
+        );
+        for (name, constraints, others_moved, expected) in [
+            ("log1", String::new(), true, ""),
+            ("log1", ban("b", "log1", "sued", never), false, local),
+            ("log-nord", ban("b", "log-nord", "sued", ""), false, local),
+            ("log1", ban("b", "log1", "sued", "") + &ban("c", "log2", "nord", ""), false, local),
+            ("log1", ban("b", "log1", "sued", ""), true, unclear),
+            ("log1", ban("b", "log1", "sued", ""), false, ""),
+            ("log-nord", ban("cli-ban", "log-nord", "sued", never), true, ""),
+            // A service must not inherit the excuse of a local resource that it depends on.
+            (
+                "shop-fs",
+                ban("b", "log1", "sued", never)
+                    + "<rsc_colocation id='c' rsc='shop' with-rsc='log1' score='INFINITY'/>",
+                false,
+                "",
+            ),
+            (
+                "log1",
+                "<rsc_colocation id='c' rsc='log1' with-rsc='shop' score='-INFINITY'/>".into(),
+                true,
+                "intended: of constraint c (cib.xml:32)",
+            ),
+        ] {
+            let resources = ["log1", "log2", "log-nord"].map(|name| primitive(name, "Dummy", "")).concat();
+            let model =
+                build_model(CONF, &cib_with(&[("resources", &resources), ("constraints", &constraints)]));
+            let excuses = model.excuse_lost(&model.all_roles().collect(), &[0].into(), others_moved).unwrap();
+            assert_eq!(excuse(&model, &excuses, name), expected, "{constraints}");
+        }
+    }
+}

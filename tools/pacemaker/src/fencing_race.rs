@@ -1,0 +1,96 @@
+//! Computes the probability of a fencing race between two nodes whose fencing delays are random.
+
+use super::fencing::{Delay, FenceDevice, devices_for};
+
+/// Seconds from a fence request to power-off. If the target sends its own request within this window, both
+/// nodes are fenced.
+const POWER_OFF_SECS: f64 = 2.0;
+/// A difference between two nodes' fencing delays, in seconds, that is large enough to avoid a fencing race.
+pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
+
+/// A possible fencing race: two nodes that both keep running after a partition, and can each fence the other.
+#[derive(Clone, Copy, Debug)]
+pub struct FencingRace {
+    pub(crate) delays: [Delay; 2],
+}
+
+/// Precomputed values for the random fencing delays, which make a scenario reproducible.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct DelaySample {
+    /// The random part of each node's delay, in seconds.
+    pub seconds: [f64; 2],
+    /// The probability, in percent, that both nodes are fenced.
+    pub percent: f64,
+}
+
+impl FencingRace {
+    /// Returns `None` if one of the two nodes cannot be fenced.
+    pub(crate) fn new(devices: &[FenceDevice]) -> Option<Self> {
+        let delay = |node| Some(devices_for(devices, node).first()?.targets[&node].delay);
+        Some(Self { delays: [delay(0)?, delay(1)?] })
+    }
+
+    /// Whether the outcome depends on a random delay.
+    pub fn is_random(&self) -> bool {
+        self.delays.iter().any(|delay| delay.random > 0.0)
+    }
+
+    /// Chooses values for the random delays that produce the more likely outcome of the race. Returns `None`
+    /// if neither delay is random. `priority_delays` holds the seconds that Pacemaker adds before it fences each
+    /// node, because of `priority-fencing-delay`.
+    pub fn sample_delays(&self, priority_delays: [f64; 2]) -> Option<DelaySample> {
+        let [one, other] = self.delays;
+        if !self.is_random() {
+            return None;
+        }
+        // The outcome depends only on the difference between the two nodes' delays. `lead` is the fixed part
+        // of that difference.
+        let lead = one.fixed - other.fixed + priority_delays[0] - priority_delays[1];
+        let (min_lead, max_lead) = (lead - other.random, lead + one.random);
+        // The random delays are uniformly distributed. Divide each into 100 steps and evaluate all pairs.
+        let steps = |delay: Delay| (0..100).map(move |step| delay.random * (f64::from(step) + 0.5) / 100.0);
+        let leads = steps(one).flat_map(|own| steps(other).map(move |others| lead + own - others));
+        let percent = leads.filter(|lead| lead.abs() < POWER_OFF_SECS).count() as f64 / 100.0;
+        let wanted = if percent >= 50.0 {
+            0.0
+        } else {
+            SAFE_DELAY_GAP_SECS.max(lead.abs()).copysign(min_lead + max_lead)
+        };
+        let offset = wanted.clamp(min_lead, max_lead) - lead;
+        Some(DelaySample { seconds: [offset.max(0.0), (-offset).max(0.0)], percent })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::device;
+    use super::*;
+
+    #[test]
+    fn sampled_delays_produce_the_more_likely_outcome() {
+        for (a, b, priority_delay, expected) in [
+            ("", "", 0.0, None),
+            ("pcmk_delay_base=20 pcmk_delay_max=15", "", 0.0, None),
+            // The expected percentages of the next three cases are 1 - (1 - 2/15)², 2/15, and 1 - (1 - 2/3)².
+            ("pcmk_delay_max=15", "pcmk_delay_max=15s", 0.0, Some(([10, 0], 25))),
+            ("", "pcmk_delay_max=15", 0.0, Some(([0, 10], 13))),
+            ("pcmk_delay_max=3", "pcmk_delay_max=3", 0.0, Some(([0, 0], 89))),
+            ("delay=1", "pcmk_delay_max=3", 0.0, Some(([0, 1], 100))),
+            ("pcmk_delay_max=15 delay=20", "pcmk_delay_max=15", 0.0, Some(([0, 0], 0))),
+            ("pcmk_delay_max=15", "pcmk_delay_max=15", 30.0, Some(([0, 0], 0))),
+        ] {
+            let bmc = |node, more| device(node, "fence_ipmilan", &format!("pcmk_host_list={node} {more}"));
+            let sample =
+                FencingRace::new(&[bmc("a", a), bmc("b", b)]).unwrap().sample_delays([0.0, priority_delay]);
+            let sample = sample.map(|one| (one.seconds.map(|time| time as u32), one.percent.round() as u32));
+            assert_eq!(sample, expected, "{a} {b}");
+        }
+    }
+
+    #[test]
+    fn race_requires_that_both_nodes_can_fence() {
+        let races = |agent, parameters| FencingRace::new(&[device("d", agent, parameters)]).is_some();
+        assert!(races("fence_apc", "pcmk_host_map=A:1,2;b:3"));
+        assert!(!races("fence_apc", "pcmk_host_map=a:1") && !races("fence_kdump", ""));
+    }
+}

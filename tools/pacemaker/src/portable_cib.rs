@@ -1,0 +1,278 @@
+//! Converts the user's CIB to one with the same meaning that the installed Pacemaker can run on the lab's nodes.
+//!
+//! The result has no status section, bundles or remote nodes, and keeps the line numbers of the user's file. It
+//! still contains the user's passwords.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs;
+
+use roxmltree::Node;
+use uo2cb_sys::escape::escape_xml;
+
+use super::cib::{Cib, RENAMED_PROPERTIES, children, constrained_ids, id, parse_score};
+use super::input::ClusterFiles;
+use super::lab_corosync::LabCorosyncConf;
+use super::tools::Tools;
+use super::xml_edit::{Edits, nvpair_xml};
+
+/// Attributes of the `cib` element that the cluster maintains itself. A different Pacemaker version might reject
+/// them.
+const RUNTIME_ATTRIBUTES: [&str; 9] = [
+    "crm_feature_set",
+    "dc-uuid",
+    "have-quorum",
+    "no-quorum-panic",
+    "cib-last-written",
+    "update-origin",
+    "update-client",
+    "update-user",
+    "execution-date",
+];
+
+#[derive(Default)]
+pub(crate) struct PortableCib {
+    pub(crate) text: String,
+    /// Descriptions of the parts that were left out.
+    pub(crate) notes: Vec<String>,
+    /// Descriptions of settings that the cluster's own Pacemaker ignores.
+    pub(crate) warnings: Vec<String>,
+    /// Maps the ID of each resource, template or tag that depends on a part that was left out to that part.
+    pub(crate) dependents: BTreeMap<String, String>,
+    pub(crate) has_remote_nodes: bool,
+}
+
+struct Converter<'a> {
+    files: &'a ClusterFiles,
+    cib: &'a Cib<'a>,
+    edits: Edits<'a>,
+    result: PortableCib,
+}
+
+impl PortableCib {
+    /// Converts `cib`, which is the parsed CIB of `files`.
+    pub(crate) fn new(files: &ClusterFiles, cib: &Cib<'_>, network: &LabCorosyncConf, tools: &Tools) -> Self {
+        let mut converter = Converter { files, cib, edits: Edits::new(&files.cib), result: Self::default() };
+        converter.select_schema(tools);
+        converter.translate_names();
+        converter.sync_nodes(network);
+        converter.remove_bundles_and_remote_nodes();
+        // Alerts would make Pacemaker run programs. ACLs do not restrict the cluster itself.
+        let unused = children(cib.root(), "status").chain(cib.section("alerts")).chain(cib.section("acls"));
+        unused.for_each(|section| converter.edits.remove(section));
+        Self { text: converter.edits.apply(), ..converter.result }
+    }
+}
+
+impl Converter<'_> {
+    /// Selects the newest installed schema if the CIB's own schema is not installed.
+    fn select_schema(&mut self, tools: &Tools) {
+        let root = self.cib.root();
+        RUNTIME_ATTRIBUTES.iter().for_each(|name| self.edits.set(root, name, None));
+        let files = fs::read_dir(tools.path("/usr/share/pacemaker")).into_iter().flatten().flatten();
+        let known: Vec<_> = files
+            .filter_map(|entry| schema_version(entry.file_name().to_str()?.strip_suffix(".rng")?))
+            .collect();
+        let declared = root.attribute("validate-with").and_then(schema_version);
+        let Some(newest) = known.iter().max().filter(|_| declared.is_none_or(|one| !known.contains(&one)))
+        else {
+            return;
+        };
+        self.edits.set(root, "validate-with", Some(&format!("pacemaker-{}.{}", newest.0, newest.1)));
+        if let Some((major, minor)) = declared.filter(|declared| declared > newest) {
+            let note = format!(
+                "features of the schema pacemaker-{major}.{minor}, which is newer than the installed Pacemaker"
+            );
+            self.result.notes.push(note);
+        }
+        // Only location rules may have a score from schema 4.0 on. Older schemas require one in every rule.
+        let is_scored = |rule: &Node<'_, '_>| {
+            ["score", "score-attribute", "id-ref"].iter().any(|key| rule.has_attribute(*key))
+        };
+        for rule in self.cib.elements("rule").filter(|rule| newest.0 < 4 && !is_scored(rule)) {
+            self.edits.set(rule, "score", Some("0"));
+        }
+    }
+
+    /// Rewrites the settings whose meaning depends on the Pacemaker version, so that every version reads them
+    /// as the cluster's own version does.
+    fn translate_names(&mut self) {
+        let cib = self.cib;
+        for (old, new) in RENAMED_PROPERTIES {
+            let (renamed, is_known) = (cib.named_properties(new), cib.knows_new_names());
+            if is_known && !renamed.is_empty() {
+                cib.named_properties(old).iter().for_each(|setting| self.edits.remove(setting.node));
+            }
+            for setting in renamed {
+                self.edits.set(setting.node, "name", Some(if is_known { old } else { "ignored" }));
+                let warning =
+                    || format!("{} is ignored before Pacemaker 3.0.2; use {old}", self.files.quote(setting));
+                self.result.warnings.extend((!is_known).then(warning));
+            }
+        }
+        for policy in cib.properties("no-quorum-policy").into_iter().filter(|policy| policy.is("fence")) {
+            self.edits.change(policy, "suicide");
+        }
+        // Pacemaker 3 makes a clone globally unique by default if it may run several instances on one node.
+        for clone in cib.elements("clone").filter(|_| cib.dc_version().is_some_and(|version| version[0] >= 3))
+        {
+            let meta = |name| cib.candidates(clone, "meta_attributes", name);
+            if meta("globally-unique").is_empty()
+                && meta("clone-node-max").iter().any(|max| parse_score(max.value) > 1)
+            {
+                let set = escape_xml(&format!("lab-unique-{}", id(clone)));
+                let pair = nvpair_xml(&set, "globally-unique", "true");
+                self.edits.prepend_children(
+                    clone,
+                    &format!("<meta_attributes id=\"{set}\">{pair}</meta_attributes>"),
+                );
+            }
+        }
+    }
+
+    /// Makes the CIB's `nodes` section match Corosync's nodelist, as in a cluster that has run before.
+    /// Without these entries, a node may find no fence device right after startup.
+    fn sync_nodes(&mut self, network: &LabCorosyncConf) {
+        let mut missing: Vec<_> = network.nodes.iter().zip(&network.ids).collect();
+        for node in self.cib.nodes() {
+            let name = node.attribute("uname").unwrap_or_default();
+            if let Some(index) = missing.iter().position(|(one, _)| one.eq_ignore_ascii_case(name)) {
+                self.edits.set(node, "id", Some(missing.remove(index).1));
+                continue;
+            }
+            self.edits.remove(node);
+            if node.attribute("type") != Some("remote") {
+                let location = self.files.location(node);
+                self.result
+                    .notes
+                    .push(format!("node {name} ({location}), which is not in the Corosync nodelist"));
+            }
+        }
+        let node =
+            |(name, id): &(&String, &String)| format!("<node id=\"{}\" uname=\"{name}\"/>", escape_xml(id));
+        if let Some(nodes) = self.cib.section("nodes") {
+            self.edits.prepend_children(nodes, &missing.iter().map(node).collect::<String>());
+        }
+    }
+
+    /// Removes the bundles and remote nodes, and everything that refers to them.
+    fn remove_bundles_and_remote_nodes(&mut self) {
+        let cib = self.cib;
+        // Maps each removed ID to a description of the part that was left out.
+        let mut removed = BTreeMap::<&str, String>::new();
+        let mut remote_nodes = BTreeMap::<&str, String>::new();
+        let is_connection = |one: &Node<'_, '_>| {
+            cib.agent(*one, "provider") == "pacemaker" && cib.agent(*one, "type") == "remote"
+        };
+        for element in cib.elements("bundle").chain(cib.elements("primitive").filter(is_connection)) {
+            let kind = if element.has_tag_name("bundle") { "bundle" } else { "remote node" };
+            let part = format!("{kind} {} ({})", id(element), self.files.location(element));
+            remote_nodes.extend((kind != "bundle").then(|| (id(element), part.clone())));
+            // A group must not become empty.
+            let is_emptied = |group: &Node<'_, '_>| {
+                group.has_tag_name("group") && children(*group, "primitive").all(|one| is_connection(&one))
+            };
+            let element = element.parent().filter(is_emptied).unwrap_or(element);
+            removed
+                .extend(element.descendants().filter_map(|one| Some((one.attribute("id")?, part.clone()))));
+            self.edits.remove(element);
+            self.result.notes.push(format!("{part}, which was left out"));
+        }
+        // The virtual machine of a guest node stays as an ordinary resource.
+        for guest in cib.all_nvpairs("remote-node") {
+            let part = format!("guest node {} ({})", guest.value, self.files.location(guest.node));
+            self.edits.remove(guest.node);
+            self.result.notes.push(format!("{part}, which was left out"));
+            remote_nodes.insert(guest.value, part);
+        }
+        for tag in cib.elements("tag") {
+            let gone: Vec<_> =
+                children(tag, "obj_ref").filter(|member| removed.contains_key(id(*member))).collect();
+            if !gone.is_empty() && gone.len() == children(tag, "obj_ref").count() {
+                removed.insert(id(tag), removed[id(gone[0])].clone());
+                self.edits.remove(tag);
+            } else {
+                gone.into_iter().for_each(|member| self.edits.remove(member));
+            }
+        }
+        for constraint in cib.section("constraints").into_iter().flat_map(|all| all.children()) {
+            let missing = constrained_ids(constraint).find_map(|id| removed.get(id));
+            let is_preference = constraint.attribute("score").is_some_and(|score| parse_score(score) >= 0);
+            let preferred = constraint
+                .attribute("node")
+                .filter(|_| is_preference)
+                .and_then(|node| remote_nodes.get(node));
+            let Some(part) = missing.or(preferred) else { continue };
+            // In a constraint between two resources, one of them is independent of the other.
+            let independent: HashSet<_> =
+                ["first", "with-rsc"].iter().filter_map(|key| constraint.attribute(*key)).collect();
+            let dependents = constrained_ids(constraint).filter(|id| !independent.contains(id));
+            self.result.dependents.extend(dependents.map(|id| (id.to_owned(), part.clone())));
+            self.edits.remove(constraint);
+        }
+        self.result.has_remote_nodes = !remote_nodes.is_empty();
+    }
+}
+
+/// Parses a schema name such as `pacemaker-3.8` into its major and minor version.
+fn schema_version(schema: &str) -> Option<(u32, u32)> {
+    let (major, minor) = schema.strip_prefix("pacemaker-")?.split_once('.')?;
+    major.parse().ok().zip(minor.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{cib_with, nvpairs, portable};
+    use super::*;
+
+    #[test]
+    fn new_property_names_count_only_if_the_cluster_knows_them() {
+        for (version, fencing, warnings) in
+            [("", "false", 0), ("dc-version=3.0.2-1", "false", 0), ("dc-version=2.1.5-a3f", "true", 1)]
+        {
+            let more = nvpairs("", &format!("fencing-enabled=false no-quorum-policy=fence {version}"));
+            let converted = portable(&cib_with(&[("options", &more)]));
+            let cib = Cib::parse(&converted.text).unwrap();
+            let values = |name| cib.named_properties(name).iter().map(|one| one.value).collect::<String>();
+            assert_eq!(
+                ["stonith-enabled", "fencing-enabled", "no-quorum-policy"].map(values),
+                [fencing, "", "suicide"]
+            );
+            assert_eq!(converted.warnings.len(), warnings);
+        }
+    }
+
+    #[test]
+    fn clones_of_pacemaker_3_keep_their_default_uniqueness() {
+        let clone = format!(
+            "<clone id='c'>{}<primitive id='p'/></clone>",
+            nvpairs("meta_attributes", "clone-node-max=2")
+        );
+        for (version, is_unique) in [("dc-version=2.1.5", false), ("dc-version=3.0.0", true)] {
+            let converted = portable(&cib_with(&[("options", &nvpairs("", version)), ("resources", &clone)]));
+            assert_eq!(converted.text.contains("globally-unique"), is_unique);
+        }
+    }
+
+    #[test]
+    fn bundles_and_remote_nodes_are_left_out() {
+        let resources =
+            "<bundle id='cache'><primitive id='redis'/></bundle><primitive id='log'/><primitive id='vm'/>
+            <primitive id='edge' class='ocf' provider='pacemaker' type='remote'/>";
+        let constraints = "<rsc_order id='a' first='cache' then='shop'/><rsc_order id='b' first='log' then='redis'/>
+            <rsc_location id='c' rsc='vm' node='edge' score='5'/><rsc_location id='d' rsc='log' node='edge' score='-5'/>";
+        let cib = cib_with(&[("resources", resources), ("constraints", constraints)]);
+        let converted = portable(&cib);
+        let result = Cib::parse(&converted.text).unwrap();
+        let left: Vec<_> = ["cache", "redis", "edge", "log", "a", "b", "c", "d"]
+            .into_iter()
+            .filter(|id| result.by_id(id).is_some())
+            .collect();
+        assert_eq!(left, ["log", "d"]);
+        let dependents = ["shop", "vm", "log"].map(|id| converted.dependents.get(id).map(String::as_str));
+        assert_eq!(
+            dependents,
+            [Some("bundle cache (cib.xml:31)"), Some("remote node edge (cib.xml:32)"), None]
+        );
+        assert_eq!(converted.text.lines().count(), cib.lines().count());
+    }
+}

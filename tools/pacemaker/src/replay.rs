@@ -1,0 +1,309 @@
+//! Replays a history through the checker in `uo2cb-core`, and collects the facts that a verdict needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use uo2cb_core::judge::service::{self, Checker, Fault};
+use uo2cb_core::{Instant, NodeNum};
+
+use super::history::{Entry, Event, FenceStep, History};
+use super::model::{ClusterModel, Role};
+use super::scenario::Scenario;
+
+/// The nodes on which each role runs.
+pub(crate) type Roles = BTreeMap<Role, BTreeSet<usize>>;
+
+/// The fault of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Injection {
+    /// The Unix time.
+    pub time: Duration,
+    /// The kind of fault.
+    pub scenario: Scenario,
+    /// The index of the node on which the fault was injected.
+    pub target: usize,
+    /// The index of the resource that was made to fail, if any.
+    pub resource: Option<usize>,
+}
+
+/// A fence action or a reset after the fault was injected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Fencing {
+    pub(crate) time: Duration,
+    pub(crate) by: usize,
+    pub(crate) target: usize,
+    pub(crate) method: FenceMethod,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FenceMethod {
+    /// A device, and the last step of its action.
+    Device(usize, FenceStep),
+    Watchdog,
+    Panic,
+}
+
+/// The state of the cluster at the end of a history, and how it got there.
+pub struct Replay<'a> {
+    pub(crate) model: &'a ClusterModel,
+    pub(crate) checker: Checker,
+    /// The fault, once it has been injected.
+    pub injection: Option<Injection>,
+    pub(crate) before_fault: Roles,
+    /// The roles that were running when the fault was healed, and the time at which it was.
+    pub(crate) at_heal: Option<(Roles, Duration)>,
+    /// The longest outage that ended before any lost node returned.
+    pub(crate) downtime: Option<Duration>,
+    /// The nodes on which each role was started while the fault lasted, in order.
+    pub(crate) takeovers: BTreeMap<Role, Vec<usize>>,
+    /// How often each resource was started after the fault was healed.
+    pub(crate) restarts: BTreeMap<usize, usize>,
+    pub(crate) fencings: Vec<Fencing>,
+    pub(crate) rejected_devices: BTreeSet<usize>,
+    pub(crate) unclean: BTreeSet<usize>,
+    /// Whether the cluster stabilized before the fault, during the fault, and after it. `None` if the driver did not
+    /// wait for that.
+    pub(crate) stabilized: [Option<bool>; 3],
+    pub(crate) noticed: bool,
+    pub(crate) has_unexpected_failure: bool,
+    /// The nodes that have no access to the shared disks.
+    isolated: BTreeSet<usize>,
+    /// The nodes that have power, but take no part in the cluster.
+    pub absent: BTreeSet<usize>,
+    /// The number of failed stops.
+    pub failed_stops: usize,
+    pub(crate) end: Duration,
+}
+
+pub(crate) fn node_num(index: usize) -> NodeNum {
+    NodeNum::new(index as u64 + 1).expect("a cluster has at most 16 nodes")
+}
+
+pub(crate) fn node_index(node: NodeNum) -> usize {
+    usize::from(node.get()) - 1
+}
+
+impl<'a> Replay<'a> {
+    /// Replays a whole history.
+    pub fn new(model: &'a ClusterModel, history: &History) -> Self {
+        let mut replay = Self {
+            model,
+            checker: Checker::new(
+                model.resources.iter().map(|one| one.limits()).collect(),
+                model.nodes().len(),
+            ),
+            injection: None,
+            before_fault: Roles::new(),
+            at_heal: None,
+            downtime: None,
+            takeovers: BTreeMap::new(),
+            restarts: BTreeMap::new(),
+            fencings: Vec::new(),
+            rejected_devices: BTreeSet::new(),
+            unclean: BTreeSet::new(),
+            stabilized: [None; 3],
+            noticed: false,
+            has_unexpected_failure: false,
+            isolated: BTreeSet::new(),
+            absent: BTreeSet::new(),
+            failed_stops: 0,
+            end: Duration::ZERO,
+        };
+        history.entries.iter().for_each(|entry| replay.handle(*entry));
+        replay
+    }
+
+    /// The roles that are running.
+    pub fn roles(&self) -> BTreeMap<Role, BTreeSet<usize>> {
+        let mut roles = Roles::new();
+        for (node, instance, promoted) in self.checker.active() {
+            roles.entry(Role { resource: instance.service, promoted }).or_default().insert(node_index(node));
+        }
+        roles
+    }
+
+    /// Chooses the node for a fault that was planned for `planned`. If the lab has placed the resources differently
+    /// than the simulation, a node that runs resources replaces a planned node that does not.
+    pub fn choose_target(&self, planned: usize) -> usize {
+        let (all, busy) = (self.model.targets(), self.model.busy_nodes(&self.roles()));
+        let rank = all.iter().filter(|node| !busy.contains(node)).position(|node| *node == planned);
+        let unplanned = busy.iter().filter(|node| !all.contains(node));
+        rank.and_then(|rank| unplanned.chain(&busy).nth(rank).or(busy.first())).copied().unwrap_or(planned)
+    }
+
+    /// Whether the fencing has already failed in a way that leaves nothing more to learn.
+    pub fn is_decided(&self) -> bool {
+        self.checker.all_nodes_were_off() || self.checker.goes_on()
+    }
+
+    /// Whether any node has been powered off, reset or cut off from the shared disks.
+    pub fn has_fenced(&self) -> bool {
+        self.fencings.iter().any(Fencing::is_effective)
+    }
+
+    /// Whether a node has lost the shared disks and has then failed to fence back. Its further attempts change nothing.
+    pub fn is_powerless(&self, node: usize) -> bool {
+        let has_failed = |fencing: &Fencing| {
+            fencing.by == node && matches!(fencing.method, FenceMethod::Device(_, FenceStep::Failed))
+        };
+        self.isolated.contains(&node) && self.fencings.iter().any(has_failed)
+    }
+
+    /// Whether the target of a node hang is still frozen, because it has not been reset or powered off.
+    pub fn is_paused(&self) -> bool {
+        self.injection.is_some_and(|fault| self.absent.contains(&fault.target))
+    }
+
+    /// Whether the fault has been injected and not yet healed.
+    pub fn is_fault_active(&self) -> bool {
+        self.injection.is_some() && self.at_heal.is_none()
+    }
+
+    fn handle(&mut self, Entry { time, node, event }: Entry) {
+        let (now, num) = (Instant::at(time), node_num(node));
+        self.end = time;
+        let forwarded = match event {
+            Event::Boots => service::Event::Boots(num),
+            Event::Off(by) => {
+                let was_absent = self.absent.remove(&node);
+                // The watchdog of a node that hangs fires without any event on the node.
+                if by == Some(node)
+                    && self.injection.is_some_and(|fault| fault.scenario == Scenario::NodeHang)
+                    && was_absent
+                {
+                    self.add_fencing(Fencing { time, by: node, target: node, method: FenceMethod::Watchdog });
+                }
+                service::Event::Off(num, by.map(node_num))
+            }
+            Event::Started(instance) | Event::Promoted(instance) => {
+                let role = Role { resource: instance.service, promoted: matches!(event, Event::Promoted(_)) };
+                if self.isolated.contains(&node) && self.model.resources[role.resource].needs_shared_disk {
+                    return;
+                } else if self.is_fault_active() {
+                    self.takeovers.entry(role).or_default().push(node);
+                } else if self.at_heal.is_some() && !role.promoted {
+                    *self.restarts.entry(role.resource).or_default() += 1;
+                }
+                if role.promoted {
+                    service::Event::Promoted(num, instance)
+                } else {
+                    service::Event::Active(num, instance)
+                }
+            }
+            Event::Stopped(instance) => service::Event::Inactive(num, instance),
+            Event::Demoted(instance) => service::Event::Demoted(num, instance),
+            Event::Paused => {
+                self.absent.insert(node);
+                service::Event::Pauses(num)
+            }
+            Event::Resumed => {
+                self.absent.remove(&node);
+                service::Event::Resumes(num)
+            }
+            Event::Fault(scenario, resource) => {
+                return self.inject(Injection { time, scenario, target: node, resource });
+            }
+            Event::Released => {
+                self.downtime.get_or_insert(self.checker.away());
+                service::Event::Healed
+            }
+            Event::Healed => return self.heal(time),
+            _ => return self.note(time, node, event),
+        };
+        self.checker.handle(now, forwarded);
+    }
+
+    /// Handles the events that the checker has no equivalent for.
+    fn note(&mut self, time: Duration, node: usize, event: Event) {
+        match event {
+            Event::Resets { by_watchdog } => {
+                let method = if by_watchdog { FenceMethod::Watchdog } else { FenceMethod::Panic };
+                self.add_fencing(Fencing { time, by: node, target: node, method });
+            }
+            Event::Fence { target, step: FenceStep::Unfenced, .. } => drop(self.isolated.remove(&target)),
+            Event::Fence { target, device, step } => {
+                self.add_fencing(Fencing {
+                    time,
+                    by: node,
+                    target,
+                    method: FenceMethod::Device(device, step),
+                });
+                if step == FenceStep::Isolated {
+                    self.isolate(time, target);
+                }
+            }
+            Event::DaemonExited { for_good: true } => drop(self.absent.insert(node)),
+            Event::StopFailed(_) => (self.failed_stops, self.noticed) = (self.failed_stops + 1, true),
+            Event::DeviceRejected(device) => drop(self.rejected_devices.insert(device)),
+            Event::Noticed => self.noticed = true,
+            Event::UnexpectedFailure => self.has_unexpected_failure = true,
+            Event::Unclean => drop(self.unclean.insert(node)),
+            Event::Stable | Event::Timeout => {
+                let phase = usize::from(self.injection.is_some()) + usize::from(self.at_heal.is_some());
+                self.stabilized[phase] = Some(event == Event::Stable);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_fencing(&mut self, fencing: Fencing) {
+        if self.injection.is_some() {
+            self.noticed = true;
+            self.fencings.push(fencing);
+        }
+    }
+
+    /// Ends the resources that can do nothing without the shared disks. All others keep running.
+    fn isolate(&mut self, time: Duration, node: usize) {
+        self.isolated.insert(node);
+        let on_node = self.checker.active().filter(|(on, ..)| node_index(*on) == node);
+        let ended: Vec<_> =
+            on_node.filter(|(_, of, _)| self.model.resources[of.service].needs_shared_disk).collect();
+        for (on, instance, _) in ended {
+            self.checker.handle(Instant::at(time), service::Event::Inactive(on, instance));
+        }
+    }
+
+    fn inject(&mut self, injection @ Injection { time, scenario, target, resource }: Injection) {
+        (self.injection, self.before_fault) = (Some(injection), self.roles());
+        let alone = scenario.is_partition().then(|| node_num(target));
+        self.checker.handle(Instant::at(time), service::Event::Fault(Fault { alone, returns: false }));
+        if let Some(resource) = resource {
+            self.checker.set_available(Instant::at(time), node_num(target), resource, false);
+        }
+        if scenario == Scenario::CorosyncCrash {
+            self.absent.insert(target);
+        }
+    }
+
+    fn heal(&mut self, time: Duration) {
+        let Some(Injection { scenario, target, .. }) = self.injection else { return };
+        let now = Instant::at(time);
+        // If the majority cannot fence an isolated node, the services that remain on it are lost to the cluster.
+        let is_stranded =
+            scenario.is_partition() && self.model.nodes().len() > 2 && self.unclean.contains(&target);
+        let stranded = 0..if is_stranded { self.model.resources.len() } else { 0 };
+        self.downtime.get_or_insert(self.checker.away());
+        self.at_heal = Some((self.roles(), time));
+        stranded
+            .clone()
+            .for_each(|resource| self.checker.set_available(now, node_num(target), resource, false));
+        self.checker.handle(now, service::Event::Healed);
+        stranded.for_each(|resource| self.checker.set_available(now, node_num(target), resource, true));
+        if scenario == Scenario::CorosyncCrash && !self.fencings.iter().any(|one| one.isolates(target)) {
+            self.absent.remove(&target);
+        }
+    }
+}
+
+impl Fencing {
+    /// Whether this action has cut `node` off from the shared disks and left it running.
+    pub(crate) fn isolates(&self, node: usize) -> bool {
+        self.target == node && matches!(self.method, FenceMethod::Device(_, FenceStep::Isolated))
+    }
+
+    /// Whether this action has powered the target off, reset it, or cut it off from the shared disks.
+    pub(crate) fn is_effective(&self) -> bool {
+        !matches!(self.method, FenceMethod::Device(_, FenceStep::Done | FenceStep::Failed))
+    }
+}

@@ -1,0 +1,159 @@
+//! What the check knows about real resource agents: when they refuse to start, which node attributes they set,
+//! and what they put at risk.
+//!
+//! The sources are `heartbeat/Filesystem` and `heartbeat/ethmonitor` of resource-agents 4.12, and `controld`,
+//! `ping` and `attribute` in `agents/ocf` of Pacemaker 2.1 and 3.0.
+
+use super::cib::is_true;
+use super::scheduler::Parameters;
+
+/// An agent is assumed to write data if its lowercase name contains one of these strings.
+const DATA_AGENTS: &str = "filesystem lvm drbd zfs raid iscsi nfsserver sql maria galera postgres oracle db2 hana redis virtualdomain xen";
+/// The same kind of list for agents that only route clients to a node.
+const ADDRESS_AGENTS: &str = "ipaddr ipv6addr vip awseip -move- azure-lb";
+/// The file systems that several nodes may mount, and those that write even when they are mounted read-only.
+const SHAREABLE_FS: &str =
+    "nfs4 nfs efs aznfs smbfs cifs none gfs2 glusterfs ceph ocfs2 overlay overlayfs tmpfs cvfs lustre";
+const JOURNALING_FS: &str = "ext4 ext4dev ext3 reiserfs reiser4 xfs jfs";
+
+/// A resource agent with the effective parameters of one resource on one node.
+#[derive(Clone, Copy)]
+pub(crate) struct ResourceAgent<'a> {
+    pub(crate) resource: &'a str,
+    /// The agent's type, such as `Filesystem`.
+    pub(crate) name: &'a str,
+    pub(crate) parameters: &'a Parameters,
+}
+
+/// A node attribute that an agent maintains.
+#[derive(Clone, Debug)]
+pub(crate) struct AgentAttribute {
+    pub(crate) name: String,
+    /// The value while the resource is active on the node.
+    pub(crate) active: String,
+    /// The value at other times. With `None`, the agent does not change the attribute then.
+    pub(crate) inactive: Option<String>,
+}
+
+/// The reason why an agent refuses to start a resource.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Refusal {
+    /// DLM needs fencing.
+    NoFencing,
+    /// A file system of this type must not be mounted on several nodes.
+    NotClusterAware(String),
+}
+
+fn name_matches(agent: &str, keywords: &str) -> bool {
+    let agent = agent.to_lowercase();
+    keywords.split(' ').any(|word| agent.contains(word))
+}
+
+pub(crate) fn writes_data(agent: &str) -> bool {
+    name_matches(agent, DATA_AGENTS)
+}
+
+pub(crate) fn is_address(agent: &str) -> bool {
+    name_matches(agent, ADDRESS_AGENTS)
+}
+
+impl<'a> ResourceAgent<'a> {
+    fn parameter(self, name: &str) -> Option<&'a str> {
+        self.parameters.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn is_enabled(self, name: &str) -> bool {
+        self.parameter(name).is_some_and(is_true)
+    }
+
+    fn fs_type(self) -> Option<&'a str> {
+        self.parameter("fstype").filter(|_| self.name == "Filesystem")
+    }
+
+    /// Whether the resource is a file system that blocks until a lost node has been fenced.
+    pub(crate) fn is_cluster_fs(self) -> bool {
+        matches!(self.fs_type(), Some("gfs2" | "gfs" | "ocfs2"))
+    }
+
+    /// Whether the resource stops doing harm when its node loses access to the shared disks.
+    pub(crate) fn needs_shared_disk(self) -> bool {
+        let is_network_fs = self.fs_type().is_some_and(|fs| SHAREABLE_FS.split(' ').any(|one| one == fs));
+        writes_data(self.name) && !name_matches(self.name, "drbd") && (!is_network_fs || self.is_cluster_fs())
+    }
+
+    pub(crate) fn refusal(self, fencing_enabled: bool) -> Option<Refusal> {
+        let is_allowed =
+            self.is_enabled("allow_stonith_disabled") || self.is_enabled("allow_fencing_disabled");
+        if self.name == "controld" && !fencing_enabled && !is_allowed {
+            return Some(Refusal::NoFencing);
+        }
+        let is_clone = self.parameter("CRM_meta_clone_max").is_some_and(|max| max != "0");
+        let fs = self.fs_type().filter(|fs| is_clone && !SHAREABLE_FS.split(' ').any(|one| one == *fs))?;
+        let is_allowed = match JOURNALING_FS.split(' ').any(|one| one == fs) {
+            true => self.is_enabled("force_clones"),
+            false => {
+                self.parameter("options").is_some_and(|options| options.split(',').any(|one| one == "ro"))
+            }
+        };
+        (!is_allowed).then(|| Refusal::NotClusterAware(fs.to_owned()))
+    }
+
+    /// Returns the attribute that the agent sets on a healthy node, if any.
+    pub(crate) fn attribute(self) -> Option<AgentAttribute> {
+        let value = |name, default: &str| self.parameter(name).unwrap_or(default).to_owned();
+        let multiplier = self.parameter("multiplier").and_then(|number| number.parse().ok()).unwrap_or(1_u32);
+        let (default_name, active, inactive) = match self.name {
+            "ping" | "pingd" => {
+                let hosts = value("host_list", "").split_whitespace().count().max(1);
+                ("pingd".to_owned(), (hosts as u64 * u64::from(multiplier)).to_string(), None)
+            }
+            "ethmonitor" => (format!("ethmonitor-{}", value("interface", "")), multiplier.to_string(), None),
+            "attribute" => (
+                format!("opa-{}", self.resource),
+                value("active_value", "1"),
+                Some(value("inactive_value", "0")),
+            ),
+            _ => return None,
+        };
+        Some(AgentAttribute { name: value("name", &default_name), active, inactive })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::parameters;
+    use super::*;
+
+    #[test]
+    fn agents_refuse_unsafe_configurations() {
+        for (name, settings, fencing, refuses) in [
+            ("controld", "", true, false),
+            ("controld", "", false, true),
+            ("controld", "allow_stonith_disabled=yes", false, false),
+            ("controld", "allow_fencing_disabled=true", false, false),
+            ("Filesystem", "fstype=xfs", true, false),
+            ("Filesystem", "fstype=xfs CRM_meta_clone_max=2 options=ro", true, true),
+            ("Filesystem", "fstype=xfs CRM_meta_clone_max=2 force_clones=true", true, false),
+            ("Filesystem", "fstype=btrfs CRM_meta_clone_max=2", true, true),
+            ("Filesystem", "fstype=btrfs CRM_meta_clone_max=2 options=noatime,ro", true, false),
+            ("Filesystem", "fstype=gfs2 CRM_meta_clone_max=2", true, false),
+        ] {
+            let agent = ResourceAgent { resource: "r", name, parameters: &parameters(settings) };
+            assert_eq!(agent.refusal(fencing).is_some(), refuses, "{name} {settings}");
+        }
+    }
+
+    #[test]
+    fn agents_set_their_node_attributes() {
+        for (name, settings, expected) in [
+            ("ping", "multiplier=500 host_list=a\tb", "pingd=1000/None"),
+            ("ethmonitor", "interface=eth0", "ethmonitor-eth0=1/None"),
+            ("attribute", "", "opa-r=1/Some(\"0\")"),
+            ("attribute", "name=ready active_value=yes inactive_value=no", "ready=yes/Some(\"no\")"),
+        ] {
+            let found =
+                ResourceAgent { resource: "r", name, parameters: &parameters(settings) }.attribute().unwrap();
+            assert_eq!(format!("{}={}/{:?}", found.name, found.active, found.inactive), expected);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Decides how the mock sbd daemon behaves.
+//!
+//! The rules are those of `src/sbd-inquisitor.c` and `src/sbd-cluster.c` in sbd 1.5. sbd's own configuration is
+//! not among the user's files. Its watchdog timeout is therefore assumed to be at most half of
+//! `stonith-watchdog-timeout`, as Pacemaker's documentation recommends.
+
+use std::time::Duration;
+
+use super::cib::{Cib, Setting, parse_seconds};
+use super::fence_agents::FenceKind;
+use super::fencing::FenceDevice;
+use super::input::ClusterFiles;
+use super::lab_corosync::LabCorosyncConf;
+
+/// The default of `SBD_WATCHDOG_TIMEOUT`, in seconds.
+const DEFAULT_WATCHDOG_SECS: u64 = 5;
+
+/// The conditions under which sbd resets its node. In every mode, the watchdog resets a node that hangs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SbdMode {
+    /// sbd has a disk, or the cluster does not rely on watchdog fencing. A running node is not reset.
+    Passive,
+    /// The node is reset if it loses quorum or is marked unclean.
+    Diskless,
+    /// Like `Diskless`, but with `two_node`. The node is also reset if it loses its peer.
+    DisklessTwoNode,
+    /// The quorum device may be slower than the watchdog. sbd then distrusts the quorum and never regards the
+    /// cluster as having formed, so it does not reset a node that loses quorum.
+    DistrustsQuorum,
+}
+
+/// The sbd daemons of a cluster.
+#[derive(Clone, Debug)]
+pub struct Sbd {
+    pub(crate) mode: SbdMode,
+    /// The time after which the watchdog resets a node.
+    pub timeout: Duration,
+    /// The nodes that run sbd.
+    pub nodes: Vec<usize>,
+    /// Why the lab cannot show whether a running node resets itself in time, if it cannot.
+    pub(crate) doubt: Option<String>,
+}
+
+/// Locates a `stonith-watchdog-timeout` that enables watchdog fencing. A negative value selects twice sbd's timeout.
+pub(crate) fn watchdog_setting<'a>(cib: &'a Cib<'_>) -> Option<Setting<'a>> {
+    cib.property("stonith-watchdog-timeout", |time| parse_seconds(time.value.trim_start_matches('-')) > 0.0)
+}
+
+impl Sbd {
+    /// Returns `None` if nothing in the configuration indicates that the nodes run sbd.
+    pub(crate) fn new(
+        files: &ClusterFiles,
+        cib: &Cib<'_>,
+        network: &LabCorosyncConf,
+        devices: &[FenceDevice],
+    ) -> Option<Self> {
+        let of_kind = |kind| devices.iter().find(|device| device.kind() == kind);
+        let (setting, has_disk) = (watchdog_setting(cib), of_kind(FenceKind::SbdDisk).is_some());
+        if setting.is_none() && !has_disk && cib.property("have-watchdog", |have| have.is_true()).is_none() {
+            return None;
+        }
+        let all = &network.nodes;
+        let has_watchdog = |node: &usize| {
+            has_disk
+                || of_kind(FenceKind::Watchdog).is_none_or(|list| list.is_eligible(*node, &all[*node], all))
+        };
+        let nodes = (0..all.len()).filter(has_watchdog).collect();
+        let mut sbd = Self {
+            mode: SbdMode::Passive,
+            timeout: Duration::from_secs(DEFAULT_WATCHDOG_SECS),
+            nodes,
+            doubt: None,
+        };
+        let Some(setting) = setting else { return Some(sbd) };
+        let half = parse_seconds(setting.value) as u64 / 2;
+        if !setting.value.starts_with('-') {
+            sbd.timeout = Duration::from_secs(half.clamp(1, DEFAULT_WATCHDOG_SECS));
+        }
+        if has_disk {
+            return Some(sbd);
+        }
+        let is_two_node = files.conf.value("quorum two_node") == Some("1") && !network.quorum_device;
+        sbd.mode = if is_two_node { SbdMode::DisklessTwoNode } else { SbdMode::Diskless };
+        if network.sync_timeout.as_secs() > half && network.quorum_device {
+            sbd.mode = SbdMode::DistrustsQuorum;
+            sbd.doubt = Some(format!(
+                "diskless SBD distrusts a quorum device whose sync_timeout ({} s) exceeds the watchdog timeout, \
+                 and {} does not leave room for such a timeout",
+                network.sync_timeout.as_secs(),
+                files.quote(setting)
+            ));
+        } else if cib.properties("stonith-watchdog-timeout").iter().any(|other| other.value != setting.value)
+        {
+            sbd.doubt = Some(format!("{} is one of several different settings", files.quote(setting)));
+        } else if network.quorum_device {
+            sbd.timeout = sbd.timeout.max(network.sync_timeout);
+        }
+        Some(sbd)
+    }
+
+    /// Whether sbd may reset a node that is running.
+    pub fn resets_running_nodes(&self) -> bool {
+        matches!(self.mode, SbdMode::Diskless | SbdMode::DisklessTwoNode)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{CONF, cib_with, device, files, nvpairs};
+    use super::*;
+
+    #[test]
+    fn mode_depends_on_the_disk_and_the_quorum_settings() {
+        let qdevice = "device {\n net {\n}\n}";
+        for (options, quorum, agent, expected) in [
+            ("stonith-watchdog-timeout=0s", "", "fence_apc", None),
+            ("have-watchdog=true", "two_node: 1", "fence_apc", Some((SbdMode::Passive, 5))),
+            ("stonith-watchdog-timeout=10", "two_node: 1", "external/sbd", Some((SbdMode::Passive, 5))),
+            ("stonith-watchdog-timeout=10", "two_node: 1", "fence_apc", Some((SbdMode::DisklessTwoNode, 5))),
+            ("stonith-watchdog-timeout=06s", "", "fence_apc", Some((SbdMode::Diskless, 3))),
+            ("stonith-watchdog-timeout=-1", "", "fence_apc", Some((SbdMode::Diskless, 5))),
+            ("stonith-watchdog-timeout=10", qdevice, "fence_apc", Some((SbdMode::DistrustsQuorum, 5))),
+            ("stonith-watchdog-timeout=70", qdevice, "fence_apc", Some((SbdMode::Diskless, 30))),
+        ] {
+            let files =
+                files(&CONF.replace("two_node: 1", quorum), &cib_with(&[("options", &nvpairs("", options))]));
+            let cib = files.parse().unwrap();
+            let network = LabCorosyncConf::new(&files, &cib, &mut Vec::new()).unwrap();
+            let sbd = Sbd::new(&files, &cib, &network, &[device("d", agent, "")]);
+            assert_eq!(sbd.map(|sbd| (sbd.mode, sbd.timeout.as_secs())), expected, "{options} {quorum}");
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Asks Pacemaker what a CIB means: where resources run, and which parameters and options are in effect.
+//!
+//! Most answers come from the transition graph that `crm_simulate` computes for a cluster in which nothing runs
+//! yet. The graph lists each start and promotion, with the attributes that the agent would receive.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roxmltree::{Document, Node};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_xml;
+
+use super::cib::{Cib, children, id, parse_score};
+use super::input::ClusterFiles;
+use super::lab_corosync::LabCorosyncConf;
+use super::portable_cib::PortableCib;
+use super::resource_agents::AgentAttribute;
+use super::tools::{CIB_FILE, Tools};
+use super::xml_edit::Edits;
+
+/// The limit on repeated simulations for resources that depend on attributes that other resources set.
+const MAX_ATTRIBUTE_ROUNDS: usize = 5;
+
+/// Names and values, such as the parameters of a resource or the attributes of a node.
+pub(crate) type Parameters = BTreeMap<String, String>;
+
+/// An operation in a transition graph.
+pub(crate) struct Action {
+    pub(crate) resource: String,
+    pub(crate) operation: String,
+    pub(crate) node: usize,
+    /// The resource's parameters, and meta attributes with the prefix `CRM_meta_`.
+    pub(crate) parameters: Parameters,
+}
+
+/// What Pacemaker decides for a cluster in which nothing runs yet.
+#[derive(Default)]
+pub(crate) struct Placement {
+    pub(crate) actions: Vec<Action>,
+    /// The nodes on which the constraints allow each resource to run.
+    pub(crate) allowed: BTreeMap<String, BTreeSet<usize>>,
+}
+
+impl Placement {
+    /// Returns the resources that are started, with the node of each instance. With `promoted`, returns the
+    /// resources that are promoted.
+    pub(crate) fn instances(&self, promoted: bool) -> impl Iterator<Item = (&str, usize)> {
+        let operation = if promoted { "promote" } else { "start" };
+        self.actions
+            .iter()
+            .filter(move |one| one.operation == operation)
+            .map(|one| (&*one.resource, one.node))
+    }
+}
+
+/// The effective values of some cluster properties.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterOptions {
+    pub(crate) fencing_enabled: bool,
+    pub(crate) ignores_quorum: bool,
+}
+
+/// Runs Pacemaker's scheduler on variants of one cluster's CIB.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scheduler {
+    pub(crate) tools: Tools,
+    pub(crate) network: LabCorosyncConf,
+    /// The transient attributes that each node has from the start.
+    pub(crate) attributes: Vec<Parameters>,
+    /// The tickets that are granted to the cluster.
+    pub(crate) tickets: Vec<String>,
+    /// The attributes that agents maintain, by resource and node.
+    pub(crate) agent_attributes: BTreeMap<(String, usize), AgentAttribute>,
+}
+
+/// Parses the XML that a tool has printed, ignoring any warnings before it.
+fn parse_output<'a>(program: &str, text: &'a str) -> Result<Document<'a>, CommandError> {
+    Document::parse(&text[text.find('<').unwrap_or(0)..])
+        .map_err(|error| CommandError::new(format!("cannot parse the output of {program}: {error}")))
+}
+
+/// Removes the instance number from an ID such as `web:1`.
+fn without_instance(id: &str) -> &str {
+    id.rsplit_once(':').filter(|(_, number)| number.parse::<u32>().is_ok()).map_or(id, |(name, _)| name)
+}
+
+impl Scheduler {
+    /// Returns where the resources of `files` run if all nodes except those in `down` are online.
+    pub(crate) fn place(
+        &self,
+        files: &ClusterFiles,
+        down: &BTreeSet<usize>,
+    ) -> Result<Placement, CommandError> {
+        let text = PortableCib::new(files, &files.parse()?, &self.network, &self.tools).text;
+        let attributes_for = |placement: &Placement| {
+            let (mut all, started): (_, BTreeSet<_>) =
+                (self.attributes.clone(), placement.instances(false).collect());
+            for ((resource, node), attribute) in &self.agent_attributes {
+                if started.contains(&(resource, *node)) {
+                    all[*node].insert(attribute.name.clone(), attribute.active.clone());
+                } else if let Some(value) = &attribute.inactive {
+                    all[*node].entry(attribute.name.clone()).or_insert_with(|| value.clone());
+                }
+            }
+            all
+        };
+        let mut attributes = attributes_for(&Placement::default());
+        let mut placement = self.simulate(&text, &attributes, down, &[])?;
+        for _ in 0..MAX_ATTRIBUTE_ROUNDS {
+            let before = std::mem::replace(&mut attributes, attributes_for(&placement));
+            if attributes == before {
+                break;
+            }
+            placement = self.simulate(&text, &attributes, down, &[])?;
+        }
+        Ok(placement)
+    }
+
+    /// Returns the effective parameters of each resource on each node. `text` is a portable CIB, and `cib` is its
+    /// parsed form.
+    pub(crate) fn parameters(
+        &self,
+        text: &str,
+        cib: &Cib<'_>,
+    ) -> Result<BTreeMap<String, Vec<Parameters>>, CommandError> {
+        // Without constraints, Pacemaker probes every resource on every node.
+        let mut edits = Edits::new(text);
+        cib.section("constraints").into_iter().for_each(|all| edits.replace(all, "<constraints/>"));
+        edits.set_properties(cib, &[("enable-startup-probes", "true"), ("symmetric-cluster", "true")]);
+        let mut all = BTreeMap::new();
+        for action in self.simulate(&edits.apply(), &self.attributes, &BTreeSet::new(), &[])?.actions {
+            let on_each_node = all
+                .entry(action.resource)
+                .or_insert_with(|| vec![action.parameters.clone(); self.attributes.len()]);
+            on_each_node[action.node] = action.parameters;
+        }
+        Ok(all)
+    }
+
+    /// Returns the effective `on-fail` of the stop operation for those of `resources` that have one.
+    pub(crate) fn stop_on_fail(
+        &self,
+        text: &str,
+        cib: &Cib<'_>,
+        resources: &[&str],
+    ) -> Result<Parameters, CommandError> {
+        // Pretend that the resources are running, and make Pacemaker stop them.
+        let mut edits = Edits::new(text);
+        edits.set_properties(cib, &[("stop-all-resources", "true")]);
+        let node = &self.network.nodes[0];
+        let started: Vec<_> =
+            resources.iter().map(|resource| format!("--op-inject={resource}_start_0@{node}=0")).collect();
+        let actions = self.simulate(&edits.apply(), &self.attributes, &BTreeSet::new(), &started)?.actions;
+        let stops = actions.into_iter().filter(|action| action.operation == "stop");
+        Ok(stops
+            .filter_map(|mut stop| Some((stop.resource, stop.parameters.remove("CRM_meta_on_fail")?)))
+            .collect())
+    }
+
+    /// Returns the effective value of a resource's meta attribute, if it has one.
+    pub(crate) fn meta_attribute(
+        &self,
+        text: &str,
+        resource: &str,
+        name: &str,
+    ) -> Result<Option<String>, CommandError> {
+        let args = [format!("--resource={resource}"), "--meta".into(), format!("--get-parameter={name}")];
+        let output =
+            self.tools.workspace(&self.with_status(text, &self.attributes))?.run("crm_resource", &args)?;
+        let value = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        Ok(Some(value).filter(|value| output.status.success() && !value.is_empty()))
+    }
+
+    pub(crate) fn options(&self, text: &str) -> Result<ClusterOptions, CommandError> {
+        let workspace = self.tools.workspace(&self.with_status(text, &self.attributes))?;
+        let output = workspace.stdout("crm_mon", &["--one-shot", "--output-as=xml"])?;
+        let document = parse_output("crm_mon", &output)?;
+        let options = document.descendants().find(|one| one.has_tag_name("cluster_options"));
+        let value = |name| options.and_then(|options| options.attribute(name));
+        let fencing = value("stonith-enabled").or(value("fencing-enabled"));
+        Ok(ClusterOptions {
+            fencing_enabled: fencing
+                .ok_or_else(|| CommandError::new("crm_mon did not report whether fencing is enabled"))?
+                == "true",
+            ignores_quorum: value("no-quorum-policy") == Some("ignore"),
+        })
+    }
+
+    /// Adds a status section with these transient node attributes to a portable CIB.
+    fn with_status(&self, text: &str, attributes: &[Parameters]) -> String {
+        let mut status = String::new();
+        for (index, (name, id)) in self.network.nodes.iter().zip(&self.network.ids).enumerate() {
+            let pair = |(number, (name, value)): (usize, (&String, &String))| {
+                format!(
+                    "<nvpair id=\"status-{index}-{number}\" name=\"{}\" value=\"{}\"/>",
+                    escape_xml(name),
+                    escape_xml(value)
+                )
+            };
+            let (id, pairs): (_, String) =
+                (escape_xml(id), attributes[index].iter().enumerate().map(pair).collect());
+            status += &format!(
+                "<node_state id=\"{id}\" uname=\"{name}\"><transient_attributes id=\"{id}\">\
+                 <instance_attributes id=\"status-{id}\">{pairs}</instance_attributes></transient_attributes></node_state>"
+            );
+        }
+        let (start, end) = text.split_at(text.rfind("</cib>").unwrap_or(text.len()));
+        format!("{start}<status>{status}</status>{end}")
+    }
+
+    fn simulate(
+        &self,
+        text: &str,
+        attributes: &[Parameters],
+        down: &BTreeSet<usize>,
+        more: &[String],
+    ) -> Result<Placement, CommandError> {
+        let (workspace, nodes) =
+            (self.tools.workspace(&self.with_status(text, attributes))?, &self.network.nodes);
+        let mut args =
+            ["--run", "--show-scores", "--quorum=true", "--output-as=xml"].map(String::from).to_vec();
+        args.extend([
+            format!("--xml-file={}", workspace.path(CIB_FILE)),
+            format!("--save-graph={}", workspace.path("graph.xml")),
+        ]);
+        args.extend(self.tickets.iter().map(|ticket| format!("--ticket-grant={ticket}")));
+        let state =
+            |(index, node)| format!("--node-{}={node}", if down.contains(&index) { "down" } else { "up" });
+        args.extend(nodes.iter().enumerate().map(state).chain(more.iter().cloned()));
+        let (scores, graph) = (workspace.stdout("crm_simulate", &args)?, workspace.read("graph.xml")?);
+        let node_index = |one: Node<'_, '_>, key| {
+            nodes
+                .iter()
+                .position(|node| one.attribute(key).is_some_and(|name| name.eq_ignore_ascii_case(node)))
+        };
+        let mut placement = Placement::default();
+        for score in
+            parse_output("crm_simulate", &scores)?.descendants().filter(|one| one.has_tag_name("node_weight"))
+        {
+            let allowed = node_index(score, "node")
+                .filter(|_| parse_score(score.attribute("score").unwrap_or_default()) >= 0);
+            placement.allowed.entry(without_instance(id(score)).to_owned()).or_default().extend(allowed);
+        }
+        let action = |op: Node<'_, '_>| {
+            let attributes = children(op, "attributes").next()?.attributes();
+            Some(Action {
+                resource: without_instance(id(children(op, "primitive").next()?)).to_owned(),
+                operation: op.attribute("operation")?.to_owned(),
+                node: node_index(op, "on_node")?,
+                parameters: attributes.map(|one| (one.name().to_owned(), one.value().to_owned())).collect(),
+            })
+        };
+        let graph = parse_output("crm_simulate", &graph)?;
+        placement.actions =
+            graph.descendants().filter(|one| one.has_tag_name("rsc_op")).filter_map(action).collect();
+        Ok(placement)
+    }
+}

@@ -1,0 +1,172 @@
+//! Runs Pacemaker's command-line tools on a copy of a CIB. No tool contacts a cluster.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use tempfile::TempDir;
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::which;
+
+/// The Pacemaker installation that the check uses.
+#[derive(Clone, Debug, Default)]
+pub struct Tools {
+    /// The root file system of the installation, if it is not the host's.
+    pub root: Option<PathBuf>,
+}
+
+/// A private temporary directory with a copy of a CIB. The copy may contain passwords.
+pub(crate) struct Workspace<'a> {
+    tools: &'a Tools,
+    dir: TempDir,
+}
+
+/// The name of the CIB in a [`Workspace`].
+pub(crate) const CIB_FILE: &str = "cib.xml";
+
+/// Removes the environment variables that would direct Pacemaker's tools to another cluster or to one of the
+/// user's files.
+pub fn clear_cib_env(command: &mut Command) -> &mut Command {
+    let names = std::env::vars_os().map(|(name, _)| name);
+    let is_pacemaker = |name: &[u8]| name.starts_with(b"CIB_") || name.starts_with(b"PCMK_");
+    names.filter(|name| is_pacemaker(name.as_encoded_bytes())).fold(command, Command::env_remove)
+}
+
+impl Tools {
+    /// Returns the host's path for an absolute path of the installation.
+    pub fn path(&self, path: &str) -> PathBuf {
+        self.root.as_deref().unwrap_or(Path::new("/")).join(path.trim_start_matches('/'))
+    }
+
+    pub(crate) fn is_installed(&self, program: &str) -> bool {
+        match self.root {
+            // Do not follow symbolic links, which may resolve only inside the chroot.
+            Some(_) => ["usr/sbin", "usr/bin", "sbin", "bin"]
+                .iter()
+                .any(|dir| self.path(dir).join(program).symlink_metadata().is_ok()),
+            None => which::find(program).is_some(),
+        }
+    }
+
+    /// Fails if a program that the check or the nodes need is not installed.
+    pub(crate) fn check_installed(&self, quorum_device: bool) -> Result<(), CommandError> {
+        let all = [
+            ("pacemakerd", "pacemaker"),
+            ("crm_simulate", "pacemaker-cli-utils"),
+            ("corosync", "corosync"),
+            ("ip", "iproute2"),
+        ];
+        let device = [("corosync-qnetd", "corosync-qnetd"), ("corosync-qdevice", "corosync-qdevice")];
+        let needed = all.into_iter().chain(device.into_iter().filter(|_| quorum_device));
+        let (programs, packages): (Vec<_>, Vec<_>) =
+            needed.filter(|(program, _)| !self.is_installed(program)).unzip();
+        if programs.is_empty() {
+            return Ok(());
+        }
+        let why = format!(
+            "cannot find {}; run `apt install {}` (no configuration is needed)",
+            programs.join(", "),
+            packages.join(" ")
+        );
+        Err(self.root.as_ref().map_or_else(|| CommandError::new(&why), |root| CommandError::at(root, &why)))
+    }
+
+    pub(crate) fn workspace(&self, cib: &str) -> Result<Workspace<'_>, CommandError> {
+        let parent = if self.root.is_some() { self.path("/var/tmp") } else { std::env::temp_dir() };
+        let dir = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(&parent);
+        let workspace =
+            Workspace { tools: self, dir: dir.map_err(|error| CommandError::at(&parent, error))? };
+        workspace.write(CIB_FILE, cib).map(|()| workspace)
+    }
+
+    /// Upgrades a CIB to the installed schema. If Pacemaker rejects the CIB, fails with its first error
+    /// message. `source` is the file that the message names.
+    pub(crate) fn upgrade(&self, cib: &str, source: &Path) -> Result<String, CommandError> {
+        let workspace = self.workspace(cib)?;
+        if workspace.run("cibadmin", &["--upgrade", "--force"])?.status.success() {
+            return workspace.read(CIB_FILE);
+        }
+        let output = workspace.run("crm_verify", &["-Vx", &workspace.path(CIB_FILE)])?;
+        Err(CommandError::at(
+            source,
+            format!("Pacemaker rejected the CIB: {}", workspace.first_error(&output)),
+        ))
+    }
+
+    /// Converts the output of `crm configure show` to a CIB. Requires crmsh.
+    pub(crate) fn convert_crmsh(&self, text: &str, source: &Path) -> Result<String, CommandError> {
+        let workspace = self.workspace("")?;
+        workspace.write(CIB_FILE, &workspace.stdout("cibadmin", &["--empty"])?)?;
+        workspace.write("cib.crm", text)?;
+        let output =
+            workspace.run("crm", &["-F", "configure", "load", "replace", &workspace.path("cib.crm")])?;
+        let cib = workspace.read(CIB_FILE)?;
+        // crmsh also exits with an error after warnings about agents that are not installed on this host. It
+        // loads nothing after a syntax error.
+        if cib.contains("<primitive") {
+            return Ok(cib);
+        }
+        // The rest of the line may quote a statement that contains a password.
+        let error = workspace.first_error(&output);
+        let why = error.split(" parsing '").next().unwrap_or_default();
+        Err(CommandError::at(source, format!("crmsh cannot convert this text: {why}; export the CIB as XML")))
+    }
+
+    /// Returns the version of the installed Pacemaker, such as `2.1.5`.
+    pub(crate) fn version(&self) -> Result<String, CommandError> {
+        let text = self.workspace("")?.stdout("crm_simulate", &["--version"])?;
+        Ok(text.split_whitespace().nth(1).unwrap_or_default().to_owned())
+    }
+}
+
+impl Workspace<'_> {
+    /// Returns the path under which the tools see a file of this workspace.
+    pub(crate) fn path(&self, name: &str) -> String {
+        let path = self.dir.path().join(name);
+        let inside = self.tools.root.as_ref().and_then(|root| path.strip_prefix(root).ok());
+        inside
+            .map_or_else(|| path.clone(), |inside| Path::new("/").join(inside))
+            .to_string_lossy()
+            .into_owned()
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), CommandError> {
+        let path = self.dir.path().join(name);
+        fs::write(&path, text).map_err(|error| CommandError::at(&path, error))
+    }
+
+    pub(crate) fn read(&self, name: &str) -> Result<String, CommandError> {
+        let path = self.dir.path().join(name);
+        fs::read_to_string(&path).map_err(|error| CommandError::at(&path, error))
+    }
+
+    pub(crate) fn run(&self, program: &str, args: &[impl AsRef<str>]) -> Result<Output, CommandError> {
+        let mut command = which::command(if self.tools.root.is_some() { "chroot" } else { program });
+        if let Some(root) = &self.tools.root {
+            command.arg(root).arg(program);
+        }
+        clear_cib_env(&mut command).args(args.iter().map(AsRef::as_ref)).env("CIB_file", self.path(CIB_FILE));
+        // Keep the tools' scratch files, which are further copies of the CIB, in this directory.
+        command.envs(["CIB_shadow_dir", "HOME", "TMPDIR"].map(|name| (name, self.path(""))));
+        let output = command.stdin(Stdio::null()).output();
+        output.map_err(|error| CommandError::new(format!("cannot run {program}: {error}")))
+    }
+
+    /// Runs a tool and returns its standard output. Fails if the tool does.
+    pub(crate) fn stdout(&self, program: &str, args: &[impl AsRef<str>]) -> Result<String, CommandError> {
+        let output = self.run(program, args)?;
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            false => Err(CommandError::new(format!("{program} failed: {}", self.first_error(&output)))),
+        }
+    }
+
+    fn first_error(&self, output: &Output) -> String {
+        let text = [&output.stderr, &output.stdout].map(|bytes| String::from_utf8_lossy(bytes)).join("\n");
+        let text = text.replace(&format!("{}:", self.path(CIB_FILE)), "line ");
+        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('<'));
+        let error = lines.clone().find(|line| line.to_lowercase().contains("error"));
+        error.or_else(|| lines.next()).map_or_else(|| output.status.to_string(), str::to_owned)
+    }
+}

@@ -1,0 +1,491 @@
+//! Decides the result of a run from its history.
+//!
+//! A run fails if it has a violation. Without one, it passes only if the history proves that the services ran
+//! before the fault, that the fault took effect, and that the cluster stabilized both during and after the fault.
+//! Otherwise the run is inconclusive.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use uo2cb_core::Instant;
+use uo2cb_core::judge::service::{self, Checker, Fence};
+use uo2cb_sys::error::CommandError;
+
+use super::expectations::Excuse;
+use super::fence_agents::FenceKind;
+use super::history::FenceStep;
+use super::model::{ClusterModel, Role};
+use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
+use super::resource_agents::{is_address, writes_data};
+use super::scenario::Scenario;
+use super::wording::{MAX_LISTED, join_with_and};
+
+/// A resource that starts this many times on each node after the fault was healed is flapping.
+const FLAPPING_STARTS: usize = 3;
+
+/// The kinds of violation, from the worst to the least severe.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Rule {
+    /// A resource was active or promoted on too many nodes.
+    SplitBrain,
+    /// A fence device was used for a node that it cannot tell from another.
+    WrongNode,
+    /// A node that had a cluster file system mounted was lost and not fenced.
+    UnfencedFileSystem,
+    /// An isolated node fenced the majority.
+    Minority,
+    /// The nodes fenced each other.
+    FencingRace,
+    /// A fenced node rebooted and fenced another node.
+    FencingLoop,
+    /// A service was lost.
+    NoFailover,
+    /// A resource or a fence device did not start.
+    NoStart,
+    /// Resources kept restarting after the fault.
+    Unstable,
+}
+
+impl Rule {
+    /// The rule's name in JSON and JUnit output.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::SplitBrain => "twice",
+            Self::WrongNode => "wrong-node",
+            Self::UnfencedFileSystem => "unfenced",
+            Self::Minority => "minority",
+            Self::FencingRace => "all-dead",
+            Self::FencingLoop => "loop",
+            Self::NoFailover => "nobody",
+            Self::NoStart => "start",
+            Self::Unstable => "rest",
+        }
+    }
+}
+
+/// A violation of a rule.
+#[derive(Clone, Debug)]
+pub struct Violation {
+    /// The rule.
+    pub rule: Rule,
+    /// The description for the user.
+    pub text: String,
+    /// The Unix time at which the violation became certain.
+    pub time: Duration,
+    /// How long a split brain lasted.
+    pub duration: Option<Duration>,
+    /// The roles involved.
+    pub roles: Vec<Role>,
+    /// The indices of the nodes involved.
+    pub nodes: Vec<usize>,
+    /// The index of the fence device involved, if any.
+    pub(crate) device: Option<usize>,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default)]
+pub struct Verdict {
+    /// The fault, unless the run ended before it.
+    pub injection: Option<Injection>,
+    /// All violations, the worst first.
+    pub violations: Vec<Violation>,
+    /// The reasons why the run cannot pass even without a violation.
+    pub doubts: Vec<String>,
+    /// What happened: the fence actions, and where the services went.
+    pub story: String,
+    /// The longest time for which a service was unavailable before it failed over.
+    pub downtime: Duration,
+    /// The number of times that a node was fenced or reset itself.
+    pub fences: usize,
+    /// The nodes that the cluster had to do without.
+    pub(crate) down: BTreeSet<usize>,
+}
+
+impl Verdict {
+    /// Whether the run has passed.
+    pub fn passed(&self) -> bool {
+        self.violations.is_empty() && self.doubts.is_empty()
+    }
+}
+
+/// The function that finds excuses for lost roles; see [`ClusterModel::excuse_lost`].
+pub(crate) type ExcuseLost<'a> =
+    &'a dyn Fn(&BTreeSet<Role>, &BTreeSet<usize>, bool) -> Result<BTreeMap<Role, Excuse>, CommandError>;
+
+impl ClusterModel {
+    /// Returns the reasons why no run of this cluster can pass.
+    pub(crate) fn doubts(&self) -> Vec<String> {
+        let mut doubts = self.describe_excuses(&self.excuses, false, "did not run");
+        let dependents = self.all_roles().filter_map(|role| {
+            let part = self.resources[role.resource]
+                .missing_dependency
+                .as_ref()
+                .filter(|_| !self.excuses.contains_key(&role))?;
+            Some((role, Excuse::Untestable(format!("it depends on {part}, which was left out"))))
+        });
+        doubts.extend(self.describe_excuses(&dependents.collect(), false, "could not be tested"));
+        doubts
+    }
+
+    /// Fails if no resource would run, and the configuration is not at fault for that. A scenario would then test
+    /// nothing.
+    pub fn check_testable(&self) -> Result<(), CommandError> {
+        if self.all_roles().any(|role| !role.promoted && !self.excuses.contains_key(&role)) {
+            return Ok(());
+        }
+        let reasons = [false, true]
+            .map(|intended| self.describe_excuses(&self.excuses, intended, "would not run"))
+            .concat();
+        Err(CommandError::new(format!("nothing can be tested: {}", reasons.join("; "))))
+    }
+}
+
+impl Replay<'_> {
+    /// Judges the run. This may run Pacemaker's scheduler, to find out whether a lost service was meant to stop.
+    pub fn verdict(self) -> Verdict {
+        let model = self.model;
+        self.verdict_with(&|lost, down, others_moved| model.excuse_lost(lost, down, others_moved))
+    }
+
+    pub(crate) fn verdict_with(mut self, excuse_lost: ExcuseLost<'_>) -> Verdict {
+        let mut verdict = Verdict {
+            injection: self.injection,
+            downtime: self.downtime.unwrap_or_default(),
+            fences: self.effective_fencings().len(),
+            down: self.down_nodes(),
+            ..Verdict::default()
+        };
+        verdict.violations.extend(self.missing_roles().into_iter().chain(self.device_violations()));
+        verdict.violations.extend(self.unfenced_file_system().into_iter().chain(self.flapping()));
+        let mut story = self.describe_fencings();
+        story.extend(self.describe_moves());
+
+        let (checker, others_moved) =
+            (std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0)), self.has_moved());
+        // A role is certain to be lost only if the cluster has noticed the fault and finished reacting to it.
+        let is_certain = self.noticed && self.stabilized[1] == Some(true);
+        for violation in checker.end(Instant::at(self.end), self.stabilized[2] == Some(true)) {
+            let service::Violation::Nobody { services, promoted, back } = violation else {
+                verdict.violations.extend(self.convert(violation));
+                continue;
+            };
+            let mut lost: BTreeSet<_> = services
+                .into_iter()
+                .map(|resource| Role { resource, promoted })
+                .filter(|_| is_certain)
+                .collect();
+            // A role that stays down although all nodes are back has no excuse.
+            if !lost.is_empty() && (back || !self.absent.is_empty() || self.stabilized[2] != Some(true)) {
+                match excuse_lost(&lost, &verdict.down, others_moved) {
+                    Ok(excuses) => {
+                        story.extend(self.model.describe_excuses(&excuses, true, "stopped"));
+                        verdict.doubts.extend(self.model.describe_excuses(
+                            &excuses,
+                            false,
+                            "did not fail over",
+                        ));
+                        lost.retain(|role| !excuses.contains_key(role));
+                    }
+                    Err(error) => story.push(format!("the loss may be intended ({})", error.message)),
+                }
+            }
+            verdict
+                .violations
+                .extend((!lost.is_empty()).then(|| self.no_failover(lost.into_iter().collect(), back)));
+        }
+        verdict.violations.sort_by_key(|violation| violation.rule);
+        verdict.doubts.extend(
+            self.missing_evidence().into_iter().chain(self.fencing_doubts()).chain(self.model.doubts()),
+        );
+        verdict.story = story.join("; ");
+        verdict
+    }
+
+    fn violation(&self, rule: Rule, text: String) -> Violation {
+        let time = self.at_heal.as_ref().map_or(self.end, |(_, time)| *time);
+        Violation { rule, text, time, duration: None, roles: Vec::new(), nodes: Vec::new(), device: None }
+    }
+
+    /// The actions that powered off, reset or isolated a node. The actions of two power supplies count separately.
+    pub(crate) fn effective_fencings(&self) -> Vec<&Fencing> {
+        self.fencings.iter().filter(|fencing| fencing.is_effective()).collect()
+    }
+
+    /// The nodes that the cluster had to do without. The target of a partition is not among them if it won.
+    fn down_nodes(&self) -> BTreeSet<usize> {
+        let fenced: BTreeSet<_> = self.effective_fencings().iter().map(|fencing| fencing.target).collect();
+        let has_won = |target: &usize| self.effective_fencings().iter().any(|fencing| fencing.by == *target);
+        fenced
+            .iter()
+            .copied()
+            .chain(self.injection.map(|fault| fault.target).filter(|target| !has_won(target)))
+            .collect()
+    }
+
+    /// Whether a service that runs on one node at a time was taken over by another node.
+    fn has_moved(&self) -> bool {
+        let is_new = |role, node| self.before_fault.get(role).is_some_and(|before| !before.contains(node));
+        self.takeovers.iter().any(|(role, nodes)| {
+            self.model.is_exclusive(*role) && nodes.iter().any(|node| is_new(role, node))
+        })
+    }
+
+    /// Finds the roles that should run in the healthy cluster, but did not.
+    fn missing_roles(&self) -> Option<Violation> {
+        let (running, when, time) = match self.injection {
+            Some(Injection { scenario: Scenario::PartitionedStart, .. })
+                if self.stabilized[2] == Some(true) =>
+            {
+                (self.roles(), "after the partition was healed", self.end)
+            }
+            Some(fault) if self.stabilized[0] == Some(true) => {
+                (self.before_fault.clone(), "in the healthy cluster", fault.time)
+            }
+            None if self.stabilized[0] == Some(true) => (self.roles(), "in the healthy cluster", self.end),
+            _ => return None,
+        };
+        let expected = self.model.all_roles().filter(|role| !self.model.excuses.contains_key(role));
+        let roles: Vec<_> = expected.filter(|role| !running.contains_key(role)).collect();
+        let text = self.model.describe_roles(&roles, ["did not start", "had no promoted instance"]);
+        (!roles.is_empty()).then(|| Violation {
+            roles,
+            time,
+            ..self.violation(Rule::NoStart, format!("{text} {when}"))
+        })
+    }
+
+    fn device_violations(&self) -> Vec<Violation> {
+        let model = self.model;
+        let rejected = self.rejected_devices.iter().map(|index| {
+            let text = format!(
+                "the agent of {} rejected its parameters, so the device cannot fence",
+                model.devices[*index].name
+            );
+            Violation { device: Some(*index), ..self.violation(Rule::NoStart, text) }
+        });
+        let confused = self.effective_fencings().into_iter().find_map(|fencing| {
+            let FenceMethod::Device(index, _) = fencing.method else { return None };
+            let others = &model.devices[index].targets.get(&fencing.target)?.confused_with;
+            let text = format!(
+                "{}, which may switch off {} instead",
+                model.describe_fencing(fencing),
+                model.node_list(others, " or ")
+            );
+            let violation = Violation {
+                time: fencing.time,
+                nodes: vec![fencing.target],
+                device: Some(index),
+                ..self.violation(Rule::WrongNode, text)
+            };
+            (!others.is_empty()).then_some(violation)
+        });
+        rejected.chain(confused).collect()
+    }
+
+    /// A cluster file system blocks until each lost node that had it mounted has been fenced.
+    fn unfenced_file_system(&self) -> Option<Violation> {
+        let Injection { scenario, target, .. } = self.injection.filter(|_| self.noticed)?;
+        let mounted = match scenario {
+            Scenario::StopFailure => return None,
+            Scenario::PartitionedStart => &self.at_heal.as_ref()?.0,
+            _ => &self.before_fault,
+        };
+        // A device that reports success without switching anything lets recovery begin while the node still writes.
+        let is_faked = scenario != Scenario::NodeCrash && self.effective_fencings().is_empty();
+        let is_unfenced = !self.model.options.fencing_enabled
+            || self.stabilized[1] == Some(true) && (self.unclean.contains(&target) || is_faked);
+        let is_shared = |(role, nodes): &(&Role, &BTreeSet<usize>)| {
+            self.model.resources[role.resource].is_cluster_fs && nodes.contains(&target) && nodes.len() > 1
+        };
+        let roles: Vec<_> =
+            mounted.iter().filter(is_shared).map(|(role, _)| *role).filter(|_| is_unfenced).collect();
+        let text = format!(
+            "{} had the cluster file system {} mounted and was not fenced, so the file system hangs or is corrupted",
+            self.model.nodes()[target],
+            self.model.role_list(&roles)
+        );
+        (!roles.is_empty()).then(|| Violation {
+            roles,
+            nodes: vec![target],
+            ..self.violation(Rule::UnfencedFileSystem, text)
+        })
+    }
+
+    /// Distinguishes a cluster that never stabilizes from one that was merely too slow for the time limit.
+    fn flapping(&self) -> Option<Violation> {
+        let limit = FLAPPING_STARTS * self.model.nodes().len();
+        let often =
+            self.restarts.iter().filter(|(_, starts)| **starts >= limit && self.stabilized[2] == Some(false));
+        let roles: Vec<_> =
+            often.map(|(resource, _)| Role { resource: *resource, promoted: false }).collect();
+        let text = format!("{} kept restarting after the fault was healed", self.model.role_list(&roles));
+        (!roles.is_empty()).then(|| Violation {
+            roles,
+            time: self.end,
+            ..self.violation(Rule::Unstable, text)
+        })
+    }
+
+    fn no_failover(&self, roles: Vec<Role>, recovered: bool) -> Violation {
+        let what = self.model.describe_roles(&roles, ["did not run on any node", "had no promoted instance"]);
+        let text = match self.injection.and_then(|fault| fault.resource) {
+            Some(failed) if roles.iter().any(|role| role.resource == failed) && self.takeovers.is_empty() => {
+                format!("{} failed and was not recovered on any node", self.model.role_list(&roles))
+            }
+            _ if recovered => {
+                format!("{what} until {} returned", self.model.node_list(&self.down_nodes(), " and "))
+            }
+            _ => format!("{what}, even after the fault was healed"),
+        };
+        Violation {
+            roles,
+            nodes: self.injection.map(|fault| fault.target).into_iter().collect(),
+            ..self.violation(Rule::NoFailover, text)
+        }
+    }
+
+    /// Converts a violation that the checker has found.
+    fn convert(&self, violation: service::Violation) -> Option<Violation> {
+        let (model, time) = (self.model, violation.at().map_or(self.end, Instant::since_start));
+        let name = |node| &model.nodes()[node_index(node)];
+        let fence = |one: &Fence| match one.by == one.of {
+            true => format!("{} reset itself", name(one.of)),
+            false => format!("{} fenced {}", name(one.by), name(one.of)),
+        };
+        let list = |fences: &[Fence]| {
+            join_with_and(&fences.iter().take(MAX_LISTED + 1).map(fence).collect::<Vec<_>>())
+        };
+        let with_fences = |rule, text, fences: &[Fence]| Violation {
+            time,
+            nodes: fences.iter().map(|fence| node_index(fence.of)).collect(),
+            ..self.violation(rule, text)
+        };
+        Some(match violation {
+            service::Violation::Twice { services, promoted, on, time: duration, .. } => {
+                let roles: Vec<_> =
+                    services.into_iter().map(|resource| Role { resource, promoted }).collect();
+                let (names, nodes): (_, BTreeSet<_>) =
+                    (model.role_list(&roles), on.iter().map(node_index).collect());
+                let text = format!(
+                    "{names} {} {} on {} for {:.1} s{}",
+                    if names.contains(" and ") { "were" } else { "was" },
+                    if promoted { "promoted" } else { "active" },
+                    model.node_list(&nodes, " and "),
+                    duration.as_secs_f64(),
+                    consequence(&roles, model)
+                );
+                Violation {
+                    time,
+                    duration: Some(duration),
+                    roles,
+                    nodes: nodes.into_iter().collect(),
+                    ..self.violation(Rule::SplitBrain, text)
+                }
+            }
+            service::Violation::AllDead(fences) if fences.iter().all(|fence| fence.by == fence.of) => {
+                let roles: Vec<_> = self.before_fault.keys().copied().filter(|role| !role.promoted).collect();
+                let text =
+                    format!("{}, so {} did not run on any node", list(&fences), model.role_list(&roles));
+                Violation { roles, ..with_fences(Rule::NoFailover, text, &fences) }
+            }
+            service::Violation::AllDead(fences) => {
+                with_fences(Rule::FencingRace, format!("{}, leaving all nodes down", list(&fences)), &fences)
+            }
+            service::Violation::Loop(fences) => {
+                let (last, earlier) = fences.split_last()?;
+                with_fences(
+                    Rule::FencingLoop,
+                    format!("{}; after its reboot, {}", list(earlier), fence(last)),
+                    &fences,
+                )
+            }
+            service::Violation::Minority { by, of } => {
+                let text = format!(
+                    "{} fenced {} while it was isolated",
+                    name(by),
+                    model.node_list(&of.iter().map(node_index).collect(), " and ")
+                );
+                let time = self
+                    .fencings
+                    .iter()
+                    .find(|fencing| fencing.by == node_index(by))
+                    .map_or(time, |fencing| fencing.time);
+                Violation { time, nodes: vec![node_index(by)], ..self.violation(Rule::Minority, text) }
+            }
+            // `missing_roles`, `no_failover` and `flapping` report these.
+            service::Violation::Start(_) | service::Violation::Nobody { .. } | service::Violation::Rest => {
+                return None;
+            }
+        })
+    }
+
+    /// Returns the first thing that a pass requires and that the history does not show.
+    fn missing_evidence(&self) -> Option<String> {
+        let timeout = |when| {
+            Some(format!("the cluster did not stabilize {when} within the time limit; try a larger --within"))
+        };
+        let is_cold = self.injection.is_some_and(|fault| fault.scenario == Scenario::PartitionedStart);
+        let (planned, busy) = (self.model.targets(), self.model.busy_nodes(&self.before_fault));
+        match self.stabilized {
+            [before, ..] if before != Some(true) && !is_cold => timeout("before the fault"),
+            _ if self.injection.is_none() || !is_cold && self.before_fault.is_empty() => {
+                Some("no resource was running before the fault".into())
+            }
+            _ if self.has_unexpected_failure => {
+                Some("an action of a mock agent failed in the lab; see n1.out".into())
+            }
+            [_, during, _] if during != Some(true) => timeout("during the fault"),
+            _ if !self.noticed => Some("the fault had no visible effect on the cluster".into()),
+            [.., after] if after != Some(true) => timeout("after the fault"),
+            _ if busy.len() > planned.len() => Some(format!(
+                "resources ran on {} nodes, but Pacemaker's simulation had predicted {}",
+                busy.len(),
+                planned.len()
+            )),
+            _ => None,
+        }
+    }
+
+    /// Returns the reasons why the fencing in the lab may have worked better than in the real cluster.
+    fn fencing_doubts(&self) -> BTreeSet<String> {
+        let of_device = |fencing: &Fencing| {
+            let FenceMethod::Device(index, step) = fencing.method else { return None };
+            let (device, node) = (&self.model.devices[index], &self.model.nodes()[fencing.target]);
+            if device.kind() == FenceKind::Unknown {
+                Some(format!(
+                    "{node} was fenced with {}, and the check does not know what {} does",
+                    device.name, device.agent.name
+                ))
+            } else {
+                let is_doubtful =
+                    step != FenceStep::Failed && device.targets.get(&fencing.target)?.may_be_confused;
+                is_doubtful.then(|| {
+                    format!("{} may be used for several nodes; give it a pcmk_host_list", device.name)
+                })
+            }
+        };
+        // A watchdog resets a node that has crashed or hangs, whatever sbd thinks of the quorum.
+        let needs_sbd = self
+            .injection
+            .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));
+        let of_sbd = self.model.sbd.as_ref().filter(|_| needs_sbd).and_then(|sbd| sbd.doubt.clone());
+        self.fencings.iter().filter_map(of_device).chain(of_sbd).collect()
+    }
+}
+
+/// Describes the consequence of these roles running on too many nodes.
+fn consequence(roles: &[Role], model: &ClusterModel) -> &'static str {
+    let mut agents = roles.iter().map(|role| &*model.resources[role.resource].agent);
+    match roles.iter().any(|role| role.promoted) {
+        true if agents.any(|agent| agent.contains("drbd")) => {
+            " (the replicas diverge unless DRBD's own fencing prevents it)"
+        }
+        true => " (the replicas diverge)",
+        false if agents.clone().any(writes_data) => " (risk of data corruption)",
+        false if agents.all(is_address) => " (duplicate IP address)",
+        false => "",
+    }
+}
+
+#[cfg(test)]
+mod tests;

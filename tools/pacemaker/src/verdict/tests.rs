@@ -1,0 +1,252 @@
+//! Tests of the verdict on histories that real runs have recorded. Only the start of their clocks was changed.
+
+use super::super::fixtures::device;
+use super::super::history::History;
+use super::super::model::Resource;
+use super::*;
+
+const NODE_CRASH: &str = include_str!("histories/node-crash.txt");
+const LOCAL_RESOURCE: &str = include_str!("histories/local-resource.txt");
+
+/// Builds a cluster with the first `nodes` of a, b and c. A resource whose name ends in `-fs` is a file system, and
+/// `dlm` and `share-fs` are clones. A device is given as its ID, its agent and its parameters.
+fn cluster(nodes: usize, resources: &str, devices: &[(&str, &str, &str)]) -> ClusterModel {
+    let resource = |name: &str| Resource {
+        name: name.into(),
+        agent: if name.ends_with("-fs") { "Filesystem" } else { "IPaddr2" }.into(),
+        max_active: if ["dlm", "share-fs"].contains(&name) { nodes } else { 1 },
+        needs_shared_disk: name.ends_with("-fs"),
+        is_cluster_fs: name == "share-fs",
+        ..Resource::default()
+    };
+    let mut model = ClusterModel {
+        resources: resources.split(' ').map(resource).collect(),
+        devices: devices.iter().map(|(name, agent, settings)| device(name, agent, settings)).collect(),
+        placement: [(Role { resource: 0, promoted: false }, (0..nodes).collect())].into(),
+        ..ClusterModel::default()
+    };
+    model.options.fencing_enabled = !devices.is_empty();
+    model.scheduler.network.nodes = ["a", "b", "c"][..nodes].iter().map(|name| (*name).into()).collect();
+    model
+}
+
+fn example(resources: &str) -> ClusterModel {
+    cluster(
+        2,
+        resources,
+        &[("power-nord", "fence_apc", "pcmk_host_list=a"), ("power-sued", "fence_apc", "pcmk_host_list=b")],
+    )
+}
+
+/// Judges a history in which each lost role has this excuse.
+fn verdict(model: &ClusterModel, text: &str, excuse: Option<Excuse>) -> Verdict {
+    let mut history = History::new(model);
+    history.append(text).unwrap();
+    Replay::new(model, &history).verdict_with(&|lost, _, _| {
+        Ok(lost.iter().filter_map(|role| Some((*role, excuse.clone()?))).collect())
+    })
+}
+
+/// Summarizes the verdict as its violations, its first doubt, or the story of a pass.
+fn result(model: &ClusterModel, text: &str) -> String {
+    let verdict = verdict(model, text, None);
+    let violations: Vec<_> =
+        verdict.violations.iter().map(|one| format!("{}: {}", one.rule.name(), one.text)).collect();
+    match verdict.doubts.first() {
+        _ if !violations.is_empty() => violations.join("\n"),
+        Some(doubt) => format!("inconclusive: {doubt}"),
+        None => format!("pass: {}", verdict.story),
+    }
+}
+
+/// Removes the lines that contain one of these strings.
+fn without(history: &str, words: &[&str]) -> String {
+    history.split_inclusive('\n').filter(|line| !words.iter().any(|word| line.contains(word))).collect()
+}
+
+/// Replaces the `index`th `stable` with `timeout`.
+fn with_timeout(history: &str, index: usize) -> String {
+    let (at, word) = history.match_indices("stable").nth(index).unwrap();
+    format!("{}timeout{}", &history[..at], &history[at + word.len()..])
+}
+
+#[test]
+fn a_pass_needs_the_whole_history() {
+    let model = example("shop-fs shop-web");
+    assert_eq!(
+        result(&model, NODE_CRASH),
+        "pass: b fenced a with power-nord; shop-fs and shop-web moved to b"
+    );
+    assert_eq!(verdict(&model, NODE_CRASH, None).downtime.as_secs(), 6);
+    for (end, _) in NODE_CRASH.match_indices('\n').filter(|(at, _)| *at < NODE_CRASH.len() - 1) {
+        let result = result(&model, &NODE_CRASH[..end]);
+        assert!(result.starts_with("inconclusive: "), "{result}:\n{}", &NODE_CRASH[..end]);
+    }
+}
+
+#[test]
+fn missing_evidence_is_named() {
+    let model = example("shop-fs shop-web");
+    for (history, reason) in [
+        (with_timeout(NODE_CRASH, 0), "did not stabilize before the fault"),
+        (with_timeout(NODE_CRASH, 1), "did not stabilize during the fault"),
+        (with_timeout(NODE_CRASH, 2), "did not stabilize after the fault"),
+        // A failover that was too slow for the time limit is not a failed one.
+        (with_timeout(&without(NODE_CRASH, &["n2 up"]), 1), "did not stabilize during the fault"),
+        (without(NODE_CRASH, &["fence", "noticed"]), "the fault had no visible effect"),
+        (format!("11.0 n1 failure\n{NODE_CRASH}"), "an action of a mock agent failed"),
+    ] {
+        let result = result(&model, &history);
+        assert!(result.starts_with("inconclusive: ") && result.contains(reason), "{result}");
+    }
+}
+
+#[test]
+fn services_must_run_before_during_and_after_the_fault() {
+    let model = example("shop-fs shop-web");
+    for (history, expected) in [
+        (without(NODE_CRASH, &["up shop-web"]), "start: shop-web did not start in the healthy cluster"),
+        (
+            without(NODE_CRASH, &["n2 up shop-web"]),
+            "nobody: shop-web did not run on any node, even after the fault was healed",
+        ),
+        (
+            format!("{NODE_CRASH}25.0 n2 down shop-web\n"),
+            "nobody: shop-web did not run on any node, even after the fault was healed",
+        ),
+        (
+            "1 n1 fault cold\n2 n1 boots\n2 n2 boots\n3 n1 noticed\n3 n1 stable\n4 n1 healed\n5 n1 stable\n"
+                .into(),
+            "start: shop-fs and shop-web did not start after the partition was healed",
+        ),
+    ] {
+        assert_eq!(result(&model, &history), expected);
+    }
+    let late = NODE_CRASH.replace("n1 off\n", "n1 off\n15.0 n1 released\n");
+    assert_eq!(
+        result(&model, &late),
+        "nobody: shop-fs and shop-web did not run on any node until a returned"
+    );
+    let restarts: String =
+        (21..27).map(|time| format!("{time}.1 n2 down shop-web\n{time}.2 n2 up shop-web\n")).collect();
+    assert_eq!(
+        result(&model, &(with_timeout(NODE_CRASH, 2) + &restarts)),
+        "rest: shop-web kept restarting after the fault was healed"
+    );
+}
+
+#[test]
+fn an_untestable_resource_prevents_a_pass_but_a_disabled_one_does_not() {
+    let mut model = example("shop-fs shop-web db");
+    let db = Role { resource: 2, promoted: false };
+    model.excuses.insert(db, Excuse::Intended("it is disabled".into()));
+    assert!(result(&model, NODE_CRASH).starts_with("pass: "));
+    model.excuses.insert(db, Excuse::Untestable("it is unmanaged".into()));
+    assert_eq!(result(&model, NODE_CRASH), "inconclusive: db did not run because it is unmanaged");
+    model.excuses.insert(db, Excuse::Intended("it is disabled".into()));
+    model.resources[1].missing_dependency = Some("bundle cache".into());
+    assert!(
+        result(&model, NODE_CRASH)
+            .starts_with("inconclusive: shop-web could not be tested because it depends on bundle cache")
+    );
+}
+
+#[test]
+fn a_lost_resource_is_a_violation_unless_it_has_an_excuse() {
+    let model = cluster(2, "web-fs web-ip scratch-elm scratch-oak", &[("fence-elm", "fence_apc", "")]);
+    assert_eq!(
+        result(&model, LOCAL_RESOURCE),
+        "nobody: scratch-elm did not run on any node until a returned"
+    );
+    let intended = verdict(&model, LOCAL_RESOURCE, Some(Excuse::Intended("it is local".into())));
+    assert!(
+        intended.passed() && intended.story.ends_with("; scratch-elm stopped because it is local"),
+        "{intended:?}"
+    );
+    let unclear = verdict(&model, LOCAL_RESOURCE, Some(Excuse::Untestable("of a ban".into())));
+    assert_eq!(
+        (unclear.violations.len(), unclear.doubts),
+        (0, vec!["scratch-elm did not fail over because of a ban".into()])
+    );
+    let never_returns = without(LOCAL_RESOURCE, &["40.96"]);
+    assert!(!verdict(&model, &never_returns, Some(Excuse::Intended("it is local".into()))).passed());
+}
+
+#[test]
+fn the_worst_violation_comes_first() {
+    let history = without(NODE_CRASH, &["off", "fence", "up shop-web"]).replace("fault power", "fault cut");
+    let result = result(&example("shop-fs shop-web"), &history);
+    let rules: Vec<_> = result.lines().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(rules, ["twice", "start"]);
+}
+
+#[test]
+fn a_device_must_be_known_and_tell_its_targets_apart() {
+    for (agent, settings, expected) in [
+        ("fence_apc", "", "pass: c fenced a with pdu; data moved to b"),
+        (
+            "fence_apc",
+            "pcmk_host_map=a:2;b:2;c:3",
+            "wrong-node: c fenced a with pdu, which may switch off b instead",
+        ),
+        ("fence_ipmilan", "", "wrong-node: c fenced a with pdu, which may switch off b or c instead"),
+        (
+            "fence_mine",
+            "",
+            "inconclusive: a was fenced with pdu, and the check does not know what fence_mine does",
+        ),
+    ] {
+        assert_eq!(
+            result(
+                &cluster(3, "data", &[("pdu", agent, settings)]),
+                include_str!("histories/fails-back.txt")
+            ),
+            expected
+        );
+    }
+}
+
+#[test]
+fn recorded_failures_get_their_rule() {
+    let switches =
+        [("power-ash", "fence_apc", "pcmk_host_list=a"), ("power-elm", "fence_apc", "pcmk_host_list=b")];
+    for (model, history, expected) in [
+        (
+            example("shop-fs shop-web"),
+            include_str!("histories/fencing-race.txt"),
+            "all-dead: b fenced a and a fenced b, leaving all nodes down",
+        ),
+        (
+            cluster(2, "store-ip store-fs", &[("scsi", "fence_scsi", "")]),
+            include_str!("histories/storage-fencing.txt"),
+            "twice: store-ip was active on a and b for 15.7 s (duplicate IP address)",
+        ),
+        (
+            cluster(2, "proxy", &[]),
+            include_str!("histories/blocked-stop.txt"),
+            "nobody: proxy failed and was not recovered on any node",
+        ),
+        (
+            cluster(3, "dlm share-fs", &[]),
+            include_str!("histories/cluster-fs.txt"),
+            "unfenced: a had the cluster file system share-fs mounted and was not fenced, so the file system hangs or is corrupted",
+        ),
+        (
+            cluster(2, "web-fs web-ip", &[]),
+            include_str!("histories/survivor-resets.txt"),
+            "nobody: b reset itself, so web-fs and web-ip did not run on any node",
+        ),
+        (
+            cluster(2, "data", &switches),
+            include_str!("histories/rejected-delay.txt"),
+            "start: the agent of power-ash rejected its parameters, so the device cannot fence",
+        ),
+        (
+            cluster(3, "data", &switches),
+            include_str!("histories/watchdog-then-fence.txt"),
+            "pass: a was reset by its watchdog; b fenced a with power-ash; data moved to b",
+        ),
+    ] {
+        assert_eq!(result(&model, history), expected);
+    }
+}

@@ -1,0 +1,23 @@
+//! Formats lists for messages.
+
+/// The maximum number of items in an abbreviated list.
+pub(crate) const MAX_LISTED: usize = 3;
+
+/// Joins items as in `a, b and c`.
+pub fn join_with_and(items: &[String]) -> String {
+    match items {
+        [] => String::new(),
+        [one] => one.clone(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
+/// Like [`join_with_and`], but shortens a long list to `a, b and 5 others`.
+pub(crate) fn abbreviate(mut items: Vec<String>) -> String {
+    if items.len() > MAX_LISTED {
+        let more = items.len() - MAX_LISTED + 1;
+        items.truncate(MAX_LISTED - 1);
+        items.push(format!("{more} others"));
+    }
+    join_with_and(&items)
+}
