@@ -19,7 +19,8 @@ const KCMP_FILES: libc::c_int = 2;
 /// A thread that has passed the number of one of its file descriptors in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The thread ID in the PID namespace of this process. /proc must belong to the same namespace.
+    /// The holder's thread ID, in the PID namespace of the process that receives the request. The ID is looked up in
+    /// /proc, which must therefore belong to that namespace.
     pub thread: u32,
     /// The file system UID with which the thread made the request.
     pub uid: u32,

@@ -31,8 +31,8 @@ pub(crate) struct Consumers {
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     region: ItemId,
-    /// The name of the heartbeat method that created the region. It is stored here because the region may be
-    /// gone when the consumer unsubscribes, since global mode allows removing a held region.
+    /// The name of the heartbeat method that created the region. In global mode, a pinned region can be removed,
+    /// so the name might otherwise be unavailable when the consumer unsubscribes.
     method: &'static str,
     /// The local node.
     local: ItemId,

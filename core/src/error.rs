@@ -97,7 +97,7 @@ refusals! {
     /// (`o2net_register_handler`).
     KeyTaken: EEXIST, "choose a different name; its o2net message key collides with another region";
     // Links
-    /// symlink in a directory whose type has no `allow_link` (`configfs_symlink`).
+    /// symlink(2) was called in a directory whose type has no `allow_link` (`configfs_symlink`).
     NoLinksHere: EPERM, "cannot create symlinks in this directory";
     /// The link's target could not be found.
     TargetMissing: ENOENT, "the target does not exist";

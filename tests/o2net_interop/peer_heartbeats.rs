@@ -47,7 +47,7 @@ impl Beats {
         }
     }
 
-    /// Stops a node's heartbeat without a last block, as if it had crashed.
+    /// Stops a node's heartbeat as a crash would, without writing the block that marks a clean shutdown.
     pub(crate) fn silence(&self, node: u8) {
         self.alive.lock().remove(&node);
     }

@@ -135,7 +135,8 @@ fn range(value: &str) -> Vec<String> {
     range.map_or_else(|| vec![value.to_owned()], |range| range.map(|number| number.to_string()).collect())
 }
 
-/// Substitutes a value and its index for the placeholders of a template.
+/// Fills in the `<...>` placeholders of an operation template for one value. `index` is the position of that value
+/// in the template's list of values.
 fn fill(operation: &str, value: &str, index: usize) -> String {
     let mut parts = operation.split(['<', '>']);
     let mut filled = parts.next().unwrap_or_default().to_owned();

@@ -148,7 +148,7 @@ fn result_at(results: &[String], at: usize) -> String {
     results.get(at).cloned().unwrap_or_else(|| "no answer".to_owned())
 }
 
-/// Prefix for the reason of an entry whose difference does not occur in every run.
+/// In the list of known differences, this prefix marks a difference that occurs only in some runs.
 const NOT_ALWAYS: &str = "not always: ";
 
 /// The accumulated results of a comparison.

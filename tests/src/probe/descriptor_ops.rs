@@ -1,4 +1,4 @@
-//! Probe operations on file descriptors. A list gives each descriptor a name when it opens it.
+//! Probe operations on file descriptors. Operations refer to a descriptor by the name that it got when it was opened.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 

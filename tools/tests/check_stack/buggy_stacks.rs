@@ -10,8 +10,8 @@ pub(crate) struct BuggyStack {
     pub guideline: &'static str,
     /// The checker rules that the stack may violate. Most bugs can also violate `rest` and `dead`.
     pub violates: Vec<&'static str>,
-    /// The fault kinds that expose the bug quickly. The value `death` means that the node crash at the end of
-    /// every run is enough. The value `luck` means that no fault kind exposes the bug quickly.
+    /// The fault kinds that expose the bug quickly, or one of two special values. `death` means that the final node
+    /// crash, which every run has, exposes the bug. `luck` means that no fault kind exposes it quickly.
     pub faults: &'static str,
     /// The difference from the example, in the format of [`apply_patch`].
     pub patch: &'static str,

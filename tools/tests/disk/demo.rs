@@ -51,8 +51,8 @@ fn disk_demo_shows_a_crash_and_a_clean_stop() {
     }
     let out = run_demo("--disk");
     let first = |needle: &str| out.find(needle).unwrap_or_else(|| panic!("{needle}: {out}"));
-    // The region is steady after 8.0 s, plus one heartbeat for each peer that comes up in that time. A busy
-    // host adds delay, and the demo prints times in tenths of a second.
+    // The region is steady after 8.0 s, plus one heartbeat for each peer that comes up in that time. The lower
+    // bound allows 0.1 s for rounding. The upper bound allows 2 s for each of the two peers, and for a busy host.
     assert!((7.9..12.0 + TOLERANCE_SECS).contains(&step_duration(&out, "$ uo2cb lab up")), "{out}");
     // A node is declared dead after 4 unchanged samples. Its last block was written up to one heartbeat
     // before the kill, and read up to one heartbeat after the write.

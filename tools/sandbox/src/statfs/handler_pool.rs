@@ -26,9 +26,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_THREADS: usize = 64;
 const MAX_IDLE_THREADS: usize = 4;
 
-/// Answers calls until all filtered processes have exited. Before Linux 5.9, this never returns. `trees` are
-/// the emulated trees, whose daemons are never contacted. `handler` answers all calls other than statfs and
-/// fstatfs.
+/// Answers the intercepted system calls until all filtered processes have exited. Before Linux 5.9, this never
+/// returns.
+///
+/// statfs and fstatfs on one of the emulated `trees` are answered without contacting the tree's daemon. All other
+/// kinds of intercepted call are passed to `handler`.
 ///
 /// Must be called from an unfiltered thread in the mount and PID namespaces of the filtered processes.
 ///
