@@ -10,7 +10,7 @@ use uo2cb_sys::error::CommandError;
 use super::cib::{Cib, id};
 use super::corosync_conf::{Entry, Section};
 use super::input::{ClusterFiles, display_name};
-use super::wording::join_with_and;
+use super::list_format::join_with_and;
 
 /// The maximum number of cluster nodes that the check supports.
 const MAX_NODES: usize = 16;

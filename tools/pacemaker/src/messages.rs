@@ -6,10 +6,10 @@ use super::expectations::Excuse;
 use super::fence_agents::FenceKind;
 use super::fencing;
 use super::history::{Entry, Event, FenceStep};
+use super::list_format::{abbreviate, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
 use super::scenario::Scenario;
-use super::wording::{abbreviate, join_with_and};
 
 /// The maximum number of fence actions in the description of a run.
 const MAX_FENCINGS: usize = 4;

@@ -11,13 +11,13 @@ use super::fence_agents::{DelayParameter, FenceKind};
 use super::fencing::{self, FenceDevice};
 use super::fencing_race::SAFE_DELAY_GAP_SECS;
 use super::input::{ClusterFiles, display_name};
+use super::list_format::join_with_and;
 use super::model::{ClusterModel, Resource, Role};
 use super::resource_agents::Refusal;
 use super::sbd::{SbdMode, watchdog_setting};
 use super::scenario::Scenario;
 use super::scheduler::Placement;
 use super::verdict::{Rule, Verdict, Violation};
-use super::wording::join_with_and;
 use super::xml_edit::{Edits, instance_attributes_xml};
 
 /// A setting that explains a violation.

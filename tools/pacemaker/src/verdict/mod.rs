@@ -14,11 +14,11 @@ use uo2cb_sys::error::CommandError;
 use super::expectations::Excuse;
 use super::fence_agents::FenceKind;
 use super::history::FenceStep;
+use super::list_format::{MAX_LISTED, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
 use super::resource_agents::{is_address, writes_data};
 use super::scenario::Scenario;
-use super::wording::{MAX_LISTED, join_with_and};
 
 /// A resource that starts this many times on each node after the fault was healed is flapping.
 const FLAPPING_STARTS: usize = 3;
