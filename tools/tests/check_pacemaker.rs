@@ -356,7 +356,11 @@ fn storage_fencing_leaves_the_node_running() {
 fn unusable_configurations_are_rejected_early() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     fs::write(labs.at("corosync.conf"), CONF).unwrap();
-    fs::write(labs.at("cib.xml"), "node 1: nord\nprimitive x\n").unwrap();
+    fs::write(
+        labs.at("cib.xml"),
+        "node 1: nord\nprimitive x Dummy\nlocation l x top-secret passwd=top-secret\n",
+    )
+    .unwrap();
     for (args, why) in [
         ("--pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
         ("--pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
@@ -367,6 +371,12 @@ fn unusable_configurations_are_rejected_early() {
     ] {
         labs.fails(&format!("lab check {args}"), why);
     }
+    assert!(
+        !text(
+            &labs.command("lab check --pacemaker cib.xml --corosync corosync.conf").output().unwrap().stderr
+        )
+        .contains("top-secret")
+    );
     let token = CONF.replace("version: 2", "token: 5s");
     let maintenance = CIB.replace("stonith-enabled", "maintenance-mode");
     let invalid = CIB.replace("<group id", "<group colour=\"red\" id");

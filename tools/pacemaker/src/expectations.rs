@@ -20,6 +20,8 @@ use super::xml_edit::Edits;
 pub enum Excuse {
     /// The configuration asks for it.
     Intended(String),
+    /// The resource belongs to a node that is down.
+    NodeLocal,
     /// The role might run in the real cluster, but the lab cannot tell. No scenario can pass.
     Untestable(String),
 }
@@ -213,7 +215,7 @@ impl ClusterModel {
                     || name.starts_with("#health")
                     || name == "standby"
                 {
-                    reasons.push(format!("the status section has the node attribute {name}={value}"));
+                    reasons.push(format!("the CIB records the node attribute {name}={value}"));
                     *value = if name.starts_with("master-") { PROMOTION_SCORE } else { "0" }.to_owned();
                 }
             }
@@ -264,30 +266,26 @@ impl ClusterModel {
             .then(|| Excuse::Untestable("a remote node, which was left out, may be needed".into()))
     }
 
-    /// Finds excuses for the roles that were `lost` while the nodes in `down` were offline. `others_moved` tells
-    /// whether any other service failed over.
+    /// Finds excuses for the roles that were `lost` while the nodes in `down` were offline. `others_survived` tells
+    /// whether any other service failed over or kept running.
     pub fn excuse_lost(
         &self,
         lost: &BTreeSet<Role>,
         down: &BTreeSet<usize>,
-        others_moved: bool,
+        others_survived: bool,
     ) -> Result<BTreeMap<Role, Excuse>, CommandError> {
         use Relaxation::{External, GivesWay, Oversight, Pinned};
         // A role that the scheduler can place was lost for another reason, such as failed fencing.
-        let placed = self.roles(&self.scheduler.place(&self.files, down)?);
-        let stopped: BTreeSet<_> = lost.iter().copied().filter(|role| !placed.contains_key(role)).collect();
-        let (findings, cib) = (
-            self.relax(stopped.clone(), down, &[Oversight, GivesWay, External, Pinned])?,
-            self.files.parse()?,
-        );
+        let stopped = self.unplaceable(lost.iter().copied(), down)?;
+        let findings = self.relax(stopped.clone(), down, &[Oversight, GivesWay, External, Pinned])?;
+        let pinned = findings.iter().filter(|(_, (kind, _))| *kind == Pinned).map(|(role, _)| role.resource);
+        let local = self.node_local(pinned.collect(), down)?;
         let excuse = |role: &Role| match findings.get(role) {
             Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
             Some((External, condition)) => Some(Excuse::Untestable(condition.clone())),
-            Some((Pinned, _)) if self.is_node_local(&cib, role.resource) => {
-                Some(Excuse::Intended("it is local to its node".into()))
-            }
-            // Beside services that do fail over, a pinned resource may be either a mistake or a local helper.
-            Some((Pinned, setting)) if others_moved => Some(Excuse::Untestable(format!(
+            Some((Pinned, _)) if local.contains(&role.resource) => Some(Excuse::NodeLocal),
+            // Beside other services, a pinned resource may be either a mistake or a local helper.
+            Some((Pinned, setting)) if others_survived => Some(Excuse::Untestable(format!(
                 "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
             ))),
             Some(_) => None,
@@ -296,40 +294,68 @@ impl ClusterModel {
         Ok(stopped.iter().filter_map(|role| Some((*role, excuse(role)?))).collect())
     }
 
-    /// Whether the CIB shows that a resource is pinned to its node on purpose. Its constraints turn off resource
-    /// discovery, it is named after a node, or another node has a counterpart that differs only by a number.
-    fn is_node_local(&self, cib: &Cib<'_>, index: usize) -> bool {
-        let resource = &self.resources[index];
-        let Some(primitive) = cib.by_id(&resource.name) else { return false };
-        let pins = ObstacleFinder { model: self, files: &self.files, cib }.find(Relaxation::Pinned);
-        let own: Vec<_> = pins.iter().filter(|pin| pin.value.is_none() && pin.concerns(primitive)).collect();
+    /// Returns those of `roles` that Pacemaker runs nowhere while the nodes in `down` are offline.
+    fn unplaceable(
+        &self,
+        roles: impl Iterator<Item = Role>,
+        down: &BTreeSet<usize>,
+    ) -> Result<BTreeSet<Role>, CommandError> {
+        let placed = self.roles(&self.scheduler.place(&self.files, down)?);
+        Ok(roles.filter(|role| !placed.contains_key(role)).collect())
+    }
+
+    /// Selects the resources that are pinned to the nodes in `down` on purpose. The constraints of such a resource
+    /// turn off resource discovery, or it is named after its node, or a counterpart whose name differs only by a
+    /// number is pinned to another node.
+    fn node_local(
+        &self,
+        mut pinned: BTreeSet<usize>,
+        down: &BTreeSet<usize>,
+    ) -> Result<BTreeSet<usize>, CommandError> {
+        let cib = self.files.parse()?;
+        let pins = ObstacleFinder { model: self, files: &self.files, cib: &cib }.find(Relaxation::Pinned);
         let discovery =
             |constraint: Node<'_, '_>, value| constraint.attribute("resource-discovery") == Some(value);
-        let names_resource = |constraint: Node<'_, '_>| {
-            constrained_ids(constraint).any(|name| referable_ids(primitive).any(|own| own == name))
-        };
-        let is_declared = !own.is_empty() && own.iter().all(|pin| discovery(pin.node, "never"))
-            || cib.elements("rsc_location").any(|one| discovery(one, "exclusive") && names_resource(one));
-
-        let nodes_of = |resource| self.placement.get(&Role { resource, promoted: false });
+        let exclusive: BTreeSet<_> = cib
+            .elements("rsc_location")
+            .filter(|one| discovery(*one, "exclusive"))
+            .flat_map(constrained_ids)
+            .collect();
         let words = |name: &str| format!("-{}-", name.to_lowercase().replace(['_', '.'], "-"));
-        let is_named_after = |node: &usize| {
-            let host = words(self.nodes()[*node].split('.').next().unwrap_or_default());
-            referable_ids(primitive).any(|name| words(name).contains(&host))
+        let hosts: Vec<_> = down
+            .iter()
+            .map(|node| words(self.nodes()[*node].split('.').next().unwrap_or_default()))
+            .collect();
+        let is_evident = |primitive: Node<'_, '_>| {
+            let own: Vec<_> =
+                pins.iter().filter(|pin| pin.value.is_none() && pin.concerns(primitive)).collect();
+            !own.is_empty() && own.iter().all(|pin| discovery(pin.node, "never"))
+                || referable_ids(primitive).any(|name| {
+                    exclusive.contains(name) || hosts.iter().any(|host| words(name).contains(host))
+                })
         };
-        let without_digits = |name: &str| name.replace(|char: char| char.is_ascii_digit(), "");
-        let is_counterpart = |other: usize| {
-            let twin = &self.resources[other];
-            twin.agent == resource.agent
-                && without_digits(&twin.name) == without_digits(&resource.name)
-                && nodes_of(other) != nodes_of(index)
-                && cib
-                    .by_id(&twin.name)
-                    .is_some_and(|twin| own.is_empty() || pins.iter().any(|pin| pin.concerns(twin)))
+        let family = |index: usize| {
+            (
+                &self.resources[index].agent,
+                self.resources[index].name.replace(|char: char| char.is_ascii_digit(), ""),
+            )
         };
-        is_declared
-            || nodes_of(index).is_some_and(|nodes| nodes.iter().any(is_named_after))
-            || (0..self.resources.len()).any(is_counterpart)
+        let mut pinned_elsewhere = BTreeSet::new();
+        for node in (0..self.nodes().len()).filter(|node| !pinned.is_empty() && !down.contains(node)) {
+            let running = self
+                .placement
+                .keys()
+                .copied()
+                .filter(|role| !role.promoted && !pinned.contains(&role.resource));
+            pinned_elsewhere.extend(
+                self.unplaceable(running, &[node].into())?.into_iter().map(|role| family(role.resource)),
+            );
+        }
+        pinned.retain(|index| {
+            cib.by_id(&self.resources[*index].name).is_some_and(is_evident)
+                || pinned_elsewhere.contains(&family(*index))
+        });
+        Ok(pinned)
     }
 }
 
@@ -344,6 +370,7 @@ mod tests {
         match excuses.get(&Role { resource, promoted: false }) {
             Some(Excuse::Intended(reason)) => format!("intended: {reason}"),
             Some(Excuse::Untestable(reason)) => format!("untestable: {reason}"),
+            Some(Excuse::NodeLocal) => "local".into(),
             None => String::new(),
         }
     }
@@ -446,15 +473,21 @@ mod tests {
         };
         let never = "resource-discovery='never'";
         let (local, unclear) = (
-            "intended: it is local to its node",
+            "local",
             "untestable: of constraint b (cib.xml:32); if that is intended, add resource-discovery=never to the constraint that bans it",
         );
-        for (name, constraints, others_moved, expected) in [
+        for (name, constraints, others_survived, expected) in [
             ("log1", String::new(), true, ""),
             ("log1", ban("b", "log1", "sued", never), false, local),
             ("log-nord", ban("b", "log-nord", "sued", ""), false, local),
             ("log1", ban("b", "log1", "sued", "") + &ban("c", "log2", "nord", ""), false, local),
             ("log1", ban("b", "log1", "sued", ""), true, unclear),
+            (
+                "log1",
+                ban("b", "log1", "sued", "") + &ban("c", "log2", "sued", "").replace("-INFINITY", "5"),
+                true,
+                unclear,
+            ),
             ("log1", ban("b", "log1", "sued", ""), false, ""),
             ("log-nord", ban("cli-ban", "log-nord", "sued", never), true, ""),
             // A service must not inherit the excuse of a local resource that it depends on.
@@ -475,7 +508,8 @@ mod tests {
             let resources = ["log1", "log2", "log-nord"].map(|name| primitive(name, "Dummy", "")).concat();
             let model =
                 build_model(CONF, &cib_with(&[("resources", &resources), ("constraints", &constraints)]));
-            let excuses = model.excuse_lost(&model.all_roles().collect(), &[0].into(), others_moved).unwrap();
+            let excuses =
+                model.excuse_lost(&model.all_roles().collect(), &[0].into(), others_survived).unwrap();
             assert_eq!(excuse(&model, &excuses, name), expected, "{constraints}");
         }
     }

@@ -1,5 +1,6 @@
 //! Computes the probability of a fencing race between two nodes whose fencing delays are random.
 
+use super::fence_agents::FenceKind;
 use super::fencing::{Delay, FenceDevice, devices_for};
 
 /// Seconds from a fence request to power-off. If the target sends its own request within this window, both
@@ -12,6 +13,8 @@ pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
 #[derive(Clone, Copy, Debug)]
 pub struct FencingRace {
     pub(crate) delays: [Delay; 2],
+    /// Whether only the delays can keep both nodes from succeeding.
+    pub(crate) is_symmetric: bool,
 }
 
 /// Precomputed values for the random fencing delays, which make a scenario reproducible.
@@ -27,11 +30,19 @@ impl FencingRace {
     /// Returns `None` if one of the two nodes cannot be fenced.
     pub(crate) fn new(devices: &[FenceDevice]) -> Option<Self> {
         let delay = |node| Some(devices_for(devices, node).first()?.targets[&node].delay);
-        Some(Self { delays: [delay(0)?, delay(1)?] })
+        let is_symmetric =
+            !devices.iter().any(|device| matches!(device.kind(), FenceKind::Ping | FenceKind::Reservation));
+        Some(Self { delays: [delay(0)?, delay(1)?], is_symmetric })
+    }
+
+    /// Whether both nodes are bound to be fenced, given the seconds that are added to each node's fixed delay.
+    pub fn is_certain(&self, added: [f64; 2]) -> bool {
+        self.is_symmetric
+            && (self.delays[0].fixed + added[0] - self.delays[1].fixed - added[1]).abs() < POWER_OFF_SECS
     }
 
     /// Whether the outcome depends on a random delay.
-    pub fn is_random(&self) -> bool {
+    fn is_random(&self) -> bool {
         self.delays.iter().any(|delay| delay.random > 0.0)
     }
 
@@ -85,6 +96,21 @@ mod tests {
             let sample = sample.map(|one| (one.seconds.map(|time| time as u32), one.percent.round() as u32));
             assert_eq!(sample, expected, "{a} {b}");
         }
+    }
+
+    #[test]
+    fn race_is_certain_only_without_a_head_start_or_an_arbiter() {
+        let is_certain = |agent, parameters, added| {
+            FencingRace::new(&[device("d", agent, parameters)]).unwrap().is_certain(added)
+        };
+        assert!(
+            is_certain("fence_apc", "pcmk_delay_base=a:1", [0.0, 0.0])
+                && !is_certain("fence_apc", "", [15.0, 0.0])
+        );
+        assert!(
+            !is_certain("fence_apc", "pcmk_delay_base=a:5", [0.0; 2])
+                && !is_certain("fence_scsi", "", [0.0; 2])
+        );
     }
 
     #[test]

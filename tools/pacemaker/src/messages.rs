@@ -69,7 +69,13 @@ impl ClusterModel {
         let bmc_only = nodes(&|node| self.has_only_bmc(node)).map(|names| {
             format!("if {names} loses power, so does its BMC, and without a second fencing level nothing fails over")
         });
-        self.ignored_settings.iter().cloned().chain(unfenceable).chain(bmc_only).collect()
+        let confusable = self
+            .devices
+            .iter()
+            .filter(|device| device.targets.values().any(|target| !target.confused_with.is_empty()));
+        let confusable =
+            confusable.map(|device| format!("{} may switch off another node than its target", device.name));
+        self.ignored_settings.iter().cloned().chain(confusable).chain(unfenceable).chain(bmc_only).collect()
     }
 
     /// Lists the parts of the cluster that were simulated or not exercised.
@@ -164,13 +170,16 @@ impl ClusterModel {
     ) -> Vec<String> {
         let mut by_reason = BTreeMap::<_, Vec<_>>::new();
         for (role, excuse) in
-            excuses.iter().filter(|(_, excuse)| matches!(excuse, Excuse::Intended(_)) == intended)
+            excuses.iter().filter(|(_, excuse)| matches!(excuse, Excuse::Untestable(_)) != intended)
         {
-            let (Excuse::Intended(reason) | Excuse::Untestable(reason)) = excuse;
+            let reason = match excuse {
+                Excuse::Intended(reason) | Excuse::Untestable(reason) => reason,
+                Excuse::NodeLocal => "it is local to its node",
+            };
             by_reason.entry(reason).or_default().push(*role);
         }
         let promoted = format!("in the promoted role {predicate}");
-        let sentence = |(reason, roles): (&String, Vec<Role>)| {
+        let sentence = |(reason, roles): (&str, Vec<Role>)| {
             format!("{} because {reason}", self.describe_roles(&roles, [predicate, &promoted]))
         };
         by_reason.into_iter().map(sentence).collect()
@@ -186,7 +195,7 @@ impl ClusterModel {
         match step {
             FenceStep::Switching => format!("{by} fenced {target} with {device}"),
             FenceStep::Isolated => {
-                format!("{by} cut {target} off from storage with {device}, and {target} kept running")
+                format!("{by} cut {target} off from storage with {device}")
             }
             FenceStep::Failed => format!("{by} failed to fence {target} with {device}"),
             FenceStep::Done | FenceStep::Unfenced => {
@@ -225,7 +234,14 @@ impl Replay<'_> {
             }
             _ => true,
         };
-        for text in self.fencings.iter().filter(is_relevant).map(|fencing| model.describe_fencing(fencing)) {
+        let has_crashed = |node| {
+            self.injection.is_some_and(|fault| fault.scenario == Scenario::NodeCrash && fault.target == node)
+        };
+        for fencing in self.fencings.iter().filter(is_relevant) {
+            let mut text = model.describe_fencing(fencing);
+            if fencing.isolates(fencing.target) && !has_crashed(fencing.target) {
+                text += &format!(", and {} kept running", model.nodes()[fencing.target]);
+            }
             if !parts.contains(&text) && parts.len() < MAX_FENCINGS {
                 parts.push(text);
             }

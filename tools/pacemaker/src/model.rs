@@ -60,7 +60,7 @@ pub struct Resource {
     /// The ID of the group that contains the resource, if any.
     pub(crate) group: Option<String>,
     /// The number of nodes on which one instance may be active, and the number of promoted instances allowed.
-    pub max_active: usize,
+    pub(crate) max_active: usize,
     pub(crate) max_promoted: usize,
     pub(crate) is_promotable: bool,
     pub(crate) is_cluster_fs: bool,
@@ -76,9 +76,18 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Whether Pacemaker handles a failed stop without waiting for the node to be fenced.
-    pub fn skips_fencing(&self) -> bool {
-        self.weak_requires.is_some() || self.stop_on_fail.is_some()
+    /// Ranks the resource by the harm that its failed stop can do. Pacemaker may ignore that failure, block the
+    /// resource, or recover it without waiting for fencing. A clone still runs on other nodes.
+    pub fn stop_failure_risk(&self) -> impl Ord {
+        let is_ignored = self.stop_on_fail.as_ref().is_some_and(|value| value.eq_ignore_ascii_case("ignore"));
+        let (skips_fencing, is_exclusive) =
+            (self.stop_on_fail.is_some() || self.weak_requires.is_some(), self.max_active == 1);
+        (
+            skips_fencing && (is_exclusive || self.is_promotable),
+            is_ignored,
+            self.stop_on_fail.is_some(),
+            is_exclusive,
+        )
     }
 
     pub(crate) fn limits(&self) -> Service {
@@ -155,6 +164,7 @@ impl ClusterModel {
             ..Self::default()
         };
         model.add_primitives(&portable, &cib)?;
+        model.add_promotion_scores(&original);
         model.add_fencing_exceptions(&portable.text, &cib)?;
         model.add_placement(&original)?;
         model.sbd = Sbd::new(files, &original, model.network(), &model.devices);
@@ -188,9 +198,6 @@ impl ClusterModel {
             let number = |key| meta(key).and_then(|value| value.parse::<usize>().ok());
             let max_promoted = number("promoted_max").or(number("master_max"));
             for (node, attributes) in self.scheduler.attributes.iter_mut().enumerate() {
-                if max_promoted.is_some() {
-                    attributes.entry(format!("master-{name}")).or_insert_with(|| PROMOTION_SCORE.into());
-                }
                 let Some(mut attribute) = on_node(node).attribute() else { continue };
                 // An agent that monitors the network is assumed to find what it found in the real cluster.
                 let recorded = attributes.remove(&attribute.name).filter(|_| attribute.inactive.is_none());
@@ -228,6 +235,39 @@ impl ClusterModel {
             });
         }
         Ok(())
+    }
+
+    /// Gives each node the promotion scores that the real agents would set. The CIB's own scores take precedence. If
+    /// it has scores for a resource, but none on a node that was online, the agent has refused that node.
+    fn add_promotion_scores(&mut self, cib: &Cib<'_>) {
+        let (nodes, attributes) = (&self.scheduler.network.nodes, &mut self.scheduler.attributes);
+        let is_named = |element: &Node<'_, '_>, node: &str| {
+            element.attribute("uname").is_some_and(|name| name.eq_ignore_ascii_case(node))
+        };
+        for name in
+            self.resources.iter().filter(|one| one.is_promotable).map(|one| format!("master-{}", one.name))
+        {
+            let recorded = |(node, transient): (&String, &Parameters)| {
+                let own = cib.nodes().filter(|element| is_named(element, node));
+                let permanent =
+                    own.flat_map(|element| cib.nvpairs(element, "instance_attributes", &name)).next();
+                transient.get(&name).cloned().or(permanent.map(|setting| setting.value.to_owned()))
+            };
+            let scores: Vec<_> = nodes.iter().zip(attributes.iter()).map(recorded).collect();
+            for (index, node) in nodes.iter().enumerate() {
+                let mut states =
+                    children(cib.root(), "status").flat_map(|status| children(status, "node_state"));
+                let was_online =
+                    states.any(|state| is_named(&state, node) && state.attribute("join") == Some("member"));
+                let default = if was_online && scores.iter().any(Option::is_some) {
+                    "-INFINITY"
+                } else {
+                    PROMOTION_SCORE
+                };
+                attributes[index]
+                    .insert(name.clone(), scores[index].clone().unwrap_or_else(|| default.into()));
+            }
+        }
     }
 
     /// Finds the resources for which Pacemaker does not wait for fencing.
@@ -298,8 +338,9 @@ impl ClusterModel {
     /// Whether both nodes of a two-node cluster keep running, and therefore fence each other, after a partition.
     fn can_race(&self) -> bool {
         let is_one = |key| self.files.conf.value(key) == Some("1");
-        let one_vote_is_quorum =
-            (is_one("quorum two_node") || is_one("quorum expected_votes")) && !self.network().quorum_device;
+        let one_vote_is_quorum = (is_one("quorum two_node") && !is_one("quorum auto_tie_breaker")
+            || is_one("quorum expected_votes"))
+            && !self.network().quorum_device;
         self.nodes().len() == 2 && (self.options.ignores_quorum || one_vote_is_quorum)
     }
 
@@ -487,6 +528,39 @@ mod tests {
                 ((resource.max_active, resource.max_promoted), model.targets().len()),
                 (limits, targets),
                 "{tag} {meta}"
+            );
+        }
+    }
+
+    #[test]
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn recorded_promotion_scores_take_precedence() {
+        let clone = format!(
+            "<clone id='c'>{}{}</clone>",
+            nvpairs("meta_attributes", "promotable=true"),
+            primitive("db", "pgsql", "")
+        );
+        let permanent =
+            format!("<node id='2' uname='sued'>{}</node>", nvpairs("instance_attributes", "master-db=-1000"));
+        let score = nvpairs("transient_attributes instance_attributes", "master-db=150");
+        let status = |join| {
+            format!(
+                "<status><node_state uname='nord'>{score}</node_state><node_state uname='sued' join='{join}'/></status>"
+            )
+        };
+        for (parent, xml, expected) in [
+            ("nodes", String::new(), ["10", "10"]),
+            ("nodes", permanent, ["10", "-1000"]),
+            ("cib", status("member"), ["150", "-INFINITY"]),
+            ("cib", status("down"), ["150", "10"]),
+        ] {
+            let model = build_model(CONF, &cib_with(&[("resources", &clone), (parent, &xml)]));
+            assert_eq!([0, 1].map(|node| &*model.scheduler.attributes[node]["master-db"]), expected);
+            let excuses =
+                model.excuse_lost(&[Role { resource: 2, promoted: true }].into(), &[0].into(), true).unwrap();
+            assert_eq!(
+                matches!(excuses.values().next(), Some(Excuse::Untestable(_))),
+                expected[1].starts_with('-')
             );
         }
     }

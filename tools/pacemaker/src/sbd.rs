@@ -39,6 +39,8 @@ pub struct Sbd {
     pub nodes: Vec<usize>,
     /// Why the lab cannot show whether a running node resets itself in time, if it cannot.
     pub(crate) doubt: Option<String>,
+    /// Why the real cluster may not run sbd although it relies on it, if there is a sign of that.
+    pub(crate) contradiction: Option<String>,
 }
 
 /// Locates a `stonith-watchdog-timeout` that enables watchdog fencing. A negative value selects twice sbd's timeout.
@@ -70,10 +72,18 @@ impl Sbd {
             timeout: Duration::from_secs(DEFAULT_WATCHDOG_SECS),
             nodes,
             doubt: None,
+            contradiction: None,
         };
         let Some(setting) = setting else { return Some(sbd) };
-        let half = parse_seconds(setting.value) as u64 / 2;
-        if !setting.value.starts_with('-') {
+        sbd.contradiction = cib.property("have-watchdog", |have| have.is_false()).map(|have| {
+            format!(
+                "{} needs sbd, but {} shows that sbd was not running",
+                files.quote(setting),
+                files.quote(have)
+            )
+        });
+        let (half, is_automatic) = (parse_seconds(setting.value) as u64 / 2, setting.value.starts_with('-'));
+        if !is_automatic {
             sbd.timeout = Duration::from_secs(half.clamp(1, DEFAULT_WATCHDOG_SECS));
         }
         if has_disk {
@@ -81,7 +91,13 @@ impl Sbd {
         }
         let is_two_node = files.conf.value("quorum two_node") == Some("1") && !network.quorum_device;
         sbd.mode = if is_two_node { SbdMode::DisklessTwoNode } else { SbdMode::Diskless };
-        if network.sync_timeout.as_secs() > half && network.quorum_device {
+        if network.quorum_device && is_automatic {
+            sbd.timeout = sbd.timeout.max(network.sync_timeout);
+            sbd.doubt = Some(format!(
+                "{} does not show whether sbd's timeout exceeds the quorum device's sync_timeout",
+                files.quote(setting)
+            ));
+        } else if network.quorum_device && network.sync_timeout.as_secs() > half {
             sbd.mode = SbdMode::DistrustsQuorum;
             sbd.doubt = Some(format!(
                 "diskless SBD distrusts a quorum device whose sync_timeout ({} s) exceeds the watchdog timeout, \
@@ -110,6 +126,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn watchdog_fencing_without_a_running_sbd_is_a_contradiction() {
+        let files = files(
+            CONF,
+            &cib_with(&[("options", &nvpairs("", "stonith-watchdog-timeout=10 have-watchdog=false"))]),
+        );
+        let sbd = Sbd::new(&files, &files.parse().unwrap(), &LabCorosyncConf::default(), &[]).unwrap();
+        assert!(
+            sbd.contradiction
+                .unwrap()
+                .ends_with("have-watchdog=false (cib.xml:5) shows that sbd was not running")
+        );
+    }
+
+    #[test]
     fn mode_depends_on_the_disk_and_the_quorum_settings() {
         let qdevice = "device {\n net {\n}\n}";
         for (options, quorum, agent, expected) in [
@@ -120,6 +150,7 @@ mod tests {
             ("stonith-watchdog-timeout=06s", "", "fence_apc", Some((SbdMode::Diskless, 3))),
             ("stonith-watchdog-timeout=-1", "", "fence_apc", Some((SbdMode::Diskless, 5))),
             ("stonith-watchdog-timeout=10", qdevice, "fence_apc", Some((SbdMode::DistrustsQuorum, 5))),
+            ("stonith-watchdog-timeout=-1", qdevice, "fence_apc", Some((SbdMode::Diskless, 30))),
             ("stonith-watchdog-timeout=70", qdevice, "fence_apc", Some((SbdMode::Diskless, 30))),
         ] {
             let files =

@@ -99,17 +99,20 @@ impl Tools {
         let workspace = self.workspace("")?;
         workspace.write(CIB_FILE, &workspace.stdout("cibadmin", &["--empty"])?)?;
         workspace.write("cib.crm", text)?;
-        let output =
-            workspace.run("crm", &["-F", "configure", "load", "replace", &workspace.path("cib.crm")])?;
-        let cib = workspace.read(CIB_FILE)?;
-        // crmsh also exits with an error after warnings about agents that are not installed on this host. It
-        // loads nothing after a syntax error.
-        if cib.contains("<primitive") {
-            return Ok(cib);
+        let output = workspace.run(
+            "crm",
+            &["--force", "--display=plain", "configure", "load", "replace", &workspace.path("cib.crm")],
+        )?;
+        // With `--force`, crmsh accepts agents that are not installed on this host.
+        if output.status.success() {
+            return workspace.read(CIB_FILE);
         }
         // The rest of the line may quote a statement that contains a password.
         let error = workspace.first_error(&output);
-        let why = error.split(" parsing '").next().unwrap_or_default();
+        let why = [" parsing '", "Unknown arguments", " near <"]
+            .iter()
+            .fold(&*error, |text, quote| text.split(quote).next().unwrap_or(text));
+        let why = why.trim_end_matches([' ', ':']);
         Err(CommandError::at(source, format!("crmsh cannot convert this text: {why}; export the CIB as XML")))
     }
 

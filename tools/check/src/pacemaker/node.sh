@@ -76,6 +76,8 @@ members() { corosync-quorumtool -l 2>/dev/null | grep -v Qdevice | grep -c '^ *[
 is_healthy() {
     local status
     status=$(timeout 3 crm_mon -1 --output-as=xml --exclude=all --include=dc,nodes 2>/dev/null)
+    # A query that is too slow says nothing about the node, so fall back on Corosync's view.
+    [ $? != 124 ] || { corosync-quorumtool -s 2>/dev/null | grep -q 'Quorate: *Yes'; return; }
     [[ $status = *'with_quorum="true"'* ]] && grep "<node name=\"$name\"" <<<"$status" | grep -q 'unclean="false"' &&
         { [ "$sbd_mode" != two-node ] || [ "$(members)" = 2 ]; }
 }
@@ -121,6 +123,9 @@ while :; do # restart the daemons, as systemd does
     until { read -r peers <"$run/peers.$me" && [ "$(members)" -ge "$peers" ]; } || [ $SECONDS -gt $end ]; do sleep 0.2; done
     if [ ! -e "$run/ready.$me" ]; then # start all nodes together, like `pcs cluster start --all`
         all=$(wc -l <"$run/names")
+        if [ "$peers" = "$all" ] && grep -q '^ *model: net' "$run/corosync.conf"; then # wait for the quorum device's vote
+            until [ "$(corosync-quorumtool -l 2>/dev/null | grep -c ' A,V,')" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.2; done
+        fi
         : >"$run/ready.$me" || write_failed
         until ready=("$run"/ready.n[0-9]*) && [ "${#ready[@]}" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.1; done
     fi

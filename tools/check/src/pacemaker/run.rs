@@ -22,19 +22,20 @@ pub(super) fn layout(model: &ClusterModel) -> Layout {
 }
 
 impl ScenarioRun<'_> {
+    /// Runs the scenario, and repeats it if the load of the host has disturbed it.
     pub(super) fn run(self) -> Result<ScenarioOutcome, CommandError> {
-        (0..MAX_ATTEMPTS).find_map(|_| self.attempt().transpose()).unwrap_or_else(|| {
-            let why = "this host is too busy for the Corosync token timeout; try --jobs 1";
-            Err(CommandError::new(format!(
-                "scenario {} was discarded {MAX_ATTEMPTS} times because {why}",
-                self.name
-            )))
-        })
+        let mut attempts = 1;
+        loop {
+            match self.attempt(attempts == MAX_ATTEMPTS)? {
+                Some(outcome) => return Ok(outcome),
+                None => attempts += 1,
+            }
+        }
     }
 
-    /// Runs the scenario once. Returns `None` if something other than the injected fault disturbed the
-    /// cluster.
-    fn attempt(self) -> Result<Option<ScenarioOutcome>, CommandError> {
+    /// Runs the scenario once. If something other than the injected fault disturbs the cluster, the last attempt is
+    /// inconclusive, and any other returns `None`.
+    fn attempt(self, is_last: bool) -> Result<Option<ScenarioOutcome>, CommandError> {
         let Self { common, cancel, model, scenario, .. } = self;
         cancel.check()?;
         let run_dir = common.output.join(self.name);
@@ -54,12 +55,30 @@ impl ScenarioRun<'_> {
         // Keep the driver alive until the lab has stopped. Dropping it would kill the stack processes, which
         // must exit together with the lab.
         let mut driver = Driver::new(self, &dir, &lab);
-        let result = match &mut driver {
+        let mut result = match &mut driver {
             Ok(driver) => driver.run(),
             Err(fail) => Err(CommandError::new(&fail.message)),
         };
-        let passed = result.as_ref().is_ok_and(|outcome| outcome.verdict.passed());
-        let is_disturbed = driver.as_ref().is_ok_and(|driver| driver.is_disturbed);
+        let disturbance = driver.as_ref().ok().and_then(|driver| driver.disturbance);
+        if let Some(why) = disturbance.filter(|_| is_last) {
+            let mut outcome = result
+                .unwrap_or_else(|_| ScenarioOutcome { target: self.target, ..ScenarioOutcome::default() });
+            let seen: String = outcome
+                .verdict
+                .violations
+                .drain(..)
+                .map(|one| format!("; in the last one, {}", one.text))
+                .collect();
+            let doubt = format!(
+                "this host is too busy, so try --jobs 1: all {MAX_ATTEMPTS} attempts were disturbed ({why}){seen}"
+            );
+            outcome.verdict.doubts.insert(0, doubt);
+            result = Ok(outcome);
+        }
+        let (passed, is_disturbed) = (
+            result.as_ref().is_ok_and(|outcome| outcome.verdict.passed()),
+            disturbance.is_some() && !is_last,
+        );
         let cleaned =
             if is_disturbed || !common.keep && (passed || result.is_err() && cancel.check().is_err()) {
                 clear(&dir)

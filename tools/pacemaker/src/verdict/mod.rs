@@ -13,6 +13,7 @@ use uo2cb_sys::error::CommandError;
 
 use super::expectations::Excuse;
 use super::fence_agents::FenceKind;
+use super::fencing::FenceDevice;
 use super::history::FenceStep;
 use super::list_format::{MAX_LISTED, join_with_and};
 use super::model::{ClusterModel, Role};
@@ -124,6 +125,7 @@ impl ClusterModel {
             Some((role, Excuse::Untestable(format!("it depends on {part}, which was left out"))))
         });
         doubts.extend(self.describe_excuses(&dependents.collect(), false, "could not be tested"));
+        doubts.extend(self.sbd.as_ref().and_then(|sbd| sbd.contradiction.clone()));
         doubts
     }
 
@@ -144,7 +146,7 @@ impl Replay<'_> {
     /// Judges the run. This may run Pacemaker's scheduler, to find out whether a lost service was meant to stop.
     pub fn verdict(self) -> Verdict {
         let model = self.model;
-        self.verdict_with(&|lost, down, others_moved| model.excuse_lost(lost, down, others_moved))
+        self.verdict_with(&|lost, down, others_survived| model.excuse_lost(lost, down, others_survived))
     }
 
     pub(crate) fn verdict_with(mut self, excuse_lost: ExcuseLost<'_>) -> Verdict {
@@ -160,8 +162,10 @@ impl Replay<'_> {
         let mut story = self.describe_fencings();
         story.extend(self.describe_moves());
 
-        let (checker, others_moved) =
-            (std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0)), self.has_moved());
+        let (checker, others_survived) = (
+            std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0)),
+            self.has_surviving_service(&verdict.down),
+        );
         // A role is certain to be lost only if the cluster has noticed the fault and finished reacting to it.
         let is_certain = self.noticed && self.stabilized[1] == Some(true);
         for violation in checker.end(Instant::at(self.end), self.stabilized[2] == Some(true)) {
@@ -174,10 +178,12 @@ impl Replay<'_> {
                 .map(|resource| Role { resource, promoted })
                 .filter(|_| is_certain)
                 .collect();
-            // A role that stays down although all nodes are back has no excuse.
-            if !lost.is_empty() && (back || !self.absent.is_empty() || self.stabilized[2] != Some(true)) {
-                match excuse_lost(&lost, &verdict.down, others_moved) {
-                    Ok(excuses) => {
+            if !lost.is_empty() {
+                match excuse_lost(&lost, &verdict.down, others_survived) {
+                    Ok(mut excuses) => {
+                        // A local resource must run again once its node is back.
+                        let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
+                        excuses.retain(|_, excuse| *excuse != Excuse::NodeLocal || back || !must_be_back);
                         story.extend(self.model.describe_excuses(&excuses, true, "stopped"));
                         verdict.doubts.extend(self.model.describe_excuses(
                             &excuses,
@@ -222,12 +228,13 @@ impl Replay<'_> {
             .collect()
     }
 
-    /// Whether a service that runs on one node at a time was taken over by another node.
-    fn has_moved(&self) -> bool {
-        let is_new = |role, node| self.before_fault.get(role).is_some_and(|before| !before.contains(node));
-        self.takeovers.iter().any(|(role, nodes)| {
-            self.model.is_exclusive(*role) && nodes.iter().any(|node| is_new(role, node))
-        })
+    /// Whether a service that runs on one node at a time was running, or was started, on a node outside `down`.
+    fn has_surviving_service(&self, down: &BTreeSet<usize>) -> bool {
+        let before =
+            self.before_fault.iter().flat_map(|(role, nodes)| nodes.iter().map(move |node| (role, node)));
+        let started =
+            self.takeovers.iter().flat_map(|(role, nodes)| nodes.iter().map(move |node| (role, node)));
+        before.chain(started).any(|(role, node)| self.model.is_exclusive(*role) && !down.contains(node))
     }
 
     /// Finds the roles that should run in the healthy cluster, but did not.
@@ -457,11 +464,19 @@ impl Replay<'_> {
                     device.name, device.agent.name
                 ))
             } else {
-                let is_doubtful =
-                    step != FenceStep::Failed && device.targets.get(&fencing.target)?.may_be_confused;
-                is_doubtful.then(|| {
-                    format!("{} may be used for several nodes; give it a pcmk_host_list", device.name)
-                })
+                // Pacemaker might have chosen any of the node's devices.
+                let is_doubtful = |device: &&FenceDevice| {
+                    device
+                        .targets
+                        .get(&fencing.target)
+                        .is_some_and(|target| target.may_be_confused || !target.confused_with.is_empty())
+                };
+                let doubtful =
+                    self.model.devices.iter().find(is_doubtful).filter(|_| step != FenceStep::Failed)?;
+                Some(format!(
+                    "{} may be used both for {node} and for another node; check its host list",
+                    doubtful.name
+                ))
             }
         };
         // A watchdog resets a node that has crashed or hangs, whatever sbd thinks of the quorum.

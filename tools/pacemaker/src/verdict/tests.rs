@@ -158,9 +158,10 @@ fn a_lost_resource_is_a_violation_unless_it_has_an_excuse() {
         result(&model, LOCAL_RESOURCE),
         "nobody: scratch-elm did not run on any node until a returned"
     );
-    let intended = verdict(&model, LOCAL_RESOURCE, Some(Excuse::Intended("it is local".into())));
+    let intended = verdict(&model, LOCAL_RESOURCE, Some(Excuse::NodeLocal));
     assert!(
-        intended.passed() && intended.story.ends_with("; scratch-elm stopped because it is local"),
+        intended.passed()
+            && intended.story.ends_with("; scratch-elm stopped because it is local to its node"),
         "{intended:?}"
     );
     let unclear = verdict(&model, LOCAL_RESOURCE, Some(Excuse::Untestable("of a ban".into())));
@@ -169,7 +170,8 @@ fn a_lost_resource_is_a_violation_unless_it_has_an_excuse() {
         (0, vec!["scratch-elm did not fail over because of a ban".into()])
     );
     let never_returns = without(LOCAL_RESOURCE, &["40.96"]);
-    assert!(!verdict(&model, &never_returns, Some(Excuse::Intended("it is local".into()))).passed());
+    assert!(!verdict(&model, &never_returns, Some(Excuse::NodeLocal)).passed());
+    assert!(verdict(&model, &never_returns, Some(Excuse::Intended("it gives way".into()))).passed());
 }
 
 #[test]
@@ -204,6 +206,13 @@ fn a_device_must_be_known_and_tell_its_targets_apart() {
             expected
         );
     }
+}
+
+#[test]
+fn a_confusable_device_prevents_a_pass_even_if_another_one_was_used() {
+    let model = cluster(3, "data", &[("pdu", "fence_apc", ""), ("bmc", "fence_ipmilan", "")]);
+    let result = result(&model, include_str!("histories/fails-back.txt"));
+    assert!(result.starts_with("inconclusive: bmc may be used both for a and for another node"), "{result}");
 }
 
 #[test]

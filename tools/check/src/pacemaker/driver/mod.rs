@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
-use uo2cb_pacemaker::{Replay, Scenario, Violation, status_parser};
+use uo2cb_pacemaker::{Replay, Rule, Scenario, Violation};
 use uo2cb_protocol::{Broken, make};
 use uo2cb_sys::error::CommandError;
 
@@ -51,8 +51,8 @@ pub(super) struct Driver<'a> {
     launcher: StackLauncher,
     snapshot: LabSnapshot,
     stacks: BTreeMap<usize, StackProcess>,
-    /// When each node was first seen to be off.
-    off_since: BTreeMap<usize, Instant>,
+    /// For each node that is off, when it was first seen to be off and how long its reboot takes.
+    off_since: BTreeMap<usize, (Instant, Duration)>,
     /// The groups that the nodes have been told to wait for.
     announced_groups: Vec<Group>,
     history: HistoryFile<'a>,
@@ -62,8 +62,12 @@ pub(super) struct Driver<'a> {
     holds_nodes: bool,
     /// Whether Pacemaker has been ready on at least one node.
     is_up: bool,
-    /// Whether the run must be repeated because the lab was starved of CPU for long enough to affect Corosync.
-    pub(super) is_disturbed: bool,
+    /// Whether the fencing delays are so close that both nodes should be fenced.
+    expects_race: bool,
+    /// The number of CPU stalls that Corosync had reported when the fault was injected.
+    earlier_stalls: usize,
+    /// How the load of the host has made the result unreliable, if it has.
+    pub(super) disturbance: Option<&'static str>,
     outcome: ScenarioOutcome,
 }
 
@@ -91,7 +95,9 @@ impl<'a> Driver<'a> {
             history,
             holds_nodes: false,
             is_up: false,
-            is_disturbed: false,
+            expects_race: false,
+            earlier_stalls: 0,
+            disturbance: None,
             outcome: ScenarioOutcome {
                 start_time: now(),
                 target: params.target,
@@ -111,7 +117,7 @@ impl<'a> Driver<'a> {
 
     /// Runs the scenario. A violation that occurred before an error is still reported.
     pub(super) fn run(&mut self) -> Result<ScenarioOutcome, CommandError> {
-        let (ScenarioRun { model, scenario, .. }, clock) = (self.params, Instant::now());
+        let (model, clock) = (self.params.model, Instant::now());
         let played = self.play();
         let verdict = Replay::new(model, &self.history.history).verdict();
         // An error may mean that the history has lost the line that ends an overlap.
@@ -119,9 +125,14 @@ impl<'a> Driver<'a> {
         if played.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
             return played.map(|()| ScenarioOutcome::default());
         }
-        let mut awake = self.all_nodes();
-        awake.retain(|node| scenario != Scenario::NodeHang || *node != self.outcome.target);
-        self.is_disturbed |= !verdict.passed() && self.has_logged(&awake, status_parser::CPU_STALL_MESSAGE);
+        // Host load cannot cause these violations, unless it delays the mock sbd.
+        let is_certain = model.sbd.is_none()
+            && verdict.violations.first().is_some_and(|worst| worst.rule <= Rule::UnfencedFileSystem);
+        if !verdict.passed() && !is_certain && self.count_stalls() > self.earlier_stalls {
+            self.disturbance = Some("Corosync was starved of CPU");
+        } else if verdict.passed() && self.expects_race && verdict.fences > 0 {
+            self.disturbance = Some("one node won a fencing race although the delays favor neither");
+        }
         let record = |violation| {
             send_request(
                 &self.lab_dir,
@@ -163,6 +174,8 @@ impl<'a> Driver<'a> {
         if self.stabilize()? && self.holds_nodes && !self.off_since.is_empty() {
             self.holds_nodes = false;
             self.record("released")?;
+            // The other nodes have detected the failure, so a long token timeout no longer needs a slow reboot.
+            self.off_since.values_mut().for_each(|(_, boot_time)| *boot_time = MIN_BOOT_TIME);
             if self.off_since.keys().any(|node| !self.stays_off(*node)) {
                 self.stabilize()?;
             }
@@ -302,10 +315,11 @@ impl<'a> Driver<'a> {
                 if self.stacks.get(&node).is_none_or(|stack| stack.node_pid != *node_pid) {
                     self.boot(node)?;
                 }
-            } else if self.off_since.entry(node).or_insert_with(Instant::now).elapsed() >= boot_time
-                && !self.stays_off(node)
-            {
-                self.off_since.insert(node, Instant::now());
+                continue;
+            }
+            let (since, needed) = *self.off_since.entry(node).or_insert_with(|| (Instant::now(), boot_time));
+            if since.elapsed() >= needed && !self.stays_off(node) {
+                self.off_since.insert(node, (Instant::now(), boot_time));
                 let request =
                     LabRequest::Node { request: NodeAction::Start, node: lab_number(node), after_ms: None };
                 send_without_reply(&self.lab_dir, &request);

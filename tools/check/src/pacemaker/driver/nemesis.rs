@@ -1,5 +1,6 @@
 //! Injects a scenario's fault, and heals it.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -14,10 +15,11 @@ use super::{Driver, lab_number};
 use crate::owned_files::fault_markers;
 
 impl Driver<'_> {
-    /// Chooses the random fencing delays in advance, and writes them to files for the mock fence agent.
+    /// Chooses the random fencing delays in advance, and writes them to files for the mock fence agent. Also notes
+    /// whether the delays make a fencing race certain.
     fn choose_fence_delays(&mut self) -> Result<(), CommandError> {
         let model = self.params.model;
-        let Some(race) = model.race.filter(|race| race.is_random()) else { return Ok(()) };
+        let Some(race) = model.race else { return Ok(()) };
         // Ask the scheduler whether it would apply `priority-fencing-delay` if it lost a node. It never does before
         // the first boot, when no resource is running.
         let priority_delay = |node: usize| match self.is_up {
@@ -29,7 +31,12 @@ impl Driver<'_> {
         let [Some(first), Some(second)] = [0, 1].map(priority_delay) else {
             return Err(CommandError::new("cannot query the fencing delays in the lab: crm_simulate failed"));
         };
-        let Some(sample) = race.sample_delays([first, second]) else { return Ok(()) };
+        let sample = race.sample_delays([first, second]);
+        let random = sample.map_or([0.0; 2], |sample| sample.seconds);
+        // A quorum device delays the two sides of a partition by different amounts.
+        self.expects_race =
+            race.is_certain([first + random[0], second + random[1]]) && !model.network().quorum_device;
+        let Some(sample) = sample else { return Ok(()) };
         self.outcome.race_percent = Some(sample.percent);
         sample
             .seconds
@@ -52,6 +59,7 @@ impl Driver<'_> {
         let (number, fault) = (lab_number(target), format!("fault {}", scenario.name()));
         let cables = make!(Cables { node: Some(number) });
         self.holds_nodes = self.params.common.boot.is_none();
+        self.earlier_stalls = self.count_stalls();
         match scenario {
             Scenario::NodeCrash => {
                 self.write_marker(&format!("fail/power.n{number}"), "")?;
@@ -89,9 +97,7 @@ impl Driver<'_> {
     fn inject_stop_failure(&mut self, fault: &str) -> Result<(), CommandError> {
         let (model, target) = (self.params.model, self.outcome.target);
         let running = self.replay.roles().into_iter().filter(|(_, nodes)| nodes.contains(&target));
-        let sort_key = |index: &usize| {
-            (!model.resources[*index].skips_fencing(), model.resources[*index].max_active > 1, *index)
-        };
+        let sort_key = |index: &usize| (Reverse(model.resources[*index].stop_failure_risk()), *index);
         let Some(index) = running.map(|(role, _)| role.resource).min_by_key(sort_key) else {
             return self.record(fault);
         };

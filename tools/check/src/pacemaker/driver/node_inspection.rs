@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Stdio;
 
-use uo2cb_pacemaker::clear_cib_env;
 use uo2cb_pacemaker::status_parser::{self, StableState};
+use uo2cb_pacemaker::{Scenario, clear_cib_env};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -62,6 +62,17 @@ impl Driver<'_> {
 
     pub(super) fn has_logged(&self, nodes: &Group, message: &str) -> bool {
         nodes.iter().any(|node| self.log(*node).contains(message))
+    }
+
+    /// Counts how often Corosync has reported that it was starved of CPU. A paused node is not counted.
+    pub(super) fn count_stalls(&self) -> usize {
+        let is_awake =
+            |node: &usize| self.params.scenario != Scenario::NodeHang || *node != self.outcome.target;
+        self.all_nodes()
+            .into_iter()
+            .filter(is_awake)
+            .map(|node| self.log(node).matches(status_parser::CPU_STALL_MESSAGE).count())
+            .sum()
     }
 
     /// Fails if a node's boot script, `node.sh`, has exited while the cluster is starting. The script

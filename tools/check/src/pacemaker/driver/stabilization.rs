@@ -101,8 +101,8 @@ impl Driver<'_> {
             if self.replay.injection.is_none()
                 && self.has_logged(&self.all_nodes(), status_parser::NODE_LOST_MESSAGE)
             {
-                self.is_disturbed = true;
-                return Err(CommandError::new("Corosync lost a node before the fault was injected"));
+                self.disturbance = Some("Corosync lost a node before the fault was injected");
+                return Err(CommandError::new("the lab was disturbed"));
             }
             let exits = self
                 .history
