@@ -83,6 +83,17 @@ fn without_instance(id: &str) -> &str {
     id.rsplit_once(':').filter(|(_, number)| number.parse::<u32>().is_ok()).map_or(id, |(name, _)| name)
 }
 
+/// Parses a line such as `pcmk__primitive_assign: web allocation score on elm: 100` into the resource, the node and
+/// the score. The XML output cannot be used instead, because it has no scores in Pacemaker 3.0.0.
+fn parse_score_line(line: &str) -> Option<(&str, &str, i64)> {
+    let [.., resource, "allocation" | "assignment", "score", "on", node, score] =
+        line.split_whitespace().collect::<Vec<_>>()[..]
+    else {
+        return None;
+    };
+    Some((without_instance(resource), node.strip_suffix(':')?, parse_score(score)))
+}
+
 impl Scheduler {
     /// Returns where the resources of `files` run if all nodes except those in `down` are online.
     pub(crate) fn place(
@@ -216,8 +227,7 @@ impl Scheduler {
     ) -> Result<Placement, CommandError> {
         let (workspace, nodes) =
             (self.tools.workspace(&self.with_status(text, attributes))?, &self.network.nodes);
-        let mut args =
-            ["--run", "--show-scores", "--quorum=true", "--output-as=xml"].map(String::from).to_vec();
+        let mut args = ["--run", "--show-scores", "--quorum=true"].map(String::from).to_vec();
         args.extend([
             format!("--xml-file={}", workspace.path(CIB_FILE)),
             format!("--save-graph={}", workspace.path("graph.xml")),
@@ -227,31 +237,47 @@ impl Scheduler {
             |(index, node)| format!("--node-{}={node}", if down.contains(&index) { "down" } else { "up" });
         args.extend(nodes.iter().enumerate().map(state).chain(more.iter().cloned()));
         let (scores, graph) = (workspace.stdout("crm_simulate", &args)?, workspace.read("graph.xml")?);
-        let node_index = |one: Node<'_, '_>, key| {
-            nodes
-                .iter()
-                .position(|node| one.attribute(key).is_some_and(|name| name.eq_ignore_ascii_case(node)))
-        };
+        let node_index = |name: &str| nodes.iter().position(|node| node.eq_ignore_ascii_case(name));
         let mut placement = Placement::default();
-        for score in
-            parse_output("crm_simulate", &scores)?.descendants().filter(|one| one.has_tag_name("node_weight"))
-        {
-            let allowed = node_index(score, "node")
-                .filter(|_| parse_score(score.attribute("score").unwrap_or_default()) >= 0);
-            placement.allowed.entry(without_instance(id(score)).to_owned()).or_default().extend(allowed);
+        for (resource, node, score) in scores.lines().filter_map(parse_score_line) {
+            placement
+                .allowed
+                .entry(resource.to_owned())
+                .or_default()
+                .extend(node_index(node).filter(|_| score >= 0));
         }
         let action = |op: Node<'_, '_>| {
             let attributes = children(op, "attributes").next()?.attributes();
             Some(Action {
                 resource: without_instance(id(children(op, "primitive").next()?)).to_owned(),
                 operation: op.attribute("operation")?.to_owned(),
-                node: node_index(op, "on_node")?,
+                node: node_index(op.attribute("on_node")?)?,
                 parameters: attributes.map(|one| (one.name().to_owned(), one.value().to_owned())).collect(),
             })
         };
         let graph = parse_output("crm_simulate", &graph)?;
         placement.actions =
             graph.descendants().filter(|one| one.has_tag_name("rsc_op")).filter_map(action).collect();
+        // Without the scores, every fence device would appear to be unusable.
+        if placement.allowed.is_empty() && placement.instances(false).next().is_some() {
+            return Err(CommandError::new(
+                "crm_simulate printed no allocation scores; this Pacemaker version is not supported",
+            ));
+        }
         Ok(placement)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scores_of_pacemaker_2_and_3_are_parsed() {
+        for bullet in ["", "  * "] {
+            let line = format!("{bullet}pcmk__primitive_assign: web:1 allocation score on elm: -INFINITY");
+            assert_eq!(parse_score_line(&line), Some(("web", "elm", -1_000_000)));
+        }
+        assert_eq!(parse_score_line("web:0 promotion score on elm: 10"), None);
     }
 }
