@@ -248,7 +248,12 @@ impl Checker {
             | Event::Demoted(_, of) => {
                 self.update_service(of.service);
             }
-            _ => (0..self.services.len()).for_each(|service| self.update_service(service)),
+            Event::Boots(_)
+            | Event::Off(..)
+            | Event::Pauses(_)
+            | Event::Resumes(_)
+            | Event::Fault(_)
+            | Event::Healed => (0..self.services.len()).for_each(|service| self.update_service(service)),
         }
     }
 

@@ -3,7 +3,7 @@
 # $LAB_RUN/events. $LAB_RUN/mocks says which resources refuse to start or set node attributes.
 run=$LAB_RUN me=$LAB_NODE
 name=$OCF_RESOURCE_INSTANCE state=/run/resource.$OCF_RESOURCE_INSTANCE
-plain=${name%%:*} promotable=$OCF_RESKEY_CRM_meta_promoted_max$OCF_RESKEY_CRM_meta_master_max
+plain=${name%%:*} promotable=${OCF_RESKEY_CRM_meta_promoted_max:-${OCF_RESKEY_CRM_meta_master_max:-}}
 region=$name
 [ ${#name} -le 31 ] || region=${name:0:14}...${name: -14}
 own=$LAB_TREE/heartbeat/${promotable:++}$region/$HOSTNAME
