@@ -190,7 +190,7 @@ impl<'a> ObstacleFinder<'a> {
     }
 }
 
-/// For each role that one of the relaxations lets run, the first such relaxation and the setting to name.
+/// Maps a role to the first relaxation with which it runs, and to a description of the setting that stopped it.
 type Findings = BTreeMap<Role, (Relaxation, String)>;
 
 impl ClusterModel {
@@ -294,7 +294,7 @@ impl ClusterModel {
         Ok(stopped.iter().filter_map(|role| Some((*role, excuse(role)?))).collect())
     }
 
-    /// Returns those of `roles` that Pacemaker runs nowhere while the nodes in `down` are offline.
+    /// Selects the `roles` that Pacemaker runs nowhere while the nodes in `down` are offline.
     fn unplaceable(
         &self,
         roles: impl Iterator<Item = Role>,

@@ -1,6 +1,6 @@
 //! Decides how the mock sbd daemon behaves.
 //!
-//! The rules are those of `src/sbd-inquisitor.c` and `src/sbd-cluster.c` in sbd 1.5. sbd's own configuration is
+//! The rules come from `src/sbd-inquisitor.c` and `src/sbd-cluster.c` in sbd 1.5. sbd's own configuration is
 //! not among the user's files. Its watchdog timeout is therefore assumed to be at most half of
 //! `stonith-watchdog-timeout`, as Pacemaker's documentation recommends.
 

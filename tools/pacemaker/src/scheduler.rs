@@ -147,7 +147,7 @@ impl Scheduler {
         Ok(all)
     }
 
-    /// Returns the effective `on-fail` of the stop operation for those of `resources` that have one.
+    /// Returns the effective `on-fail` of the stop operation for each of the `resources` that has one.
     pub(crate) fn stop_on_fail(
         &self,
         text: &str,

@@ -1,7 +1,7 @@
 //! Hides the values in a CIB that the lab does not need, because any of them may be a password.
 //!
-//! A value is kept only if Pacemaker itself reads it or a rule refers to it. Its name plays no other part in the
-//! decision.
+//! A value is kept only if Pacemaker itself reads it or a rule refers to it. It does not matter whether its name
+//! suggests a secret.
 
 use std::collections::HashSet;
 

@@ -118,12 +118,12 @@ impl<'a> Driver<'a> {
     /// Runs the scenario. A violation that occurred before an error is still reported.
     pub(super) fn run(&mut self) -> Result<ScenarioOutcome, CommandError> {
         let (model, clock) = (self.params.model, Instant::now());
-        let played = self.play();
+        let executed = self.execute();
         let verdict = Replay::new(model, &self.history.history).verdict();
         // An error may mean that the history has lost the line that ends an overlap.
-        let played = played.and_then(|()| self.update().map(drop));
-        if played.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
-            return played.map(|()| ScenarioOutcome::default());
+        let executed = executed.and_then(|()| self.update().map(drop));
+        if executed.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
+            return executed.map(|()| ScenarioOutcome::default());
         }
         // Host load cannot cause these violations, unless it delays the mock sbd.
         let is_certain = model.sbd.is_none()
@@ -147,12 +147,13 @@ impl<'a> Driver<'a> {
             verdict,
             race_percent,
             duration: clock.elapsed(),
-            error: played.and(recorded).err(),
+            error: executed.and(recorded).err(),
             ..self.outcome
         })
     }
 
-    fn play(&mut self) -> Result<(), CommandError> {
+    /// Performs the steps of the scenario, and records them in the history.
+    fn execute(&mut self) -> Result<(), CommandError> {
         let ScenarioRun { model, scenario, .. } = self.params;
         if scenario == Scenario::PartitionedStart {
             self.inject()?;
