@@ -30,8 +30,16 @@ impl FencingRace {
     /// Returns `None` if one of the two nodes cannot be fenced.
     pub(crate) fn new(devices: &[FenceDevice]) -> Option<Self> {
         let delay = |node| Some(devices_for(devices, node).first()?.targets[&node].delay);
-        let is_symmetric =
-            !devices.iter().any(|device| matches!(device.kind(), FenceKind::Ping | FenceKind::Reservation));
+        let has_arbiter =
+            devices.iter().any(|device| matches!(device.kind(), FenceKind::Ping | FenceKind::Reservation));
+        // The delays of several devices may add up, depending on the fencing levels.
+        let is_symmetric = !has_arbiter
+            && [0, 1].into_iter().all(|node| {
+                devices_for(devices, node)
+                    .iter()
+                    .skip(1)
+                    .all(|device| device.targets[&node].delay == Delay::default())
+            });
         Some(Self { delays: [delay(0)?, delay(1)?], is_symmetric })
     }
 
@@ -111,6 +119,8 @@ mod tests {
             !is_certain("fence_apc", "pcmk_delay_base=a:5", [0.0; 2])
                 && !is_certain("fence_scsi", "", [0.0; 2])
         );
+        let two_supplies = [device("d", "fence_apc", ""), device("e", "fence_apc", "pcmk_delay_base=a:5")];
+        assert!(!FencingRace::new(&two_supplies).unwrap().is_certain([0.0; 2]));
     }
 
     #[test]
