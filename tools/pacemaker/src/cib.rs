@@ -157,8 +157,8 @@ impl<'input> Cib<'input> {
         self.agent(primitive, "class") == "stonith"
     }
 
-    /// Returns the settings that a resource may take the attribute `name` from: those of the primitive, its
-    /// template, its group, its clone and the resource defaults.
+    /// Returns the settings that a resource may take the attribute `name` from. They are on the primitive, its
+    /// template, its group or its clone, or in the resource defaults.
     pub(crate) fn candidates<'a>(
         &'a self,
         primitive: Node<'a, 'a>,

@@ -141,7 +141,7 @@ impl<'a> Replay<'a> {
         self.fencings.iter().any(Fencing::is_effective)
     }
 
-    /// Whether a node has lost the shared disks and has then failed to fence back. Its further attempts change nothing.
+    /// Whether a node has been cut off from the shared disks, and its own attempt to fence a peer has failed.
     pub fn is_powerless(&self, node: usize) -> bool {
         let has_failed = |fencing: &Fencing| {
             fencing.by == node && matches!(fencing.method, FenceMethod::Device(_, FenceStep::Failed))

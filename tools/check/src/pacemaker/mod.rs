@@ -2,7 +2,7 @@
 //!
 //! `uo2cb-pacemaker` reads the configuration and prepares it for a lab. For each scenario and each node that runs
 //! a resource, [`mod@run`] creates a lab, and [`driver`] drives the real Corosync and Pacemaker in it. A failed run
-//! is repeated at once with the suggested fix.
+//! is repeated immediately with the suggested fix.
 
 pub(crate) mod config;
 mod driver;
