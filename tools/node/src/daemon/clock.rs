@@ -75,14 +75,15 @@ impl Timer {
         Ok(Self { clock, state: Mutex::default(), timer })
     }
 
+    /// Makes the timer expire at `at` or earlier. An earlier expiry stays armed, because one needless wakeup
+    /// costs less than a timerfd_settime(2) for each call that postpones the deadline.
     pub(crate) fn set(&self, at: Option<Instant>) {
-        let mut due = self.state.lock();
-        if due.deadline != at && !due.stop {
-            due.deadline = at;
+        let Some(at) = at else { return };
+        let mut state = self.state.lock();
+        if state.deadline.is_none_or(|armed| at < armed) && !state.stop {
+            state.deadline = Some(at);
             // A time in the past expires immediately, but zero would disarm the timer.
-            let since_boot =
-                |at: Instant| self.clock.start.saturating_add(at.since_start()).max(EARLIEST_EXPIRY);
-            self.arm(at.map_or(Duration::ZERO, since_boot));
+            self.arm(self.clock.start.saturating_add(at.since_start()).max(EARLIEST_EXPIRY));
         }
     }
 
@@ -156,15 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn cancelling_disarms_the_timer() {
+    fn timer_is_rearmed_only_for_an_earlier_deadline() {
         let clock = Clock::start();
         let timer = Timer::new(clock).unwrap();
-        let is_armed =
-            || rustix::time::timerfd_gettime(&timer.timer).unwrap().it_value != Timespec::default();
-        timer.set(Some(clock.mono().after(Duration::from_secs(3600))));
-        assert!(is_armed());
-        timer.set(None);
-        assert!(!is_armed());
+        let hours_left =
+            || (rustix::time::timerfd_gettime(&timer.timer).unwrap().it_value.tv_sec + 1800) / 3600;
+        for (hours, armed) in [(Some(2), 2), (Some(3), 2), (None, 2), (Some(1), 1)] {
+            timer.set(hours.map(|hours| clock.mono().after(Duration::from_secs(hours * 3600))));
+            assert_eq!(hours_left(), armed, "after setting {hours:?}");
+        }
     }
 
     #[test]
