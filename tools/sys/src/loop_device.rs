@@ -2,10 +2,12 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::PathBuf;
 
-use linux_raw_sys::loop_device::{_bindgen_ty_1 as Flags, LOOP_CONFIGURE, LOOP_CTL_GET_FREE, loop_config};
+use linux_raw_sys::loop_device::{
+    _bindgen_ty_1 as Flags, LOOP_CONFIGURE, LOOP_CTL_GET_FREE, LOOP_GET_STATUS64, loop_config, loop_info64,
+};
 
 /// The device that allocates loop devices.
 pub const LOOP_CONTROL: &str = "/dev/loop-control";
@@ -34,6 +36,14 @@ impl From<io::Error> for AttachError {
     fn from(error: io::Error) -> Self {
         Self { device: None, error }
     }
+}
+
+/// Whether a block device is a loop device or a partition of one.
+pub fn is_loop_device(device: BorrowedFd<'_>) -> bool {
+    // SAFETY: the structure contains only integers, for which zero is valid.
+    let mut info: loop_info64 = unsafe { std::mem::zeroed() };
+    // SAFETY: the kernel writes a `loop_info64`, which lives until the call returns.
+    unsafe { libc::ioctl(device.as_raw_fd(), LOOP_GET_STATUS64 as libc::Ioctl, &raw mut info) == 0 }
 }
 
 /// Opens [`LOOP_CONTROL`].

@@ -1,0 +1,102 @@
+//! Decides whether time may be skipped: no participant has work in progress, and no data is in flight.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use super::shared_memory::{FREE, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, Slot};
+use super::{FastClock, nanos, since_boot};
+use crate::range_lock;
+
+/// The real time allowed for data that may or may not arrive. Examples are the reset from a host whose node has
+/// exited, and data in the open direction of a one-way partition.
+const UNCERTAIN_DATA_TIME: Duration = Duration::from_millis(1);
+
+/// The participants that are running, at one moment.
+pub(super) struct Participants<'a> {
+    memory: &'a Memory,
+    /// Each slot with its index, in ascending order.
+    pub(super) slots: Vec<(usize, &'a Slot)>,
+    /// Whether a supervised node is starting or has just exited.
+    pub(super) is_node_missing: bool,
+}
+
+/// The state of the connections between the nodes.
+#[derive(PartialEq, Debug)]
+pub(super) enum Traffic {
+    /// All data has been processed, or is known not to arrive before the next deadline.
+    None,
+    /// Data may arrive within this real time.
+    Uncertain(Duration),
+    /// Data will arrive, at the latest when TCP retransmits it.
+    InFlight,
+}
+
+impl<'a> Participants<'a> {
+    pub(super) fn of(clock: &'a FastClock) -> Self {
+        let memory = clock.memory();
+        let used = |kind: usize| memory.used_slots[kind].load(SeqCst) as usize;
+        let indices = (0..used(0).min(NODE_SLOTS)).chain(NODE_SLOTS..(NODE_SLOTS + used(1)).min(SLOTS));
+        let own = clock.0.own_slots.lock().clone();
+        let is_alive = |index: usize| {
+            let lock = || range_lock::find(&clock.0.mapping.file, index as u64..index as u64 + 1);
+            own.contains(&index) || !matches!(lock(), Ok(None))
+        };
+        let mut slots: Vec<_> = indices
+            .map(|index| (index, &memory.slots[index]))
+            .filter(|(index, slot)| slot.role.load(SeqCst) != FREE && is_alive(*index))
+            .collect();
+        let mut is_node_missing = false;
+        for entry in memory.supervised.iter().map(|entry| entry.load(SeqCst)).filter(|entry| *entry != 0) {
+            let is_process = |slot: &Slot| slot.pid.load(SeqCst) == entry & !PAUSED;
+            match entry & PAUSED {
+                0 => {
+                    is_node_missing |=
+                        !slots.iter().any(|(index, slot)| *index < NODE_SLOTS && is_process(slot))
+                }
+                _ => slots.retain(|(_, slot)| !is_process(slot)),
+            }
+        }
+        Self { memory, slots, is_node_missing }
+    }
+
+    /// Compares the two ends of each connection. The result is valid only if no node is busy.
+    pub(super) fn traffic(&self) -> Traffic {
+        let nodes = || self.slots.iter().take_while(|(index, _)| *index < NODE_SLOTS);
+        let mut ends = Vec::new();
+        for (index, slot) in nodes() {
+            let records =
+                &self.memory.flows[*index][..(slot.flow_count.load(SeqCst) as usize).min(MAX_FLOWS)];
+            ends.extend(
+                records.iter().map(|end| ((end.local.load(SeqCst), end.peer.load(SeqCst)), end, slot)),
+            );
+        }
+        ends.sort_unstable_by_key(|(addresses, ..)| *addresses);
+        let mut last_uncertain = 0;
+        for ((local, peer), end, slot) in &ends {
+            let other_end = ends.binary_search_by_key(&(*peer, *local), |(addresses, ..)| *addresses);
+            // Without another end, the connection is being opened or closed.
+            let other_end = other_end.ok().filter(|_| end.connecting.load(SeqCst) == 0).map(|at| ends[at].1);
+            let bytes =
+                other_end.map(|other| end.sent.load(SeqCst).wrapping_sub(other.received.load(SeqCst)));
+            if bytes == Some(0) {
+                continue;
+            }
+            let (from, to) = (usize::from((local >> 16) as u8), usize::from((peer >> 16) as u8));
+            let delayed = |from: usize, to: usize| self.memory.delayed[from][to].load(SeqCst);
+            if bytes.map_or(delayed(from, to) > 0 || delayed(to, from) > 0, |bytes| bytes < delayed(from, to))
+            {
+                continue;
+            }
+            // A partition in either direction stalls TCP, because it also drops the acknowledgements.
+            let is_cut = |from: usize, to: usize| self.memory.partitioned[from][to].load(SeqCst) != 0;
+            let is_peer_running = other_end.is_some()
+                || nodes().any(|(_, node)| u64::from(node.address.load(SeqCst)) == peer >> 16);
+            if is_peer_running && !is_cut(from, to) && !is_cut(to, from) {
+                return Traffic::InFlight;
+            }
+            last_uncertain = last_uncertain.max(slot.flows_changed.load(SeqCst));
+        }
+        let age = Duration::from_nanos(nanos(since_boot(None)).saturating_sub(last_uncertain));
+        UNCERTAIN_DATA_TIME.checked_sub(age).map_or(Traffic::None, Traffic::Uncertain)
+    }
+}

@@ -1,0 +1,215 @@
+//! A clock that skips idle time, shared by any number of threads and processes.
+//!
+//! The clock is real time plus an offset that only grows. It is therefore never slower than real time, and a
+//! stall of the host is no longer on this clock than in reality.
+//!
+//! Everything that acts on the clock is a [`Participant`], which publishes its next deadline and whether it has
+//! work in progress. A node also publishes the byte counts of its TCP connections. While a [`Waiter`] waits and
+//! there is neither work in progress nor data in flight, the waiter advances the offset to the earliest
+//! deadline. In every other case, including any that this module does not foresee, time passes at its real rate.
+
+mod idle;
+mod participant;
+mod shared_memory;
+#[cfg(test)]
+mod tests;
+mod waiter;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, io};
+
+use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
+
+pub use self::participant::{Flow, Participant};
+use self::shared_memory::{Mapping, Memory};
+pub use self::waiter::Waiter;
+
+/// A clock that skips idle time, so that a test does not have to wait for timeouts.
+///
+/// The clock runs in real time, except during [`sleep`](Self::sleep), [`wait_until`](Self::wait_until) and
+/// blocking calls on its nodes, such as starting a region. Whenever all nodes are idle during such a call, it jumps
+/// to the next timer. All timers therefore expire in the same order as in real time.
+///
+/// Clones refer to the same clock.
+#[derive(Clone)]
+pub struct FastClock(Arc<Shared>);
+
+struct Shared {
+    mapping: Mapping,
+    path: Option<PathBuf>,
+    /// The slots that were taken through this mapping. The kernel does not report an open file's own locks.
+    own_slots: Mutex<BTreeSet<usize>>,
+}
+
+// A panic cannot leave the set of slots half updated.
+impl std::panic::RefUnwindSafe for Shared {}
+
+impl FastClock {
+    /// Creates a clock for nodes in this process.
+    ///
+    /// # Errors
+    /// The process is out of file descriptors or memory.
+    pub fn new() -> io::Result<Self> {
+        Ok(Self::with(Mapping::anonymous()?, None))
+    }
+
+    /// Opens the clock in a file, which other processes can share, as with `uo2cb mount --fast=FILE`. Creates the
+    /// clock if the file does not exist or is empty.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or it contains something else. Such a file is not modified.
+    pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
+        let path = std::path::absolute(path)?;
+        Ok(Self::with(Mapping::open(&path, true)?, Some(path)))
+    }
+
+    /// Like [`open`](Self::open), but fails unless the file already contains a clock.
+    #[doc(hidden)]
+    pub fn open_existing(path: &Path) -> io::Result<Self> {
+        Ok(Self::with(Mapping::open(path, false)?, Some(path.to_owned())))
+    }
+
+    fn with(mapping: Mapping, path: Option<PathBuf>) -> Self {
+        Self(Arc::new(Shared { mapping, path, own_slots: Mutex::default() }))
+    }
+
+    /// The file of a clock that was created by [`open`](Self::open).
+    pub fn path(&self) -> Option<&Path> {
+        self.0.path.as_deref()
+    }
+
+    /// The total time that was skipped, which is how far this clock is ahead of real time.
+    pub fn skipped(&self) -> Duration {
+        Duration::from_nanos(self.memory().skipped.load(SeqCst))
+    }
+
+    /// The current time on this clock. Compare it only with other results of this method.
+    pub fn now(&self) -> Instant {
+        Instant::now() + self.skipped()
+    }
+
+    /// Lets `time` pass on this clock.
+    pub fn sleep(&self, time: Duration) {
+        Waiter::new(Some(self)).sleep(time);
+    }
+
+    /// Lets time pass until `condition` returns true, but at most `timeout` on this clock. Returns false on a
+    /// timeout.
+    ///
+    /// The condition is evaluated whenever the state of a node changes, and at least once per second on this
+    /// clock. No time is skipped while it runs.
+    #[must_use = "the condition is false after a timeout"]
+    pub fn wait_until(&self, timeout: Duration, condition: impl FnMut() -> bool) -> bool {
+        Waiter::new(Some(self)).wait_until(timeout, condition)
+    }
+
+    /// A random number that identifies this clock.
+    #[doc(hidden)]
+    pub fn id(&self) -> u64 {
+        self.memory().id.load(SeqCst)
+    }
+
+    /// Gives a new clock the ID of another clock, so that it can use the disks which that clock has claimed.
+    #[doc(hidden)]
+    pub fn set_id(&self, id: u64) {
+        self.memory().id.store(id, SeqCst);
+    }
+
+    /// Records that a node on this clock writes heartbeats with this generation number.
+    #[doc(hidden)]
+    pub fn add_generation(&self, generation: u64) {
+        let Memory { generations, generation_count, .. } = self.memory();
+        generations[generation_count.fetch_add(1, SeqCst) as usize % generations.len()]
+            .store(generation, SeqCst);
+    }
+
+    /// Whether `generation` was passed to [`add_generation`](Self::add_generation).
+    #[doc(hidden)]
+    pub fn has_generation(&self, generation: u64) -> bool {
+        let Memory { generations, generation_count, .. } = self.memory();
+        let mut used = generations.iter().take(generation_count.load(SeqCst) as usize);
+        used.any(|known| known.load(SeqCst) == generation)
+    }
+
+    /// Converts a result of [`now`](Self::now), or a time after it, to a deadline for a [`Participant`].
+    #[doc(hidden)]
+    pub fn deadline(at: Instant) -> Duration {
+        // With the clocks read in this order, the deadline can be late by a few nanoseconds but never early.
+        let (now, since_boot) = (Instant::now(), since_boot(None));
+        (since_boot + at.saturating_duration_since(now)).saturating_sub(now.saturating_duration_since(at))
+    }
+
+    /// Makes all waiters evaluate their conditions before more time is skipped.
+    #[doc(hidden)]
+    pub fn announce_change(&self) {
+        self.memory().changes.fetch_add(1, SeqCst);
+        self.memory().notify_skipper();
+    }
+
+    /// Registers the process of a supervised node, or with `None` removes it. `index` is the node's number.
+    ///
+    /// No time is skipped while that process is not a participant, that is, before it has joined and from its exit
+    /// until the supervisor has noticed the exit. A paused node is ignored.
+    #[doc(hidden)]
+    pub fn supervise(&self, index: u8, pid: Option<u32>, paused: bool) {
+        let entry = pid.map_or(0, |pid| pid | if paused { shared_memory::PAUSED } else { 0 });
+        if self.memory().supervised[usize::from(index)].swap(entry, SeqCst) != entry {
+            self.announce_change();
+        }
+    }
+
+    /// Declares whether the network drops everything from one host to another, so that the clock does not wait
+    /// for the data between them. A host is identified by the last octet of its IPv4 address.
+    #[doc(hidden)]
+    pub fn set_partitioned(&self, from: u8, to: u8, partitioned: bool) {
+        self.memory().partitioned[usize::from(from)][usize::from(to)].store(partitioned.into(), SeqCst);
+        self.memory().notify_skipper();
+    }
+
+    /// Declares how many bytes of TCP payload from one host to another the network delays until a deadline on this
+    /// clock. `None` means that it delays no frames at all. Call this only while a participant is busy.
+    #[doc(hidden)]
+    pub fn set_delayed(&self, from: u8, to: u8, bytes: Option<u32>) {
+        let entry = bytes.map_or(0, |bytes| bytes.saturating_add(1));
+        self.memory().delayed[usize::from(from)][usize::from(to)].store(entry, SeqCst);
+    }
+
+    fn memory(&self) -> &Memory {
+        self.0.mapping.memory()
+    }
+}
+
+impl fmt::Debug for FastClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FastClock").field("path", &self.path()).field("skipped", &self.skipped()).finish()
+    }
+}
+
+/// The monotonic time on `clock`, or the real one for `None`.
+pub fn now(clock: Option<&FastClock>) -> Instant {
+    clock.map_or_else(Instant::now, FastClock::now)
+}
+
+/// The time since boot, including time in suspend, on `clock`, or the real one for `None`.
+pub fn since_boot(clock: Option<&FastClock>) -> Duration {
+    let now = clock_gettime(ClockId::Boottime);
+    // Neither field is ever negative.
+    let real = Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0));
+    clock.map_or(real, |clock| real + clock.skipped())
+}
+
+/// The time since 1970 on `clock`, or the real one for `None`. An earlier date counts as 1970.
+pub fn unix_now(clock: Option<&FastClock>) -> Duration {
+    let real = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    clock.map_or(real, |clock| real + clock.skipped())
+}
+
+/// Converts a time for the shared memory, in which the largest value means "never".
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(shared_memory::NEVER)
+}

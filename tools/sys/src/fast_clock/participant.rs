@@ -1,0 +1,182 @@
+//! A participant of a fast clock: a node, a switch or a supervisor that has deadlines on that clock.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use super::shared_memory::{self, ACTIVE, FREE, MAX_FLOWS, NEVER, NODE_SLOTS, SLOTS, Slot, WAITER};
+use super::{FastClock, nanos, since_boot};
+use crate::range_lock;
+
+/// The longest time that a timer sleeps without reading the clock. A jump wakes only the timers that are due. The
+/// others would be late if the waiter were then killed.
+const MAX_TIMER_SLEEP: Duration = Duration::from_millis(100);
+
+/// One end of a TCP connection. The byte counts wrap around.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Flow {
+    /// The address of this end.
+    pub local: SocketAddrV4,
+    /// The address of the other end.
+    pub peer: SocketAddrV4,
+    /// The bytes that this end has queued for sending.
+    pub sent: u32,
+    /// The bytes that this end has received and processed.
+    pub received: u32,
+    /// Whether connect(2) is still in progress.
+    pub connecting: bool,
+}
+
+/// A member of a fast clock. It is busy until its first [`publish`](Self::publish), and leaves when dropped.
+#[derive(Debug)]
+pub struct Participant {
+    clock: FastClock,
+    index: usize,
+    stopped: AtomicBool,
+}
+
+impl Participant {
+    /// Joins as a participant without connections.
+    ///
+    /// # Errors
+    /// The clock has no free slot, or its file does not support locks.
+    pub fn join(clock: &FastClock) -> io::Result<Self> {
+        Self::take_slot(clock, false, ACTIVE)
+    }
+
+    /// Joins as a node, which can [publish connections](Self::set_flows).
+    ///
+    /// # Errors
+    /// As for [`join`](Self::join).
+    pub fn join_as_node(clock: &FastClock) -> io::Result<Self> {
+        Self::take_slot(clock, true, ACTIVE)
+    }
+
+    pub(super) fn join_as_waiter(clock: &FastClock) -> io::Result<Self> {
+        Self::take_slot(clock, false, WAITER)
+    }
+
+    fn take_slot(clock: &FastClock, is_node: bool, role: u32) -> io::Result<Self> {
+        let range = if is_node { 0..NODE_SLOTS } else { NODE_SLOTS..SLOTS };
+        let (memory, mut own) = (clock.memory(), clock.0.own_slots.lock());
+        for index in range.clone() {
+            if own.contains(&index) || !range_lock::try_lock(&clock.0.mapping.file, index as u64)? {
+                continue;
+            }
+            own.insert(index);
+            // The slot may still have the state of a process that was killed.
+            let slot = &memory.slots[index];
+            slot.busy.store(1, SeqCst);
+            slot.deadline.store(NEVER, SeqCst);
+            slot.address.store(0, SeqCst);
+            slot.flow_count.store(0, SeqCst);
+            slot.pid.store(std::process::id(), SeqCst);
+            slot.role.store(role, SeqCst);
+            memory.used_slots[usize::from(!is_node)].fetch_max((index - range.start + 1) as u32, SeqCst);
+            memory.activity.fetch_add(1, SeqCst);
+            return Ok(Self { clock: clock.clone(), index, stopped: AtomicBool::new(false) });
+        }
+        let what = if is_node { "nodes" } else { "waiting commands" };
+        Err(io::Error::other(format!("a fast clock supports at most {} {what}", range.len())))
+    }
+
+    /// The clock that this participant has joined.
+    pub fn clock(&self) -> &FastClock {
+        &self.clock
+    }
+
+    pub(super) fn index(&self) -> usize {
+        self.index
+    }
+
+    pub(super) fn slot(&self) -> &Slot {
+        &self.clock.memory().slots[self.index]
+    }
+
+    /// Keeps the clock from skipping until the next [`publish`](Self::publish).
+    pub fn set_busy(&self) {
+        self.slot().busy.store(1, SeqCst);
+    }
+
+    /// Publishes whether this participant has work in progress, and its next deadline as time since boot on the
+    /// clock. A deadline that has passed counts as work in progress. Calls must not overlap.
+    pub fn publish(&self, busy: bool, deadline: Option<Duration>) {
+        let (memory, slot, deadline) = (self.clock.memory(), self.slot(), deadline.map_or(NEVER, nanos));
+        self.set_busy();
+        let previous = slot.deadline.swap(deadline, SeqCst);
+        let was_woken = slot.woken_for.swap(NEVER, SeqCst) != NEVER;
+        if deadline < previous || was_woken {
+            shared_memory::wake(&slot.wakeups);
+        }
+        if !busy {
+            // A waiter inspects the slots one by one, and may already have passed a participant to which this one
+            // has just handed work. The increment makes it discard that inspection.
+            memory.activity.fetch_add(1, SeqCst);
+            slot.busy.store(0, SeqCst);
+            memory.notify_skipper();
+        }
+    }
+
+    /// Publishes the address on which a node listens, and its connections. Call this only while the node is busy.
+    /// Returns false if there are too many connections, in which case the node must stay busy.
+    ///
+    /// # Panics
+    /// This participant did not join as a node.
+    #[must_use]
+    pub fn set_flows(&self, address: Option<Ipv4Addr>, flows: &[Flow]) -> bool {
+        let pack = |end: SocketAddrV4| u64::from(end.ip().to_bits()) << 16 | u64::from(end.port());
+        for (record, flow) in self.clock.memory().flows[self.index].iter().zip(flows) {
+            record.local.store(pack(flow.local), SeqCst);
+            record.peer.store(pack(flow.peer), SeqCst);
+            record.sent.store(flow.sent, SeqCst);
+            record.received.store(flow.received, SeqCst);
+            record.connecting.store(flow.connecting.into(), SeqCst);
+        }
+        let slot = self.slot();
+        slot.address.store(address.map_or(0, Ipv4Addr::to_bits), SeqCst);
+        slot.flow_count.store(flows.len().min(MAX_FLOWS) as u32, SeqCst);
+        slot.flows_changed.store(nanos(since_boot(None)), SeqCst);
+        flows.len() <= MAX_FLOWS
+    }
+
+    /// Calls `on_due` whenever the published deadline has passed, until [`leave`](Self::leave) is called.
+    /// `on_due` must cause another [`publish`](Self::publish), on this thread or on another one.
+    pub fn run_timer(&self, mut on_due: impl FnMut()) {
+        let slot = self.slot();
+        loop {
+            let wakeups = slot.wakeups.load(SeqCst);
+            if self.stopped.load(SeqCst) {
+                return;
+            }
+            let deadline = slot.deadline.load(SeqCst);
+            let remaining = Duration::from_nanos(deadline).saturating_sub(since_boot(Some(&self.clock)));
+            if remaining.is_zero() {
+                slot.woken_for.store(deadline, SeqCst);
+                on_due();
+            }
+            let timeout = if remaining.is_zero() { MAX_TIMER_SLEEP } else { remaining.min(MAX_TIMER_SLEEP) };
+            shared_memory::sleep(&slot.wakeups, wakeups, timeout);
+        }
+    }
+
+    /// Makes the clock ignore this participant from now on, and ends [`run_timer`](Self::run_timer).
+    pub fn leave(&self) {
+        if !self.stopped.swap(true, SeqCst) {
+            self.clock.announce_change();
+            self.slot().role.store(FREE, SeqCst);
+            shared_memory::wake(&self.slot().wakeups);
+            self.clock.memory().notify_skipper();
+        }
+    }
+}
+
+impl Drop for Participant {
+    fn drop(&mut self) {
+        self.leave();
+        let mut own = self.clock.0.own_slots.lock();
+        range_lock::unlock(&self.clock.0.mapping.file, self.index as u64);
+        own.remove(&self.index);
+    }
+}

@@ -1,0 +1,202 @@
+//! The layout of a fast clock's file, and its mapping.
+//!
+//! Every field is atomic, and no value that is read from the file is trusted as an index. There is no lock that a
+//! killed process could leave held. Instead, a participant locks the byte of the file whose offset is its slot's
+//! index, and the kernel releases that lock when the process exits.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::ptr::null_mut;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
+use std::time::Duration;
+
+use rustix::fs::{FlockOperation, MemfdFlags, flock, memfd_create};
+use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
+use rustix::rand::{GetRandomFlags, getrandom};
+use rustix::thread::futex;
+
+/// The first bytes of the file. The number is the version of the layout.
+const MAGIC: [u8; 16] = *b"uo2cb clock 1\n\0\0";
+/// The number of slots for nodes. They come first.
+pub(super) const NODE_SLOTS: usize = 256;
+/// The total number of slots.
+pub(super) const SLOTS: usize = 1024;
+/// The number of connections that a node can publish.
+pub(super) const MAX_FLOWS: usize = 256;
+/// The deadline of a participant that has none.
+pub(super) const NEVER: u64 = u64::MAX;
+/// The flag for a paused node in [`Memory::supervised`]. No PID has this bit.
+pub(super) const PAUSED: u32 = 1 << 31;
+
+/// The values of [`Slot::role`].
+pub(super) const FREE: u32 = 0;
+pub(super) const ACTIVE: u32 = 1;
+pub(super) const WAITER: u32 = 2;
+
+/// The contents of the file. Times are in nanoseconds.
+#[repr(C)]
+pub(super) struct Memory {
+    magic: [AtomicU8; MAGIC.len()],
+    pub(super) id: AtomicU64,
+    pub(super) skipped: AtomicU64,
+    /// Incremented before and after a participant becomes idle. The waiter that skips time sleeps on this futex.
+    pub(super) activity: AtomicU32,
+    /// Incremented when the condition of a waiter may have changed.
+    pub(super) changes: AtomicU32,
+    /// How many of the slots for nodes, and how many of the other slots, have ever been used.
+    pub(super) used_slots: [AtomicU32; 2],
+    /// The PIDs of supervised nodes, or 0.
+    pub(super) supervised: [AtomicU32; 256],
+    pub(super) slots: [Slot; SLOTS],
+    /// A ring of the heartbeat generations that nodes on this clock have used, and the number of entries ever added.
+    pub(super) generations: [AtomicU64; 16 * 1024],
+    pub(super) generation_count: AtomicU32,
+    /// Whether all frames are dropped, by sender and receiver.
+    pub(super) partitioned: [[AtomicU8; 256]; 256],
+    /// One more than the delayed bytes of TCP payload, or 0 if no frame is delayed, by sender and receiver.
+    pub(super) delayed: [[AtomicU32; 256]; 256],
+    /// The connections of the node in each slot.
+    pub(super) flows: [[FlowRecord; MAX_FLOWS]; NODE_SLOTS],
+}
+
+/// The state of one participant.
+#[repr(C, align(64))]
+pub(super) struct Slot {
+    /// The next deadline, as time since boot on the fast clock.
+    pub(super) deadline: AtomicU64,
+    /// The deadline for which the participant was last woken, so that it is woken only once.
+    pub(super) woken_for: AtomicU64,
+    /// The real time since boot at which a connection last changed.
+    pub(super) flows_changed: AtomicU64,
+    pub(super) role: AtomicU32,
+    pub(super) pid: AtomicU32,
+    /// Nonzero while the participant has work in progress.
+    pub(super) busy: AtomicU32,
+    /// The futex on which the participant sleeps.
+    pub(super) wakeups: AtomicU32,
+    /// For a waiter, the value of [`Memory::changes`] before it last evaluated its condition.
+    pub(super) seen_changes: AtomicU32,
+    /// For a node, the IPv4 address on which it listens, or 0.
+    pub(super) address: AtomicU32,
+    /// For a node, the number of its entries in [`Memory::flows`].
+    pub(super) flow_count: AtomicU32,
+}
+
+/// One end of a TCP connection; see [`Flow`](super::Flow).
+#[repr(C)]
+pub(super) struct FlowRecord {
+    /// The address in the upper bits, and the port in the lower 16 bits.
+    pub(super) local: AtomicU64,
+    pub(super) peer: AtomicU64,
+    pub(super) sent: AtomicU32,
+    pub(super) received: AtomicU32,
+    pub(super) connecting: AtomicU32,
+}
+
+impl Memory {
+    /// Makes the waiter that skips time inspect the participants again.
+    pub(super) fn notify_skipper(&self) {
+        wake(&self.activity);
+    }
+}
+
+/// Increments a futex and wakes all threads that sleep on it.
+pub(super) fn wake(word: &AtomicU32) {
+    word.fetch_add(1, SeqCst);
+    // This fails only for an invalid address.
+    let _ = futex::wake(word, futex::Flags::empty(), i32::MAX.unsigned_abs());
+}
+
+/// Sleeps for at most `timeout` of real time, unless the futex no longer has the value `seen`.
+pub(super) fn sleep(word: &AtomicU32, seen: u32, timeout: Duration) {
+    // All callers check their state again, so the reason for returning does not matter.
+    let _ = futex::wait(word, futex::Flags::empty(), seen, timeout.try_into().ok().as_ref());
+}
+
+/// A clock's file, mapped into this process.
+pub(super) struct Mapping {
+    pub(super) file: File,
+    memory: *mut Memory,
+}
+
+// SAFETY: the mapping belongs to this value, and is accessed only through atomics.
+unsafe impl Send for Mapping {}
+// SAFETY: as above.
+unsafe impl Sync for Mapping {}
+
+impl Mapping {
+    pub(super) fn anonymous() -> io::Result<Self> {
+        let file = File::from(memfd_create("uo2cb-clock", MemfdFlags::CLOEXEC)?);
+        initialize(&file)?;
+        Self::map(file)
+    }
+
+    /// Maps the clock at `path`. If `create` is true, a missing or empty file becomes a new clock.
+    pub(super) fn open(path: &Path, create: bool) -> io::Result<Self> {
+        let mut options = File::options();
+        // Opening a FIFO or a terminal must neither block nor have side effects.
+        options.read(true).write(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
+        let file = options.create(create).truncate(false).mode(0o600).open(path)?;
+        let invalid = || {
+            let why = "not a clock file of this uo2cb version; use the name of a new file";
+            io::Error::new(io::ErrorKind::InvalidData, why)
+        };
+        if !file.metadata()?.is_file() {
+            return Err(invalid());
+        }
+        // Several nodes may create the clock at the same time. A foreign file is rejected without this lock,
+        // because its owner may hold the lock indefinitely.
+        let has_magic = || {
+            let mut magic = [0; MAGIC.len()];
+            file.read_exact_at(&mut magic, 0).is_ok() && magic == MAGIC
+        };
+        if file.metadata()?.len() > 0 && !has_magic() {
+            return Err(invalid());
+        }
+        flock(&file, FlockOperation::LockExclusive)?;
+        if create && file.metadata()?.len() == 0 {
+            initialize(&file).inspect_err(|_| drop(file.set_len(0)))?;
+        }
+        flock(&file, FlockOperation::Unlock)?;
+        if !has_magic() || file.metadata()?.len() != size_of::<Memory>() as u64 {
+            return Err(invalid());
+        }
+        Self::map(file)
+    }
+
+    fn map(file: File) -> io::Result<Self> {
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses the address, so no existing mapping is replaced.
+        let memory = unsafe { mmap(null_mut(), size_of::<Memory>(), access, MapFlags::SHARED, &file, 0) }?;
+        Ok(Self { file, memory: memory.cast() })
+    }
+
+    pub(super) fn memory(&self) -> &Memory {
+        // SAFETY: the mapping is page-aligned, has the size of `Memory`, and lives as long as `self`. `Memory`
+        // consists of atomic integers, for which any content and concurrent writes are valid.
+        unsafe { &*self.memory }
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: `map` created this mapping, and no reference to it outlives `self`.
+        let _ = unsafe { munmap(self.memory.cast(), size_of::<Memory>()) };
+    }
+}
+
+/// Turns an empty file into a clock with a random ID.
+fn initialize(file: &File) -> io::Result<()> {
+    let mut id = [0; 8];
+    getrandom(&mut id, GetRandomFlags::empty())?;
+    file.write_all_at(&[&MAGIC[..], &id].concat(), 0)?;
+    // Allocate the blocks now, because on a full file system a write to a hole in the mapping raises SIGBUS.
+    let length = size_of::<Memory>() as u64;
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length) {
+        Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(length),
+        result => Ok(result?),
+    }
+}

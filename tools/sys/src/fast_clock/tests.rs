@@ -1,0 +1,159 @@
+//! Tests of the fast clock. A test that expects time to be skipped waits for hours, so it cannot pass in real time.
+
+use std::sync::mpsc::channel;
+use std::thread;
+
+use super::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// How long a test lets a waiter try to skip when it must not.
+const ATTEMPT: Duration = Duration::from_millis(30);
+
+fn skips(clock: &FastClock) -> bool {
+    let before = clock.skipped();
+    clock.sleep(ATTEMPT);
+    clock.skipped() > before
+}
+
+/// Asserts that the clock skips. A single attempt could pass in real time on a busy host.
+fn assert_skips(clock: &FastClock) {
+    uo2cb_test_support::poll::until("the clock skips", || skips(clock));
+}
+
+fn idle_node(clock: &FastClock, host: u8, flows: &[Flow]) -> Participant {
+    let node = Participant::join_as_node(clock).unwrap();
+    assert!(node.set_flows(Some([10, 0, 0, host].into()), flows));
+    node.publish(false, None);
+    node
+}
+
+fn flow(from: u8, to: u8, sent: u32, received: u32) -> Flow {
+    let end = |host| std::net::SocketAddrV4::new([10, 0, 0, host].into(), 7777);
+    Flow { local: end(from), peer: end(to), sent, received, connecting: false }
+}
+
+#[test]
+fn timers_of_several_participants_expire_in_order_and_on_time() {
+    let clock = FastClock::new().unwrap();
+    let (start, (fired, order)) = (since_boot(Some(&clock)), channel());
+    let timers = [3, 5].map(|period| (period, Participant::join(&clock).unwrap()));
+    thread::scope(|scope| {
+        for (period, timer) in &timers {
+            let (mut hours, fired, clock) = (*period, fired.clone(), &clock);
+            timer.publish(false, Some(start + HOUR * hours));
+            scope.spawn(move || {
+                timer.run_timer(|| {
+                    let elapsed = since_boot(Some(clock)) - start;
+                    fired.send((hours, elapsed.as_secs() / 3600)).unwrap();
+                    hours += period;
+                    timer.publish(false, Some(start + HOUR * hours));
+                });
+            });
+        }
+        clock.sleep(HOUR * 11);
+        timers.iter().for_each(|(_, timer)| timer.leave());
+    });
+    assert_eq!(Vec::from_iter(order.try_iter()), [(3, 3), (5, 5), (6, 6), (9, 9), (10, 10)]);
+}
+
+#[test]
+fn work_in_progress_and_overdue_deadlines_prevent_skipping() {
+    let clock = FastClock::new().unwrap();
+    let participant = Participant::join(&clock).unwrap();
+    assert!(!skips(&clock), "a new participant is busy");
+    participant.publish(false, Some(since_boot(Some(&clock))));
+    assert!(!skips(&clock), "the deadline has not been handled");
+    participant.publish(false, None);
+    assert_skips(&clock);
+    let waiter = Waiter::new(Some(&clock));
+    assert!(!skips(&clock), "another waiter is evaluating its condition");
+    drop(waiter);
+    participant.set_busy();
+    participant.leave();
+    assert_skips(&clock);
+}
+
+#[test]
+fn data_in_flight_prevents_skipping_unless_the_network_holds_it_back() {
+    let clock = FastClock::new().unwrap();
+    let _one = idle_node(&clock, 1, &[flow(1, 2, 24, 0)]);
+    let two = idle_node(&clock, 2, &[flow(2, 1, 0, 0)]);
+    assert!(!skips(&clock));
+    for (from, to) in [(1, 2), (2, 1)] {
+        clock.set_partitioned(from, to, true);
+        assert_skips(&clock);
+        clock.set_partitioned(from, to, false);
+        assert!(!skips(&clock), "TCP has not caught up");
+    }
+    clock.set_delayed(1, 2, Some(23));
+    assert!(!skips(&clock), "one byte is not in the switch");
+    clock.set_delayed(1, 2, Some(24));
+    assert_skips(&clock);
+    clock.set_delayed(1, 2, None);
+    assert!(two.set_flows(Some([10, 0, 0, 2].into()), &[]));
+    assert!(!skips(&clock), "node 1 has not seen the close");
+    assert!(two.set_flows(Some([10, 0, 0, 2].into()), &[flow(2, 1, 0, 24)]));
+    assert_skips(&clock);
+    drop(two);
+    assert_skips(&clock);
+}
+
+#[test]
+fn a_supervised_node_prevents_skipping_while_it_is_missing_but_not_while_it_is_paused() {
+    let clock = FastClock::new().unwrap();
+    clock.supervise(1, Some(std::process::id()), false);
+    assert!(!skips(&clock), "the node is starting");
+    let node = idle_node(&clock, 1, &[]);
+    assert_skips(&clock);
+    node.set_busy();
+    clock.supervise(1, Some(std::process::id()), true);
+    assert_skips(&clock);
+    clock.supervise(1, Some(std::process::id()), false);
+    drop(node);
+    assert!(!skips(&clock), "the supervisor has not noticed the exit");
+    clock.supervise(1, None, false);
+    assert_skips(&clock);
+}
+
+#[test]
+fn concurrent_waiters_stop_at_the_earliest_end() {
+    let clock = FastClock::new().unwrap();
+    let (start, waiters) = (clock.now(), [3, 1, 2].map(|hours| (hours, Waiter::new(Some(&clock)))));
+    thread::scope(|scope| {
+        for (hours, mut waiter) in waiters {
+            scope.spawn(move || {
+                waiter.sleep(HOUR * hours);
+                assert_eq!((waiter.now() - start).as_secs() / 3600, hours.into());
+            });
+        }
+    });
+}
+
+#[test]
+fn a_file_is_shared_and_the_slot_of_a_killed_process_is_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("clock");
+    assert!(FastClock::open_existing(&path).is_err());
+    let (one, other) = (FastClock::open(&path).unwrap(), FastClock::open(&path).unwrap());
+    one.sleep(HOUR);
+    assert_eq!((other.id(), other.skipped()), (one.id(), one.skipped()));
+    let participant = Participant::join(&other).unwrap();
+    assert!(!skips(&one));
+    // When a process is killed, the kernel releases its lock, and its slot stays as it is.
+    crate::range_lock::unlock(&other.0.mapping.file, participant.index() as u64);
+    std::mem::forget(participant);
+    assert_skips(&one);
+}
+
+#[test]
+fn other_files_are_rejected_and_left_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    for content in [&b"notes"[..], &[0; 4096], b"uo2cb clock 1\n\0\0truncated"] {
+        std::fs::write(&path, content).unwrap();
+        assert!(FastClock::open(&path).unwrap_err().to_string().starts_with("not a clock file"));
+        assert_eq!(std::fs::read(&path).unwrap(), content);
+    }
+    FastClock::open("/dev/null").unwrap_err();
+    FastClock::open(dir.path()).unwrap_err();
+}

@@ -1,0 +1,156 @@
+//! Waiting on a fast clock, which is the only thing that makes it skip time.
+//!
+//! Time is skipped only while all waiters are idle and have seen the latest change, and only up to the earliest end
+//! of their waits. The waiter with the lowest slot does the skipping. The others sleep until it wakes them.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::idle::{Participants, Traffic};
+use super::shared_memory::{self, NEVER, Slot, WAITER};
+use super::{FastClock, Participant, nanos, since_boot};
+
+/// The longest time on a fast clock between two evaluations of a condition. Not every change is announced.
+const MAX_FAST_PAUSE: Duration = Duration::from_secs(1);
+/// The longest real time between two inspections of the participants. A killed process wakes no waiter.
+const MAX_SLEEP: Duration = Duration::from_millis(10);
+/// How often [`Waiter::wait_until`] evaluates its condition in real time.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Waits on a fast clock, or in real time if it has none. Between its waits, it keeps the clock from skipping.
+#[derive(Debug)]
+pub struct Waiter {
+    clock: Option<FastClock>,
+    /// `None` on the real clock. A waiter that cannot join a fast clock also waits in real time.
+    participant: Option<Participant>,
+    started: Instant,
+}
+
+impl Waiter {
+    /// Creates a waiter. Evaluate the condition only after this call, so that no change is missed.
+    pub fn new(clock: Option<&FastClock>) -> Self {
+        let participant = clock.and_then(|clock| Participant::join_as_waiter(clock).ok());
+        let waiter = Self { clock: clock.cloned(), participant, started: super::now(clock) };
+        waiter.mark_changes_as_seen();
+        waiter
+    }
+
+    /// Moves a waiter from real time to a fast clock. The time that it has already waited still counts.
+    pub fn switch_to(&mut self, clock: &FastClock) {
+        let waited = self.now() - self.started;
+        *self = Self::new(Some(clock));
+        self.started -= waited;
+    }
+
+    /// When this waiter was created, on its clock.
+    pub fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// The fast clock, if there is one.
+    pub fn clock(&self) -> Option<&FastClock> {
+        self.clock.as_ref()
+    }
+
+    /// The current time on this waiter's clock.
+    pub fn now(&self) -> Instant {
+        super::now(self.clock())
+    }
+
+    /// Waits between two evaluations of a condition, at most until `deadline`. In real time, it sleeps for
+    /// `poll_interval`. On a fast clock, it skips time until something has changed.
+    pub fn pause(&mut self, poll_interval: Duration, deadline: Instant) {
+        let now = self.now();
+        match &self.participant {
+            Some(participant) => skip(participant, deadline.min(now + MAX_FAST_PAUSE)),
+            None => thread::sleep(poll_interval.min(deadline.saturating_duration_since(now))),
+        }
+        self.mark_changes_as_seen();
+    }
+
+    /// Lets `time` pass.
+    pub fn sleep(&mut self, time: Duration) {
+        if self.clock.is_none() {
+            return thread::sleep(time);
+        }
+        self.wait_until(time, || false);
+    }
+
+    /// Waits until `condition` returns true. Returns false if `timeout` expires first.
+    pub fn wait_until(&mut self, timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
+        /// The limit of a timeout, which keeps the deadline from overflowing.
+        const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+        let deadline = self.now() + timeout.min(CENTURY);
+        while !condition() {
+            if self.now() >= deadline {
+                return false;
+            }
+            self.pause(POLL_INTERVAL, deadline);
+        }
+        true
+    }
+
+    fn mark_changes_as_seen(&self) {
+        if let Some(participant) = &self.participant {
+            participant.slot().seen_changes.store(participant.clock().memory().changes.load(SeqCst), SeqCst);
+        }
+    }
+}
+
+impl Drop for Waiter {
+    /// Wakes all participants. The timers must compute their timeouts again after the jumps, and another waiter may
+    /// have to take over the skipping.
+    fn drop(&mut self) {
+        if let Some(participant) = self.participant.take() {
+            let clock = participant.clock().clone();
+            drop(participant);
+            Participants::of(&clock).slots.iter().for_each(|(_, slot)| shared_memory::wake(&slot.wakeups));
+        }
+    }
+}
+
+/// Skips time until `until`, or until a change is announced.
+fn skip(waiter: &Participant, until: Instant) {
+    let (clock, own, end) = (waiter.clock(), waiter.slot(), FastClock::deadline(until));
+    let memory = clock.memory();
+    waiter.publish(false, Some(end));
+    loop {
+        let (activity, wakeups) = (memory.activity.load(SeqCst), own.wakeups.load(SeqCst));
+        let (changes, now) = (memory.changes.load(SeqCst), since_boot(Some(clock)));
+        if now >= end || changes != own.seen_changes.load(SeqCst) {
+            return waiter.set_busy();
+        }
+        let all = Participants::of(clock);
+        let is_waiter = |slot: &Slot| slot.role.load(SeqCst) == WAITER;
+        if all.slots.iter().any(|(index, slot)| *index < waiter.index() && is_waiter(slot)) {
+            shared_memory::sleep(&own.wakeups, wakeups, MAX_SLEEP.min(end - now));
+            continue;
+        }
+        let (mut is_idle, mut next) = (!all.is_node_missing, NEVER);
+        for (_, slot) in &all.slots {
+            // Read `busy` first, because a participant sets its deadline before it becomes idle.
+            let (is_busy, deadline) = (slot.busy.load(SeqCst) != 0, slot.deadline.load(SeqCst));
+            let is_due =
+                deadline <= nanos(now) || is_waiter(slot) && slot.seen_changes.load(SeqCst) != changes;
+            if !is_due {
+                next = next.min(deadline);
+            } else if slot.woken_for.swap(deadline, SeqCst) != deadline {
+                shared_memory::wake(&slot.wakeups);
+            }
+            is_idle &= !is_busy && !is_due;
+        }
+        let next = Duration::from_nanos(next).min(end);
+        let timeout = match is_idle.then(|| all.traffic()) {
+            Some(Traffic::None) => {
+                if memory.activity.load(SeqCst) == activity {
+                    memory.skipped.fetch_max(nanos(next.saturating_sub(since_boot(None))), SeqCst);
+                }
+                continue;
+            }
+            Some(Traffic::Uncertain(time)) => time,
+            Some(Traffic::InFlight) | None => MAX_SLEEP,
+        };
+        shared_memory::sleep(&memory.activity, activity, timeout.min(next.saturating_sub(now)));
+    }
+}
