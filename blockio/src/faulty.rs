@@ -1,8 +1,9 @@
 //! A wrapper that injects scripted faults into a device.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
@@ -18,11 +19,45 @@ use schedule::FaultSchedule;
 use script::Fault;
 pub use script::{Script, ScriptError, duration};
 
+/// The time source of a [`Faulty`] device. A clock that skips idle time also needs to know whether a request is
+/// making progress or is blocked by a fault. That information assumes one request at a time.
+pub trait FaultClock: fmt::Debug + Send + Sync {
+    /// The current time. It may jump forward if [`Faulty::clock_jumped`] is then called.
+    fn now(&self) -> Instant;
+
+    /// Called when a request begins.
+    fn request_started(&self) {}
+
+    /// Called when a fault blocks or releases the current request.
+    fn set_blocked(&self, _: Blocked) {}
+}
+
+/// Whether a fault blocks a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Blocked {
+    /// The request proceeds.
+    No,
+    /// The request is delayed until this time.
+    Until(Instant),
+    /// The request hangs until the script changes.
+    Indefinitely,
+}
+
+#[derive(Debug)]
+struct RealTime;
+
+impl FaultClock for RealTime {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+}
+
 /// Injects the faults of a [`Script`] into any device. The script's clock starts when the wrapper is created.
 /// The wrapper exposes no file descriptor, so no request can bypass it.
 #[derive(Debug)]
 pub struct Faulty {
     inner: Arc<dyn Device>,
+    clock: Box<dyn FaultClock>,
     active: Mutex<ActiveScript>,
     /// Wakes the requests that hang or are delayed.
     release: Condvar,
@@ -39,19 +74,28 @@ struct ActiveScript {
     generation: u64,
     /// The number of requests that are currently hung or delayed.
     blocked: usize,
+    /// Whether [`Faulty::disconnect`] was called.
+    disconnected: bool,
 }
 
 impl Faulty {
     /// Adds the faults of `script` to `device`.
     pub fn new(device: Arc<dyn Device>, script: Script) -> Self {
+        Self::with_clock(device, script, Box::new(RealTime))
+    }
+
+    /// Like [`new`](Self::new), but the times in scripts count on `clock`.
+    pub fn with_clock(device: Arc<dyn Device>, script: Script, clock: Box<dyn FaultClock>) -> Self {
         let active = ActiveScript {
             schedule: FaultSchedule::new(script),
-            start: Instant::now(),
+            start: clock.now(),
             generation: 0,
             blocked: 0,
+            disconnected: false,
         };
         Self {
             inner: device,
+            clock,
             active: Mutex::new(active),
             release: Condvar::new(),
             last_read: Mutex::default(),
@@ -61,8 +105,23 @@ impl Faulty {
     /// Replaces the script and restarts its clock. Hung and delayed requests are released.
     pub fn change(&self, script: Script) {
         let mut active = self.active.lock();
-        (active.schedule, active.start) = (FaultSchedule::new(script), Instant::now());
+        (active.schedule, active.start) = (FaultSchedule::new(script), self.clock.now());
         active.generation += 1;
+        self.clock.set_blocked(Blocked::No);
+        self.release.notify_all();
+    }
+
+    /// Fails all hung, delayed and future requests with EIO, so that none of them reaches the device.
+    pub fn disconnect(&self) {
+        let mut active = self.active.lock();
+        active.disconnected = true;
+        active.generation += 1;
+        self.release.notify_all();
+    }
+
+    /// Makes delayed requests read the clock again.
+    pub fn clock_jumped(&self) {
+        let _active = self.active.lock();
         self.release.notify_all();
     }
 
@@ -70,18 +129,25 @@ impl Faulty {
     /// real I/O, or `None` if the request should run normally.
     fn inject(&self, op: Op) -> Option<Fault> {
         let mut active = self.active.lock();
-        let (elapsed, generation) = (active.start.elapsed(), active.generation);
+        self.clock.request_started();
+        let (now, generation) = (self.clock.now(), active.generation);
+        let elapsed = now.saturating_duration_since(active.start);
         let faults = active.schedule.next(op, elapsed);
-        let deadline = Instant::now().checked_add(faults.delay).filter(|_| !faults.hang);
-        active.blocked += 1;
-        while active.generation == generation && deadline.is_none_or(|deadline| Instant::now() < deadline) {
-            match deadline {
-                Some(deadline) => drop(self.release.wait_until(&mut active, deadline)),
-                None => self.release.wait(&mut active),
+        if (faults.hang || !faults.delay.is_zero()) && !active.disconnected {
+            let deadline = now.checked_add(faults.delay).filter(|_| !faults.hang);
+            active.blocked += 1;
+            self.clock.set_blocked(deadline.map_or(Blocked::Indefinitely, Blocked::Until));
+            while active.generation == generation {
+                match deadline.map(|deadline| deadline.saturating_duration_since(self.clock.now())) {
+                    Some(Duration::ZERO) => break,
+                    Some(remaining) => drop(self.release.wait_for(&mut active, remaining)),
+                    None => self.release.wait(&mut active),
+                }
             }
+            self.clock.set_blocked(Blocked::No);
+            active.blocked -= 1;
         }
-        active.blocked -= 1;
-        faults.replacement
+        if active.disconnected { Some(Fault::Eio) } else { faults.replacement }
     }
 
     /// Simulates a torn write by storing only the first `count` bytes of `from`.

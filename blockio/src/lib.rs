@@ -51,7 +51,7 @@ mod waker;
 pub use backend::{Best, best};
 pub use device::{DescriptorError, Device, Info, Kind, OpenError, read_any};
 pub use direct_file::DirectFile;
-pub use faulty::{Faulty, Script, ScriptError, duration};
+pub use faulty::{Blocked, FaultClock, Faulty, Script, ScriptError, duration};
 pub use foreign_fd::Holder;
 pub use io_priority::IoPriority;
 pub use memory_disk::MemDisk;
