@@ -49,6 +49,16 @@ pub fn ipv4(frame: &[u8]) -> Option<(&[u8], usize)> {
     is_valid.then_some((packet, header))
 }
 
+/// The length of the TCP payload in a frame, or 0 if the frame is not a TCP segment.
+pub(super) fn tcp_payload_len(frame: &[u8]) -> usize {
+    let length = |(packet, header): (&[u8], usize)| {
+        let total = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
+        let tcp_header = usize::from(packet.get(header + 12)? >> 4) * 4;
+        total.checked_sub(header + tcp_header).filter(|_| i32::from(packet[9]) == libc::IPPROTO_TCP)
+    };
+    ipv4(frame).and_then(length).unwrap_or(0)
+}
+
 /// Reads the IPv4 address at offset `at` of a packet.
 #[doc(hidden)]
 pub fn ip(packet: &[u8], at: usize) -> Ipv4Addr {

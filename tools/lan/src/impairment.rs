@@ -29,6 +29,10 @@ impl Wire {
         self.cut || random.below(MILLION.into()) < self.loss.into()
     }
 
+    pub(super) fn drops_everything(&self) -> bool {
+        self.cut || self.loss >= MILLION
+    }
+
     /// Returns whether frames are delayed.
     pub fn is_late(&self) -> bool {
         self.delay > Duration::ZERO || self.jitter > Duration::ZERO

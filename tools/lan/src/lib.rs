@@ -14,6 +14,7 @@
 
 mod address_table;
 mod af_packet;
+mod fast_clock;
 pub mod frame;
 mod gateway;
 mod impairment;
@@ -35,9 +36,11 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_blockio::Waker;
+use uo2cb_sys::fast_clock::{FastClock, now};
 use uo2cb_sys::sched::urgent_thread;
 
 use address_table::AddressTable;
+use fast_clock::SwitchClock;
 pub use gateway::{Gateway, PORT as GATEWAY};
 pub use impairment::Wire;
 pub use port::Link;
@@ -90,6 +93,7 @@ struct Shared {
     wires: Mutex<BTreeMap<(u8, u8), Wire>>,
     waker: Waker,
     stop: AtomicBool,
+    clock: Option<SwitchClock>,
 }
 
 impl Switch {
@@ -98,10 +102,24 @@ impl Switch {
     /// # Errors
     /// Fails if the process is out of threads or file descriptors.
     pub fn start(inspector: Option<Box<dyn Inspector>>) -> io::Result<Self> {
+        Self::start_with_clock(inspector, None)
+    }
+
+    /// Like [`start`](Self::start), for nodes that may run on a fast clock. Delays then count on that clock, and the
+    /// clock does not wait for data that a partition blocks.
+    ///
+    /// # Errors
+    /// Fails if the process is out of threads or file descriptors, or cannot join the clock.
+    pub fn start_with_clock(
+        inspector: Option<Box<dyn Inspector>>,
+        clock: Option<&FastClock>,
+    ) -> io::Result<Self> {
+        let waker = Waker::new()?;
         let shared = Arc::new(Shared {
             ports: Mutex::default(),
             wires: Mutex::default(),
-            waker: Waker::new()?,
+            clock: clock.map(|clock| SwitchClock::join(clock, waker.clone())).transpose()?,
+            waker,
             stop: AtomicBool::new(false),
         });
         let running = Arc::clone(&shared);
@@ -154,15 +172,20 @@ impl Switch {
     }
 
     fn update_wires(&self, pairs: impl IntoIterator<Item = (u8, u8)>, update: impl Fn(&mut Wire)) {
+        self.change_wires(|wires| pairs.into_iter().for_each(|pair| update(wires.entry(pair).or_default())));
+    }
+
+    fn change_wires(&self, change: impl FnOnce(&mut BTreeMap<(u8, u8), Wire>)) {
         let mut wires = self.shared.wires.lock();
-        pairs.into_iter().for_each(|pair| update(wires.entry(pair).or_default()));
+        let old = wires.clone();
+        change(&mut wires);
         wires.retain(|_, wire| *wire != Wire::default());
+        self.shared.clock.iter().for_each(|clock| clock.publish_partitions(&old, &wires));
     }
 
     /// Replaces all impairments with `wires`. Pairs that are not listed become unimpaired.
-    pub fn rewire(&self, mut wires: BTreeMap<(u8, u8), Wire>) {
-        wires.retain(|_, wire| *wire != Wire::default());
-        *self.shared.wires.lock() = wires;
+    pub fn rewire(&self, wires: BTreeMap<(u8, u8), Wire>) {
+        self.change_wires(|old| *old = wires);
     }
 
     /// Returns the impairments of all ordered pairs of nodes that have one.
@@ -202,6 +225,10 @@ struct Traffic {
 }
 
 impl Shared {
+    fn now(&self) -> Instant {
+        now(self.clock.as_ref().map(SwitchClock::clock))
+    }
+
     fn run(&self, inspector: Option<Box<dyn Inspector>>) {
         let mut frame = vec![0; frame::MAX];
         // The seed is fixed, so that a test that sends the same frames sees the same losses.
@@ -211,12 +238,13 @@ impl Shared {
             let ports = self.ports.lock().clone();
             let mut fds = vec![PollFd::new(&self.waker, PollFlags::IN)];
             fds.extend(ports.iter().map(|port| PollFd::from_borrowed_fd(port.fd(), PollFlags::IN)));
-            traffic.delayed.deliver(Instant::now(), |from, to| {
+            traffic.delayed.deliver(self.now(), |from, to| {
                 let plugged = |port| ports.iter().any(|known| Arc::ptr_eq(known, port));
                 plugged(from) && plugged(to) && !self.wire(from, to).cut
             });
+            self.clock.iter().for_each(|clock| clock.publish_delays(&mut traffic.delayed));
             let retry = ports.iter().any(|port| !port.flush()).then_some(RETRY_INTERVAL);
-            let until_due = traffic.delayed.next().map(|due| due.saturating_duration_since(Instant::now()));
+            let until_due = traffic.delayed.next().map(|due| due.saturating_duration_since(self.now()));
             let timeout = retry.into_iter().chain(until_due).min();
             // EINTR is harmless, because the reads below do not block.
             let _ = poll(&mut fds, timeout.and_then(|timeout| Timespec::try_from(timeout).ok()).as_ref());
@@ -267,7 +295,7 @@ impl Shared {
             match verdict {
                 Verdict::Deliver if wire.is_late() => {
                     // The frame is dropped if its due time overflows `Instant`.
-                    let due = Instant::now().checked_add(wire.sample_delay(random));
+                    let due = self.now().checked_add(wire.sample_delay(random));
                     due.into_iter().for_each(|due| late.add(due, from, to, frame));
                 }
                 Verdict::Deliver => to.send(frame),

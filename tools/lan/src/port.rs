@@ -1,6 +1,6 @@
 //! The ports of the switch, and the queue of delayed frames.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::af_packet;
+use super::{af_packet, frame};
 
 /// The maximum number of frames that are queued for a port whose peer is not reading. Further frames are
 /// dropped, as in a hardware switch.
@@ -117,6 +117,10 @@ type Frame = (Arc<Port>, Arc<Port>, Vec<u8>);
 pub(super) struct DelayedFrames {
     frames: BTreeMap<(Instant, u64), Frame>,
     count: u64,
+    /// The number of frames and their bytes of TCP payload, by source and destination port.
+    totals: BTreeMap<(u8, u8), (usize, usize)>,
+    /// The entries of `totals` that have changed since [`take_changes`](Self::take_changes).
+    changed: BTreeSet<(u8, u8)>,
 }
 
 impl DelayedFrames {
@@ -124,13 +128,30 @@ impl DelayedFrames {
         if self.frames.len() < MAX_DELAYED_FRAMES {
             self.count += 1;
             self.frames.insert((due, self.count), (Arc::clone(from), Arc::clone(to), bytes.to_vec()));
+            let (frames, payload) = self.total_mut(from, to);
+            (*frames, *payload) = (*frames + 1, *payload + frame::tcp_payload_len(bytes));
         }
+    }
+
+    fn total_mut(&mut self, from: &Port, to: &Port) -> &mut (usize, usize) {
+        self.changed.insert((from.node, to.node));
+        self.totals.entry((from.node, to.node)).or_default()
+    }
+
+    /// Returns each pair of ports whose delayed frames have changed since the last call, with the delayed bytes of
+    /// TCP payload. The value is `None` if no frame is delayed.
+    pub(super) fn take_changes(&mut self) -> Vec<((u8, u8), Option<u32>)> {
+        let payload =
+            |pair| self.totals.get(&pair).filter(|(frames, _)| *frames > 0).map(|(_, bytes)| *bytes as u32);
+        std::mem::take(&mut self.changed).into_iter().map(|pair| (pair, payload(pair))).collect()
     }
 
     /// Delivers the frames that are due, but not between ports that are no longer connected.
     pub(super) fn deliver(&mut self, now: Instant, connected: impl Fn(&Arc<Port>, &Arc<Port>) -> bool) {
         while let Some(next) = self.frames.first_entry().filter(|next| next.key().0 <= now) {
             let (from, to, bytes) = next.remove();
+            let (frames, payload) = self.total_mut(&from, &to);
+            (*frames, *payload) = (*frames - 1, *payload - frame::tcp_payload_len(&bytes));
             if connected(&from, &to) {
                 to.send(&bytes);
             }

@@ -1,0 +1,54 @@
+//! The switch's part in a fast clock. The clock must know which data cannot arrive yet, and when the next delayed
+//! frame is due.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use uo2cb_blockio::Waker;
+use uo2cb_sys::fast_clock::{FastClock, Participant};
+
+use super::Wire;
+use super::port::DelayedFrames;
+
+pub(super) struct SwitchClock(Arc<Participant>);
+
+impl SwitchClock {
+    /// Joins the clock, and starts a thread that wakes the switch when a delayed frame is due.
+    pub(super) fn join(clock: &FastClock, switch: Waker) -> io::Result<Self> {
+        let participant = Arc::new(Participant::join(clock)?);
+        participant.publish(false, None);
+        let timer = Arc::clone(&participant);
+        std::thread::Builder::new()
+            .name("switch-timer".into())
+            .spawn(move || timer.run_timer(|| switch.wake()))?;
+        Ok(Self(participant))
+    }
+
+    pub(super) fn clock(&self) -> &FastClock {
+        self.0.clock()
+    }
+
+    /// Publishes the partitions that differ between two tables of impairments.
+    pub(super) fn publish_partitions(&self, old: &BTreeMap<(u8, u8), Wire>, new: &BTreeMap<(u8, u8), Wire>) {
+        for pair in old.keys().chain(new.keys()) {
+            self.clock().set_partitioned(pair.0, pair.1, new.get(pair).is_some_and(Wire::drops_everything));
+        }
+    }
+
+    /// Publishes the delayed frames, if they have changed.
+    pub(super) fn publish_delays(&self, delayed: &mut DelayedFrames) {
+        let changes = delayed.take_changes();
+        if !changes.is_empty() {
+            self.0.set_busy();
+            changes.into_iter().for_each(|((from, to), bytes)| self.clock().set_delayed(from, to, bytes));
+            self.0.publish(false, delayed.next().map(FastClock::deadline));
+        }
+    }
+}
+
+impl Drop for SwitchClock {
+    fn drop(&mut self) {
+        self.0.leave();
+    }
+}
