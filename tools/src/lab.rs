@@ -8,19 +8,21 @@
 //! for node in 1..=3 {
 //!     lab.command(node, "./my-stack").spawn()?;
 //! }
-//! lab.call("wait agreed R")?;
-//! lab.call("cut 3")?;
-//! lab.call("wait down n3")?; // n3 has been fenced, and the other nodes know it.
+//! lab.wait_agreed("R")?;
+//! lab.partition(3)?;
+//! lab.wait_down(3)?; // n3 has been fenced, and the other nodes know it.
 //! lab.judge()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A lab is controlled with the arguments of the `uo2cb lab` command, which are stable and documented in
-//! docs/labs.md. Commands that were tried in a shell can therefore be copied into a test.
+//! The common commands have typed methods. [`Lab::call`] takes any other arguments of the `uo2cb lab` command,
+//! which are stable and documented in docs/labs.md. With the disk heartbeat, the option `--fast` makes all waits
+//! skip idle time.
 
 use std::ffi::OsStr;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 use std::{fmt, io};
 
 use tempfile::TempDir;
@@ -28,7 +30,7 @@ use tempfile::TempDir;
 pub use uo2cb_protocol::violation_names::violation_name;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
-use crate::protocol;
+use crate::{Faults, protocol};
 
 /// Configures the directory of a lab and the program that starts it.
 #[derive(Clone, Debug)]
@@ -61,7 +63,13 @@ impl Builder {
     pub fn up(self, options: &str) -> Result<Lab, Error> {
         let temporary = if self.dir.is_none() { Some(TempDir::with_prefix("lab-")?) } else { None };
         let dir = self.dir.or_else(|| Some(temporary.as_ref()?.path().join("lab"))).unwrap_or_default();
-        let mut lab = Lab { program: self.program, dir: path::absolute(dir)?, temporary, started: false };
+        let mut lab = Lab {
+            program: self.program,
+            dir: path::absolute(dir)?,
+            temporary,
+            started: false,
+            timeout: None,
+        };
         lab.call(&format!("up --die-with-parent {options}"))?;
         lab.started = true;
         Ok(lab)
@@ -69,6 +77,9 @@ impl Builder {
 }
 
 /// A running lab. Dropping it stops the lab and all processes that were started on its nodes.
+///
+/// Nodes are given by their numbers, starting at 1. A method fails if its `uo2cb lab` command fails. The `wait_`
+/// methods use the command's default timeout, unless [`set_timeout`](Self::set_timeout) was called.
 #[derive(Debug)]
 pub struct Lab {
     program: PathBuf,
@@ -77,6 +88,7 @@ pub struct Lab {
     temporary: Option<TempDir>,
     /// Whether `lab up` succeeded. If not, the directory may belong to another lab.
     started: bool,
+    timeout: Option<Duration>,
 }
 
 impl Lab {
@@ -96,14 +108,124 @@ impl Lab {
     /// # Errors
     /// The command failed. If a `wait` timed out, the message describes the actual state.
     pub fn call(&self, words: &str) -> Result<String, Error> {
-        let output = self.lab_command().args(words.split_whitespace()).output();
+        self.run(&Vec::from_iter(words.split_whitespace()))
+    }
+
+    fn run(&self, args: &[&str]) -> Result<String, Error> {
+        let output = self.lab_command().args(args).output();
         let output = output
             .map_err(|error| Error(format!("{}: {}", escape_path(&self.program), strip_errno(&error))))?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            return Err(Error(format!("lab {words}: {}", stderr.trim().trim_start_matches("uo2cb: "))));
+            return Err(Error(format!(
+                "lab {}: {}",
+                args.join(" "),
+                stderr.trim().trim_start_matches("uo2cb: ")
+            )));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    fn apply(&self, command: &str, node: u8) -> Result<(), Error> {
+        self.run(&[command, &node.to_string()]).map(drop)
+    }
+
+    /// Crashes a node, as a power failure would.
+    pub fn kill(&self, node: u8) -> Result<(), Error> {
+        self.apply("kill", node)
+    }
+
+    /// Shuts a node down cleanly.
+    pub fn stop(&self, node: u8) -> Result<(), Error> {
+        self.apply("stop", node)
+    }
+
+    /// Restarts a node that was stopped, killed or fenced.
+    pub fn start(&self, node: u8) -> Result<(), Error> {
+        self.apply("start", node)
+    }
+
+    /// Freezes a node until [`resume`](Self::resume).
+    pub fn pause(&self, node: u8) -> Result<(), Error> {
+        self.apply("pause", node)
+    }
+
+    /// Resumes a paused node.
+    pub fn resume(&self, node: u8) -> Result<(), Error> {
+        self.apply("resume", node)
+    }
+
+    /// Isolates a node from all others. Like all network faults, this needs `--net namespaces` or `--vm`.
+    pub fn partition(&self, node: u8) -> Result<(), Error> {
+        self.apply("cut", node)
+    }
+
+    /// Drops all packets between two nodes.
+    pub fn partition_pair(&self, node: u8, other: u8) -> Result<(), Error> {
+        self.call(&format!("cut {node} {other}")).map(drop)
+    }
+
+    /// Delays the packets to and from a node.
+    pub fn delay(&self, node: u8, time: Duration) -> Result<(), Error> {
+        self.call(&format!("delay {}ms {node}", time.as_millis())).map(drop)
+    }
+
+    /// Drops this percentage of the packets to and from a node.
+    pub fn lose(&self, node: u8, percent: f64) -> Result<(), Error> {
+        self.call(&format!("lose {percent}% {node}")).map(drop)
+    }
+
+    /// Removes all network faults.
+    pub fn heal(&self) -> Result<(), Error> {
+        self.call("heal").map(drop)
+    }
+
+    /// Replaces the faults of a node's disks, as in `lab.set_disk_faults(2, &"hang".parse()?)`. The default value
+    /// repairs the disks.
+    pub fn set_disk_faults(&self, node: u8, faults: &Faults) -> Result<(), Error> {
+        let faults = if *faults == Faults::default() { "none".to_owned() } else { faults.to_string() };
+        self.run(&["disk", &node.to_string(), &faults]).map(drop)
+    }
+
+    /// Lets time pass on the lab's clock.
+    pub fn sleep(&self, time: Duration) -> Result<(), Error> {
+        self.call(&format!("sleep {}ms", time.as_millis())).map(drop)
+    }
+
+    /// Sets the timeout of the `wait_` methods, which counts on the lab's clock.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = Some(timeout);
+    }
+
+    fn wait(&self, condition: &str, subject: &str) -> Result<(), Error> {
+        let timeout = self.timeout.map(|timeout| format!("--timeout={}ms", timeout.as_millis()));
+        let args = ["wait", condition].into_iter().chain(timeout.as_deref()).chain(["--", subject]);
+        self.run(&Vec::from_iter(args)).map(drop)
+    }
+
+    /// Waits until all running nodes see a node as up.
+    pub fn wait_up(&self, node: u8) -> Result<(), Error> {
+        self.wait("up", &node.to_string())
+    }
+
+    /// Waits until all running nodes see a node as down.
+    pub fn wait_down(&self, node: u8) -> Result<(), Error> {
+        self.wait("down", &node.to_string())
+    }
+
+    /// Waits until all other running nodes are connected to a node.
+    pub fn wait_connected(&self, node: u8) -> Result<(), Error> {
+        self.wait("connected", &node.to_string())
+    }
+
+    /// Waits until a node has fenced itself or has been fenced by another node.
+    pub fn wait_fenced(&self, node: u8) -> Result<(), Error> {
+        self.wait("fenced", &node.to_string())
+    }
+
+    /// Waits until each running node sees exactly the running nodes as up in a region.
+    pub fn wait_agreed(&self, region: &str) -> Result<(), Error> {
+        self.wait("agreed", region)
     }
 
     /// Returns a command that runs on a node and can be spawned like any other. Killing the command also

@@ -21,7 +21,8 @@
 //! # Ok::<(), uo2cb::Error>(())
 //! ```
 //!
-//! If the node self-fences, the whole process exits with [`CRASH_STATUS`]. To test fencing, use a [`lab`].
+//! If the node self-fences, the whole process exits with [`CRASH_STATUS`]. To test fencing, use
+//! [`Builder::stop_on_fence`] or a [`lab`].
 //!
 //! # Where to start
 //!
@@ -29,6 +30,7 @@
 //! |---|---|
 //! | Configure, mount and start a node | [`Builder`] |
 //! | Operate on its tree and receive its events | [`Node`] |
+//! | Test timeouts without waiting for them | [`FastClock`] |
 //! | Create a cluster from a cluster.conf or a node list | [`setup`] |
 //! | Find a node in another process and use its control socket | [`control`] |
 //! | Start a test cluster and inject faults | [`lab`] |
@@ -57,8 +59,8 @@ pub use uo2cb_core::Refusal;
 pub use uo2cb_lan as lan;
 #[doc(inline)]
 pub use uo2cb_node::{
-    Builder, CRASH_STATUS, Entry, Error, FenceAction, LogFormat, LogTarget, Node, ShutdownHandle, Starting,
-    Subscription, Tree, UpIn, control, dedicate_process, mountpoint, setup, version,
+    Builder, CRASH_STATUS, Entry, Error, FastClock, FenceAction, LogFormat, LogTarget, Node, ShutdownHandle,
+    Starting, Subscription, Tree, UpIn, control, dedicate_process, mountpoint, setup, version,
 };
 #[doc(hidden)]
 pub use uo2cb_node::{HeartbeatProxies, fault_point, on_missing_address, panic_at};

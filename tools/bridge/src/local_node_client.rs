@@ -25,8 +25,14 @@ impl BridgedNode {
     pub(super) fn new(mount: Option<&Path>) -> Result<Self, CommandError> {
         let found = choose(mount)?;
         let socket = found.socket.clone();
-        let about = About::deserialize(found.client().node()?)
-            .map_err(|error| CommandError::new(error.to_string()))?;
+        let mut client = found.client();
+        if client.state()?.clock.is_some() {
+            return Err(CommandError::new(
+                "the node was started with --fast, but Corosync keeps real time; start the node without --fast",
+            ));
+        }
+        let about =
+            About::deserialize(client.node()?).map_err(|error| CommandError::new(error.to_string()))?;
         // Prefer the mount point that the user gave, because it is known to be valid in this process's mount
         // namespace.
         let named = mount.and_then(|mount| mount.ancestors().find(|dir| dir.join("cluster").is_dir()));

@@ -101,6 +101,7 @@ impl LabConfig {
             log_format: self.log_format,
             release: self.release,
             trace: self.trace,
+            clock_file: self.fast.then(|| lab_dir.clock_file()),
             regions,
             explicit_settings: settings,
             user_disk,
@@ -123,6 +124,8 @@ pub(crate) struct LabLayout {
     pub(crate) log_format: LogFormat,
     release: Release,
     trace: bool,
+    /// The file of the fast clock, if the lab has one.
+    clock_file: Option<PathBuf>,
     regions: Vec<(String, Option<PathBuf>)>,
     /// The settings chosen by the user or implied by the volume.
     explicit_settings: Settings,
@@ -159,6 +162,11 @@ impl LabLayout {
         }
         options.push("--own-disks".into());
         options.extend(self.trace.then(|| "--trace".into()));
+        if let Some(file) = &self.clock_file {
+            let mut option = std::ffi::OsString::from("--fast=");
+            option.push(file);
+            options.extend([option, "--private-network".into()]);
+        }
         let vm = self.net == NetworkMode::Vms;
         for (index, (name, disk)) in self.regions.iter().enumerate() {
             let mut region = std::ffi::OsString::from(name);

@@ -42,6 +42,8 @@ pub struct LabConfig {
     pub release: Release,
     /// Whether the nodes log every operation on their trees.
     pub trace: bool,
+    /// Whether the lab runs on a clock that skips idle time.
+    pub fast: bool,
 }
 
 /// The network between the nodes of a lab.

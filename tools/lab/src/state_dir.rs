@@ -159,6 +159,11 @@ impl LabDir {
         self.runtime_dir().join(format!("{pid}.sock"))
     }
 
+    /// The file of the lab's fast clock.
+    pub(crate) fn clock_file(&self) -> PathBuf {
+        self.runtime_dir().join("clock")
+    }
+
     /// The socket on which the supervisor listens.
     pub(crate) fn supervisor_socket(&self) -> PathBuf {
         self.0.join("keeper")

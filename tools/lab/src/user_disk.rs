@@ -51,7 +51,7 @@ impl UserDisk {
         };
         let slots_error = match SlotHints::default().find(&device) {
             Ok(area) => {
-                Slots { path: &exclusive.path, device: &device, area: &area }.check_all()?;
+                Slots { path: &exclusive.path, device: &device, area: &area, clock: None }.check_all()?;
                 None
             }
             Err(why) => Some(why),

@@ -227,6 +227,7 @@ tables! {
 
     /// The full status of a node.
     Status {
+        clock: Option<Clock> | missing,
         cluster: Option<Cluster>,
         commit: Option<String>,
         consumers: usize,
@@ -250,6 +251,12 @@ tables! {
         version: String,
         waiting: usize,
         regions: Vec<Region>,
+    }
+
+    /// A clock that skips idle time.
+    Clock {
+        file: Option<String>,
+        skipped_ms: u64,
     }
 
     /// A cluster.
@@ -472,6 +479,7 @@ tables! {
     Lab[N = LabNode] {
         blind: Vec<Blind>,
         broken: Vec<Broken>,
+        clock: Option<Clock> | missing,
         cluster: String,
         cut: Vec<(u8, u8)>,
         heartbeat_mode: String,
@@ -546,6 +554,7 @@ tables! {
     /// A node of a lab.
     LabNode {
         address: String,
+        fenced_by: Option<String> | missing,
         log: String,
         mount: String,
         name: String,
@@ -697,6 +706,12 @@ impl fmt::Display for Event {
     }
 }
 
+impl fmt::Display for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "fast, {:.1} s ahead of real time", self.skipped_ms as f64 / 1000.0)
+    }
+}
+
 impl Lab {
     /// Returns the same lab with its node descriptions replaced by `nodes`.
     #[must_use]
@@ -704,6 +719,7 @@ impl Lab {
         Lab {
             blind: self.blind,
             broken: self.broken,
+            clock: self.clock,
             cluster: self.cluster,
             cut: self.cut,
             heartbeat_mode: self.heartbeat_mode,

@@ -20,7 +20,8 @@ use super::mount_helpers::with_path;
 /// A file, and its name below /dev.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Device {
-    path: PathBuf,
+    /// The file on the host.
+    pub path: PathBuf,
     name: String,
 }
 

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueHint};
@@ -20,6 +20,7 @@ use uo2cb_blockio::DirectFile;
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
 use crate::cli::args;
 
@@ -237,8 +238,14 @@ impl ClusterSetup {
     }
 
     /// Sets up the cluster on an unconfigured node, and waits until its regions are steady or `is_cancelled`
-    /// returns true.
-    pub(crate) fn apply(&self, node: &Node, is_cancelled: impl Fn() -> bool) -> Result<(), CommandError> {
+    /// returns true. `waiter` keeps a fast clock from skipping until the regions have begun to start, so that the
+    /// nodes of a lab start together.
+    pub(crate) fn apply(
+        &self,
+        node: &Node,
+        waiter: Waiter,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<(), CommandError> {
         self.cluster.apply(node, &self.local)?;
         let local_num = self
             .cluster
@@ -249,18 +256,22 @@ impl ClusterSetup {
         let nodes: Vec<_> = nodes.iter().map(|node| (node.num, node.address.to_string())).collect();
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
-        let own_disks = self.own_disks;
+        let (own_disks, clock) = (self.own_disks, node.clock().cloned());
+        // The check of a disk may wait, and then needs to skip time itself.
+        let waiter = own_disks.then_some(waiter);
         // Check the disks in parallel, because each check may take a while.
         let found = parallel_map(disks, move |(region, device)| {
             let found = Disk::open(device).and_then(|mut disk| {
                 if !own_disks {
-                    disk.slot_claim = disk.slots().check(local_num, &nodes, std::process::id())?;
+                    disk.slot_claim =
+                        disk.slots(clock.as_ref()).check(local_num, &nodes, std::process::id())?;
                 }
                 Ok(disk)
             });
             found.map_err(|fail| fail.in_region(&region))
         });
-        start_all(node, &self.cluster.name, &self.regions, found, is_cancelled)
+        let waiter = waiter.unwrap_or_else(|| Waiter::new(node.clock()));
+        start_all(node, &self.cluster.name, &self.regions, found, waiter, is_cancelled)
     }
 }
 
@@ -281,8 +292,8 @@ impl Disk {
         Ok(Self { path, device, area, slot_claim: None })
     }
 
-    fn slots(&self) -> Slots<'_> {
-        Slots { path: &self.path, device: &self.device, area: &self.area }
+    fn slots<'a>(&'a self, clock: Option<&'a FastClock>) -> Slots<'a> {
+        Slots { path: &self.path, device: &self.device, area: &self.area, clock }
     }
 }
 
@@ -327,6 +338,7 @@ fn start_all(
     cluster: &str,
     regions: &[NewRegion],
     disks: Vec<Result<Disk, CommandError>>,
+    mut waiter: Waiter,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<(), CommandError> {
     let (mut starting, mut disks) = (Vec::new(), disks.into_iter());
@@ -339,9 +351,9 @@ fn start_all(
             starting.push((region, begun, disk.slot_claim));
         }
     }
-    let start_time = Instant::now();
+    let deadline = waiter.now() + STEADY_TIMEOUT;
     while let Some((first, ..)) = starting.first() {
-        if start_time.elapsed() > STEADY_TIMEOUT {
+        if waiter.now() >= deadline {
             let seconds = STEADY_TIMEOUT.as_secs();
             return Err(CommandError::new(format!(
                 "region {}: not steady after {seconds} s; its device may be hung (use `uo2cb start` \
@@ -355,6 +367,9 @@ fn start_all(
         // Block only on the first region that is still starting, and check the others without waiting. If any
         // region has failed, the start is aborted immediately.
         let (mut timeout, mut failed) = (POLL_INTERVAL, None);
+        if waiter.clock().is_some() {
+            waiter.pause(std::mem::take(&mut timeout), deadline);
+        }
         starting.retain(|(region, starting, _)| match starting.wait(std::mem::take(&mut timeout)) {
             Some(result) => {
                 failed = failed.take().or_else(|| Some((region.name.as_str(), result.err()?)));

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use clap::{Args, ValueHint};
 use uo2cb::core::heartbeat::disk::{Block, Found, SEQ_LIMIT};
@@ -10,10 +10,11 @@ use uo2cb::core::ocfs2::{Area, Uuid};
 use uo2cb::protocol::{self, Slot, Volume, make};
 use uo2cb::utc;
 use uo2cb_blockio::DirectFile;
-use uo2cb_node::device::in_use::LIVENESS_WINDOW;
+use uo2cb_node::device::in_use::{DiskWriter, LIVENESS_WINDOW};
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{self, Waiter};
 
 use crate::cli::args::SlotArgs;
 
@@ -57,16 +58,17 @@ impl Dump {
             .hints()
             .find_with_hint(&device)
             .map_err(|error| CommandError::at(&self.device, error))?;
-        let (start, clock) = (Instant::now(), SystemTime::now());
+        let clock = DiskWriter::find_clock(&self.device);
+        let (start, start_unix) = (fast_clock::now(clock.as_ref()), fast_clock::unix_now(clock.as_ref()));
         // Read the wall clock only once, and add monotonic time to it. If the wall clock were stepped between
         // two readings, the times of the samples could not be compared.
-        let now = || clock.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + start.elapsed();
+        let now = || start_unix + (fast_clock::now(clock.as_ref()) - start);
         let mut last = self.sample(&device, &area, now())?;
         let mut first = None;
         // If all nodes have left cleanly, none can be alive, so a second sample is not needed.
         let may_live = |(_, found): &(usize, Found)| found.good && found.block.generation != 0;
         if !self.once && last.slots.iter().any(may_live) {
-            std::thread::sleep(LIVENESS_WINDOW);
+            Waiter::new(clock.as_ref()).sleep(LIVENESS_WINDOW);
             let again = self.sample(&device, &area, now())?;
             first = Some(std::mem::replace(&mut last, again));
         }

@@ -17,6 +17,7 @@ use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::timeout::run_with_timeout;
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
@@ -37,6 +38,8 @@ Examples:
   uo2cb mount /tmp/o2cb --nodes n1=127.0.0.1:7777 --local n1 --region R
   # Configure the cluster from a cluster.conf
   uo2cb mount /tmp/o2cb --cluster-conf /etc/ocfs2/cluster.conf
+  # Start a region on a file without waiting for its heartbeats
+  uo2cb mount /tmp/o2cb --fast --nodes n1=127.0.0.1 --local n1 --region R=disk
   # Make disk writes hang after 30 seconds
   uo2cb mount /tmp/o2cb --fault hang=write@30s..
   # Run a program when the node self-fences
@@ -97,6 +100,12 @@ pub(crate) struct Mount {
     /// Internal: the caller waits for this daemon to exit, and its standard error may be used until then
     #[arg(long, hide = true)]
     attached: bool,
+    /// Internal: only nodes on the same fast clock can use this node's network
+    #[arg(long, hide = true)]
+    private_network: bool,
+    /// Internal: the ID under which the caller has claimed disk images for this node's fast clock
+    #[arg(long, hide = true, value_name = "ID")]
+    clock_id: Option<u64>,
     /// For tests: panic at this failpoint
     #[arg(long, value_name = "PLACE", hide = true)]
     panic_at: Option<String>,
@@ -125,6 +134,12 @@ pub(super) struct NodeOptions {
     /// Log every operation on the trees, with its caller and result
     #[arg(long)]
     pub(super) trace: bool,
+    /// Run on a clock that skips idle time; nodes that name the same FILE share the clock
+    ///
+    /// Time is skipped only while a command or a call on the tree waits for the node, such as the write to `dev`.
+    /// FILE is created if it does not exist. See `uo2cb help fast-clock`.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, value_hint = ValueHint::FilePath)]
+    pub(super) fast: Option<Option<PathBuf>>,
 }
 
 impl NodeOptions {
@@ -223,7 +238,10 @@ impl Mount {
             (true, false) => TRACE_STALL_TIMEOUT,
             (false, _) => LOG_STALL_TIMEOUT,
         };
-        let Some(warning) = node.finish_and_drain_log(stall) else { return };
+        let clock = node.clock().cloned();
+        let warning = node.finish_and_drain_log(stall);
+        self.remove_own_clock(clock.as_ref());
+        let Some(warning) = warning else { return };
         // Limit the time for this write, because standard error may be the same blocked stream as the log.
         run_with_timeout(WARNING_TIMEOUT, move || {
             let mut stderr = caller_stderr.or_else(|| open_log(Path::new(STDERR)).ok())?;
@@ -234,6 +252,10 @@ impl Mount {
     /// Validates the options. Returns the cluster to set up, if any.
     fn validate(&self) -> Result<Option<ClusterSetup>, CommandError> {
         self.stack.check()?;
+        if self.stack.fast.is_some() {
+            let why = self.fence.clone().unwrap_or_default().fast_clock_conflict(self.kernel);
+            why.map_or(Ok(()), |why| Err(CommandError::usage(why)))?;
+        }
         if self.kernel && self.fence.is_none() {
             return Err(CommandError::usage(
                 "--kernel requires --fence machine or --fence watchdog DEVICE, because a node that is \
@@ -272,18 +294,22 @@ impl Mount {
             (None, None) => LogTarget::Stderr,
         };
         let format = if self.log_format == LogFormatArg::Json { LogFormat::Json } else { LogFormat::Text };
-        let builder = self.builder(&socket).log(target, format);
+        let clock = self.open_clock(&socket)?;
+        let builder = clock.iter().fold(self.builder(&socket).log(target, format), Builder::clock);
         signals::ignore_stop_signals();
         handle_signals(builder.stopper(), path.clone())?;
         // Check that the control socket responds. A daemon that has run out of descriptors or threads is
         // useless.
         let check_responsive = || Ok(control::Client::connect(&socket)?.status().map(drop)?);
-        let node = self.start_node(builder, setup).and_then(|node| check_responsive().map(|()| node));
+        let node = self
+            .start_node(builder, setup, clock.as_ref())
+            .and_then(|node| check_responsive().map(|()| node));
         let node = node.inspect_err(|_| {
             // Remove the default log file, because the node never ran.
             if let (Some(path), None) = (&path, &self.log) {
                 let _ = std::fs::remove_file(path);
             }
+            self.remove_own_clock(clock.as_ref());
         })?;
         let mut text = format!("mounted on {}, pid {}\n", escape_path(&dir), std::process::id());
         if let Some(path) = &path {
@@ -297,16 +323,41 @@ impl Mount {
         Ok(daemonize::Ready { node, text, log })
     }
 
+    /// Opens the clock that `--fast` selects. A node's own clock is a file next to its control socket.
+    fn open_clock(&self, socket: &Path) -> Result<Option<FastClock>, CommandError> {
+        let Some(shared) = &self.stack.fast else { return Ok(None) };
+        let file = shared.clone().unwrap_or_else(|| socket.with_extension("clock"));
+        if shared.is_none() {
+            // A fenced node with the same PID may have left its clock.
+            let _ = std::fs::remove_file(&file);
+        }
+        let clock = FastClock::open(&file).map_err(|error| CommandError::at(&file, error))?;
+        self.clock_id.inspect(|id| clock.set_id(*id));
+        Ok(Some(clock))
+    }
+
+    fn remove_own_clock(&self, clock: Option<&FastClock>) {
+        if let (Some(None), Some(file)) = (&self.stack.fast, clock.and_then(FastClock::path)) {
+            let _ = std::fs::remove_file(file);
+        }
+    }
+
     /// Starts the node and sets up its cluster. On failure, the node is dropped, which removes its mounts.
-    fn start_node(&self, builder: Builder, setup: Option<&ClusterSetup>) -> Result<Node, CommandError> {
+    fn start_node(
+        &self,
+        builder: Builder,
+        setup: Option<&ClusterSetup>,
+        clock: Option<&FastClock>,
+    ) -> Result<Node, CommandError> {
         let shutdown = builder.stopper();
         self.stop_with_owner(&shutdown)?;
+        let waiter = Waiter::new(clock);
         let node = builder.start()?;
         let is_cancelled = || shutdown.is_asked() || self.report.is_some() && !daemonize::is_awaited();
         // With `--kernel`, the cluster may already have been restored from the state that an earlier daemon
         // left.
         let setup = setup.filter(|_| !self.kernel || node.state().cluster.is_none());
-        setup.map_or(Ok(()), |setup| setup.apply(&node, is_cancelled))?;
+        setup.map_or(Ok(()), |setup| setup.apply(&node, waiter, is_cancelled))?;
         Ok(node)
     }
 
@@ -336,6 +387,7 @@ impl Mount {
             .fence(self.fence.clone().unwrap_or_default())
             .changeable_faults(self.changeable_faults)
             .others(self.others.clone())
+            .private(self.private_network, self.attached)
             .kernel(self.kernel);
         if let Some(timeout) = self.patience {
             builder = builder.client_timeout(timeout);

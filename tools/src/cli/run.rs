@@ -1,9 +1,11 @@
 //! `uo2cb run`: runs a command in a sandbox with its own node, or in a VM.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
+use uo2cb::FastClock;
+use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
 use uo2cb_sys::error::CommandError;
 
@@ -38,6 +40,8 @@ Examples:
   uo2cb run --trace -- o2cb cluster-status c
   # Set up a cluster and a heartbeat region before running a test
   uo2cb run --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
+  # Run the same test without waiting for heartbeats
+  uo2cb run --fast --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
   # Join the network of the `uo2cb run` process with pid 1234
   uo2cb run --net 1234 -- ./node2
   # Run a command in a VM
@@ -108,6 +112,11 @@ const SANDBOX_OPTIONS: [&str; 14] = [
 
 impl Run {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        if self.vm && self.stack.fast.is_some() {
+            return Err(CommandError::usage(
+                "--fast cannot be used with --vm, because a real kernel keeps real time",
+            ));
+        }
         let result =
             if self.vm { vm::run(&self.command, &self.machines, &self.disk) } else { self.run_in_sandbox() };
         result.map_err(CommandError::for_wrapper)
@@ -116,7 +125,7 @@ impl Run {
     fn run_in_sandbox(mut self) -> Result<(), CommandError> {
         check_log(self.log.as_deref())?;
         self.stack.check()?;
-        self.setup.local = self.setup.local.or_else(|| self.hostname.clone());
+        self.setup.local = self.setup.local.take().or_else(|| self.hostname.clone());
         let mut setup = self.setup.resolve(false)?;
         let mut shared_paths = self.shared.resolve()?;
         for disk in
@@ -127,6 +136,9 @@ impl Run {
             shared_paths.push(disk.clone());
         }
         let mut options = self.stack.to_args();
+        let clock = self.open_clock(&mut options, &mut shared_paths)?;
+        let claims = self.device.iter().map(|device| claim_image(&device.path, clock.as_ref()));
+        let _claims = claims.collect::<Result<Vec<_>, _>>()?;
         options.extend(setup.iter().flat_map(|setup| setup.to_args(CLUSTER_CONF)));
         let json = self.log_format == LogFormatArg::Json;
         options.extend(json.then(|| "--log-format=json".into()));
@@ -156,6 +168,32 @@ impl Run {
             environment: Vec::new(),
         }
         .run(&self.command)
+    }
+
+    /// Handles `--fast`: adds the daemon's options and the file that it needs. Returns a clock with the ID of the
+    /// daemon's clock.
+    fn open_clock(
+        &self,
+        options: &mut Vec<OsString>,
+        shared: &mut Vec<PathBuf>,
+    ) -> Result<Option<FastClock>, CommandError> {
+        let Some(file) = &self.stack.fast else { return Ok(None) };
+        options.extend((self.net != Net::Host).then(|| "--private-network".into()));
+        let Some(file) = file else {
+            if matches!(self.net, Net::OfProcess(_)) {
+                let why = "nodes in one network must share their clock; use --fast=FILE with the same FILE for each";
+                return Err(CommandError::usage(why));
+            }
+            let clock = FastClock::new()
+                .map_err(|error| CommandError::new(format!("cannot create a clock: {error}")))?;
+            options.extend(["--fast".into(), format!("--clock-id={}", clock.id()).into()]);
+            return Ok(Some(clock));
+        };
+        let opened = FastClock::open(file).and_then(|clock| Ok((clock, std::fs::canonicalize(file)?)));
+        let (clock, file) = opened.map_err(|error| CommandError::at(file, error))?;
+        options.push([OsStr::new("--fast="), file.as_os_str()].into_iter().collect());
+        shared.push(file);
+        Ok(Some(clock))
     }
 }
 

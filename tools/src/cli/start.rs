@@ -13,6 +13,7 @@ use clap::{Args, ValueHint};
 use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb::Refusal;
+use uo2cb::control::open_clock;
 use uo2cb::control::{Client, choose, escape_path};
 use uo2cb::core::unescape_bytes;
 use uo2cb::protocol::{self, Region, Started, Status, Time, View, make};
@@ -182,8 +183,13 @@ impl Start {
                 Some((node.num?, format!("{}:{}", node.ipv4_address.as_ref()?, node.ipv4_port?)))
             };
             let all: Vec<_> = nodes().filter_map(address).collect();
-            slot_claim = Slots { path: &self.device, device: &device, area: &area }
-                .check(local_num, &all, status.pid)?;
+            slot_claim = Slots {
+                path: &self.device,
+                device: &device,
+                area: &area,
+                clock: open_clock(&status.clock).as_ref(),
+            }
+            .check(local_num, &all, status.pid)?;
         }
         Ok((area, slot_claim))
     }

@@ -53,6 +53,9 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
     // Nodes of earlier versions do not report their commit.
     let commit = status.commit.as_ref().map_or_else(String::new, |commit| format!(" ({commit})"));
     writeln!(out, "uo2cb {}{commit}, pid {}, running since {}", status.version, status.pid, status.since)?;
+    if let Some(clock) = &status.clock {
+        writeln!(out, "clock      {clock}")?;
+    }
     for (view, dir) in &status.mounts {
         let hidden = status.hidden.get(view).map_or_else(String::new, |why| format!(", hidden: {why}"));
         writeln!(out, "{:<10} {dir}{hidden}", format!("{view:?}").to_lowercase())?;

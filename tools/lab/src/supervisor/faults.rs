@@ -1,7 +1,6 @@
 //! Injects and heals scheduled and manual faults.
 
 use std::ops::RangeInclusive;
-use std::time::Instant;
 
 use uo2cb_lan::{GATEWAY, Wire};
 use uo2cb_protocol::{Cables, Fault, FaultKind, LabNodeState, make};
@@ -17,7 +16,7 @@ impl Supervisor {
     /// Executes all steps of the fault schedule that are due.
     pub(super) fn run_schedule(&mut self) {
         while self.shutdown_started.is_none() {
-            let Some(step) = self.schedule.next(Instant::now(), &self.nodes_down()) else { return };
+            let Some(step) = self.schedule.next(self.now(), &self.nodes_down()) else { return };
             self.journal.record_schedule(&self.schedule);
             match step {
                 Step::Inject(fault) => self.inject_scheduled(fault),
@@ -98,7 +97,10 @@ impl Supervisor {
         // Unplug the node first. Its peers must not receive the packets that the kernel sends when it closes
         // the killed process's sockets.
         self.network.switch().iter().for_each(|switch| switch.unplug(num));
-        self.nodes.iter_mut().filter(|node| node.num == num).for_each(Node::kill);
+        if let Ok(node) = find_node(&mut self.nodes, num) {
+            node.kill();
+            node.fenced_by = node.fenced_by.or(by);
+        }
         self.observer.iter().for_each(|observer| observer.record_kill(by, num));
         let cables = make!(Cables { node: Some(num) });
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, cables }), incarnation);

@@ -2,12 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::time::SystemTime;
 
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::FaultLine;
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Broken, Fault, Time};
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::FaultSchedule;
 use super::node::Incarnation;
@@ -28,6 +28,8 @@ pub(super) struct Journal {
     scheduled: Vec<(ScheduledFault, Time)>,
     /// The first write error.
     error: Option<String>,
+    /// The source of the timestamps, if it is not real time.
+    pub(super) clock: Option<FastClock>,
 }
 
 impl Journal {
@@ -42,7 +44,12 @@ impl Journal {
             open: Vec::new(),
             scheduled: Vec::new(),
             error: None,
+            clock: None,
         })
+    }
+
+    fn now(&self) -> Time {
+        unix_now(self.clock.as_ref()).into()
     }
 
     /// Returns an error message if a write to the logs has failed. Such a failure does not stop the lab,
@@ -59,7 +66,7 @@ impl Journal {
 
     /// Appends a timestamped line to the supervisor's log.
     pub(super) fn log_line(&mut self, line: &str) {
-        let result = writeln!(self.log, "{} {line}", now());
+        let result = writeln!(self.log, "{} {line}", self.now());
         self.record_result("lab.log", result);
     }
 
@@ -84,13 +91,13 @@ impl Journal {
         let (active, ended) = std::mem::take(&mut self.scheduled).into_iter().partition(is_active);
         self.scheduled = active;
         for (planned, started) in ended {
-            let time = if planned.duration.is_zero() { started } else { now() };
+            let time = if planned.duration.is_zero() { started } else { self.now() };
             let healed = Some(self.format_fault(&planned.fault));
             self.write_at(time, FaultLine { healed, ..scheduled_entry(&planned) });
         }
         for planned in schedule.scheduled() {
             if !self.scheduled.iter().any(|(known, _)| known == planned) {
-                let (text, time) = (self.format_fault(&planned.fault), now());
+                let (text, time) = (self.format_fault(&planned.fault), self.now());
                 self.log_line(&text);
                 self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(planned) });
                 self.scheduled.push((planned.clone(), time));
@@ -139,7 +146,7 @@ impl Journal {
     }
 
     fn write(&mut self, entry: FaultLine) {
-        let time = entry.broken.as_ref().map_or_else(now, |broken| broken.time);
+        let time = entry.broken.as_ref().map_or_else(|| self.now(), |broken| broken.time);
         self.write_at(time, entry);
     }
 
@@ -158,10 +165,6 @@ fn scheduled_entry(planned: &ScheduledFault) -> FaultLine {
     }
 }
 
-fn now() -> Time {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().into()
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -174,6 +177,7 @@ mod tests {
 
     fn journal(file: &NamedTempFile) -> Journal {
         Journal {
+            clock: None,
             log: tempfile::tempfile().unwrap(),
             faults: file.reopen().unwrap(),
             lab: "lab".into(),

@@ -4,6 +4,7 @@
 //! single event loop, which blocks on nothing else.
 
 mod active_faults;
+mod fast_clock;
 mod fault_schedule;
 mod faults;
 mod journal;
@@ -28,9 +29,11 @@ use crossbeam_channel::{Receiver, Sender};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{Broken, LabNodeState, make};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{FastClock, now};
 use uo2cb_vm::Snapshot;
 
 use self::active_faults::ActiveFaults;
+use self::fast_clock::LabClock;
 use self::fault_schedule::FaultSchedule;
 use self::journal::Journal;
 use self::network::Network;
@@ -65,6 +68,8 @@ enum Event {
     Shutdown(String),
     /// The background work of [`Supervisor::run_while_serving`] has finished.
     WorkDone,
+    /// A scheduled fault has become due on the fast clock.
+    Due,
 }
 
 /// A client that receives a snapshot whenever the lab's state changes.
@@ -81,6 +86,9 @@ pub struct Supervisor {
     /// deleted `lab.json`.
     files: FileNames,
     layout: LabLayout,
+    /// The fast clock, if the lab has one. It applies to the nodes, the faults and the timestamps, but not to the
+    /// timeouts for processes.
+    clock: Option<LabClock>,
     network: Network,
     network_faults: ActiveFaults,
     nodes: Vec<Node>,
@@ -140,10 +148,14 @@ impl Supervisor {
             .as_ref()
             .filter(|_| !self.subscribers.is_empty())
             .and_then(|observer| observer.next_timeout());
+        let now = self.now();
         let scheduled =
-            self.schedule.due(Instant::now(), &self.nodes_down()).filter(|_| self.shutdown_started.is_none());
+            self.schedule.due(now, &self.nodes_down()).filter(|_| self.shutdown_started.is_none());
+        self.clock.iter().for_each(|clock| clock.set_idle(&self.nodes, scheduled.map(|time| now + time)));
         let due = [until_kill, scheduled, until_check].into_iter().flatten().min();
-        match self.events.recv_timeout(due.map_or(timeout, |due| due.min(timeout))) {
+        let event = self.events.recv_timeout(due.map_or(timeout, |due| due.min(timeout)));
+        self.clock.iter().for_each(LabClock::set_busy);
+        match event {
             Ok(Event::Node(incarnation, state, why)) => {
                 self.set_node_state(incarnation, state, why);
             }
@@ -163,7 +175,7 @@ impl Supervisor {
             }
             Ok(Event::Request(request, client)) => self.handle_request(request, client),
             Ok(Event::Shutdown(why)) => self.begin_shutdown(&why),
-            Ok(Event::Observed | Event::WorkDone) | Err(_) => {}
+            Ok(Event::Observed | Event::WorkDone | Event::Due) | Err(_) => {}
         }
         self.run_schedule();
         self.log_healed_faults();
@@ -194,6 +206,15 @@ impl Supervisor {
             self.observer.iter().for_each(|observer| observer.close());
             self.nodes.iter_mut().for_each(Node::stop);
         }
+    }
+
+    fn fast_clock(&self) -> Option<&FastClock> {
+        self.clock.as_ref().map(LabClock::clock)
+    }
+
+    /// The current time on the lab's clock.
+    fn now(&self) -> Instant {
+        now(self.fast_clock())
     }
 
     fn has_shut_down(&self) -> bool {

@@ -14,6 +14,7 @@ use uo2cb_lan::{Cable, GATEWAY, Gateway, Switch, Wire, frame, netns};
 use uo2cb_node::setup::PORT;
 use uo2cb_protocol::{Fault, FaultKind};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::FastClock;
 
 use crate::config::NetworkMode;
 
@@ -32,7 +33,12 @@ pub(super) enum Network {
 }
 
 impl Network {
-    pub(super) fn new(mode: NetworkMode, dir: &Path, nodes: u8) -> Result<Self, CommandError> {
+    pub(super) fn new(
+        mode: NetworkMode,
+        dir: &Path,
+        nodes: u8,
+        clock: Option<&FastClock>,
+    ) -> Result<Self, CommandError> {
         match mode {
             NetworkMode::Loopback => {
                 reserve(dir, nodes).ok_or_else(|| CommandError::new("no free addresses in 127.0.0.0/8"))
@@ -40,7 +46,7 @@ impl Network {
             NetworkMode::Namespaces | NetworkMode::Vms => {
                 let failed =
                     |error: io::Error| CommandError::new(format!("cannot start the virtual switch: {error}"));
-                let switch = Switch::start(None).map_err(failed)?;
+                let switch = Switch::start_with_clock(None, clock).map_err(failed)?;
                 switch.plug(GATEWAY, Box::new(Gateway::new().map_err(failed)?));
                 Ok(Self::Lan(switch))
             }

@@ -66,6 +66,8 @@ pub(super) struct Node {
     pub(super) state: LabNodeState,
     /// The reason why the node is down. Empty while it is running.
     pub(super) reason: String,
+    /// The node whose process has killed this incarnation, if any.
+    pub(super) fenced_by: Option<u8>,
     backend: Option<Box<dyn NodeBackend>>,
     /// Whether the node has been sent SIGTERM. A second SIGTERM would make it exit immediately and uncleanly.
     stopping: bool,
@@ -96,6 +98,7 @@ impl Node {
             starts: 0,
             state: LabNodeState::Stopped,
             reason: String::new(),
+            fenced_by: None,
             backend: None,
             stopping: false,
         }
@@ -103,6 +106,11 @@ impl Node {
 
     pub(super) fn incarnation(&self) -> Incarnation {
         (self.num, self.starts)
+    }
+
+    /// The host pid of the daemon or VM, unless the node is down.
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.backend.as_ref().map(|backend| backend.pid())
     }
 
     pub(super) fn is_down(&self) -> bool {
@@ -127,7 +135,7 @@ impl Node {
         let backend = start((self.num, self.starts + 1))?;
         self.starts += 1;
         (self.state, self.reason) = (LabNodeState::Starting, String::new());
-        (self.backend, self.stopping) = (Some(backend), false);
+        (self.backend, self.stopping, self.fenced_by) = (Some(backend), false, None);
         Ok(())
     }
 
@@ -189,11 +197,12 @@ impl Node {
         let num = self.num;
         make!(LabNode {
             address: address.to_string(),
+            fenced_by: self.fenced_by.filter(|_| self.is_down()).map(|by| format!("n{by}")),
             log: escape_path(&lab_dir.node_path(num, "log")),
             mount: escape_path(&lab_dir.mount_point(num)),
             name: format!("n{num}"),
             num,
-            pid: self.backend.as_ref().map(|backend| backend.pid()),
+            pid: self.pid(),
             state: self.state.clone(),
             why: self.reason.clone(),
         })

@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use uo2cb_node::LogFormat;
-use uo2cb_node::control::peer_pid;
+use uo2cb_node::control::{describe_clock, peer_pid};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{Cables, Fault, FaultKind, Lab, LabNodeState, Late, Lost, make};
 use uo2cb_sys::process_tree;
@@ -92,7 +92,7 @@ impl Supervisor {
                 }
             }
             LabRequest::Schedule { faults } => {
-                self.schedule.add(Instant::now(), faults);
+                self.schedule.add(self.now(), faults);
                 Ok(LabAnswer::Done("planned".into()))
             }
             LabRequest::Expect { goal, region, ms } => self.with_observer(|observer| {
@@ -139,10 +139,9 @@ impl Supervisor {
                 let fault = make!(Fault { kind: FaultKind::Kill, by, cables });
                 let at = Duration::from_millis(after_ms.unwrap_or_default());
                 self.journal.log_line(&format!("{fault} in {at:?}"));
-                self.schedule.add(
-                    Instant::now(),
-                    vec![ScheduledFault { number: 0, fault, at, duration: Duration::ZERO }],
-                );
+                self.schedule
+                    .add(self.now(), vec![ScheduledFault { number: 0, fault, at, duration: Duration::ZERO }]);
+                self.clock.iter().for_each(|clock| clock.skip(at));
             }
             NodeAction::Kill => {
                 let incarnation = node.incarnation();
@@ -227,6 +226,7 @@ impl Supervisor {
             lab.late.extend(wire.is_late().then(|| make!(Late { from, jitter_ms, ms, to })));
             lab.lost.extend((wire.loss > 0).then(|| make!(Lost { from, ppm: wire.loss, to })));
         }
+        lab.clock = self.fast_clock().map(describe_clock);
         lab.log_error = self.journal.error();
         (lab.pid, lab.private) = (std::process::id(), self.in_user_namespace);
         let describe = |node: &Node| node.describe(&self.lab_dir, self.network.address(node.num));

@@ -20,6 +20,7 @@ use uo2cb_vm as vm;
 use uo2cb_vm::{Booted, Hardware, Snapshot};
 
 use super::active_faults::ActiveFaults;
+use super::fast_clock::LabClock;
 use super::fault_schedule::FaultSchedule;
 use super::journal::Journal;
 use super::network::Network;
@@ -89,7 +90,7 @@ impl Supervisor {
     ) -> Result<Self, CommandError> {
         let failed = |error: std::io::Error| CommandError::at(lab_dir.path(), error);
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
-        let journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
+        let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
         if in_user_namespace {
             // Wait for the other threads to exit, because unshare(2) can create a user namespace only in a
             // single-threaded process. Threads that inspected the mounts of an earlier lab may still be
@@ -117,7 +118,12 @@ impl Supervisor {
             let events = sender.clone();
             parent_death::watch(owner, move |why| drop(events.send(Event::Shutdown(why))))?;
         }
-        let network = Network::new(config.network_mode, lab_dir.path(), config.nodes)?;
+        let timer_sender = sender.clone();
+        let wake = move || drop(timer_sender.send(Event::Due));
+        let clock = config.fast.then(|| LabClock::create(&lab_dir.clock_file(), wake)).transpose()?;
+        journal.clock = clock.as_ref().map(|clock| clock.clock().clone());
+        let network =
+            Network::new(config.network_mode, lab_dir.path(), config.nodes, journal.clock.as_ref())?;
         let layout = config.create_layout(lab_dir, disks, |node| network.address(node))?;
         lab_dir.write_description(created, &config.files(), Some(layout.describe()))?;
         fs::write(lab_dir.cluster_conf(), layout.cluster.to_conf()).map_err(failed)?;
@@ -131,6 +137,7 @@ impl Supervisor {
             lab_dir: lab_dir.clone(),
             files: config.files(),
             layout,
+            clock,
             network,
             network_faults: ActiveFaults::default(),
             nodes: (1..=config.nodes).map(Node::new).collect(),

@@ -7,6 +7,7 @@
 //! daemon.
 
 mod client;
+mod clock;
 mod discovery;
 pub(crate) mod fence_record;
 mod lab_discovery;
@@ -17,6 +18,8 @@ pub(crate) mod socket_file;
 use std::time::Duration;
 
 pub use client::{Client, Failure};
+#[doc(hidden)]
+pub use clock::{describe_clock, open_clock};
 #[allow(deprecated)]
 pub use discovery::mounted_by;
 pub(crate) use discovery::serving_pid;

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_sys::escape::escape_path;
 
+use uo2cb_sys::fast_clock::FastClock;
+
 use super::socket_file::{StaleSocket, files_with_extension, remove_record};
 
 /// Name of the subdirectory of a lab directory that contains the control sockets of its nodes.
@@ -131,6 +133,12 @@ fn remove_stale_files(dir: &Path) {
     logs.sort_by_key(|log| fs::symlink_metadata(log).and_then(|log| log.modified()).ok());
     for log in logs.iter().rev().skip(MAX_OLD_LOGS) {
         let _ = fs::remove_file(log);
+    }
+    for clock in files_with_extension(dir, "clock") {
+        let is_used = || is_starting(&clock) || fs::symlink_metadata(clock.with_extension("sock")).is_ok();
+        if is_generated_name(&clock, "clock") && !is_used() && FastClock::open_existing(&clock).is_ok() {
+            let _ = fs::remove_file(clock);
+        }
     }
     // Remove the files left by the bridges of exited nodes.
     for extension in ["bridge", "regions", "regions-new"] {

@@ -1,4 +1,4 @@
-//! The node's clocks, the timer that wakes the engine at its deadlines, and timestamp formatting.
+//! The node's clocks, and the timer that wakes the engine at its deadlines in real time.
 //!
 //! The engine uses `CLOCK_BOOTTIME`, which includes time in suspend. Other nodes declare a node dead if it is
 //! suspended for too long, so the node must detect that as soon as it resumes. `CLOCK_MONOTONIC`, and every
@@ -6,49 +6,45 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::time::{
-    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
-    timerfd_create, timerfd_settime,
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 use uo2cb_core::{Instant, Now};
+use uo2cb_sys::fast_clock::{FastClock, since_boot, unix_now};
 
 /// Reads the time since boot, including time in suspend, and the wall clock.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Clock {
     /// When the node started, as time since boot.
     start: Duration,
+    fast: Option<FastClock>,
 }
 
 impl Clock {
-    pub(crate) fn start() -> Self {
-        Self { start: since_boot() }
+    /// Starts the clock of a node, which runs in real time if `fast` is `None`.
+    pub(crate) fn start(fast: Option<FastClock>) -> Self {
+        Self { start: since_boot(fast.as_ref()), fast }
     }
 
     /// The current time. If the result is passed to the engine, call this method while holding the monitor's
     /// lock, because the engine's time must never go backwards.
     pub(crate) fn now(&self) -> Now {
-        Now { mono: self.mono(), unix: unix_now() }
+        Now { mono: self.mono(), unix: unix_now(self.fast.as_ref()) }
     }
 
     /// The current monotonic time, without reading the wall clock.
     pub(crate) fn mono(&self) -> Instant {
-        Instant::at(since_boot().saturating_sub(self.start))
+        Instant::at(since_boot(self.fast.as_ref()).saturating_sub(self.start))
     }
-}
 
-fn since_boot() -> Duration {
-    let now = clock_gettime(ClockId::Boottime);
-    // Neither field is ever negative.
-    Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
-}
-
-/// Wall clock time since 1970; zero if the clock is set to an earlier date.
-pub(crate) fn unix_now() -> Duration {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    /// Converts a time of the engine to the time since boot.
+    pub(crate) fn to_boot_time(&self, at: Instant) -> Duration {
+        self.start.saturating_add(at.since_start())
+    }
 }
 
 /// A timerfd that wakes the engine at its next deadline. Lock order: the monitor's lock first, then the
@@ -83,7 +79,7 @@ impl Timer {
         if state.deadline.is_none_or(|armed| at < armed) && !state.stop {
             state.deadline = Some(at);
             // A time in the past expires immediately, but zero would disarm the timer.
-            self.arm(self.clock.start.saturating_add(at.since_start()).max(EARLIEST_EXPIRY));
+            self.arm(self.clock.to_boot_time(at).max(EARLIEST_EXPIRY));
         }
     }
 
@@ -131,12 +127,14 @@ const EARLIEST_EXPIRY: Duration = Duration::from_nanos(1);
 
 #[cfg(test)]
 mod tests {
+    use rustix::time::{ClockId, clock_gettime};
+
     use super::*;
 
     #[test]
     fn timer_fires_at_its_deadline_and_stops() {
-        let clock = Clock::start();
-        let timer = Timer::new(clock).unwrap();
+        let clock = Clock::start(None);
+        let timer = Timer::new(clock.clone()).unwrap();
         let (calls, called) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(|| timer.run(|| calls.send(clock.now().mono).unwrap_or_default()));
@@ -158,8 +156,8 @@ mod tests {
 
     #[test]
     fn timer_is_rearmed_only_for_an_earlier_deadline() {
-        let clock = Clock::start();
-        let timer = Timer::new(clock).unwrap();
+        let clock = Clock::start(None);
+        let timer = Timer::new(clock.clone()).unwrap();
         let hours_left =
             || (rustix::time::timerfd_gettime(&timer.timer).unwrap().it_value.tv_sec + 1800) / 3600;
         for (hours, armed) in [(Some(2), 2), (Some(3), 2), (None, 2), (Some(1), 1)] {
@@ -170,7 +168,7 @@ mod tests {
 
     #[test]
     fn clock_and_timer_use_boottime() {
-        let timer = Timer::new(Clock::start()).unwrap();
+        let timer = Timer::new(Clock::start(None)).unwrap();
         let file = format!("/proc/self/fdinfo/{}", std::os::fd::AsRawFd::as_raw_fd(&timer.timer));
         let info = std::fs::read_to_string(file).unwrap();
         assert!(info.contains(&format!("clockid: {}\n", libc::CLOCK_BOOTTIME)), "{info}");
@@ -184,7 +182,7 @@ mod tests {
             before..=read_clock()
         };
         let sample = std::cell::Cell::default();
-        let range = between(ClockId::Boottime, &|| sample.set(since_boot()));
+        let range = between(ClockId::Boottime, &|| sample.set(since_boot(None)));
         assert!(range.contains(&sample.get()), "{range:?}, {sample:?}");
     }
 }

@@ -19,10 +19,10 @@ use rustix::io::Errno;
 use serde_json::json;
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::abort::worker::Worker;
 use super::abort::{FenceHook, register};
-use super::clock::unix_now;
 use super::log::Log;
 use super::threads;
 use crate::control::Fenced;
@@ -48,6 +48,8 @@ pub(crate) struct FenceRecordFile {
     lock: File,
     previous: Option<Fenced>,
     durable: bool,
+    /// The source of the time in the record, if it is not real time.
+    clock: Option<FastClock>,
     fencing: AtomicBool,
     writer: Worker,
 }
@@ -58,7 +60,12 @@ impl FenceRecordFile {
     ///
     /// # Errors
     /// Fails if the file cannot be opened or the thread cannot be started.
-    pub(crate) fn open(dir: &Path, node_path: &Path, durable: bool) -> io::Result<Arc<Self>> {
+    pub(crate) fn open(
+        dir: &Path,
+        node_path: &Path,
+        durable: bool,
+        clock: Option<FastClock>,
+    ) -> io::Result<Arc<Self>> {
         let path = dir.join(format!("{:016x}.fence", hash(node_path.as_os_str().as_bytes())));
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -86,6 +93,7 @@ impl FenceRecordFile {
             lock,
             previous,
             durable,
+            clock,
             fencing: AtomicBool::new(false),
             writer,
         });
@@ -105,7 +113,7 @@ impl FenceRecordFile {
         let dir = if reboots { state_dir() } else { socket_dir.to_owned() };
         let created =
             if reboots { DirBuilder::new().recursive(true).mode(0o700).create(&dir) } else { Ok(()) };
-        match created.and_then(|()| Self::open(&dir, node_path, reboots)) {
+        match created.and_then(|()| Self::open(&dir, node_path, reboots, log.clock().cloned())) {
             Ok(record) => {
                 if let Some(Fenced { time, pid, why, .. }) = record.previous() {
                     log.warn(&format!(
@@ -191,7 +199,8 @@ fn hash(bytes: &[u8]) -> u64 {
 impl FenceHook for FenceRecordFile {
     fn report_reason(&self, why: &str) {
         self.fencing.store(true, Ordering::SeqCst);
-        let (pid, place, time) = (std::process::id().into(), self.node_path.clone(), utc(unix_now()));
+        let (pid, place, time) =
+            (std::process::id().into(), self.node_path.clone(), utc(unix_now(self.clock.as_ref())));
         let record = json!(Fenced { place, time, pid, why: why.to_owned() });
         let _ = self.writer.submit(format!("{record}\n"));
     }
@@ -213,7 +222,8 @@ mod tests {
     #[test]
     fn next_daemon_on_the_same_path_reads_the_last_fence() {
         let dir = tempfile::tempdir().unwrap();
-        let open = |node_path: &str| FenceRecordFile::open(dir.path(), Path::new(node_path), false).unwrap();
+        let open =
+            |node_path: &str| FenceRecordFile::open(dir.path(), Path::new(node_path), false, None).unwrap();
         let count = || fs::read_dir(dir.path()).unwrap().count();
         let first = open("/a");
         assert_eq!((first.previous(), count()), (None, 1));
@@ -240,19 +250,22 @@ mod tests {
     #[test]
     fn invalid_records_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), true).unwrap();
+        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).unwrap();
         let path = record.path.clone();
         fenced(&record, "why");
         let whole = fs::read(&path).unwrap();
         for bytes in [&b""[..], b"\n", b"{}\n", b"{\"why\":1}\n", &whole[..20], &[0xff; 300]] {
             fs::write(&path, bytes).unwrap();
-            assert_eq!(FenceRecordFile::open(dir.path(), Path::new("/a"), true).unwrap().previous(), None);
+            assert_eq!(
+                FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).unwrap().previous(),
+                None
+            );
         }
         // Simulate the record of another path with the same hash.
         fs::write(&path, String::from_utf8(whole).unwrap().replace("\"/a\"", "\"/b\"")).unwrap();
-        assert_eq!(FenceRecordFile::open(dir.path(), Path::new("/a"), true).unwrap().previous(), None);
+        assert_eq!(FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).unwrap().previous(), None);
         fs::remove_file(&path).unwrap();
         std::os::unix::fs::symlink("elsewhere", &path).unwrap();
-        assert!(FenceRecordFile::open(dir.path(), Path::new("/a"), true).is_err());
+        assert!(FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).is_err());
     }
 }

@@ -7,7 +7,9 @@ use std::path::Path;
 use crossbeam_channel::{Receiver, bounded};
 use uo2cb_core::tree::{Answer, Attr, FileType, Items, NoTarget, Object, Op};
 use uo2cb_core::{Caller, ItemId, Name, Refusal, View};
+use uo2cb_sys::fast_clock::FastClock;
 
+use super::activity::MAX_SKIP_PER_CALL;
 use super::monitor::Monitor;
 use super::threads::{self, ThreadKind};
 use crate::error_context;
@@ -102,7 +104,9 @@ impl<'a> Tree<'a> {
     /// (4096 in sysfs).
     pub fn write(&self, path: impl AsRef<Path>, data: impl AsRef<[u8]>) -> Result<usize, Refusal> {
         let path = path.as_ref();
-        let stored = self.begin_write(path, data, None).and_then(|receiver| wait_for_reply(&receiver));
+        let stored = self
+            .begin_write(path, data, None)
+            .and_then(|receiver| wait_for_reply(self.monitor.fast_clock(), &receiver));
         match error_context::record("write", path, stored)? {
             Answer::Stored(length) => Ok(length),
             _ => Ok(0),
@@ -172,7 +176,7 @@ impl<'a> Tree<'a> {
     }
 
     fn call(&self, op: Op<'_>) -> Result<Answer, Refusal> {
-        wait_for_reply(&self.request(caller(), op, || {}))
+        wait_for_reply(self.monitor.fast_clock(), &self.request(caller(), op, || {}))
     }
 
     fn request(
@@ -229,7 +233,15 @@ impl<'a> Tree<'a> {
     }
 }
 
-fn wait_for_reply(receiver: &Receiver<Result<Answer, Refusal>>) -> Result<Answer, Refusal> {
+/// Waits for the reply to a call. On a fast clock, the wait skips time.
+pub(super) fn wait_for_reply(
+    clock: Option<&FastClock>,
+    receiver: &Receiver<Result<Answer, Refusal>>,
+) -> Result<Answer, Refusal> {
+    if let Some(clock) = clock.filter(|_| receiver.is_empty()) {
+        // After the limit, the wait continues in real time.
+        let _ = clock.wait_until(MAX_SKIP_PER_CALL, || !receiver.is_empty());
+    }
     receiver.recv().unwrap_or(Err(Refusal::ShuttingDown))
 }
 

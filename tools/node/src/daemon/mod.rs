@@ -8,6 +8,7 @@
 //! `kernel_mirror`, which can rebuild the tree of a killed daemon.
 
 pub(crate) mod abort;
+mod activity;
 mod callback_panics;
 mod caller_signals;
 pub(crate) mod clock;

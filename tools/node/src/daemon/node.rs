@@ -13,18 +13,20 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
+use uo2cb_blockio::Script;
 use uo2cb_core::heartbeat::Event;
 use uo2cb_core::tree::Answer;
 use uo2cb_core::{Refusal, Status, View};
 use uo2cb_fusefs::Options;
 use uo2cb_protocol as protocol;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::FastClock;
 
 pub use self::builder::Builder;
 use super::control_server::{Server, protocol_conversion};
 use super::fence_record_writer::FenceRecordFile;
 use super::in_process_consumers::{self, Subscription};
-use super::in_process_tree::{Entry, Tree};
+use super::in_process_tree::{Entry, Tree, wait_for_reply};
 use super::kernel_mirror::{self, KernelMirror};
 use super::monitor::{Monitor, SubscriptionOptions};
 use super::shutdown_handle::ShutdownHandle;
@@ -45,8 +47,8 @@ const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// and the control socket.
 pub struct Node {
     monitor: Arc<Monitor>,
-    timer: Option<JoinHandle<()>>,
-    signals: Option<JoinHandle<()>>,
+    /// The threads that exit when the monitor shuts down.
+    threads: Vec<JoinHandle<()>>,
     server: Option<Server>,
     stop: ShutdownHandle,
     /// The guards that make a self-fence detach the mounts.
@@ -76,13 +78,12 @@ impl Node {
         allow_other: bool,
         control: Option<(PathBuf, Duration)>,
     ) -> Result<(), Error> {
-        let monitor = Arc::clone(&self.monitor);
-        let timer = threads::spawn("timer", ThreadKind::Monitor, move || monitor.run_timer());
-        self.timer = Some(timer.map_err(Error::System)?);
-        let monitor = Arc::clone(&self.monitor);
+        self.spawn("timer", Monitor::run_timer)?;
         if !dirs.is_empty() {
-            let signals = threads::spawn("signals", ThreadKind::Monitor, move || monitor.watch_callers());
-            self.signals = Some(signals.map_err(Error::System)?);
+            self.spawn("signals", Monitor::watch_callers)?;
+            if self.monitor.fast_clock().is_some() {
+                self.spawn("skip", Monitor::skip_for_blocked_calls)?;
+            }
             if mode.as_deref().is_none_or(|mode| mode == "disk") {
                 self.monitor.disks.prepare().map_err(Error::System)?;
             }
@@ -125,6 +126,13 @@ impl Node {
         if !prefault::has_headroom() {
             return Err(Error::System(rustix::io::Errno::NOMEM.into()));
         }
+        Ok(())
+    }
+
+    fn spawn(&mut self, name: &str, main: fn(&Monitor)) -> Result<(), Error> {
+        let monitor = Arc::clone(&self.monitor);
+        self.threads
+            .push(threads::spawn(name, ThreadKind::Monitor, move || main(&monitor)).map_err(Error::System)?);
         Ok(())
     }
 
@@ -234,13 +242,14 @@ impl Node {
         // The node reopens the file through this descriptor number, so `device` must stay open until the
         // reply arrives.
         let answer = self.config().begin_write(&region, number, Some(device));
-        Ok(Starting { answer: error_context::record("write", &region, answer)?, region })
+        let clock = self.monitor.fast_clock().cloned();
+        Ok(Starting { answer: error_context::record("write", &region, answer)?, region, clock })
     }
 
     /// Like [`begin_region`](Self::begin_region), but returns only when the region is steady, after some seconds.
     pub fn start_region(&self, region: impl AsRef<Path>, device: impl AsRef<Path>) -> Result<(), Error> {
         let starting = self.begin_region(region, device)?;
-        let answer = starting.answer.recv().unwrap_or(Err(Refusal::ShuttingDown));
+        let answer = wait_for_reply(starting.clock.as_ref(), &starting.answer);
         Ok(error_context::record("write", &starting.region, answer.map(drop))?)
     }
 
@@ -330,6 +339,28 @@ impl Node {
         &self.monitor
     }
 
+    /// Replaces the simulated faults of all disks, as in `node.set_faults("hang".parse()?)`. The default value
+    /// repairs the disks.
+    ///
+    /// # Errors
+    /// The node was started without [`Builder::changeable_faults`].
+    pub fn set_faults(&self, faults: Script) -> Result<(), Error> {
+        let text = if faults == Script::default() { "none".to_owned() } else { faults.to_string() };
+        let why = "disk faults can be changed only on a node that was started with changeable_faults(true)";
+        let changed = self.monitor.disks.change_faults(faults, &text);
+        changed.then_some(()).ok_or_else(|| Error::System(io::Error::new(io::ErrorKind::Unsupported, why)))
+    }
+
+    /// The node's fast clock, or `None` if it runs in real time.
+    pub fn clock(&self) -> Option<&FastClock> {
+        self.monitor.fast_clock()
+    }
+
+    /// The reason why the node has fenced itself, or `None` if it has not. See [`Builder::stop_on_fence`].
+    pub fn fenced(&self) -> Option<&str> {
+        self.monitor.fenced.get().map(String::as_str)
+    }
+
     /// The number of calls that have not been answered yet.
     pub fn waiting(&self) -> usize {
         self.monitor.pending_count()
@@ -374,8 +405,8 @@ impl Node {
         log.drain(stall)
     }
 
-    /// Waits until a [`ShutdownHandle`], a control client or an unmount requests a shutdown, and returns the
-    /// reason. The node keeps running until it is dropped.
+    /// Waits until a [`ShutdownHandle`], a control client, an unmount or a [fence](Builder::stop_on_fence) requests a
+    /// shutdown, and returns the reason. The node keeps running until it is dropped.
     pub fn wait(&self) -> String {
         self.wait_within(None).unwrap_or_default()
     }
@@ -394,11 +425,15 @@ pub struct Starting {
     answer: Receiver<Result<Answer, Refusal>>,
     /// The path of the region's `dev` attribute.
     region: PathBuf,
+    clock: Option<FastClock>,
 }
 
 impl Starting {
-    /// Waits up to `timeout` for the result. Returns `None` if the region is still starting.
-    pub fn wait(&self, timeout: Duration) -> Option<Result<(), Refusal>> {
+    /// Waits up to `timeout` on the node's clock for the result. Returns `None` if the region is still starting.
+    pub fn wait(&self, mut timeout: Duration) -> Option<Result<(), Refusal>> {
+        if let Some(clock) = self.clock.as_ref().filter(|_| !timeout.is_zero()) {
+            let _ = clock.wait_until(std::mem::take(&mut timeout), || !self.answer.is_empty());
+        }
         match self.answer.recv_timeout(timeout) {
             Ok(result) => Some(error_context::record("write", &self.region, result.map(drop))),
             Err(RecvTimeoutError::Timeout) => None,
@@ -421,7 +456,7 @@ impl Drop for Node {
                 self.monitor.log.warn(&format!("cannot unmount {dir}: {error}"));
             }
         }
-        for thread in [self.timer.take(), self.signals.take()].into_iter().flatten() {
+        for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
         if let Some(record) = self.monitor.record.get() {

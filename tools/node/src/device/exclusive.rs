@@ -39,6 +39,7 @@ impl ExclusiveDevice {
                 format!("disk is in use by {writer}; stop it or use a different disk"),
             ));
         }
+        super::clock_claim::claim(&file, None).map_err(|refusal| CommandError::at(disk, refusal))?;
         if let Some(reason) = host_usage(&path) {
             return Err(CommandError::at(disk, reason));
         }

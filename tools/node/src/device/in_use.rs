@@ -5,13 +5,12 @@
 //! therefore call this module before they start a region.
 
 use std::ffi::OsStr;
+use std::fmt;
 use std::fs::{self, File, Metadata};
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use std::{fmt, io, thread};
+use std::time::Duration;
 
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::{Found, PERIOD};
@@ -19,9 +18,12 @@ use uo2cb_core::unescape_bytes;
 use uo2cb_protocol::{Disk, Status, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::{FastClock, Waiter};
+use uo2cb_sys::range_lock;
 
+use super::clock_claim;
 use super::slot_layout::SlotArea;
-use crate::control::{Client, sockets, sockets_in};
+use crate::control::{Client, open_clock, sockets, sockets_in};
 
 /// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,
 /// because a busy node may be late.
@@ -45,6 +47,8 @@ pub struct Slots<'a> {
     pub path: &'a Path,
     pub device: &'a DirectFile,
     pub area: &'a SlotArea,
+    /// The fast clock of the node that will use the slots, if it has one.
+    pub clock: Option<&'a FastClock>,
 }
 
 impl Slots<'_> {
@@ -120,9 +124,10 @@ impl Slots<'_> {
         filter: impl Fn(usize) -> bool,
     ) -> Result<Option<String>, CommandError> {
         before.retain(|(slot, _)| filter(*slot));
-        let begin = Instant::now();
-        while !before.is_empty() && begin.elapsed() < LIVENESS_WINDOW {
-            thread::sleep(POLL_INTERVAL);
+        let mut waiter = Waiter::new(self.clock);
+        let deadline = waiter.now() + LIVENESS_WINDOW;
+        while !before.is_empty() && waiter.now() < deadline {
+            waiter.pause(POLL_INTERVAL, deadline);
             let now = self.occupied_slots()?;
             let Some((slot, found)) = now.into_iter().find(|one| filter(one.0) && !before.contains(one))
             else {
@@ -171,13 +176,7 @@ impl Slots<'_> {
 /// Takes an OFD write lock on one byte, which lasts until the file is closed. Returns false if the byte is
 /// already locked through another open file. Returns true if the file system does not support locks.
 pub fn lock(file: &File, byte: u64) -> bool {
-    // SAFETY: `flock` contains only integers, for which zero is valid.
-    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    (lock.l_type, lock.l_whence) = (libc::F_WRLCK as i16, libc::SEEK_SET as i16);
-    (lock.l_start, lock.l_len) = (i64::try_from(byte).unwrap_or(i64::MAX), 1);
-    // SAFETY: the kernel reads a `flock`, which lives until the call returns.
-    let done = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) } == 0;
-    done || !matches!(io::Error::last_os_error().raw_os_error(), Some(libc::EAGAIN | libc::EACCES))
+    range_lock::try_lock(file, byte).unwrap_or(true)
 }
 
 /// A process on this host that has a disk open for writing.
@@ -207,6 +206,15 @@ impl DiskWriter {
         let mut all: Vec<_> = others.map(|pid| Self { pid, lab: lab_of(pid) }).collect();
         all.sort_by_key(|process| process.lab.is_none());
         all
+    }
+
+    /// Returns the fast clock of the nodes that are heartbeating on `disk`, if they have one.
+    pub fn find_clock(disk: &Path) -> Option<FastClock> {
+        let is_claimed = clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::ALL_BYTES);
+        is_claimed
+            .then(|| Self::find_all(disk))?
+            .iter()
+            .find_map(|process| open_clock(&process.status()?.clock))
     }
 
     /// Returns the status of the process, if it is a node.

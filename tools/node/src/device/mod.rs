@@ -1,5 +1,6 @@
 //! Inspects and formats shared disks for the commands, and checks that no other writer uses them.
 
+pub mod clock_claim;
 pub mod exclusive;
 pub mod format;
 pub mod in_use;

@@ -115,6 +115,9 @@ pub(crate) struct Check {
     /// Run Corosync and Pacemaker from the root file system in DIR, to test the versions that your cluster uses
     #[arg(long, value_name = "DIR", requires = "pacemaker", value_hint = ValueHint::DirPath)]
     root: Option<PathBuf>,
+    /// Accepted only to explain why a check cannot skip time
+    #[arg(long, hide = true)]
+    fast: bool,
     /// A stray argument before `--`, accepted only to suggest the correct command line
     #[arg(hide = true)]
     stray: Option<OsString>,
@@ -183,6 +186,11 @@ fn parse_fault_numbers(text: &str) -> Result<FaultNumbers, String> {
 
 impl Check {
     pub(super) fn run(self) -> Result<(), CommandError> {
+        if self.fast {
+            return Err(CommandError::usage(
+                "--fast cannot be used with a check, because a cluster stack keeps real time",
+            ));
+        }
         self.reject_stray_arguments()?;
         let cancel = Cancel::default();
         let on_signal = cancel.clone();

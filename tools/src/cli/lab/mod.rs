@@ -6,6 +6,7 @@ mod down;
 mod node_args;
 mod run;
 mod run_join;
+mod sleep;
 mod status;
 mod up;
 mod wait;
@@ -60,6 +61,7 @@ enum Command {
     Status(status::Status),
     Top(top::Top),
     Wait(wait::WaitAll),
+    Sleep(sleep::Sleep),
     Run(run::Run),
     /// Crash nodes, as a power failure would
     ///
@@ -93,7 +95,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   # Make n2 hang for 10 s
-  uo2cb lab pause 2; sleep 10; uo2cb lab resume 2")]
+  uo2cb lab pause 2; uo2cb lab sleep 10s; uo2cb lab resume 2")]
     Pause(node_args::Nodes),
     /// Resume paused nodes
     #[command(after_help = "\
@@ -190,6 +192,7 @@ impl Lab {
             Command::Status(status) => status.run(dir),
             Command::Top(top) => top.run_in(LabDir::open(dir)?.runtime_dir()),
             Command::Wait(wait) => wait.run(dir),
+            Command::Sleep(sleep) => sleep.run(dir),
             Command::Run(run) => run.run(dir),
             Command::Kill(kill) => kill.run(dir),
             Command::Stop(nodes) => nodes.apply(dir, NodeAction::Stop),

@@ -96,6 +96,9 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
         }
         let _ = writeln!(out, "{}", row[5]);
     }
+    if let Some(clock) = &lab.clock {
+        let _ = writeln!(out, "clock: {clock}");
+    }
     let cut = |(from, to): &(u8, u8)| format!("n{from} -> n{to}");
     let lost = |link: &Lost| format!("n{} -> n{} {} %", link.from, link.to, f64::from(link.ppm) / 10_000.0);
     let late = |Late { from, to, ms, jitter_ms, .. }: &Late| match jitter_ms {

@@ -23,7 +23,7 @@ const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 ///
 /// Creates a cluster named `c` with the nodes n1, n2, ... and the heartbeat region R. The command returns
 /// when all nodes are up. With the disk heartbeat, it also waits until the regions are steady, which takes at
-/// least 8 s. The lab runs until `uo2cb lab down`, unless you pass --die-with-parent.
+/// least 8 s without --fast. The lab runs until `uo2cb lab down`, unless you pass --die-with-parent.
 ///
 /// A lab does not use o2cb's default timeouts. It uses shorter ones, so that failures are detected within
 /// seconds; see the table below. Use --set to change them.
@@ -45,8 +45,8 @@ Examples:
   uo2cb lab up
   # Five nodes for a cluster stack, on a network that can be partitioned
   uo2cb lab up --nodes 5 --mode user --net namespaces
-  # Use o2cb's default timeouts
-  uo2cb lab up \\
+  # Use o2cb's default timeouts, but do not wait for them
+  uo2cb lab up --fast \\
     --set idle_timeout_ms=30000,keepalive_delay_ms=2000,dead_threshold=31
   # Two VMs that share an OCFS2 volume at /mnt
   uo2cb lab up --vm --nodes 2 --mount")]
@@ -80,6 +80,13 @@ pub(crate) struct Up {
     /// Type of network between the nodes
     #[arg(long, value_name = "NET", value_enum, default_value_t = Net::Loopback)]
     net: Net,
+    /// Run the lab on a clock that skips idle time
+    ///
+    /// Commands that wait, such as `lab up`, `lab wait` and `lab sleep`, then skip to the next timer whenever all
+    /// nodes are idle. Between commands, the lab runs in real time. Timeouts keep their values and count on the
+    /// lab's clock. See `uo2cb help fast-clock`.
+    #[arg(long)]
+    fast: bool,
     /// Run each node in a VM with an unmodified kernel, which can mount OCFS2 volumes
     ///
     /// Does not require root. The VMs use the host's root file system, and the current directory is shared
@@ -150,6 +157,9 @@ impl Up {
                 "unexpected argument '{arg}'; did you mean `uo2cb lab {suggestion}`?"
             )));
         }
+        if let Some(why) = self.fast_conflict().filter(|_| self.fast) {
+            return Err(CommandError::usage(format!("--fast cannot be used with {why}")));
+        }
         if !self.disk.is_empty() && self.mode != "disk" && !self.vm {
             return Err(CommandError::usage("--disk requires --mode disk or --vm"));
         }
@@ -181,6 +191,16 @@ impl Up {
         if self.mount { volume::mount_all(dir) } else { Ok(()) }
     }
 
+    /// The option that involves real time, with the reason.
+    fn fast_conflict(&self) -> Option<&'static str> {
+        match () {
+            () if self.vm => Some("--vm, because a real kernel keeps real time"),
+            () if self.mode != "disk" => Some("--mode user, because a cluster stack keeps real time"),
+            () if !self.disk.is_empty() => Some("--disk, because nodes in real time could use that disk"),
+            () => None,
+        }
+    }
+
     /// Runs the lab supervisor in this process, which [`run`](Self::run) has started with `--report`.
     pub(super) fn supervise(&self, dir: &Path) -> Result<(), CommandError> {
         exit_on_panic();
@@ -208,6 +228,7 @@ impl Up {
             log_format: if self.log_format == LogFormatArg::Json { LogFormat::Json } else { LogFormat::Text },
             release: self.like,
             trace: self.trace,
+            fast: self.fast,
         }
     }
 }

@@ -3,30 +3,29 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
 use parking_lot::Mutex;
-use uo2cb::control::{Client, Failure};
+use uo2cb::control::{Client, Failure, open_clock};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{Lab, LabNode, LabNodeState, Status};
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::query_status;
+use uo2cb_lab::client::{check_nodes, query_status};
 use uo2cb_lab::rpc::unknown_node_message;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::fast_clock::Waiter;
 use uo2cb_sys::name_matching;
 
-use super::node_args::{NodeList, parse_nodes};
+use super::node_args::{NodeList, parse_node, parse_nodes};
 use super::status::{NodeReport, format_node_ranges, query_all};
 use crate::cli::args;
 use crate::cli::wait::{self, Satisfied, Wait, WaitOptions, json_result, matches_node, progress_message};
 
-/// How often to check whether all nodes see the same nodes as up. This condition is polled, because a change
-/// on any node can affect it.
+/// How often to check a condition about the whole lab in real time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Default timeout for VM labs with the disk heartbeat. In emulated VMs, an isolated node is declared dead
 /// only after 133 s.
@@ -52,6 +51,8 @@ Examples:
   uo2cb lab wait down n3
   # Wait until n1 is connected to n2
   uo2cb lab wait --on 1 connected n2
+  # Wait until n2 has been fenced
+  uo2cb lab wait fenced n2
   uo2cb lab wait steady R --timeout 20s"
 )]
 pub(crate) struct WaitAll {
@@ -78,6 +79,18 @@ Examples:
         #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
         region: String,
     },
+    /// Wait until a node has fenced itself, or has been fenced by another node with `lab kill`
+    ///
+    /// Fails immediately if the node is down for another reason.
+    #[command(after_help = "\
+Examples:
+  uo2cb lab disk 2 hang
+  uo2cb lab wait fenced n2")]
+    Fenced {
+        /// Node number or name, such as 3 or n3
+        #[arg(value_parser = parse_node)]
+        node: u8,
+    },
 }
 
 impl WaitAll {
@@ -90,6 +103,12 @@ impl WaitAll {
         let names = match &self.condition {
             Condition::OnEach(condition) => condition.names(),
             Condition::Agreed { region } => (None, Some(region.as_str())),
+            Condition::Fenced { .. } if self.on.is_some() => {
+                return Err(CommandError::usage(
+                    "--on cannot be used with `fenced`, which the lab itself checks",
+                ));
+            }
+            Condition::Fenced { node } => check_nodes(&lab, [*node]).map(|()| (None, None))?,
         };
         validate_names(names, &lab, &lab_dir)?;
         let on = self
@@ -100,14 +119,15 @@ impl WaitAll {
             Condition::OnEach(condition) => {
                 wait_on_each(&Wait { condition, how: self.how }, on, &lab, &lab_dir)
             }
-            Condition::Agreed { region } => {
-                let start = Instant::now();
-                let result = wait_for_agreement(&region, on.as_deref(), &lab_dir, &self.how);
-                if self.how.json {
-                    print_text(&json_line(&json_result(start, format!("agreed {region}"), &result)));
-                }
-                result.map(drop)
-            }
+            Condition::Agreed { region } => poll(&format!("agreed {region}"), &lab, &self.how, || {
+                let lab = query_all(query_status(&lab_dir)?, lab_dir.clone(), |client| client.state().ok());
+                let is_selected =
+                    |node: &LabNode| on.as_ref().is_none_or(|on| on.iter().any(|on| on.num == node.num));
+                Ok(check_agreement(&lab, &region, is_selected))
+            }),
+            Condition::Fenced { node } => poll(&format!("fenced n{node}"), &lab, &self.how, || {
+                check_fenced(&query_status(&lab_dir)?, node)
+            }),
         }
     }
 }
@@ -129,7 +149,10 @@ fn wait_on_each(
     }
     let (waiting, sockets) = (wait.clone(), lab_dir.clone());
     let (start, progress) = (Instant::now(), Arc::new(Mutex::new(Progress::on_terminal())));
-    let results = parallel_map(nodes, move |node| {
+    // Create all waiters first, so that a fast clock skips nothing until every node is being watched.
+    let clock = open_clock(&lab.clock);
+    let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
+    let results = parallel_map(nodes, move |(node, waiter)| {
         let report_progress = &mut |current_state: &str| {
             if !waiting.how.json {
                 let text =
@@ -137,9 +160,11 @@ fn wait_on_each(
                 progress.lock().update(&text);
             }
         };
-        let (waited, result) = waiting
-            .clone()
-            .wait_on_socket(sockets.control_socket(node.pid.unwrap_or_default()), report_progress);
+        let (waited, result) = waiting.clone().wait_on_socket(
+            sockets.control_socket(node.pid.unwrap_or_default()),
+            waiter,
+            report_progress,
+        );
         (node, waited, result)
     });
     // An exiting node closes its control socket first, so a failed connection means that the node is down.
@@ -173,31 +198,45 @@ fn wait_on_each(
     if failed.is_empty() { Ok(()) } else { Err(CommandError::new(failed.join("\nuo2cb: "))) }
 }
 
-/// Waits until each node in `on`, or by default every running node, sees exactly the running nodes as up in a
-/// region.
-fn wait_for_agreement(
-    region: &str,
-    on: Option<&[LabNode]>,
-    lab_dir: &LabDir,
+/// The description of a condition that holds, or as an error the current state if it does not.
+type Evaluation = Result<String, String>;
+
+/// Polls a condition about the whole lab until it holds.
+fn poll(
+    condition: &str,
+    lab: &Lab,
     how: &WaitOptions,
-) -> Result<Satisfied, CommandError> {
+    evaluate: impl Fn() -> Result<Evaluation, CommandError>,
+) -> Result<(), CommandError> {
     let (start, mut progress) = (Instant::now(), Progress::on_terminal());
-    let deadline = start + how.timeout_or_default();
-    let is_selected = |node: &LabNode| on.is_none_or(|on| on.iter().any(|on| on.num == node.num));
-    loop {
-        let lab = query_all(query_status(lab_dir)?, lab_dir.clone(), |client| client.state().ok());
-        match check_agreement(&lab, region, is_selected) {
-            Ok(text) => return Ok(Satisfied { text, event: None, warning: None }),
-            Err(mismatch) if Instant::now() >= deadline => {
-                return Err(how.timeout_error(&mismatch, format!("agreed {region}")));
+    let mut waiter = Waiter::new(open_clock(&lab.clock).as_ref());
+    let deadline = how.deadline(&waiter);
+    let result = loop {
+        match evaluate() {
+            Ok(Ok(text)) => break Ok(Satisfied { text, event: None, warning: None }),
+            Ok(Err(current)) if waiter.now() >= deadline => {
+                break Err(how.timeout_error(&current, condition, &waiter));
             }
-            Err(mismatch) => {
-                if !how.json {
-                    progress.update(&progress_message(&mismatch, format!("agreed {region}"), start));
-                }
-                thread::sleep(POLL_INTERVAL);
-            }
+            Ok(Err(current)) if !how.json => progress.update(&progress_message(&current, condition, start)),
+            Ok(Err(_)) => {}
+            Err(fail) => break Err(fail),
         }
+        waiter.pause(POLL_INTERVAL, deadline);
+    };
+    if how.json {
+        print_text(&json_line(&json_result(&waiter, condition, &result)));
+    }
+    result.map(drop)
+}
+
+/// Checks whether a node has been fenced. Fails if it is down for another reason.
+fn check_fenced(lab: &Lab, num: u8) -> Result<Evaluation, CommandError> {
+    let node = lab.nodes.iter().find(|node| node.num == num).cloned().unwrap_or_default();
+    match (node.state, node.fenced_by) {
+        (_, Some(by)) => Ok(Ok(format!("n{num} was fenced by {by}"))),
+        (LabNodeState::Fenced, _) => Ok(Ok(format!("n{num} fenced itself: {}", node.why))),
+        (state, _) if node.pid.is_some() => Ok(Err(format!("n{num} is {state}"))),
+        (state, _) => Err(CommandError::new(format!("n{num} is down, but was not fenced (state: {state})"))),
     }
 }
 
@@ -207,7 +246,7 @@ fn check_agreement(
     lab: &Lab<NodeReport<Status>>,
     region: &str,
     is_selected: impl Fn(&LabNode) -> bool,
-) -> Result<String, String> {
+) -> Evaluation {
     let running: Vec<_> = lab.nodes.iter().filter(|report| report.node.pid.is_some()).collect();
     let all: Vec<_> = running.iter().map(|report| report.node.name.clone()).collect();
     if all.is_empty() {

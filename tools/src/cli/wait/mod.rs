@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use uo2cb::control::running;
+use uo2cb::control::{open_clock, running};
 use uo2cb::protocol::{Event, Waited, make};
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::condition::{Condition, matches_node};
 use super::watch::stream_error;
@@ -21,6 +22,8 @@ use crate::cli::node_subscription::{Watcher, is_evicted};
 /// change causes an event.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The default on a fast clock, which covers a partition with o2cb's default timeouts.
+const FAST_DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Wait for a node, region, connection or event
 ///
@@ -54,7 +57,8 @@ pub(crate) struct Wait {
 
 #[derive(Args, Clone)]
 pub(super) struct WaitOptions {
-    /// Maximum time to wait, with a unit (ms, s, m) [default: 60s; 180s in a VM lab with disk heartbeat]
+    /// Maximum time to wait, with a unit (ms, s, m) [default: 60s; 180s in a VM lab with disk heartbeat; 300s on a
+    /// fast clock, on which the time counts]
     #[arg(long, value_name = "TIME", value_parser = args::time, global = true)]
     pub(super) timeout: Option<Duration>,
     /// Print the result as one line of JSON, on success and on failure
@@ -70,18 +74,28 @@ pub(super) fn progress_message(current: &str, condition: impl fmt::Display, star
 }
 
 impl WaitOptions {
-    pub(super) fn timeout_or_default(&self) -> Duration {
-        self.timeout.unwrap_or(DEFAULT_TIMEOUT)
+    pub(super) fn timeout_or_default(&self, waiter: &Waiter) -> Duration {
+        self.timeout.unwrap_or(if waiter.clock().is_some() { FAST_DEFAULT_TIMEOUT } else { DEFAULT_TIMEOUT })
+    }
+
+    /// When the timeout of the wait expires.
+    pub(super) fn deadline(&self, waiter: &Waiter) -> Instant {
+        waiter.started() + self.timeout_or_default(waiter)
     }
 
     /// The error for a timeout. `current` describes the actual state.
-    pub(super) fn timeout_error(&self, current: &str, condition: impl fmt::Display) -> CommandError {
-        if self.timeout_or_default().is_zero() {
+    pub(super) fn timeout_error(
+        &self,
+        current: &str,
+        condition: impl fmt::Display,
+        waiter: &Waiter,
+    ) -> CommandError {
+        if self.timeout_or_default(waiter).is_zero() {
             return CommandError::new(current);
         }
         CommandError::new(format!(
             "{current} (timed out after {:?} waiting for `{condition}`)",
-            self.timeout_or_default()
+            self.timeout_or_default(waiter)
         ))
     }
 }
@@ -94,9 +108,9 @@ pub(super) struct Satisfied {
     pub(super) warning: Option<String>,
 }
 
-/// The JSON result of a wait that began at `start`.
+/// The JSON result of a wait.
 pub(super) fn json_result(
-    start: Instant,
+    waiter: &Waiter,
     condition: impl fmt::Display,
     result: &Result<Satisfied, CommandError>,
 ) -> Waited {
@@ -105,7 +119,7 @@ pub(super) fn json_result(
         Err(fail) => (fail.message.clone(), None),
     };
     make!(Waited {
-        after_ms: start.elapsed().as_millis() as u64,
+        after_ms: (waiter.now() - waiter.started()).as_millis() as u64,
         condition: condition.to_string(),
         event,
         holds: result.is_ok(),
@@ -116,7 +130,7 @@ pub(super) fn json_result(
 impl Wait {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let (start, mut progress) = (Instant::now(), Progress::on_terminal());
-        let (waited, result) = self.wait_for_result(&mut |current| {
+        let (waited, result) = self.wait_for_result(Waiter::new(None), &mut |current| {
             if !self.how.json {
                 progress.update(&progress_message(current, &self.condition, start));
             }
@@ -132,25 +146,30 @@ impl Wait {
     pub(super) fn wait_on_socket(
         mut self,
         socket: PathBuf,
+        waiter: Waiter,
         on_progress: &mut dyn FnMut(&str),
     ) -> (Waited, Result<Option<String>, CommandError>) {
         self.how.which.socket = Some(socket);
-        self.wait_for_result(on_progress)
+        self.wait_for_result(waiter, on_progress)
     }
 
     /// Waits for the condition. Returns the outcome in two forms: as the object that `--json` prints, and as
     /// a `Result` whose `Ok` value is an optional warning.
     fn wait_for_result(
         &self,
+        mut waiter: Waiter,
         on_progress: &mut dyn FnMut(&str),
     ) -> (Waited, Result<Option<String>, CommandError>) {
-        let start = Instant::now();
-        let result = self.wait(start + self.how.timeout_or_default(), on_progress);
-        (json_result(start, &self.condition, &result), result.map(|satisfied| satisfied.warning))
+        let result = self.wait(&mut waiter, on_progress);
+        (json_result(&waiter, &self.condition, &result), result.map(|satisfied| satisfied.warning))
     }
 
-    fn wait(&self, deadline: Instant, on_progress: &mut dyn FnMut(&str)) -> Result<Satisfied, CommandError> {
-        let (mut watcher, mut next_poll) = (self.connect(deadline, on_progress)?, Instant::now());
+    fn wait(
+        &self,
+        waiter: &mut Waiter,
+        on_progress: &mut dyn FnMut(&str),
+    ) -> Result<Satisfied, CommandError> {
+        let (mut watcher, mut next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
         loop {
             let line = watcher.next(next_poll).map_err(|failure| stream_error(failure, &watcher.client))?;
             if let Some(why) = &line.ended {
@@ -164,23 +183,33 @@ impl Wait {
                 }
                 // The node has disconnected this client. Reconnect, because the condition is about the node's
                 // state, which can be queried again. A missed event could not be recovered this way.
-                (watcher, next_poll) = (self.connect(deadline, on_progress)?, Instant::now());
+                (watcher, next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
             } else if let Some(event) = line.event {
                 if self.condition.matches_event(&event) {
                     return Ok(Satisfied { text: event.text.clone(), event: Some(event), warning: None });
                 }
                 next_poll = Instant::now();
             } else if let Some(status) = line.status {
+                if let Some(clock) = waiter.clock().is_none().then(|| open_clock(&status.clock)).flatten() {
+                    // The state may have changed before this waiter joined the clock, so query it again.
+                    waiter.switch_to(&clock);
+                    continue;
+                }
+                let deadline = self.how.deadline(waiter);
                 match self.condition.evaluate(&status) {
                     Ok(text) => {
                         return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
                     }
-                    Err(current) if Instant::now() >= deadline => {
-                        return Err(self.how.timeout_error(&current, &self.condition));
+                    Err(current) if waiter.now() >= deadline => {
+                        return Err(self.how.timeout_error(&current, &self.condition, waiter));
                     }
                     Err(current) => {
                         on_progress(&current);
-                        next_poll = deadline.min(Instant::now() + POLL_INTERVAL);
+                        // In real time, block on the socket instead, so that events are acknowledged at once.
+                        match waiter.clock() {
+                            Some(_) => waiter.pause(POLL_INTERVAL, deadline),
+                            None => next_poll = deadline.min(Instant::now() + POLL_INTERVAL),
+                        }
                     }
                 }
             }
@@ -188,7 +217,7 @@ impl Wait {
     }
 
     /// Connects to the node, retrying until it exists.
-    fn connect(&self, deadline: Instant, on_progress: &mut dyn FnMut(&str)) -> Result<Watcher, CommandError> {
+    fn connect(&self, waiter: &Waiter, on_progress: &mut dyn FnMut(&str)) -> Result<Watcher, CommandError> {
         let selector = &self.how.which;
         loop {
             let fail = match selector.connect() {
@@ -201,9 +230,9 @@ impl Wait {
             if selector.mount_point().is_none() && running().len() > 1 {
                 return Err(CommandError::usage(fail.message));
             }
-            let remaining = deadline.saturating_duration_since(Instant::now());
+            let remaining = self.how.deadline(waiter).saturating_duration_since(waiter.now());
             if remaining.is_zero() {
-                return Err(self.how.timeout_error(&fail.message, &self.condition));
+                return Err(self.how.timeout_error(&fail.message, &self.condition, waiter));
             }
             on_progress(&fail.message);
             std::thread::sleep(remaining.min(POLL_INTERVAL));

@@ -5,8 +5,8 @@ use serde_json::Value;
 use uo2cb_core::heartbeat::{Cause, Event, NodeName};
 use uo2cb_core::{Note, Refusal, Topic};
 use uo2cb_protocol::{self as protocol, Line, NodeRef, Refused, Up, Watching, make};
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
-use crate::daemon::clock::unix_now;
 use crate::daemon::log::{cause, edge, fields};
 use crate::daemon::monitor::{InitialState, UpIn};
 
@@ -35,13 +35,13 @@ pub(crate) fn event(event: &Event) -> protocol::Event {
 
 /// The message for an engine log record. `left_out` is the number of earlier records that were dropped
 /// because the client did not read them.
-pub(super) fn engine_record(topic: Topic, note: &Note, left_out: u64) -> Value {
+pub(super) fn engine_record(topic: Topic, note: &Note, left_out: u64, clock: Option<&FastClock>) -> Value {
     let note = make!(protocol::Note {
         about: topic.word().to_owned(),
         facts: fields(note),
         left_out,
         text: note.to_string(),
-        time: unix_now().into(),
+        time: unix_now(clock).into(),
     });
     value(make!(Line { note: Some(note) }))
 }
@@ -58,12 +58,12 @@ fn node(node: &NodeName) -> NodeRef {
 }
 
 /// The reply to `watch`: the nodes that are up, the cluster and the local node.
-pub(super) fn watching(state: &InitialState) -> Value {
+pub(super) fn watching(state: &InitialState, clock: Option<&FastClock>) -> Value {
     let InitialState { up, cluster, local } = state;
     let watching = make!(Watching {
         cluster: cluster.as_ref().map(ToString::to_string),
         node: local.as_ref().map(node),
-        time: unix_now().into(),
+        time: unix_now(clock).into(),
         up: self::up(up, None),
     });
     value(make!(Line { watching: Some(watching) }))

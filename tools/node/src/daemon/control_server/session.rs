@@ -15,6 +15,7 @@ use uo2cb_core::heartbeat::Event;
 use uo2cb_core::{ConsumerId, Engine, Note, Topic, escape_bytes, unescape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Line, Request, make};
+use uo2cb_sys::fast_clock::FastClock;
 use uo2cb_sys::timeout::{AdaptiveTimeout, WaitTarget};
 
 use super::ephemeral_links::EphemeralLinks;
@@ -267,18 +268,20 @@ impl Session {
             ack_timeout: Some(node.ack_timeout),
             ..SubscriptionOptions::default()
         };
+        let clock = node.monitor.fast_clock().cloned();
         let consumer = node.monitor.subscribe(
             options,
             Box::new(ClientConsumer {
                 out: Arc::clone(&self.out),
                 watches: region.is_none(),
+                clock: clock.clone(),
                 ack_timeout: node.ack_timeout,
                 extension: peer_pid(&self.out.stream)
                     .map(|pid| AdaptiveTimeout::new(WaitTarget::Process(pid), node.ack_timeout)),
             }),
             Box::new(move |result| {
                 let line = match (&result, name) {
-                    (Ok(present), None) => protocol_conversion::watching(present),
+                    (Ok(present), None) => protocol_conversion::watching(present, clock.as_ref()),
                     (Ok(present), Some(region)) => protocol_conversion::holding(region, &present.up),
                     (Err(refusal), _) => protocol_conversion::refusal(*refusal),
                 };
@@ -384,10 +387,9 @@ fn change_faults(faults: &str, node: &Backend) -> Value {
             Err(error) => return protocol_conversion::error(&error.to_string()),
         },
     };
-    if !node.monitor.disks.change_faults(script) {
+    if !node.monitor.disks.change_faults(script, faults) {
         return protocol_conversion::error("this node was started without --changeable-faults");
     }
-    node.monitor.log.event("fault", faults, &format!("injected disk faults set to: {faults}"));
     json!({"faults": faults})
 }
 
@@ -396,6 +398,8 @@ struct ClientConsumer {
     out: Arc<Outgoing>,
     /// True for a watch, which covers all regions and also gets log records. False for a hold on one region.
     watches: bool,
+    /// The source of the timestamps, if it is not real time.
+    clock: Option<FastClock>,
     ack_timeout: Duration,
     /// Extends the timeout while the client is starved of CPU. It is `None` if the client's PID is unknown.
     extension: Option<AdaptiveTimeout>,
@@ -410,7 +414,9 @@ impl Consumer for ClientConsumer {
 
     fn on_engine_record(&self, topic: Topic, note: &Note) {
         if self.watches {
-            self.out.send_droppable(|left_out| protocol_conversion::engine_record(topic, note, left_out));
+            self.out.send_droppable(|left_out| {
+                protocol_conversion::engine_record(topic, note, left_out, self.clock.as_ref())
+            });
         }
     }
 

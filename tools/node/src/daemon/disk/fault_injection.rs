@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use uo2cb_blockio::{Device, Faulty, Script};
+use uo2cb_blockio::{Device, FaultClock, Faulty, Script};
 
 use super::DiskConfig;
 
@@ -17,8 +17,7 @@ pub(super) struct DiskFaults {
 #[derive(Debug)]
 struct FaultState {
     script: Option<Script>,
-    /// The open disks that get each new fault script. The list is empty unless the node has changeable
-    /// faults.
+    /// The open disks that have fault injection.
     disks: Vec<Weak<Faulty>>,
 }
 
@@ -34,17 +33,29 @@ impl DiskFaults {
     }
 
     /// Wraps a device with fault injection. Returns the device unchanged if this node can never have faults.
-    pub(super) fn wrap(&self, device: Arc<dyn Device>) -> Arc<dyn Device> {
+    /// The faults follow `clock`, or real time for `None`.
+    pub(super) fn wrap(
+        &self,
+        device: Arc<dyn Device>,
+        clock: Option<Box<dyn FaultClock>>,
+    ) -> Arc<dyn Device> {
         let mut state = self.state.lock();
         if state.script.is_none() && !self.changeable {
             return device;
         }
-        let faulty = Arc::new(Faulty::new(device, state.script.clone().unwrap_or_default()));
-        if self.changeable {
-            state.disks.retain(|disk| disk.strong_count() > 0);
-            state.disks.push(Arc::downgrade(&faulty));
-        }
+        let script = state.script.clone().unwrap_or_default();
+        let faulty = Arc::new(match clock {
+            Some(clock) => Faulty::with_clock(device, script, clock),
+            None => Faulty::new(device, script),
+        });
+        state.disks.retain(|disk| disk.strong_count() > 0);
+        state.disks.push(Arc::downgrade(&faulty));
         faulty
+    }
+
+    /// Calls `action` for each open disk that has fault injection.
+    pub(super) fn for_each(&self, action: impl Fn(&Faulty)) {
+        self.state.lock().disks.iter().filter_map(Weak::upgrade).for_each(|disk| action(&disk));
     }
 
     /// Replaces the fault script of all open and future disks. Returns false if the node was not started with
@@ -72,7 +83,7 @@ mod tests {
 
     fn disks(changeable: bool) -> (DiskFaults, impl Fn(&DiskFaults) -> Arc<dyn Device>) {
         let config = DiskConfig { changeable, ..DiskConfig::default() };
-        (DiskFaults::new(&config), |all: &DiskFaults| all.wrap(Arc::new(MemDisk::new("m", 512, 4096))))
+        (DiskFaults::new(&config), |all: &DiskFaults| all.wrap(Arc::new(MemDisk::new("m", 512, 4096)), None))
     }
 
     #[test]

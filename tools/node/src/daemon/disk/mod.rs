@@ -18,16 +18,19 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 use parking_lot::Mutex;
-use uo2cb_blockio::{Device, Script};
+use uo2cb_blockio::{Device, Faulty, Kind, Script};
 use uo2cb_core::heartbeat::disk::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
 use uo2cb_core::{Errno, ItemId, OpId, Refusal};
 use uo2cb_fusefs::Respond;
+use uo2cb_sys::loop_device;
 
 use super::abort;
+use super::activity::Activity;
 use super::failpoint;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
+use crate::device::clock_claim;
 use crate::error::errno;
 use close::Closer;
 use fault_injection::DiskFaults;
@@ -46,6 +49,8 @@ pub(crate) struct DiskConfig {
     pub(crate) faults: Option<Script>,
     /// Whether the faults may be changed while the node runs.
     pub(crate) changeable: bool,
+    /// Whether a node on a fast clock accepts loop devices, because its sandbox has claimed their files.
+    pub(crate) private_loop_devices: bool,
     /// The directory of the control socket, in which lab sandboxes offer [proxies](pid_namespace_proxy).
     pub(crate) runtime_dir: Option<PathBuf>,
 }
@@ -81,6 +86,7 @@ pub(crate) struct Disks {
     config: DiskConfig,
     disk_faults: DiskFaults,
     log: Log,
+    activity: Option<Arc<Activity>>,
     events: Weak<dyn DiskEvents>,
     jobs: Arc<DiskJobs>,
     /// The device of each region that has one. No thread blocks while it holds this lock.
@@ -105,20 +111,45 @@ impl<T: Send> abort::FenceHook for Mailbox<T> {
 }
 
 impl Disks {
-    pub(crate) fn new(config: DiskConfig, log: Log, events: Weak<dyn DiskEvents>) -> Self {
+    pub(crate) fn new(
+        config: DiskConfig,
+        log: Log,
+        activity: Option<Arc<Activity>>,
+        events: Weak<dyn DiskEvents>,
+    ) -> Self {
         let jobs = Arc::default();
         abort::register(&jobs);
         let (devices, claims, running) = (Mutex::default(), Claims::default(), Mutex::new(None));
         let disk_faults = DiskFaults::new(&config);
-        Self { config, disk_faults, log, events, jobs, devices, claims, first_open: Once::new(), running }
+        Self {
+            config,
+            disk_faults,
+            log,
+            activity,
+            events,
+            jobs,
+            devices,
+            claims,
+            first_open: Once::new(),
+            running,
+        }
     }
 
     /// Starts a disk request from the engine. Only an open request can fail synchronously.
     pub(crate) fn request(self: &Arc<Self>, disk: ItemId, request: DiskRequest) -> Result<(), Refusal> {
+        let track =
+            |record: fn(&Activity, ItemId)| self.activity.iter().for_each(|activity| record(activity, disk));
         match request {
-            DiskRequest::Open(open_request) => return self.open(disk, open_request),
-            DiskRequest::Slots(op, access) => self.jobs.push((disk, DiskJob::Slots(op, access))),
+            DiskRequest::Open(open_request) => {
+                track(Activity::disk_opening);
+                return self.open(disk, open_request).inspect_err(|_| track(Activity::disk_closed));
+            }
+            DiskRequest::Slots(op, access) => {
+                track(Activity::disk_request_queued);
+                self.jobs.push((disk, DiskJob::Slots(op, access)));
+            }
             DiskRequest::Close => {
+                track(Activity::disk_closed);
                 self.devices.lock().remove(&disk);
                 self.jobs.push((disk, DiskJob::Close));
             }
@@ -157,11 +188,13 @@ impl Disks {
         open::check_volume_uuid(&*device, &request.region)?;
         let generation = open::generation()?;
         let claim = self.claims.claim(disk, &request.extent, &*device, generation)?;
+        self.claim_for_clock(&*device, &request.extent, generation)?;
         if let Some(script) = self.disk_faults.script() {
             let line = format!("{}: injecting faults: {script}", open::name(device.info()));
             self.log.event("fault", &script.to_string(), &line);
         }
-        let device = self.disk_faults.wrap(device);
+        let device =
+            self.disk_faults.wrap(device, self.activity.as_ref().map(|activity| activity.fault_clock(disk)));
         let device = self.with_running(|running| running.closer.wrap(device))?;
         self.first_open.call_once(|| {
             if let Some(line) = threads::enable_realtime() {
@@ -173,6 +206,19 @@ impl Disks {
         self.devices.lock().insert(disk, RegionDisk { device: Arc::downgrade(&device), _claim: claim, task });
         self.jobs.push((disk, DiskJob::Add(request.extent, device, id)));
         Ok(info)
+    }
+
+    /// Fails if nodes on another clock use the device or could use it unnoticed.
+    fn claim_for_clock(&self, device: &dyn Device, extent: &Extent, generation: u64) -> Result<(), Refusal> {
+        let Some(file) = device.descriptor() else { return Ok(()) };
+        let Some(activity) = &self.activity else { return clock_claim::claim(file, None) };
+        let is_private = || self.config.private_loop_devices && loop_device::is_loop_device(file);
+        if device.info().kind != Kind::File && !is_private() {
+            return Err(Refusal::FastClockDevice);
+        }
+        clock_claim::claim(file, Some(activity.clock()))?;
+        activity.clock().add_generation(generation);
+        clock_claim::check_heartbeats(device, extent, activity.clock())
     }
 
     /// Starts the disk threads early, so that opening a disk cannot fail later for lack of threads,
@@ -203,10 +249,26 @@ impl Disks {
         Ok(DiskThreads { thread, closer })
     }
 
-    /// Replaces the simulated faults of all disks. Returns false if the node was not started with changeable
-    /// faults.
-    pub(crate) fn change_faults(&self, script: Script) -> bool {
-        self.disk_faults.change(script)
+    /// Replaces the simulated faults of all disks, and logs the change with `text` as their description. Returns
+    /// false if the node was not started with changeable faults.
+    pub(crate) fn change_faults(&self, script: Script, text: &str) -> bool {
+        let changed = self.disk_faults.change(script);
+        if changed {
+            self.log.event("fault", text, &format!("injected disk faults set to: {text}"));
+        }
+        changed
+    }
+
+    /// Ends the injected delays that have expired in a jump of the fast clock.
+    pub(crate) fn clock_jumped(&self) {
+        self.disk_faults.for_each(Faulty::clock_jumped);
+    }
+
+    /// Stops all further I/O for a fence that leaves the process running, including requests that an injected
+    /// fault has blocked. Does not wait.
+    pub(crate) fn cut_off(&self) {
+        self.jobs.close();
+        self.disk_faults.for_each(Faulty::disconnect);
     }
 
     /// The current path of a region's device; see [`Device::place`].

@@ -40,6 +40,24 @@ pub enum FenceAction {
     Machine,
 }
 
+impl FenceAction {
+    /// Why a node with this action cannot run on a fast clock, if it cannot. `kernel_mirror` is true if the node is
+    /// mirrored into the kernel.
+    #[doc(hidden)]
+    pub fn fast_clock_conflict(&self, kernel_mirror: bool) -> Option<&'static str> {
+        match self {
+            _ if kernel_mirror => {
+                Some("a fast clock cannot be used with a real kernel, which keeps real time")
+            }
+            Self::Watchdog(_) => Some("a fast clock cannot be used with a watchdog, which keeps real time"),
+            Self::Machine => {
+                Some("a fast clock is for tests, and cannot be used with a fence that reboots the host")
+            }
+            Self::Exit | Self::Exec(_) => None,
+        }
+    }
+}
+
 impl FromStr for FenceAction {
     type Err = String;
 

@@ -34,9 +34,9 @@ use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::ocfs2::Uuid;
 use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
+use uo2cb_sys::fast_clock::unix_now;
 
 use super::abort;
-use super::clock::unix_now;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::Tree;
 use super::log::Log;
@@ -461,7 +461,7 @@ impl Shared {
             region.synthetic =
                 SyntheticHeartbeat::resume(region.disk.slots()?, region.disk.local_node, kernel);
         }
-        for block in region.synthetic.step(unix_now(), kernel, up) {
+        for block in region.synthetic.step(unix_now(None), kernel, up) {
             region.disk.write(&block)?;
         }
         Ok(())

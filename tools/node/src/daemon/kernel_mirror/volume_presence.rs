@@ -16,10 +16,10 @@ use uo2cb_core::heartbeat::synthetic::DEAD_THRESHOLD;
 use uo2cb_core::ocfs2::{Uuid, heartbeat_area, volume_uuid};
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet};
 use uo2cb_sys::escape::strip_errno;
+use uo2cb_sys::fast_clock::unix_now;
 
 use super::configfs;
 use super::private_disk::Aligned;
-use crate::daemon::clock::unix_now;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
 use crate::daemon::threads::{self, ThreadKind};
@@ -231,11 +231,11 @@ fn refuse<T>(why: String) -> io::Result<T> {
 /// A template block with a new generation. It is not written itself; `next_block` derives the first real
 /// block from it.
 fn block(node: NodeNum) -> Block {
-    Block { seq: 0, node: node.get(), generation: unix_now().as_secs(), dead_ms: DEAD_MS }
+    Block { seq: 0, node: node.get(), generation: unix_now(None).as_secs(), dead_ms: DEAD_MS }
 }
 
 fn next_block(block: &Block) -> Block {
-    Block { seq: unix_now().as_secs().max(block.seq + 1), ..*block }
+    Block { seq: unix_now(None).as_secs().max(block.seq + 1), ..*block }
 }
 
 fn final_block(block: &Block) -> Block {

@@ -38,6 +38,7 @@ use super::abort;
 use super::node_identity::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 /// Maximum number of lines in a writer thread's queue.
 const QUEUE_CAPACITY: usize = 65_536;
@@ -80,6 +81,7 @@ pub(crate) struct Log {
     /// `None` if the log has no destination.
     queues: Option<Arc<Queues>>,
     recent_errors: Arc<RecentErrors>,
+    clock: Option<FastClock>,
 }
 
 /// The primary destination of the log.
@@ -121,15 +123,16 @@ impl fmt::Debug for Log {
 impl Log {
     #[cfg(test)]
     pub(crate) fn open(target: LogTarget, format: LogFormat) -> io::Result<Self> {
-        Self::open_with(target, format, Vec::new())
+        Self::open_with(target, format, Vec::new(), None)
     }
 
-    /// Opens the log, and also passes each line to the embedding program's `callbacks`. Fails only if a
-    /// thread cannot be started.
+    /// Opens the log, and also passes each line to the embedding program's `callbacks`. Timestamps come
+    /// from `clock`, or are real for `None`. Fails only if a thread cannot be started.
     pub(crate) fn open_with(
         target: LogTarget,
         format: LogFormat,
         callbacks: Vec<LogCallback>,
+        clock: Option<FastClock>,
     ) -> io::Result<Self> {
         let stream = |out| Some(Output::Stream(out));
         let (out, mut sink) = match target {
@@ -147,11 +150,11 @@ impl Log {
         };
         let mut queues = Vec::new();
         if let Some(out) = out {
-            queues.push(Queue::open(out, format, ThreadKind::Ordinary)?);
+            queues.push(Queue::open(out, format, ThreadKind::Ordinary, clock.clone())?);
         }
         for callback in callbacks {
             let out = Output::Stream(Box::new(callback));
-            queues.push(Queue::open(out, LogFormat::Json, ThreadKind::Callback)?);
+            queues.push(Queue::open(out, LogFormat::Json, ThreadKind::Callback, clock.clone())?);
             if matches!(sink, LogSink::Nowhere) {
                 sink = LogSink::Program;
             }
@@ -160,12 +163,17 @@ impl Log {
         // threads.
         let queues = (!queues.is_empty()).then(|| Arc::new(Queues { all: queues, sink }));
         queues.iter().for_each(abort::register);
-        Ok(Self { queues, recent_errors: Arc::default() })
+        Ok(Self { queues, recent_errors: Arc::default(), clock })
+    }
+
+    /// The fast clock from which the timestamps come, if the node has one.
+    pub(crate) fn clock(&self) -> Option<&FastClock> {
+        self.clock.as_ref()
     }
 
     /// Logs a record from the engine. `own` is the current state of the local node.
     pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
-        self.recent_errors.add(note);
+        self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
         // Ignore the PID when comparing lines, because a shell loop starts a new process for each call.
         let tag = with_caller(note, |caller| caller.pid = 0).map(|note| note.to_string()).unwrap_or_default();
@@ -215,6 +223,11 @@ impl Log {
     /// Logs a daemon event with the structured fields `about` and `what`.
     pub(crate) fn event(&self, about: &str, what: &str, line: &str) {
         self.line(Level::Info, line, || daemon_event_details(about, what));
+    }
+
+    /// Logs the reason for a fence that leaves the process running.
+    pub(crate) fn ended(&self, why: &str) {
+        self.line(Level::Warning, why, || daemon_event_details("daemon", "ended"));
     }
 
     /// Logs a structured record from the daemon.
@@ -285,9 +298,10 @@ impl WeakLog {
 }
 
 impl Queue {
-    fn open(out: Output, format: LogFormat, kind: ThreadKind) -> io::Result<Self> {
+    fn open(out: Output, format: LogFormat, kind: ThreadKind, clock: Option<FastClock>) -> io::Result<Self> {
         let (jobs, receiver) = bounded(QUEUE_CAPACITY);
-        let (state, writer) = (Arc::<WriterState>::default(), Arc::<AtomicI32>::default());
+        let (state, writer) =
+            (Arc::new(WriterState { clock, ..WriterState::default() }), Arc::<AtomicI32>::default());
         let queue = Self {
             jobs,
             format,
@@ -313,7 +327,9 @@ impl Queue {
     ///
     /// Lines with the same `tag` count as repetitions. If `tag` is empty, the message is compared instead.
     fn line(&self, level: Level, tag: &str, message: String, details: impl FnOnce() -> Details) {
-        let key = self.hasher.hash_one((level as u8, if tag.is_empty() { &message } else { tag }));
+        // Lines with skipped time between them do not count as repetitions, so that each keeps its timestamp.
+        let skipped = self.state.clock.as_ref().map(FastClock::skipped);
+        let key = self.hasher.hash_one((level as u8, skipped, if tag.is_empty() { &message } else { tag }));
         let mut line = make!(LogLine { message });
         if self.format == LogFormat::Json {
             let Names { cluster, node, num } = self.identity.names();
@@ -321,7 +337,7 @@ impl Queue {
             (line.cluster, line.node, line.node_num) = (name(cluster), name(node), num);
             line.details = details();
         }
-        let text = format_line(self.format, level, line);
+        let text = format_line(self.format, self.state.clock.as_ref(), level, line);
         self.state.unwritten.fetch_add(1, Ordering::Relaxed);
         if self.jobs.try_send(Job::Line(Line { key, level, text })).is_err() {
             self.state.dropped.fetch_add(1, Ordering::Relaxed);

@@ -2,13 +2,13 @@
 //! usually look to find out why a call failed.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use uo2cb_core::{Caller, Note};
 use uo2cb_protocol::{Refusal, make};
 
 use super::details;
-use crate::daemon::clock::unix_now;
 
 const MAX_ENTRIES: usize = 16;
 
@@ -26,7 +26,7 @@ struct History {
 
 impl RecentErrors {
     /// Stores the record if it reports a failed call.
-    pub(super) fn add(&self, note: &Note) {
+    pub(super) fn add(&self, note: &Note, unix_now: impl FnOnce() -> Duration) {
         let why = match note {
             Note::Refused { refusal, detail, .. } => Some(refusal.explained(detail.as_deref())),
             Note::NotSubscribed { .. } => None,
@@ -75,9 +75,9 @@ mod tests {
             region: Some(format!("R{num}").into_bytes()),
             refusal: Refusal::NoSuchRegion,
         };
-        errors.add(&Note::Method("user"));
-        (0..40).for_each(|num| errors.add(&record(num)));
-        (0..9).for_each(|_| errors.add(&record(40)));
+        errors.add(&Note::Method("user"), Duration::default);
+        (0..40).for_each(|num| errors.add(&record(num), Duration::default));
+        (0..9).for_each(|_| errors.add(&record(40), Duration::default));
         let (all, count) = errors.all();
         assert_eq!(count, 49);
         assert_eq!(all.len(), MAX_ENTRIES);

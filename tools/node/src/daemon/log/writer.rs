@@ -16,9 +16,9 @@ use serde_json::json;
 use uo2cb_core::{Level, escape_control_chars, escape_control_chars_json};
 use uo2cb_protocol::{LogLine, make, utc};
 use uo2cb_sys::escape::{escape_path, strip_errno};
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::file;
-use crate::daemon::clock::unix_now;
 use crate::daemon::failpoint;
 
 /// The format of log lines.
@@ -74,6 +74,8 @@ pub(super) struct WriterState {
     pub(super) reopen: Mutex<Option<PathBuf>>,
     /// Why the last write failed.
     pub(super) error: Mutex<Option<String>>,
+    /// The source of the timestamps, if it is not real time.
+    pub(super) clock: Option<FastClock>,
 }
 
 /// A line to be written.
@@ -84,9 +86,14 @@ pub(super) struct Line {
     pub(super) text: String,
 }
 
-/// Formats a log line with the current time.
-pub(super) fn format_line(format: LogFormat, level: Level, mut line: LogLine) -> String {
-    let now = unix_now();
+/// Formats a log line with the current time on `clock`.
+pub(super) fn format_line(
+    format: LogFormat,
+    clock: Option<&FastClock>,
+    level: Level,
+    mut line: LogLine,
+) -> String {
+    let now = unix_now(clock);
     let level = match level {
         Level::Warning => "WARN",
         Level::Info => "INFO",
@@ -131,7 +138,12 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             Job::Count(level, more) => {
                 let message = format!("last message repeated {more} times");
                 writer.write(
-                    &format_line(format, level, make!(LogLine { message, repeated: Some(more) })),
+                    &format_line(
+                        format,
+                        state.clock.as_ref(),
+                        level,
+                        make!(LogLine { message, repeated: Some(more) }),
+                    ),
                     more,
                 );
             }
@@ -173,7 +185,7 @@ impl Writer<'_> {
     }
 
     fn warning(&self, message: String) -> String {
-        format_line(self.format, Level::Warning, make!(LogLine { message }))
+        format_line(self.format, self.state.clock.as_ref(), Level::Warning, make!(LogLine { message }))
     }
 
     fn report_dropped(&mut self) {

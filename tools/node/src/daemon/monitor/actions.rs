@@ -8,7 +8,6 @@ use uo2cb_core::{Action, Input, Refusal, Reply, RequestId, View};
 
 use super::super::net;
 use super::{CloseReason, InitialState, LockedState, Monitor, PendingRequest, UpIn};
-use crate::daemon::abort;
 
 impl LockedState {
     pub(super) fn register_request(&mut self, pending: PendingRequest) -> RequestId {
@@ -37,7 +36,11 @@ impl LockedState {
     }
 
     fn run_action(&mut self, action: Action, monitor: &Monitor) -> Option<Input<'static>> {
+        monitor.track(|activity| activity.before_action(&action));
         match action {
+            // The fence has already failed all requests that were pending.
+            Action::Reply { request, .. }
+                if monitor.fenced.get().is_some() && !self.pending.contains(request) => {}
             Action::Reply { request, result } => {
                 monitor.callers.remove(request);
                 self.complete_request(request, result);
@@ -78,7 +81,7 @@ impl LockedState {
             }
             // The fence method is ignored here. The fence action reads it from `NodeIdentity`, because a
             // self-fence can also start outside the engine.
-            Action::Fence { method: _, reason } => abort::self_fence(format_args!("fenced: {reason}")),
+            Action::Fence { method: _, reason } => monitor.fence(&reason),
             Action::Note(note) => monitor.log.engine_record(&note, self.engine.own()),
             Action::Watched(topic, note) => {
                 self.consumers.values().for_each(|consumer| consumer.on_engine_record(topic, &note));
@@ -88,7 +91,7 @@ impl LockedState {
         None
     }
 
-    fn complete_request(&mut self, request: RequestId, result: Result<Reply, Refusal>) {
+    pub(super) fn complete_request(&mut self, request: RequestId, result: Result<Reply, Refusal>) {
         match (self.pending.remove(request), result) {
             (Some(PendingRequest::Call(_, respond)), Ok(Reply::Tree(answer))) => respond(Ok(answer)),
             (Some(PendingRequest::Call(_, respond)), Err(refusal)) => respond(Err(refusal)),

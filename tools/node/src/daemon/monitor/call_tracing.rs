@@ -29,7 +29,7 @@ pub(super) fn traced(
     // Resolve the path now, because the call may remove it.
     let Some((call, path, value)) = op.described(engine.tree(view).items()) else { return respond };
     let (read_only, program) = (op.looks(), name(caller.pid));
-    let (clock, log) = (monitor.clock, monitor.log.clone());
+    let (clock, log) = (monitor.clock.clone(), monitor.log.clone());
     let begin = clock.mono();
     Box::new(move |result| {
         let answer = match &result {

@@ -114,6 +114,7 @@ impl Monitor {
     /// Removes a consumer and its pins. After this returns, it gets no more events.
     pub(crate) fn unsubscribe(&self, consumer: ConsumerId) {
         let gone = self.enter(|state, now| {
+            self.track(|activity| activity.consumer_done(consumer));
             state.engine.handle(now, Input::Unsubscribe(consumer));
             state.consumers.remove(&consumer)
         });
@@ -130,6 +131,9 @@ impl Monitor {
 
     /// Acknowledges an event on behalf of a consumer.
     pub(crate) fn delivered(&self, consumer: ConsumerId, event: u64) {
-        self.enter(|state, now| state.engine.handle(now, Input::Delivered { consumer, event }));
+        self.enter(|state, now| {
+            self.track(|activity| activity.consumer_done(consumer));
+            state.engine.handle(now, Input::Delivered { consumer, event });
+        });
     }
 }

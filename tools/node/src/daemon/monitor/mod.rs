@@ -29,8 +29,10 @@ use uo2cb_core::{
     Caller, Config, ConsumerId, Engine, Errno, Input, Instant, ItemId, Now, Refusal, RequestId, View,
 };
 use uo2cb_fusefs::{Mounted, Respond, Service};
+use uo2cb_sys::fast_clock::FastClock;
 
 use super::abort;
+use super::activity::Activity;
 use super::callback_panics::Panics;
 use super::caller_signals::{Callers, InterruptOn};
 use super::clock::{Clock, Timer};
@@ -40,6 +42,7 @@ use super::fence_record_writer::FenceRecordFile;
 use super::log::Log;
 use super::net::{NetEvents, Sockets};
 use super::node_identity::NodeIdentity;
+use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
@@ -47,13 +50,32 @@ pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
 use pending_requests::PendingTable;
 use shutdown::StopLatch;
 
+/// The options of a monitor, apart from those of its engine.
+#[derive(Debug, Default)]
+pub(crate) struct MonitorConfig {
+    pub(crate) disks: DiskConfig,
+    /// Whether each call on the trees is logged.
+    pub(crate) trace: bool,
+    /// The clock of the node, or `None` for real time.
+    pub(crate) clock: Option<FastClock>,
+    /// Whether all nodes in this node's network are known to share its clock.
+    pub(crate) private_network: bool,
+    /// If set, a fence stops only this node, and is reported as a shutdown request through this handle.
+    pub(crate) stop_on_fence: Option<ShutdownHandle>,
+}
+
 /// The engine and the resources that execute its actions.
 pub(crate) struct Monitor {
     /// The engine and its bookkeeping. This lock is taken before the locks inside `timer` and `callers`. A
     /// thread must hold no other lock when it takes this lock.
     state: Mutex<LockedState>,
     clock: Clock,
+    /// The timer in real time. It is unused on a fast clock, where `activity` has the deadline.
     timer: Timer,
+    activity: Option<Arc<Activity>>,
+    stop_on_fence: Option<ShutdownHandle>,
+    /// The reason for the fence that has stopped this node.
+    pub(crate) fenced: OnceLock<String>,
     pub(crate) callers: Callers,
     pub(crate) disks: Arc<Disks>,
     pub(crate) sockets: Sockets,
@@ -104,13 +126,14 @@ impl Monitor {
     pub(crate) fn new(
         config: &Config,
         methods: Vec<Box<dyn Method>>,
-        disk_config: DiskConfig,
+        options: MonitorConfig,
         log: Log,
-        traces: bool,
     ) -> io::Result<Arc<Self>> {
         threads::install_panic_hook();
-        let clock = Clock::start();
-        let timer = Timer::new(clock)?;
+        let MonitorConfig { disks, trace: traces, clock, private_network, stop_on_fence } = options;
+        let activity = clock.as_ref().map(Activity::join).transpose()?;
+        let clock = Clock::start(clock);
+        let timer = Timer::new(clock.clone())?;
         let state = LockedState {
             engine: Engine::new(config, methods, clock.now()),
             deadline: None,
@@ -125,8 +148,11 @@ impl Monitor {
             clock,
             timer,
             callers: Callers::default(),
-            disks: Arc::new(Disks::new(disk_config, log.clone(), me.clone())),
-            sockets: Sockets::new(log.clone(), me.clone()),
+            disks: Arc::new(Disks::new(disks, log.clone(), activity.clone(), me.clone())),
+            sockets: Sockets::new(log.clone(), activity.clone(), private_network, me.clone()),
+            activity,
+            stop_on_fence,
+            fenced: OnceLock::new(),
             log,
             panics: Panics::default(),
             record: OnceLock::new(),
@@ -178,10 +204,11 @@ impl Monitor {
             };
             let request = state.register_request(PendingRequest::Call(through, respond));
             state.engine.handle(now, Input::Tree { request, caller, view, op });
-            if let Some(interrupt_on) = interrupt_on {
+            if interrupt_on.is_some() || self.activity.is_some() {
                 state.run_actions(self);
                 if state.pending.contains(request) {
-                    self.callers.add(request, caller.pid, interrupt_on);
+                    interrupt_on.inspect(|on| self.callers.add(request, caller.pid, *on));
+                    self.track(|activity| activity.call_blocked(request, through.is_some()));
                 }
             }
         });
@@ -197,10 +224,32 @@ impl Monitor {
 
     /// Main function of the timer thread.
     pub(crate) fn run_timer(&self) {
-        self.timer.run(|| {
+        let handle_timeout = || {
             failpoint::hit("timer");
             self.enter(|state, now| state.engine.handle_timeout(now));
+        };
+        let Some(activity) = &self.activity else { return self.timer.run(handle_timeout) };
+        activity.run_timer(|| {
+            self.disks.clock_jumped();
+            handle_timeout();
         });
+    }
+
+    /// Main function of the thread that skips time on a fast clock while calls through a mount are blocked.
+    pub(crate) fn skip_for_blocked_calls(&self) {
+        self.track(Activity::skip_for_blocked_calls);
+    }
+
+    /// The node's fast clock, if it has one.
+    pub(crate) fn fast_clock(&self) -> Option<&FastClock> {
+        self.activity.as_deref().map(Activity::clock)
+    }
+
+    /// Calls `record` if the node has a fast clock.
+    fn track(&self, record: impl FnOnce(&Activity)) {
+        if let Some(activity) = &self.activity {
+            record(activity);
+        }
     }
 
     /// Main function of the thread that cancels requests whose callers have a pending signal.
@@ -274,7 +323,18 @@ impl Monitor {
             self.disks.flush();
             self.sockets.flush();
             state.deadline = state.engine.poll_timeout();
-            self.timer.set(state.deadline);
+            match &self.activity {
+                None => self.timer.set(state.deadline),
+                Some(activity) => {
+                    activity.after_input(
+                        state.deadline.map(|at| self.clock.to_boot_time(at)),
+                        state.engine.events(),
+                    );
+                }
+            }
+            if self.fenced.get().is_some() {
+                state.finish_fence(self);
+            }
             done
         })
     }
@@ -303,6 +363,7 @@ impl Monitor {
 impl DiskEvents for Monitor {
     fn disk_event(&self, disk: ItemId, result: DiskResult<'_>) {
         self.enter(|state, now| state.engine.handle(now, Input::Disk(disk, result)));
+        self.track(|activity| activity.disk_request_done(disk));
     }
 }
 

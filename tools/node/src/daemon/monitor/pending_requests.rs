@@ -37,6 +37,11 @@ impl<T> PendingTable<T> {
         self.get(request).is_some()
     }
 
+    /// The ID of some request in the table.
+    pub(crate) fn any(&self) -> Option<RequestId> {
+        self.latest.iter().map(|(request, _)| request).chain(self.others.keys()).next().copied()
+    }
+
     pub(crate) fn remove(&mut self, request: RequestId) -> Option<T> {
         match self.latest.take_if(|(latest, _)| *latest == request) {
             Some((_, waiting)) => Some(waiting),

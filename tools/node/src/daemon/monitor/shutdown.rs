@@ -1,12 +1,13 @@
-//! Clean shutdown of a node.
+//! Stops a node, either cleanly or by a fence.
 
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use uo2cb_core::{Input, View};
+use uo2cb_core::{FenceReason, Input, Refusal, View};
 use uo2cb_fusefs::Mounted;
 
-use super::{CloseReason, LockedState, Monitor};
+use super::{Activity, CloseReason, LockedState, Monitor};
+use crate::daemon::abort;
 
 /// How long shutdown waits for the regions to write their final heartbeat blocks.
 const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,6 +27,10 @@ impl StopLatch {
         first
     }
 
+    fn is_set(&self) -> bool {
+        *self.stopped.lock()
+    }
+
     /// Waits up to `time` for the engine to stop. Returns false on timeout.
     fn wait(&self, time: Duration) -> bool {
         let mut stopped = self.stopped.lock();
@@ -40,7 +45,10 @@ impl Monitor {
     /// [`FINAL_HEARTBEAT_TIMEOUT`].
     pub(crate) fn shut_down(&self) -> bool {
         self.enter(|state, now| state.engine.handle(now, Input::Shutdown));
-        let written = self.stopped.wait(FINAL_HEARTBEAT_TIMEOUT);
+        let written = match self.fast_clock() {
+            Some(clock) => clock.wait_until(FINAL_HEARTBEAT_TIMEOUT, || self.stopped.is_set()),
+            None => self.stopped.wait(FINAL_HEARTBEAT_TIMEOUT),
+        };
         if !written {
             self.log.warn(
                 "timed out writing the final heartbeat; peers will see a node failure instead of a \
@@ -52,7 +60,20 @@ impl Monitor {
         self.sockets.stop();
         self.callers.stop();
         self.timer.stop();
+        self.track(Activity::leave);
         written
+    }
+
+    /// Carries out the engine's decision to self-fence. Terminates the process, unless the fence is to stop only
+    /// this node. In that case, the node has no further effect on its disks and peers when this returns.
+    pub(super) fn fence(&self, reason: &FenceReason) {
+        if self.stop_on_fence.is_none() {
+            abort::self_fence(format_args!("fenced: {reason}"));
+        }
+        self.disks.cut_off();
+        self.sockets.cut_off();
+        self.log.ended(&format!("fenced: {reason}"));
+        let _ = self.fenced.set(reason.to_string());
     }
 
     /// Removes the mounts from the monitor and returns them. The caller must drop them outside the monitor's
@@ -64,6 +85,22 @@ impl Monitor {
 }
 
 impl LockedState {
+    /// Fails the pending requests of a node that a fence has stopped, disconnects its consumers, and reports the
+    /// fence to the program.
+    pub(super) fn finish_fence(&mut self, monitor: &Monitor) {
+        while let Some(request) = self.pending.any() {
+            monitor.callers.remove(request);
+            self.complete_request(request, Err(Refusal::ShuttingDown));
+        }
+        if !monitor.stopped.is_set() {
+            self.stop(monitor);
+            monitor.track(Activity::leave);
+            if let Some((handle, reason)) = monitor.stop_on_fence.as_ref().zip(monitor.fenced.get()) {
+                handle.stop(format!("fenced: {reason}"));
+            }
+        }
+    }
+
     pub(super) fn stop(&mut self, monitor: &Monitor) {
         // Setting the latch wakes the thread in `shut_down` before this function has finished. That is safe,
         // because that thread must take the monitor's lock before the node can stop.

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The monitor of a node with the cluster c and the region R.
 fn monitor() -> Arc<Monitor> {
     let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
-    let monitor = Monitor::new(&Config::default(), methods(), DiskConfig::default(), log, false).unwrap();
+    let monitor = Monitor::new(&Config::default(), methods(), MonitorConfig::default(), log).unwrap();
     let tree = tree(&monitor);
     tree.write("cluster/heartbeat_mode", "user").unwrap();
     tree.mkdir("cluster/c").unwrap();

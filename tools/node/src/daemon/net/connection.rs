@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use rustix::net::sockopt::{set_tcp_nodelay, set_tcp_user_timeout, socket_error};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
 use uo2cb_core::nodeman::Address;
 use uo2cb_core::{ConnectionId, Errno};
+use uo2cb_sys::fast_clock::Flow;
 
 use crate::daemon::abort;
 use crate::error::errno;
@@ -31,7 +32,6 @@ const CLOSED_USER_TIMEOUT_MS: u32 = 600_000;
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) stream: Arc<TcpStream>,
-    connecting: bool,
     /// The send buffer. The first `sent` bytes have already been written.
     out: Vec<u8>,
     sent: usize,
@@ -39,6 +39,8 @@ pub(super) struct Connection {
     reset: Option<Errno>,
     /// The events that epoll was last told to wait for.
     pub(super) interest: EventFlags,
+    /// The addresses and byte counts, which a fast clock compares with those of the other end.
+    flow: Flow,
 }
 
 /// The result of a read.
@@ -66,29 +68,36 @@ impl Connection {
             Ok(()) | Err(rustix::io::Errno::INPROGRESS) => {}
             Err(errno) => return Err(errno.into()),
         }
-        Ok(Self::new(id, socket.into(), true))
+        Self::new(id, socket.into(), at(to, port), true)
     }
 
     /// Wraps a connection that was accepted from a peer.
-    pub(super) fn accepted(id: ConnectionId, stream: TcpStream) -> io::Result<Self> {
+    pub(super) fn accepted(id: ConnectionId, stream: TcpStream, peer: SocketAddrV4) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         let socket = OwnedFd::from(stream);
         set_socket_options(&socket)?;
-        Ok(Self::new(id, socket.into(), false))
+        Self::new(id, socket.into(), peer, false)
     }
 
-    fn new(id: ConnectionId, stream: TcpStream, connecting: bool) -> Self {
-        let interest = EventFlags::empty();
-        Self { id, stream: Arc::new(stream), connecting, out: Vec::new(), sent: 0, reset: None, interest }
+    fn new(id: ConnectionId, stream: TcpStream, peer: SocketAddrV4, connecting: bool) -> io::Result<Self> {
+        let SocketAddr::V4(local) = stream.local_addr()? else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        let (interest, flow) = (EventFlags::empty(), Flow { local, peer, sent: 0, received: 0, connecting });
+        Ok(Self { id, stream: Arc::new(stream), out: Vec::new(), sent: 0, reset: None, interest, flow })
     }
 
     pub(super) fn connecting(&self) -> bool {
-        self.connecting
+        self.flow.connecting
+    }
+
+    pub(super) fn flow(&self) -> Flow {
+        self.flow
     }
 
     /// Called when the non-blocking connect has completed. Returns the local port or the error.
     pub(super) fn finish_connecting(&mut self) -> Result<u16, Errno> {
-        self.connecting = false;
+        self.flow.connecting = false;
         match socket_error(&self.stream) {
             Ok(Ok(())) => {}
             Ok(Err(errno)) | Err(errno) => return Err(Errno(errno.raw_os_error())),
@@ -99,8 +108,8 @@ impl Connection {
     /// The events that epoll should wait for now.
     pub(super) fn poll_events(&self) -> EventFlags {
         let mut wanted = EventFlags::empty();
-        wanted.set(EventFlags::OUT, self.connecting || self.unsent_bytes() > 0);
-        wanted.set(EventFlags::IN, !self.connecting && self.unsent_bytes() < BACKPRESSURE_BYTES);
+        wanted.set(EventFlags::OUT, self.connecting() || self.unsent_bytes() > 0);
+        wanted.set(EventFlags::IN, !self.connecting() && self.unsent_bytes() < BACKPRESSURE_BYTES);
         wanted
     }
 
@@ -109,10 +118,13 @@ impl Connection {
     }
 
     /// Reads once.
-    pub(super) fn read(&self, into: &mut [u8]) -> ReadResult {
+    pub(super) fn read(&mut self, into: &mut [u8]) -> ReadResult {
         match (&*self.stream).read(into) {
             Ok(0) => self.reset.map_or(ReadResult::Eof, ReadResult::Broken),
-            Ok(count) => ReadResult::Bytes(count),
+            Ok(count) => {
+                self.flow.received = self.flow.received.wrapping_add(count as u32);
+                ReadResult::Bytes(count)
+            }
             Err(error) if is_retryable(&error) => ReadResult::WouldBlock,
             Err(error) => ReadResult::Broken(errno(&error)),
         }
@@ -125,13 +137,14 @@ impl Connection {
             return false;
         }
         self.out.extend_from_slice(bytes);
+        self.flow.sent = self.flow.sent.wrapping_add(bytes.len() as u32);
         self.flush();
         true
     }
 
     /// Writes as much of the send buffer as the socket accepts.
     pub(super) fn flush(&mut self) {
-        while self.unsent_bytes() > 0 && !self.connecting {
+        while self.unsent_bytes() > 0 && !self.connecting() {
             match (&*self.stream).write(&self.out[self.sent..]) {
                 Ok(0) => break,
                 Ok(count) => self.sent += count,
@@ -237,13 +250,14 @@ mod tests {
             let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (stream, _) = listener.accept().unwrap();
             set_socket_linger(&peer, linger).unwrap();
-            Connection::accepted(ConnectionId::Accepted(1), stream).unwrap()
+            Connection::accepted(ConnectionId::Accepted(1), stream, SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1))
+                .unwrap()
         };
         let mut reset = pair(Some(Duration::ZERO));
         until("sending fails", || !reset.send(b"keepalive") || reset.reset.is_some());
         assert!(reset.send(b"and once more"));
         assert_eq!(reset.read(&mut [0; 16]), ReadResult::Broken(Errno(libc::ECONNRESET)));
-        let closed = pair(None);
+        let mut closed = pair(None);
         until("the end arrives", || closed.read(&mut [0; 16]) != ReadResult::WouldBlock);
         assert_eq!(closed.read(&mut [0; 16]), ReadResult::Eof);
     }

@@ -8,6 +8,7 @@ mod netns;
 mod thread;
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use uo2cb_core::{Caller, Errno, FenceReason, RequestId};
 use self::connection::OpenConnections;
 use self::listener::ListenSocket;
 pub use self::listener::on_missing_address;
-use super::abort;
+use super::abort::{self, FenceHook};
+use super::activity::Activity;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
@@ -30,6 +32,10 @@ use uo2cb_sys::escape::strip_errno;
 
 /// How long shutdown waits for the network thread.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Why a node on a fast clock rejects an address.
+pub(crate) const LOOPBACK_ONLY: &str =
+    "a node on a fast clock needs addresses in 127.0.0.0/8, because nodes on other hosts run in real time";
 
 /// A request to listen on an address. `caller` is the process that wrote to the configfs attribute `local`.
 /// That process is waiting for the reply to `request`.
@@ -63,6 +69,9 @@ pub(crate) trait NetEvents: Send + Sync {
 /// The sockets of a node.
 pub(crate) struct Sockets {
     log: Log,
+    activity: Option<Arc<Activity>>,
+    /// Whether only loopback addresses may be used, because other addresses could reach nodes on another clock.
+    loopback_only: bool,
     owner: Weak<dyn NetEvents>,
     jobs: Arc<Jobs>,
     listening: Arc<ListenSocket>,
@@ -71,32 +80,62 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    pub(crate) fn new(log: Log, owner: Weak<dyn NetEvents>) -> Self {
+    /// `private_network` says that all nodes in this node's network are known to share its clock.
+    pub(crate) fn new(
+        log: Log,
+        activity: Option<Arc<Activity>>,
+        private_network: bool,
+        owner: Weak<dyn NetEvents>,
+    ) -> Self {
+        let loopback_only = activity.is_some() && !private_network;
         let (jobs, listening, open) = (Arc::default(), Arc::default(), Arc::default());
         abort::register(&jobs);
         abort::register(&open);
         abort::register(&listening);
-        Self { log, owner, jobs, listening, open, running: Mutex::new(None) }
+        Self { log, activity, loopback_only, owner, jobs, listening, open, running: Mutex::new(None) }
+    }
+
+    pub(crate) fn is_loopback_only(&self) -> bool {
+        self.loopback_only
     }
 
     /// Queues a listen request. The result goes to [`NetEvents::listening`], unless this call itself fails.
     pub(crate) fn listen(&self, request: ListenRequest) -> Result<(), Errno> {
+        let address = Ipv4Addr::from(request.address.0);
+        if self.loopback_only && !address.is_loopback() {
+            self.log.warn(&format!("o2net: cannot listen on {address}: {LOOPBACK_ONLY}"));
+            return Err(Errno(libc::EADDRNOTAVAIL));
+        }
         let mut running = self.running.lock();
         if running.is_none() {
             *running = Some(self.start().map_err(|error| errno(&error))?);
+            // The thread may have reported as idle already. The job below wakes it, and it then does so again.
+            self.activity.iter().for_each(|activity| activity.net_busy());
         }
-        self.jobs.push(Job::Listen(request));
+        self.push(Job::Listen(request));
         Ok(())
     }
 
     /// Stops listening. The port is free when this returns, even if the thread closes its socket only later.
     pub(crate) fn stop_listening(&self) {
         self.listening.shut_down();
-        self.jobs.push(Job::StopListening);
+        self.push(Job::StopListening);
     }
 
     pub(crate) fn request(&self, request: NetRequest) {
-        self.jobs.push(Job::Net(request));
+        self.push(Job::Net(request));
+    }
+
+    fn push(&self, job: Job) {
+        self.activity.iter().for_each(|activity| activity.net_job_queued());
+        self.jobs.push(job);
+    }
+
+    /// Drops all connections and frees the port for a fence that leaves the process running. Does not wait.
+    pub(crate) fn cut_off(&self) {
+        self.open.cut_off();
+        self.listening.shut_down();
+        self.jobs.close();
     }
 
     /// Wakes the network thread to execute the queued requests.
@@ -111,6 +150,7 @@ impl Sockets {
             Arc::clone(&self.jobs),
             Weak::clone(&self.owner),
             self.log.clone(),
+            self.activity.clone(),
             (Arc::clone(&self.listening), Arc::clone(&self.open)),
             waker,
         )?;

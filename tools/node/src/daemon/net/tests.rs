@@ -59,7 +59,7 @@ impl Fixture {
         let owner = Arc::new(Recorder(send, std::sync::OnceLock::new()));
         let weak: Weak<dyn NetEvents> = Arc::downgrade(&owner) as Weak<dyn NetEvents>;
         let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
-        let sockets = Sockets::new(log, weak);
+        let sockets = Sockets::new(log, None, false, weak);
         Self { sockets, events, owner }
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -18,6 +18,7 @@ use uo2cb_sys::escape::strip_errno;
 use super::connection::{Connection, OpenConnections, ReadResult};
 use super::listener::{AcceptResult, ListenSocket, accept};
 use super::{Job, Jobs, ListenRequest, NetEvents, netns};
+use crate::daemon::activity::Activity;
 use crate::daemon::failpoint;
 use crate::daemon::log::Log;
 use crate::error::errno;
@@ -38,11 +39,14 @@ pub(super) struct NetThread {
     jobs: Arc<Jobs>,
     owner: Weak<dyn NetEvents>,
     log: Log,
+    activity: Option<Arc<Activity>>,
     listening: Arc<ListenSocket>,
     open: Arc<OpenConnections>,
     epoll: OwnedFd,
     waker: Waker,
     listener: Option<Arc<TcpListener>>,
+    /// The address to which `listener` was last bound.
+    address: Option<Ipv4Addr>,
     /// No connection is accepted before this time, because the system ran out of descriptors or memory.
     accept_paused_until: Option<Instant>,
     connections: BTreeMap<u64, Connection>,
@@ -61,6 +65,7 @@ impl NetThread {
         jobs: Arc<Jobs>,
         owner: Weak<dyn NetEvents>,
         log: Log,
+        activity: Option<Arc<Activity>>,
         (listening, open): (Arc<ListenSocket>, Arc<OpenConnections>),
         waker: Waker,
     ) -> io::Result<Self> {
@@ -70,6 +75,8 @@ impl NetThread {
             jobs,
             owner,
             log,
+            activity,
+            address: None,
             listening,
             open,
             epoll,
@@ -90,9 +97,10 @@ impl NetThread {
     /// Fails if an epoll call fails, after which the thread cannot wait for its sockets.
     pub(super) fn run(mut self) -> io::Result<()> {
         let (mut batch, mut events) = (Vec::new(), Vec::with_capacity(MAX_EVENTS));
-        let jobs = Arc::clone(&self.jobs);
+        let (jobs, mut finished_jobs) = (Arc::clone(&self.jobs), 0);
         while jobs.take(&mut batch) {
             if !batch.is_empty() {
+                finished_jobs += batch.len();
                 for job in batch.drain(..) {
                     self.run_job(job)?;
                 }
@@ -103,10 +111,12 @@ impl NetThread {
             let remaining =
                 self.accept_paused_until.map(|until| until.saturating_duration_since(Instant::now()));
             let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
+            self.report_idle(std::mem::take(&mut finished_jobs));
             match epoll::wait(&self.epoll, spare_capacity(&mut events), timeout.as_ref()) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(errno) => return Err(errno.into()),
             }
+            self.activity.iter().for_each(|activity| activity.net_busy());
             if !events.is_empty() {
                 jobs.mark_awake();
             }
@@ -122,6 +132,14 @@ impl NetThread {
             }
         }
         Ok(())
+    }
+
+    /// Tells the fast clock, if there is one, that this thread is about to sleep.
+    fn report_idle(&self, finished_jobs: usize) {
+        if let Some(activity) = &self.activity {
+            let flows: Vec<_> = self.connections.values().map(Connection::flow).collect();
+            activity.net_idle(finished_jobs, self.listener.as_ref().and(self.address), &flows);
+        }
     }
 
     fn deliver(&self, event: NetEvent<'_>) {
@@ -197,6 +215,7 @@ impl NetThread {
             return Err(Errno(errno.raw_os_error()));
         }
         (self.listener, self.accept_paused_until) = (Some(socket), None);
+        self.address = Some(address.0.into());
         Ok(())
     }
 
@@ -223,7 +242,8 @@ impl NetThread {
                 AcceptResult::Connection(stream, from, port) => {
                     self.accepted += 1;
                     let connection = ConnectionId::Accepted(self.accepted);
-                    let made = Connection::accepted(connection, stream);
+                    let made =
+                        Connection::accepted(connection, stream, SocketAddrV4::new(from.0.into(), port));
                     // The connection cannot be served, for example because the peer has disconnected again.
                     let Ok(()) = made.and_then(|made| self.add(made)) else { continue };
                     self.deliver(NetEvent::Accepted { connection, from, port });

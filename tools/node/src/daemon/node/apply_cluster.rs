@@ -3,6 +3,7 @@
 use uo2cb_core::{Refusal, not_bound};
 
 use super::Node;
+use crate::daemon::net::LOOPBACK_ONLY;
 use crate::error::Error;
 use crate::setup::{Cluster, Member, Mistakes, bad_name};
 
@@ -14,6 +15,13 @@ impl Cluster {
         let local = self.local(Some(local)).map_err(Error::Cluster)?;
         if let Some(why) = bad_name(&self.name) {
             return Err(Error::Cluster(Mistakes::one(format!("the cluster name {why}"))));
+        }
+        let is_remote =
+            |member: &&Member| node.monitor.sockets.is_loopback_only() && !member.address.ip().is_loopback();
+        if let Some(Member { name, address, .. }) = self.members.iter().find(is_remote) {
+            return Err(Error::Cluster(Mistakes::one(format!(
+                "node {name} is at {address}, but {LOOPBACK_ONLY}"
+            ))));
         }
         let tree = Writer { node, dir: format!("cluster/{}", self.name) };
         tree.mkdir("")?;

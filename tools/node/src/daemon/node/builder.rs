@@ -10,19 +10,19 @@ use uo2cb_core::tree::Owner;
 use uo2cb_core::{Config, Release, View};
 use uo2cb_protocol as protocol;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::Node;
 use crate::control::{self, NodeInfo};
 use crate::daemon::abort::{self, fatal_signals};
-use crate::daemon::clock::unix_now;
-use crate::daemon::disk::DiskConfig;
 use crate::daemon::fence::{self, FenceAction};
 use crate::daemon::log::{Log, LogCallback, LogFormat, LogTarget};
-use crate::daemon::monitor::Monitor;
+use crate::daemon::monitor::{Monitor, MonitorConfig};
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::threads;
 use crate::error::Error;
 use crate::mountpoint::{self, Prepared};
+use crate::setup::Mistakes;
 
 /// Configures and starts a node. By default, the node has no mount, no control socket and no log.
 #[derive(Debug, Default)]
@@ -37,10 +37,9 @@ pub struct Builder {
     format: LogFormat,
     /// Loggers and observers of the embedding program, which get each log line in addition to `log`.
     log_callbacks: Vec<LogCallback>,
-    trace: bool,
     control: Option<PathBuf>,
     ack_timeout: Option<Duration>,
-    disks: DiskConfig,
+    monitor: MonitorConfig,
     fence: FenceAction,
     stop: ShutdownHandle,
     dir_identities: Vec<String>,
@@ -169,29 +168,29 @@ impl Builder {
     /// which the kernel often answers from its cache.
     #[must_use]
     pub fn trace(mut self, trace: bool) -> Self {
-        self.trace = trace;
+        self.monitor.trace = trace;
         self
     }
 
     /// Accept only block devices as disks, as the kernel does. By default, regular files are accepted, too.
     #[must_use]
     pub fn strict(mut self, strict: bool) -> Self {
-        self.disks.strict = strict;
+        self.monitor.disks.strict = strict;
         self
     }
 
     /// Give every disk these simulated faults, for tests.
     #[must_use]
     pub fn faults(mut self, script: Script) -> Self {
-        self.disks.faults = Some(script);
+        self.monitor.disks.faults = Some(script);
         self
     }
 
-    /// Let clients of the control socket change the simulated faults while the node runs. Its disks are then accessed by
-    /// threads, not through io_uring.
+    /// Let [`Node::set_faults`] and clients of the control socket change the simulated faults while the node runs. Its
+    /// disks are then accessed by threads, not through io_uring.
     #[must_use]
     pub fn changeable_faults(mut self, changeable: bool) -> Self {
-        self.disks.changeable = changeable;
+        self.monitor.disks.changeable = changeable;
         self
     }
 
@@ -204,11 +203,42 @@ impl Builder {
         self
     }
 
+    /// Make a self-fence stop only this node instead of terminating the process, for tests with several nodes in
+    /// one process. The node stops its disk I/O and drops its connections, so that its peers see it die. Its
+    /// calls then fail, [`Node::fenced`] gives the reason, and [`Node::wait`] returns.
+    ///
+    /// This cannot be combined with another [fence action](Self::fence) or with [`kernel`](Self::kernel). A panic in
+    /// the node still terminates the process.
+    #[must_use]
+    pub fn stop_on_fence(mut self, stop: bool) -> Self {
+        self.monitor.stop_on_fence = stop.then(|| self.stop.clone());
+        self
+    }
+
+    /// Run the node on a clock that skips idle time. All nodes of a cluster must share one clock.
+    ///
+    /// The node then accepts only regular files as disks, and only loopback addresses. [`start`](Self::start) fails
+    /// with [`kernel`](Self::kernel) and with a [fence action](Self::fence) that reboots the host.
+    #[must_use]
+    pub fn clock(mut self, clock: &FastClock) -> Self {
+        self.monitor.clock = Some(clock.clone());
+        self
+    }
+
+    /// Declare that only nodes on this node's [`clock`](Self::clock) can use its network or its loop devices, as in a
+    /// lab or a sandbox. The node then accepts any address, or loop devices.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn private(mut self, network: bool, loop_devices: bool) -> Self {
+        (self.monitor.private_network, self.monitor.disks.private_loop_devices) = (network, loop_devices);
+        self
+    }
+
     /// Open a [control] socket at this path. Only this user should be able to enter its directory.
     #[must_use]
     pub fn control(mut self, socket: impl Into<PathBuf>) -> Self {
         let socket = socket.into();
-        self.disks.runtime_dir = socket.parent().map(Path::to_owned);
+        self.monitor.disks.runtime_dir = socket.parent().map(Path::to_owned);
         self.control = Some(socket);
         self
     }
@@ -253,14 +283,24 @@ impl Builder {
         self.stop.clone()
     }
 
+    /// Rejects combinations of options that would be unsafe.
+    fn check(&self) -> Result<(), Error> {
+        let fast = self.monitor.clock.as_ref().and_then(|_| self.fence.fast_clock_conflict(self.kernel));
+        let stop = (self.monitor.stop_on_fence.is_some() && (self.kernel || self.fence != FenceAction::Exit))
+            .then_some("stop_on_fence cannot be used with another fence action or with a real kernel");
+        fast.or(stop).map_or(Ok(()), |why| Err(Error::Cluster(Mistakes::one(why.to_owned()))))
+    }
+
     /// Starts the node. Its mounts are usable when this returns. On failure, nothing is left behind.
     pub fn start(self) -> Result<Node, Error> {
+        self.check()?;
         abort::prepare(threads::spawn_urgent).map_err(Error::System)?;
         if threads::is_dedicated() {
             fatal_signals::install_handlers(threads::spawn_urgent).map_err(Error::System)?;
         }
         let log_watched = self.format == LogFormat::Json || !self.log_callbacks.is_empty();
-        let log = Log::open_with(self.log, self.format, self.log_callbacks).map_err(Error::System)?;
+        let log = Log::open_with(self.log, self.format, self.log_callbacks, self.monitor.clock.clone())
+            .map_err(Error::System)?;
         self.stop.set_log(&log);
         let fence = fence::PreparedAction::new(&self.fence, self.kernel, &log)?;
         if !self.views.is_empty() {
@@ -289,28 +329,29 @@ impl Builder {
             }
             dirs.push((view, dir, prepared));
         }
-        let line = format!("uo2cb {} started, pid {}", crate::version(), std::process::id());
+        let fast = if log.clock().is_some() { ", on a fast clock that skips idle time" } else { "" };
+        let line = format!("uo2cb {} started, pid {}{fast}", crate::version(), std::process::id());
         log.event("daemon", "started", &line);
         let owner =
             Owner { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() };
         let config = Config { owner, mainline: self.mainline, log_watched, like: self.like };
         let mut methods = if self.mainline { mainline_methods() } else { methods() };
         methods.extend(self.methods);
-        let monitor = Monitor::new(&config, methods, self.disks, log, self.trace).map_err(Error::System)?;
+        let monitor = Monitor::new(&config, methods, self.monitor, log).map_err(Error::System)?;
         for name in &self.subsystem_dirs {
             let failed = |refusal| Error::System(io::Error::other(format!("{name}: {refusal}")));
             monitor.add_subsystem_dir(name).map_err(failed)?;
         }
+        let since = unix_now(monitor.fast_clock()).into();
         let mut node = Node {
             monitor,
-            timer: None,
-            signals: None,
+            threads: Vec::new(),
             server: None,
             stop: self.stop,
             mount_guards: Vec::new(),
             fence,
             mirror: None,
-            info: NodeInfo { trees: Vec::new(), since: unix_now().into() },
+            info: NodeInfo { trees: Vec::new(), since },
         };
         let control =
             self.control.map(|socket| (socket, self.ack_timeout.unwrap_or(control::DEFAULT_ACK_TIMEOUT)));

@@ -18,6 +18,7 @@ use uo2cb_core::{Engine, Instant, NodeNum, NodeSet, Now, Status, StoppingStatus}
 use uo2cb_protocol::{self as protocol, About, Decided, Line, Net, Peer, Quorum, Time, make};
 
 use super::monitor::{KernelState, Monitor, Recovery};
+use crate::control::describe_clock;
 
 /// The reply to `status` as a JSON line.
 pub(crate) fn line(monitor: &Monitor, about: About) -> Vec<u8> {
@@ -42,6 +43,7 @@ pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
     let (refusals, refused) = monitor.log.recent_errors();
     let About { commit, devices, hidden, mounts, pid, protocol, since, version, .. } = about;
     make!(protocol::Status {
+        clock: monitor.fast_clock().map(describe_clock),
         cluster,
         commit,
         consumers,

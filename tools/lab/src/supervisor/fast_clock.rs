@@ -1,0 +1,50 @@
+//! The supervisor's part in the fast clock of a lab.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use uo2cb_process::spawn;
+use uo2cb_protocol::LabNodeState;
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{FastClock, Participant, Waiter};
+
+use super::node::Node;
+
+/// The fast clock of a lab. No time is skipped before the first [`set_idle`](Self::set_idle).
+pub(super) struct LabClock(Arc<Participant>);
+
+impl LabClock {
+    /// Creates the clock in `file`. `wake` is called on another thread when the supervisor's deadline has passed.
+    pub(super) fn create(file: &Path, wake: impl FnMut() + Send + 'static) -> Result<Self, CommandError> {
+        let participant = FastClock::open(file).and_then(|clock| Participant::join(&clock));
+        let participant = Arc::new(participant.map_err(|error| CommandError::at(file, error))?);
+        let timer = Arc::clone(&participant);
+        spawn("timer", move || timer.run_timer(wake))?;
+        Ok(Self(participant))
+    }
+
+    pub(super) fn clock(&self) -> &FastClock {
+        self.0.clock()
+    }
+
+    /// Keeps the clock from skipping while the supervisor handles an event.
+    pub(super) fn set_busy(&self) {
+        self.0.set_busy();
+    }
+
+    /// Publishes which nodes the clock must wait for, and when the next scheduled fault is due.
+    pub(super) fn set_idle(&self, nodes: &[Node], due: Option<Instant>) {
+        for node in nodes {
+            self.clock().supervise(node.num, node.pid(), node.state == LabNodeState::Paused);
+        }
+        self.0.publish(false, due.map(FastClock::deadline));
+    }
+
+    /// Skips `time` in the background, on behalf of a client that waits for its reply.
+    pub(super) fn skip(&self, time: Duration) {
+        let mut waiter = Waiter::new(Some(self.clock()));
+        // Without the thread, the time passes at its real rate.
+        let _ = spawn("skip", move || waiter.sleep(time));
+    }
+}

@@ -1,0 +1,252 @@
+//! Tracks the work in progress of a node on a [fast clock](uo2cb_sys::fast_clock), so that the clock skips only
+//! time in which the node would do nothing.
+//!
+//! The node is busy while a disk request is in flight, the network thread has work, or a consumer has not
+//! acknowledged an event. New work is always recorded before the work that caused it is marked as finished.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+use uo2cb_blockio::{Blocked, FaultClock};
+use uo2cb_core::{Action, ConsumerId, ItemId, RequestId};
+use uo2cb_sys::fast_clock::{FastClock, Flow, Participant};
+
+/// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
+pub(crate) const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);
+
+/// A node's membership of a fast clock. The lock in it may be taken while any other lock is held.
+#[derive(Debug)]
+pub(crate) struct Activity {
+    participant: Participant,
+    state: Mutex<State>,
+    /// Signaled when a call through a mount blocks, and when the node leaves the clock.
+    call_blocked: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The engine's next deadline, as time since boot.
+    deadline: Option<Duration>,
+    disks: BTreeMap<ItemId, DiskWork>,
+    /// The number of disks that have been opened.
+    opens: u64,
+    /// The number of jobs that the network thread has not finished.
+    net_jobs: usize,
+    /// Whether the network thread is processing events or jobs. `None` before it has started.
+    net_busy: Option<bool>,
+    /// The consumers that have not acknowledged an event.
+    consumers: BTreeSet<ConsumerId>,
+    /// The calls that wait for the engine. The flag is set for calls through a mount that still skip time.
+    blocked_calls: BTreeMap<RequestId, bool>,
+    /// The engine's number of up and down events.
+    events: u64,
+    /// Whether something has happened that a waiter may be waiting for.
+    changed: bool,
+    published: Option<(bool, Option<Duration>)>,
+    has_left: bool,
+}
+
+/// The requests for one disk.
+#[derive(Debug, Default)]
+struct DiskWork {
+    /// Distinguishes this disk from an earlier disk of the same region.
+    generation: u64,
+    /// The requests whose results have not reached the engine.
+    pending: usize,
+    /// How many of those the fault injection has begun. The others are queued behind them.
+    started: usize,
+    /// Whether an injected fault blocks the request that was begun last.
+    blocked: bool,
+    /// The end of an injected delay, as time since boot.
+    blocked_until: Option<Duration>,
+}
+
+impl DiskWork {
+    fn is_busy(&self) -> bool {
+        if self.blocked { self.started > 1 } else { self.pending > 0 }
+    }
+}
+
+impl Activity {
+    pub(crate) fn join(clock: &FastClock) -> io::Result<Arc<Self>> {
+        let participant = Participant::join_as_node(clock)?;
+        Ok(Arc::new(Self { participant, state: Mutex::default(), call_blocked: Condvar::new() }))
+    }
+
+    pub(crate) fn clock(&self) -> &FastClock {
+        self.participant.clock()
+    }
+
+    /// Changes the state and publishes the result.
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        let busy = state.disks.values().any(DiskWork::is_busy)
+            || state.net_busy.is_some_and(|busy| busy || state.net_jobs > 0)
+            || !state.consumers.is_empty()
+            || state.changed;
+        let deadline = state.disks.values().filter_map(|disk| disk.blocked_until).chain(state.deadline).min();
+        if state.published.replace((busy, deadline)) != Some((busy, deadline)) {
+            self.participant.publish(busy, deadline);
+        }
+        result
+    }
+
+    /// Records an action before the monitor executes it.
+    pub(crate) fn before_action(&self, action: &Action) {
+        match action {
+            Action::Reply { request, .. } => {
+                self.update(|state| state.changed |= state.blocked_calls.remove(request).is_some());
+            }
+            Action::Deliver { consumer, .. } => self.update(|state| {
+                state.consumers.insert(*consumer);
+                state.changed = true;
+            }),
+            Action::Expelled { consumer } => self.consumer_done(*consumer),
+            Action::Watched(..) | Action::Stopped => self.update(|state| state.changed = true),
+            _ => {}
+        }
+    }
+
+    /// Records the engine's state after it has handled an input, and all resulting actions have been executed.
+    pub(crate) fn after_input(&self, deadline: Option<Duration>, events: u64) {
+        self.update(|state| {
+            state.deadline = deadline;
+            if std::mem::take(&mut state.changed) | (std::mem::replace(&mut state.events, events) != events) {
+                self.clock().announce_change();
+            }
+        });
+    }
+
+    /// Records that a consumer has acknowledged its event or is gone. Call this under the monitor's lock, before
+    /// the engine handles that input.
+    pub(crate) fn consumer_done(&self, consumer: ConsumerId) {
+        self.update(|state| state.changed |= state.consumers.remove(&consumer));
+    }
+
+    /// Records that the engine has not answered a call immediately.
+    pub(crate) fn call_blocked(&self, request: RequestId, through_mount: bool) {
+        self.state.lock().blocked_calls.insert(request, through_mount);
+        self.call_blocked.notify_all();
+    }
+
+    pub(crate) fn disk_opening(&self, disk: ItemId) {
+        self.update(|state| {
+            state.opens += 1;
+            state.disks.insert(disk, DiskWork { generation: state.opens, pending: 1, ..DiskWork::default() });
+        });
+    }
+
+    pub(crate) fn disk_request_queued(&self, disk: ItemId) {
+        self.update(|state| state.disks.get_mut(&disk).map(|work| work.pending += 1));
+    }
+
+    /// Records that the engine has handled the result of a request, or of opening the disk.
+    pub(crate) fn disk_request_done(&self, disk: ItemId) {
+        self.update(|state| {
+            if let Some(work) = state.disks.get_mut(&disk) {
+                (work.pending, work.started) =
+                    (work.pending.saturating_sub(1), work.started.saturating_sub(1));
+            }
+        });
+    }
+
+    pub(crate) fn disk_closed(&self, disk: ItemId) {
+        self.update(|state| {
+            // Stay busy until `after_input`, because the engine's new deadline is not known yet.
+            state.changed |= state.disks.remove(&disk).is_some();
+        });
+    }
+
+    /// Returns the clock for the fault injection of a disk that is being opened.
+    pub(crate) fn fault_clock(self: &Arc<Self>, disk: ItemId) -> Box<dyn FaultClock> {
+        let generation = self.state.lock().disks.get(&disk).map_or(0, |work| work.generation);
+        Box::new(DiskClock { activity: Arc::clone(self), disk, generation })
+    }
+
+    pub(crate) fn net_job_queued(&self) {
+        self.update(|state| state.net_jobs += 1);
+    }
+
+    /// Records that the network thread is starting or has been woken.
+    pub(crate) fn net_busy(&self) {
+        self.update(|state| state.net_busy = Some(true));
+    }
+
+    /// Records that the network thread has finished `jobs` more jobs and is about to sleep.
+    pub(crate) fn net_idle(&self, jobs: usize, address: Option<Ipv4Addr>, flows: &[Flow]) {
+        let is_complete = self.participant.set_flows(address, flows);
+        self.update(|state| (state.net_jobs, state.net_busy) = (state.net_jobs - jobs, Some(!is_complete)));
+    }
+
+    /// Main function of the timer thread. Calls `on_due` at each deadline of the engine or of an injected delay.
+    pub(crate) fn run_timer(&self, on_due: impl FnMut()) {
+        self.participant.run_timer(on_due);
+    }
+
+    /// Main function of the thread that skips time while calls through a mount are blocked. This is how unmodified
+    /// tools wait, for example in a write to the attribute `dev`.
+    pub(crate) fn skip_for_blocked_calls(&self) {
+        loop {
+            let mut state = self.state.lock();
+            let request = loop {
+                if state.has_left {
+                    return;
+                }
+                match state.blocked_calls.iter_mut().find(|(_, skips)| **skips) {
+                    Some((request, skips)) => break (*request, *skips = false).0,
+                    None => self.call_blocked.wait(&mut state),
+                }
+            };
+            drop(state);
+            // After the limit, the call continues to wait in real time.
+            let _ = self.clock().wait_until(MAX_SKIP_PER_CALL, || {
+                let state = self.state.lock();
+                state.has_left || !state.blocked_calls.contains_key(&request)
+            });
+        }
+    }
+
+    /// Leaves the clock, and ends the threads that run [`run_timer`](Self::run_timer) and
+    /// [`skip_for_blocked_calls`](Self::skip_for_blocked_calls).
+    pub(crate) fn leave(&self) {
+        self.state.lock().has_left = true;
+        self.call_blocked.notify_all();
+        self.participant.leave();
+    }
+}
+
+/// Connects the fault injection of one disk to the fast clock.
+#[derive(Debug)]
+struct DiskClock {
+    activity: Arc<Activity>,
+    disk: ItemId,
+    generation: u64,
+}
+
+impl DiskClock {
+    fn update(&self, change: impl FnOnce(&mut DiskWork)) {
+        self.activity.update(|state| {
+            state.disks.get_mut(&self.disk).filter(|work| work.generation == self.generation).map(change)
+        });
+    }
+}
+
+impl FaultClock for DiskClock {
+    fn now(&self) -> Instant {
+        self.activity.clock().now()
+    }
+
+    fn request_started(&self) {
+        self.update(|work| work.started += 1);
+    }
+
+    fn set_blocked(&self, blocked: Blocked) {
+        let until = if let Blocked::Until(end) = blocked { Some(FastClock::deadline(end)) } else { None };
+        self.update(|work| (work.blocked, work.blocked_until) = (blocked != Blocked::No, until));
+    }
+}

@@ -1,0 +1,99 @@
+//! Keeps nodes that run on different clocks off the same disk. A node on a fast clock would declare a live node on
+//! another clock dead within a second.
+//!
+//! Heartbeat blocks do not say which clock wrote them. A user of a fast clock therefore holds a shared lock on a
+//! byte far beyond the end of the file, whose offset identifies the clock. Nodes in real time take no lock. They
+//! are detected by their heartbeats.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use uo2cb_blockio::{Device, read_any};
+use uo2cb_core::Refusal;
+use uo2cb_core::heartbeat::disk::{Block, Extent};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::FastClock;
+use uo2cb_sys::range_lock;
+
+use super::in_use::LIVENESS_WINDOW;
+use crate::error::errno;
+
+/// The range of the lock bytes.
+pub(super) const ALL_BYTES: Range<u64> = 1 << 62..(1 << 62) + (1 << 48);
+/// How long to wait for the lock of another clock to disappear. A node that has stopped closes its disk in the
+/// background.
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Claims a disk for `clock` until `file` is closed. For `None`, which is real time, only checks that no fast clock
+/// has claimed it.
+pub(crate) fn claim(file: impl AsFd, clock: Option<&FastClock>) -> Result<(), Refusal> {
+    let Range { start, end } = ALL_BYTES;
+    let own = clock.map(|clock| start + clock.id() % (end - start));
+    if let Some(own) = own {
+        if !range_lock::try_lock_shared(&file, own).map_err(|error| Refusal::System(errno(&error)))? {
+            return Err(Refusal::OtherClock);
+        }
+    }
+    let others = own.map_or([start..end, end..end], |own| [start..own, own + 1..end]);
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    while others.clone().into_iter().any(|bytes| is_claimed(&file, bytes)) {
+        if Instant::now() >= deadline {
+            return Err(Refusal::OtherClock);
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Whether a fast clock has locked one of `bytes` through another open file.
+pub(super) fn is_claimed(file: impl AsFd, bytes: Range<u64>) -> bool {
+    // A lock that starts before all lock bytes belongs to some other program, which locks the whole file.
+    matches!(range_lock::find(file, bytes), Ok(Some(start)) if start >= ALL_BYTES.start)
+}
+
+/// Claims a disk image that nodes will use through a loop device or a VM, which hides the file from them. The claim
+/// lasts until the result is dropped. A file that cannot be opened is left to its user, which reports the error.
+pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File>, CommandError> {
+    let Ok(file) = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path) else {
+        return Ok(None);
+    };
+    if clock.is_some() && !file.metadata().is_ok_and(|metadata| metadata.is_file()) {
+        return Err(CommandError::at(path, Refusal::FastClockDevice));
+    }
+    claim(&file, clock).map_err(|refusal| CommandError::at(path, refusal))?;
+    Ok(Some(file))
+}
+
+/// Fails if a node that does not run on `clock` is heartbeating in `extent`. Takes [`LIVENESS_WINDOW`] of real time
+/// if such a node has crashed and left its slot occupied.
+pub(crate) fn check_heartbeats(
+    device: &dyn Device,
+    extent: &Extent,
+    clock: &FastClock,
+) -> Result<(), Refusal> {
+    let foreign_blocks = || {
+        // The engine rejects an extent that is out of range or unreadable with its own error.
+        let (Some(offset), slot_bytes) = (extent.offset(0), extent.block_bytes as usize) else {
+            return Vec::new();
+        };
+        let mut slots = vec![0; slot_bytes * extent.blocks as usize];
+        let count = read_any(device, offset, &mut slots).unwrap_or_default();
+        let blocks = slots[..count].chunks(slot_bytes).map(Block::decode).filter(|found| found.good);
+        let is_foreign = |block: &Block| block.generation != 0 && !clock.has_generation(block.generation);
+        blocks.map(|found| found.block).filter(is_foreign).collect::<Vec<_>>()
+    };
+    let (before, deadline) = (foreign_blocks(), Instant::now() + LIVENESS_WINDOW);
+    while !before.is_empty() && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
+        if foreign_blocks().iter().any(|block| !before.contains(block)) {
+            return Err(Refusal::OtherClock);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,36 @@
+//! The `uo2cb lab sleep` command.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use uo2cb::control::open_clock;
+use uo2cb_lab::LabDir;
+use uo2cb_lab::client::query_status;
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::Waiter;
+
+use crate::cli::args;
+
+/// Let time pass on the lab's clock
+///
+/// In a lab that was started with --fast, idle time is skipped, and all timers still expire in order. In any
+/// other lab, this command sleeps, so the same script works with both.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  # Isolate n2 for 9 s
+  uo2cb lab cut 2; uo2cb lab sleep 9s; uo2cb lab heal")]
+pub(crate) struct Sleep {
+    /// How long to sleep, with a unit (ms, s, m)
+    #[arg(value_parser = args::time)]
+    time: Duration,
+}
+
+impl Sleep {
+    pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
+        let lab = query_status(&LabDir::open(dir)?)?;
+        Waiter::new(open_clock(&lab.clock).as_ref()).sleep(self.time);
+        Ok(())
+    }
+}
