@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::iter;
 
-use super::entry_store::{Dir, Entry};
+use super::entry_store::Dir;
 use super::inode_metadata::{Attr, Meta, Object, SetAttr};
 use super::item_type::Attribute;
 use super::op::{Answer, DirEntry, Forbidden, NoTarget, Op, Outcome};
@@ -101,7 +101,7 @@ impl Tree {
             // The kernel refetches atime after each access, so no cache invalidation is needed.
             Op::Accessed(object) => {
                 if let Object::Dir(id) | Object::Link(id) = object {
-                    self.entry_mut(id)?.meta.atime = call.now.unix.into();
+                    self.items.entry_mut(id)?.meta.atime = call.now.unix.into();
                 }
                 Answer::Done
             }
@@ -122,10 +122,6 @@ impl Tree {
             _ if name.len() > Name::MAX && !self.sysfs => Err(Refusal::NameTooLong),
             _ => self.items.child(dir, name).ok_or(Refusal::NoSuchEntry),
         }
-    }
-
-    fn entry_mut(&mut self, id: ItemId) -> Result<&mut Entry, Refusal> {
-        self.items.entries.get_mut(&id).ok_or(Refusal::Gone)
     }
 
     fn attribute(&self, item: ItemId, number: u8) -> Result<&'static Attribute, Refusal> {
@@ -245,7 +241,7 @@ impl Tree {
         }
         change.apply(&mut meta, now.unix.into());
         match object {
-            Object::Dir(id) | Object::Link(id) => self.entry_mut(id)?.meta = meta,
+            Object::Dir(id) | Object::Link(id) => self.items.entry_mut(id)?.meta = meta,
             Object::Attribute(id, number) => {
                 self.items.dir_mut(id)?.attribute_meta.insert(number, meta);
             }

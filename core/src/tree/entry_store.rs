@@ -1,8 +1,10 @@
 //! The entries of a tree: directories and links, with name, parent and kind.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
+use super::hash_map::HashMap;
 use super::inode_metadata::{Meta, Object};
 use super::item_type::{Attribute, Kind};
 use crate::entry_name::Name;
@@ -34,7 +36,7 @@ pub(super) struct Dir {
     /// Whether this is a default group. A default group is added and removed together with its parent, or by
     /// the stack itself.
     pub(super) default: bool,
-    pub(super) by_name: BTreeMap<Name, ItemId>,
+    pub(super) by_name: HashMap<Name, ItemId>,
     /// The children in order of creation, since ids are allocated in ascending order.
     pub(super) by_age: BTreeSet<ItemId>,
     pub(super) subdirs: u32,
@@ -64,7 +66,7 @@ impl Dir {
             kind,
             attributes,
             default,
-            by_name: BTreeMap::new(),
+            by_name: HashMap::default(),
             by_age: BTreeSet::new(),
             subdirs: 0,
             created: born,
@@ -83,7 +85,7 @@ const MAX_REMOVED_ENTRIES: usize = 64;
 /// All entries. Subsystems can read them; only the tree changes them.
 #[derive(Debug, Default)]
 pub struct Items {
-    pub(super) entries: BTreeMap<ItemId, Entry>,
+    pub(super) entries: HashMap<ItemId, Box<Entry>>,
     /// The most recently removed entries. The log uses them to print the path when a call on a removed entry
     /// fails.
     removed: VecDeque<Removed>,
@@ -149,7 +151,7 @@ impl Items {
     /// The path of an object for log messages. For a removed object it is the former path.
     pub(crate) fn object_path(&self, object: Object) -> Vec<u8> {
         let (Object::Dir(id) | Object::Link(id) | Object::Attribute(id, _)) = object;
-        let (mut path, kind) = if self.entries.contains_key(&id) {
+        let (mut path, kind) = if self.entries.get(&id).is_some() {
             (self.path(id), self.kind(id))
         } else {
             self.removed_path(id)
@@ -177,7 +179,7 @@ impl Items {
     }
 
     /// Removes an entry, and remembers its name and kind.
-    pub(super) fn remove(&mut self, id: ItemId) -> Option<Entry> {
+    pub(super) fn remove(&mut self, id: ItemId) -> Option<Box<Entry>> {
         let kind = self.kind(id);
         let entry = self.entries.remove(&id)?;
         if let (Some(parent), Some(name)) = (entry.parent, entry.name.clone()) {
@@ -250,6 +252,10 @@ impl Items {
         if self.link(id).is_ok() { Object::Link(id) } else { Object::Dir(id) }
     }
 
+    pub(super) fn entry_mut(&mut self, id: ItemId) -> Result<&mut Entry, Refusal> {
+        self.entries.get_mut(&id).map(Box::as_mut).ok_or(Refusal::Gone)
+    }
+
     pub(super) fn dir(&self, id: ItemId) -> Result<&Dir, Refusal> {
         match &self.entries.get(&id).ok_or(Refusal::Gone)?.body {
             Body::Dir(dir) => Ok(dir),
@@ -258,7 +264,7 @@ impl Items {
     }
 
     pub(super) fn dir_mut(&mut self, id: ItemId) -> Result<&mut Dir, Refusal> {
-        match &mut self.entries.get_mut(&id).ok_or(Refusal::Gone)?.body {
+        match &mut self.entry_mut(id)?.body {
             Body::Dir(dir) => Ok(dir),
             Body::Link { .. } => Err(Refusal::NotADirectory),
         }

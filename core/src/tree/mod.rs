@@ -6,11 +6,13 @@
 
 mod dispatch;
 mod entry_store;
+mod hash_map;
 mod inode_metadata;
 mod item_type;
 mod op;
 mod subsystem_trait;
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use self::entry_store::Items;
@@ -91,7 +93,7 @@ impl Tree {
         let (meta, body) =
             (Meta::new(0o755, owner, now.unix.into()), Dir::new(&ROOT, &[], true, now.unix.into()));
         let root = Entry { name: None, parent: None, meta, body: Body::Dir(body) };
-        tree.items.entries.insert(ItemId::ROOT, root);
+        tree.items.entries.insert(ItemId::ROOT, Box::new(root));
         tree
     }
 
@@ -218,14 +220,15 @@ impl Tree {
     fn insert(&mut self, parent: ItemId, name: Name, mode: u16, body: Body, now: Now) -> ItemId {
         let id = self.next_id();
         self.next += 1;
-        if let Some(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entries.get_mut(&parent) {
+        if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             dir.by_name.insert(name.clone(), id);
             dir.by_age.insert(id);
             dir.subdirs += u32::from(matches!(body, Body::Dir(_)));
             meta.touch(now.unix.into());
         }
         let meta = Meta::new(mode, self.owner, now.unix.into());
-        self.items.entries.insert(id, Entry { name: Some(name.clone()), parent: Some(parent), meta, body });
+        let entry = Entry { name: Some(name.clone()), parent: Some(parent), meta, body };
+        self.items.entries.insert(id, Box::new(entry));
         self.changes.push(Change::Added { parent, name });
         id
     }
@@ -236,7 +239,7 @@ impl Tree {
             return;
         };
         let is_dir = matches!(self.items.object(id), Object::Dir(_));
-        if let Some(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entries.get_mut(&parent) {
+        if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             dir.by_name.remove(&name);
             dir.by_age.remove(&id);
             dir.subdirs -= u32::from(is_dir);
@@ -255,7 +258,7 @@ impl Tree {
         for child in self.items.children(id).collect::<Vec<_>>() {
             self.remove_recursively(child, removed);
         }
-        if let Some(Entry { body: Body::Link { target }, .. }) = self.items.remove(id) {
+        if let Some(&Entry { body: Body::Link { target }, .. }) = self.items.remove(id).as_deref() {
             if let Ok(target) = self.items.dir_mut(target) {
                 target.linked_by.remove(&id);
             }
