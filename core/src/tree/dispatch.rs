@@ -300,7 +300,7 @@ impl Tree {
             Order::NewestFirst => children.next_back(),
             Order::NewestLast => children.next(),
         });
-        let children = children.filter_map(|id| self.items.named(*id));
+        let children = children.filter_map(|id| self.items.named(id));
         let attributes = attributes.iter().enumerate().rev().filter_map(move |(number, attribute)| {
             Some((Object::Attribute(dir, u8::try_from(number).ok()?), attribute.name.as_bytes()))
         });
@@ -323,7 +323,7 @@ impl Tree {
     /// `dir` is not a directory, or has been removed.
     pub fn end(&self, dir: ItemId) -> Result<Object, Refusal> {
         let newest = self.items.dir(dir)?.by_age.last().filter(|_| self.order == Order::NewestLast);
-        Ok(newest.map_or(Object::Attribute(dir, 0), |id| self.items.object(*id)))
+        Ok(newest.map_or(Object::Attribute(dir, 0), |id| self.items.object(id)))
     }
 }
 
@@ -350,7 +350,7 @@ impl Tree {
 
     /// Checks the item and its default groups, newest first (`configfs_detach_prep`).
     fn may_detach(&self, item: ItemId) -> Result<(), Refusal> {
-        if !self.items.dir(item)?.linked_by.is_empty() {
+        if self.items.dir(item)?.linked_by.len() > 0 {
             return Err(Refusal::LinkedTo);
         }
         self.items.children(item).try_for_each(|child| match self.items.dir(child) {

@@ -1,10 +1,11 @@
 //! The entries of a tree: directories and links, with name, parent and kind.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use super::hash_map::HashMap;
+use super::id_list::IdList;
 use super::inode_metadata::{Meta, Object};
 use super::item_type::{Attribute, Kind};
 use crate::entry_name::Name;
@@ -38,7 +39,7 @@ pub(super) struct Dir {
     pub(super) default: bool,
     pub(super) by_name: HashMap<Name, ItemId>,
     /// The children in order of creation, since ids are allocated in ascending order.
-    pub(super) by_age: BTreeSet<ItemId>,
+    pub(super) by_age: IdList,
     pub(super) subdirs: u32,
     /// The creation time, which is also the initial timestamp of the attributes.
     pub(super) created: Stamp,
@@ -47,7 +48,7 @@ pub(super) struct Dir {
     pub(super) attribute_meta: BTreeMap<u8, Meta>,
     pub(super) dependents: u32,
     /// Links that point here.
-    pub(super) linked_by: BTreeSet<ItemId>,
+    pub(super) linked_by: IdList,
     /// The number of stores in progress on this directory and its default groups.
     pub(super) stores: u32,
     /// Whether an rmdir of this directory is pending. The rmdir waits for the stores in progress, or for the
@@ -67,12 +68,12 @@ impl Dir {
             attributes,
             default,
             by_name: HashMap::default(),
-            by_age: BTreeSet::new(),
+            by_age: IdList::default(),
             subdirs: 0,
             created: born,
             attribute_meta: BTreeMap::new(),
             dependents: 0,
-            linked_by: BTreeSet::new(),
+            linked_by: IdList::default(),
             stores: 0,
             dropping: false,
         }
@@ -128,7 +129,7 @@ impl Items {
 
     /// Directories and links in `dir`, newest first.
     pub fn children(&self, dir: ItemId) -> impl Iterator<Item = ItemId> + '_ {
-        self.dir(dir).ok().into_iter().flat_map(|dir| dir.by_age.iter().rev().copied())
+        self.dir(dir).ok().into_iter().flat_map(|dir| dir.by_age.iter().rev())
     }
 
     /// The target of a link.
@@ -191,7 +192,7 @@ impl Items {
 
     /// The oldest link to the item or to one of its default groups. Such a link prevents the item's removal.
     pub(crate) fn links_to(&self, item: ItemId) -> Option<ItemId> {
-        let links = |group| self.dir(group).ok()?.linked_by.first().copied();
+        let links = |group| self.dir(group).ok()?.linked_by.first();
         self.groups(item).into_iter().filter_map(links).min()
     }
 
@@ -203,7 +204,7 @@ impl Items {
             let Ok(dir) = self.dir(group) else { continue };
             let own = dir.by_age.len() - self.default_groups(group).count();
             if own > 0 {
-                newest = newest.or(dir.by_age.last().copied());
+                newest = newest.or(dir.by_age.last());
                 count += own;
             }
         }
@@ -224,7 +225,7 @@ impl Items {
     /// The default groups of a directory. They are its oldest entries, because they are created together with
     /// it.
     fn default_groups(&self, dir: ItemId) -> impl Iterator<Item = ItemId> + '_ {
-        let children = self.dir(dir).ok().into_iter().flat_map(|dir| dir.by_age.iter().copied());
+        let children = self.dir(dir).ok().into_iter().flat_map(|dir| dir.by_age.iter());
         children.take_while(|child| self.dir(*child).is_ok_and(|dir| dir.default))
     }
 

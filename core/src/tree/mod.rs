@@ -7,6 +7,7 @@
 mod dispatch;
 mod entry_store;
 mod hash_map;
+mod id_list;
 mod inode_metadata;
 mod item_type;
 mod op;
@@ -212,7 +213,7 @@ impl Tree {
     fn insert_link(&mut self, parent: ItemId, name: Name, target: ItemId, now: Now) -> ItemId {
         let id = self.insert(parent, name, 0o777, Body::Link { target }, now);
         if let Ok(dir) = self.items.dir_mut(target) {
-            dir.linked_by.insert(id);
+            dir.linked_by.push(id);
         }
         id
     }
@@ -222,7 +223,7 @@ impl Tree {
         self.next += 1;
         if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             dir.by_name.insert(name.clone(), id);
-            dir.by_age.insert(id);
+            dir.by_age.push(id);
             dir.subdirs += u32::from(matches!(body, Body::Dir(_)));
             meta.touch(now.unix.into());
         }
@@ -241,7 +242,7 @@ impl Tree {
         let is_dir = matches!(self.items.object(id), Object::Dir(_));
         if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             dir.by_name.remove(&name);
-            dir.by_age.remove(&id);
+            dir.by_age.remove(id);
             dir.subdirs -= u32::from(is_dir);
             meta.touch(now.unix.into());
         }
@@ -260,7 +261,7 @@ impl Tree {
         }
         if let Some(&Entry { body: Body::Link { target }, .. }) = self.items.remove(id).as_deref() {
             if let Ok(target) = self.items.dir_mut(target) {
-                target.linked_by.remove(&id);
+                target.linked_by.remove(id);
             }
         }
     }
