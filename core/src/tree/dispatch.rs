@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::iter;
 
-use super::entry_store::Dir;
+use super::entry_store::{Body, Dir};
 use super::inode_metadata::{Attr, Meta, Object, SetAttr};
 use super::item_type::Attribute;
 use super::op::{Answer, DirEntry, Forbidden, NoTarget, Op, Outcome};
@@ -115,12 +115,12 @@ impl Tree {
     }
 
     fn lookup(&self, dir: ItemId, name: &[u8]) -> Result<Object, Refusal> {
-        self.items.dir(dir)?;
+        let child = self.items.find_child(dir, name)?;
         match name {
             b"." => Ok(Object::Dir(dir)),
             b".." => Ok(Object::Dir(self.items.parent(dir).unwrap_or(dir))),
             _ if name.len() > Name::MAX && !self.sysfs => Err(Refusal::NameTooLong),
-            _ => self.items.child(dir, name).ok_or(Refusal::NoSuchEntry),
+            _ => child.ok_or(Refusal::NoSuchEntry),
         }
     }
 
@@ -128,28 +128,23 @@ impl Tree {
         self.items.dir(item)?.attributes.get(usize::from(number)).ok_or(Refusal::Gone)
     }
 
-    fn meta(&self, object: Object) -> Result<Meta, Refusal> {
-        match object {
-            Object::Dir(id) | Object::Link(id) => match self.items.entries.get(&id) {
-                Some(entry) if self.items.object(id) == object => Ok(entry.meta),
-                _ => Err(Refusal::Gone),
-            },
-            Object::Attribute(id, number) => {
-                let dir = self.items.dir(id)?;
-                let attribute = self.attribute(id, number)?;
-                let unchanged = Meta::new(attribute.permissions(), self.owner, dir.created);
-                Ok(dir.attribute_meta.get(&number).copied().unwrap_or(unchanged))
-            }
-        }
-    }
-
     /// The stat(2) metadata of an object.
     pub fn attr(&self, object: Object) -> Result<Attr, Refusal> {
-        let meta = self.meta(object)?;
-        let (nlink, size, waits) = match object {
-            Object::Dir(id) => (2 + self.items.dir(id)?.subdirs, 0, false),
-            Object::Attribute(id, number) => (1, self.attribute_size, self.attribute(id, number)?.waits),
-            Object::Link(_) => (1, 0, false),
+        let (Object::Dir(id) | Object::Link(id) | Object::Attribute(id, _)) = object;
+        let entry = self.items.entry(id)?;
+        let (meta, nlink, size, waits) = match (object, &entry.body) {
+            (Object::Dir(_), Body::Dir(dir)) => (entry.meta, 2 + dir.subdirs, 0, false),
+            (Object::Link(_), Body::Link { .. }) => (entry.meta, 1, 0, false),
+            (Object::Attribute(_, number), Body::Dir(dir)) => {
+                let attribute = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?;
+                let unchanged = Meta::new(attribute.permissions(), self.owner, dir.created);
+                let meta = dir.attribute_meta.get(&number).copied().unwrap_or(unchanged);
+                (meta, 1, self.attribute_size, attribute.waits)
+            }
+            (Object::Attribute(..), Body::Link { .. }) => return Err(Refusal::NotADirectory),
+            (Object::Dir(_), Body::Link { .. }) | (Object::Link(_), Body::Dir(_)) => {
+                return Err(Refusal::Gone);
+            }
         };
         Ok(Attr { object, meta, nlink, size, waits })
     }
@@ -161,7 +156,7 @@ impl Tree {
     /// (`kernfs_fop_open`, `kobj_attr_store`).
     pub fn may_open(&self, item: ItemId, number: u8, read: bool, write: bool) -> Result<(), Refusal> {
         let declared = self.attribute(item, number)?.mode;
-        let mode = self.meta(Object::Attribute(item, number))?.mode;
+        let mode = self.attr(Object::Attribute(item, number))?.meta.mode;
         if write && (mode & 0o222 == 0 || declared & 0o222 == 0 && !self.sysfs) {
             return Err(Refusal::ReadOnly);
         }
@@ -231,7 +226,7 @@ impl Tree {
         if change.size > Some(Self::SIZE_MAX) {
             return Err(Refusal::SizeTooBig);
         }
-        let mut meta = self.meta(object)?;
+        let mut meta = self.attr(object)?.meta;
         if let Object::Attribute(item, number) = object {
             if !self.items.dir(item)?.attribute_meta.contains_key(&number) {
                 // The kernel allocates an attribute's inode metadata at the first change, so all timestamps
@@ -350,10 +345,11 @@ impl Tree {
 
     /// Checks the item and its default groups, newest first (`configfs_detach_prep`).
     fn may_detach(&self, item: ItemId) -> Result<(), Refusal> {
-        if self.items.dir(item)?.linked_by.len() > 0 {
+        let dir = self.items.dir(item)?;
+        if dir.linked_by.len() > 0 {
             return Err(Refusal::LinkedTo);
         }
-        self.items.children(item).try_for_each(|child| match self.items.dir(child) {
+        dir.by_age.iter().rev().try_for_each(|child| match self.items.dir(child) {
             Ok(Dir { default: true, .. }) => self.may_detach(child),
             _ => Err(Refusal::NotEmpty),
         })

@@ -119,12 +119,17 @@ impl Items {
 
     /// The directory, link or attribute `name` in `dir`.
     pub fn child(&self, dir: ItemId, name: &[u8]) -> Option<Object> {
-        let parent = self.dir(dir).ok()?;
+        self.find_child(dir, name).ok()?
+    }
+
+    /// Like [`child`](Self::child), but fails if `dir` is not a directory.
+    pub(super) fn find_child(&self, dir: ItemId, name: &[u8]) -> Result<Option<Object>, Refusal> {
+        let parent = self.dir(dir)?;
         if let Some(id) = parent.by_name.get(name) {
-            return Some(self.object(*id));
+            return Ok(Some(self.object(*id)));
         }
-        let number = parent.kind.attribute(name).filter(|number| *number < parent.attributes.len())?;
-        Some(Object::Attribute(dir, u8::try_from(number).ok()?))
+        let number = parent.kind.attribute(name).filter(|number| *number < parent.attributes.len());
+        Ok(number.and_then(|number| Some(Object::Attribute(dir, u8::try_from(number).ok()?))))
     }
 
     /// Directories and links in `dir`, newest first.
@@ -179,15 +184,32 @@ impl Items {
         (path, removed.kind)
     }
 
-    /// Removes an entry, and remembers its name and kind.
-    pub(super) fn remove(&mut self, id: ItemId) -> Option<Box<Entry>> {
-        let kind = self.kind(id);
-        let entry = self.entries.remove(&id)?;
-        if let (Some(parent), Some(name)) = (entry.parent, entry.name.clone()) {
-            self.removed.truncate(MAX_REMOVED_ENTRIES - 1);
+    /// Removes an entry with everything below it, and appends their ids to `ids`. Remembers their names and
+    /// kinds. The entry's parent is not changed.
+    pub(super) fn remove_recursively(&mut self, id: ItemId, ids: &mut Vec<ItemId>) {
+        let Some(mut entry) = self.entries.remove(&id) else { return };
+        ids.push(id);
+        let kind = match &entry.body {
+            Body::Dir(dir) => {
+                // Record the children before their directory. The log builds a removed child's path from its
+                // directory, so the directory must stay longer in the list of recently removed entries. That
+                // list drops its oldest entry first.
+                dir.by_age.iter().rev().for_each(|child| self.remove_recursively(child, ids));
+                Some(dir.kind)
+            }
+            Body::Link { target } => {
+                if let Ok(target) = self.dir_mut(*target) {
+                    target.linked_by.remove(id);
+                }
+                None
+            }
+        };
+        if let (Some(parent), Some(name)) = (entry.parent, entry.name.take()) {
+            if self.removed.len() == MAX_REMOVED_ENTRIES {
+                self.removed.pop_back();
+            }
             self.removed.push_front(Removed { id, parent, name, kind });
         }
-        Some(entry)
     }
 
     /// The oldest link to the item or to one of its default groups. Such a link prevents the item's removal.
@@ -253,12 +275,16 @@ impl Items {
         if self.link(id).is_ok() { Object::Link(id) } else { Object::Dir(id) }
     }
 
+    pub(super) fn entry(&self, id: ItemId) -> Result<&Entry, Refusal> {
+        self.entries.get(&id).map(Box::as_ref).ok_or(Refusal::Gone)
+    }
+
     pub(super) fn entry_mut(&mut self, id: ItemId) -> Result<&mut Entry, Refusal> {
         self.entries.get_mut(&id).map(Box::as_mut).ok_or(Refusal::Gone)
     }
 
     pub(super) fn dir(&self, id: ItemId) -> Result<&Dir, Refusal> {
-        match &self.entries.get(&id).ok_or(Refusal::Gone)?.body {
+        match &self.entry(id)?.body {
             Body::Dir(dir) => Ok(dir),
             Body::Link { .. } => Err(Refusal::NotADirectory),
         }
@@ -273,7 +299,7 @@ impl Items {
 
     /// The target of a link.
     pub(super) fn link(&self, id: ItemId) -> Result<ItemId, Refusal> {
-        match self.entries.get(&id).ok_or(Refusal::Gone)?.body {
+        match self.entry(id)?.body {
             Body::Link { target } => Ok(target),
             Body::Dir(_) => Err(Refusal::NotALink),
         }
@@ -283,8 +309,10 @@ impl Items {
     /// ordinary item, it is the item itself. For a default group, it is the nearest ancestor that is not a
     /// default group.
     pub(super) fn fragment(&self, mut item: ItemId) -> ItemId {
-        while let (Ok(Dir { default: true, .. }), Some(parent)) = (self.dir(item), self.parent(item)) {
-            item = parent;
+        while let Ok(Entry { body: Body::Dir(Dir { default: true, .. }), parent: Some(parent), .. }) =
+            self.entry(item)
+        {
+            item = *parent;
         }
         item
     }

@@ -185,8 +185,7 @@ impl Tree {
     }
 
     fn check_name_free(&self, parent: ItemId, name: &Name) -> Result<(), Refusal> {
-        self.items.dir(parent)?;
-        match self.items.child(parent, name.as_bytes()) {
+        match self.items.find_child(parent, name.as_bytes())? {
             Some(_) => Err(Refusal::NameExists),
             None => Ok(()),
         }
@@ -236,33 +235,18 @@ impl Tree {
 
     /// Removes an entry from its directory, with everything below it.
     fn remove_entry(&mut self, id: ItemId, now: Now) {
-        let (Some(parent), Some(name)) = (self.items.parent(id), self.items.name(id).cloned()) else {
+        let Ok(Entry { parent: Some(parent), name: Some(name), body, .. }) = self.items.entry(id) else {
             return;
         };
-        let is_dir = matches!(self.items.object(id), Object::Dir(_));
+        let (parent, name, is_dir) = (*parent, name.clone(), matches!(body, Body::Dir(_)));
         if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
             dir.by_name.remove(&name);
             dir.by_age.remove(id);
             dir.subdirs -= u32::from(is_dir);
             meta.touch(now.unix.into());
         }
-        let mut items = Vec::new();
-        self.remove_recursively(id, &mut items);
+        let mut items = Vec::with_capacity(1);
+        self.items.remove_recursively(id, &mut items);
         self.changes.push(Change::Removed { parent, name, items });
-    }
-
-    fn remove_recursively(&mut self, id: ItemId, removed: &mut Vec<ItemId>) {
-        removed.push(id);
-        // Remove the children before their directory. The log builds a removed child's path from its
-        // directory, so the directory must stay longer in the list of recently removed entries. That list
-        // drops its oldest entry first.
-        for child in self.items.children(id).collect::<Vec<_>>() {
-            self.remove_recursively(child, removed);
-        }
-        if let Some(&Entry { body: Body::Link { target }, .. }) = self.items.remove(id).as_deref() {
-            if let Ok(target) = self.items.dir_mut(target) {
-                target.linked_by.remove(id);
-            }
-        }
     }
 }
