@@ -55,6 +55,9 @@ impl Pending {
     /// Emits the replies that are ready, in request order. All events numbered below `delivered` have been
     /// delivered.
     pub(crate) fn send_ready_replies(&mut self, delivered: u64, actions: &mut VecDeque<Action>) {
+        if self.answers.is_empty() {
+            return;
+        }
         let stopping = &self.stopping;
         self.answers.retain(|request, (events, result)| {
             let waits = *events > delivered || stopping.contains(request);

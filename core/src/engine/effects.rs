@@ -20,8 +20,8 @@ impl Engine {
     /// handles any input. A process that was paused for too long must detect the pause before it does
     /// anything else.
     pub(super) fn run_due_timers(&mut self, now: Now) {
-        for note in self.rate_limiter.take_due(now.mono) {
-            self.note(note);
+        if self.rate_limiter.next_timeout().is_some_and(|due| due <= now.mono) {
+            self.rate_limiter.take_due(now.mono).into_iter().for_each(|note| self.note(note));
         }
         if self.machines.heartbeat.next_timeout().is_some_and(|due| due <= now.mono) {
             self.machines.for_each_method(Call::internal(now), &mut self.effects, |method, cx| {

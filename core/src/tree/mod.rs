@@ -184,6 +184,14 @@ impl Tree {
         core::mem::take(&mut self.changes)
     }
 
+    /// Passes the changes since the last call to `report`. Unlike `take_changes`, this keeps the buffer.
+    pub(crate) fn drain_changes(&mut self, report: impl FnMut(Change)) {
+        // The engine asks each tree several times for each input, and mostly there is nothing.
+        if !self.changes.is_empty() {
+            self.changes.drain(..).for_each(report);
+        }
+    }
+
     fn check_name_free(&self, parent: ItemId, name: &Name) -> Result<(), Refusal> {
         match self.items.find_child(parent, name.as_bytes())? {
             Some(_) => Err(Refusal::NameExists),

@@ -118,12 +118,8 @@ impl Views {
 
     /// Passes all changes since the last call to `report`, one tree after another.
     pub(crate) fn take_changes(&mut self, mut report: impl FnMut(View, Change)) {
-        for (view, tree) in [
-            (View::Config, &mut self.config),
-            (View::Sysfs, &mut self.sysfs),
-            (View::Debugfs, &mut self.debugfs.tree),
-        ] {
-            tree.take_changes().into_iter().for_each(|change| report(view, change));
-        }
+        self.config.drain_changes(|change| report(View::Config, change));
+        self.sysfs.drain_changes(|change| report(View::Sysfs, change));
+        self.debugfs.tree.drain_changes(|change| report(View::Debugfs, change));
     }
 }
