@@ -38,14 +38,14 @@ impl Region {
 
     /// The wall-clock time (since the epoch) at which a node came up in the region.
     pub fn up_since(&self, node: NodeNum) -> Option<Duration> {
-        self.up.members.get(&node).map(|member| member.since)
+        self.up.get(node).map(|member| member.since)
     }
 
     /// The nodes that are up in the region, sorted by number, each with its name and the wall-clock time when
     /// it joined.
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (NodeName, Duration)> {
         let members = self.up.members.iter();
-        members.map(|(num, member)| (NodeName { num: *num, name: member.name.clone() }, member.since))
+        members.map(|member| (member.node.clone(), member.since))
     }
 
     fn to_region_name(&self) -> RegionName {
@@ -57,37 +57,50 @@ impl Region {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct UpNodes {
     nodes: NodeSet,
-    members: BTreeMap<NodeNum, UpNode>,
+    /// Sorted by node number.
+    members: Vec<UpNode>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct UpNode {
-    /// The node's name when it joined. It is kept here because the node's directory may be removed.
-    name: Name,
+    /// The node's number, and its name when it joined. The name is kept here because the node's directory may
+    /// be removed.
+    node: NodeName,
     since: Duration,
     /// The number of regions in which the node is up. It is always 1 in the set of a single region.
     regions: u32,
 }
 
 impl UpNodes {
+    /// Returns the node's index in `members`, or else the index at which it belongs.
+    fn position(&self, num: NodeNum) -> Result<usize, usize> {
+        self.members.binary_search_by_key(&num, |member| member.node.num)
+    }
+
+    fn get(&self, num: NodeNum) -> Option<&UpNode> {
+        self.members.get(self.position(num).ok()?)
+    }
+
     /// Increments the number of regions in which the node is up. Returns true if the node was not up before.
     fn join(&mut self, node: &NodeName, at: Duration) -> bool {
-        let new = || UpNode { name: node.name.clone(), since: at, regions: 0 };
-        self.members.entry(node.num).or_insert_with(new).regions += 1;
+        match self.position(node.num) {
+            Ok(index) => self.members[index].regions += 1,
+            Err(index) => self.members.insert(index, UpNode { node: node.clone(), since: at, regions: 1 }),
+        }
         self.nodes.insert(node.num)
     }
 
     /// Decrements the number of regions in which the node is up. Returns the node's name and whether that
     /// number is now zero, or `None` if the node was not up.
     fn leave(&mut self, num: NodeNum) -> Option<(Name, bool)> {
-        let member = self.members.get_mut(&num)?;
-        member.regions = member.regions.saturating_sub(1);
-        let (name, last) = (member.name.clone(), member.regions == 0);
-        if last {
-            self.nodes.remove(num);
-            self.members.remove(&num);
+        let index = self.position(num).ok()?;
+        let member = &mut self.members[index];
+        if member.regions > 1 {
+            member.regions -= 1;
+            return Some((member.node.name.clone(), false));
         }
-        Some((name, last))
+        self.nodes.remove(num);
+        Some((self.members.remove(index).node.name, true))
     }
 }
 
@@ -143,10 +156,7 @@ impl Layer {
     pub(crate) fn initial_node_map(&self, region: Option<ItemId>) -> Vec<Up> {
         let wanted = || self.regions().filter(|of| region.is_none_or(|region| region == of.id));
         let (mut up, mut whole) = (Vec::new(), false);
-        let entry = |region, (num, member): (&NodeNum, &UpNode)| {
-            let node = NodeName { num: *num, name: member.name.clone() };
-            Up { region, node, since: member.since }
-        };
+        let entry = |region, member: &UpNode| Up { region, node: member.node.clone(), since: member.since };
         for of in wanted() {
             match of.telling {
                 Telling::Regions => {
@@ -159,7 +169,7 @@ impl Layer {
             let mut nodes = NodeSet::default();
             let node_level = self.regions().filter(|of| of.telling == Telling::Nodes);
             node_level.for_each(|of| nodes.extend(&of.up.nodes));
-            let live = self.live.members.iter().filter(|(num, _)| nodes.contains(**num));
+            let live = self.live.members.iter().filter(|member| nodes.contains(member.node.num));
             up.extend(live.map(|member| entry(None, member)));
         }
         up
@@ -167,7 +177,7 @@ impl Layer {
 
     /// The wall-clock time (since the epoch) from which a node has been up in at least one region.
     pub fn live_since(&self, node: NodeNum) -> Option<Duration> {
-        self.live.members.get(&node).map(|member| member.since)
+        self.live.get(node).map(|member| member.since)
     }
 
     /// Adds a node to a region. Returns `None` if it was already a member or the region does not exist.
