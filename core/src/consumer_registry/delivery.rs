@@ -147,9 +147,9 @@ impl Delivery {
         self.callbacks.iter().any(|callback| callback.scope == Scope::EachRegion)
     }
 
-    /// Queues the event for an up/down transition. Returns the event as delivered to [`Scope::Everything`],
-    /// or `None` if that scope does not receive it.
-    pub(crate) fn queue(&mut self, edge: NodeEdge) -> Option<Event> {
+    /// Queues the event for an up/down transition. If `wants_copy` is set, returns the event as delivered to
+    /// [`Scope::Everything`], unless that scope does not receive it.
+    pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
         let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
         let reporting = (whole || telling == Telling::Regions).then_some(telling);
         if reporting.is_none() && !self.has_each_region_callback() {
@@ -158,8 +158,11 @@ impl Delivery {
         let event = Event { number: self.next_number, edge, node, region: Some(region), cause, at };
         self.next_number += 1;
         let queued = Queued { event, reporting };
-        let reported = reporting.map(|_| queued.for_scope(Scope::Everything));
-        self.queue.push_back(queued);
+        let reported = reporting.filter(|_| wants_copy).map(|_| queued.for_scope(Scope::Everything));
+        // A callback that is registered later would not receive this event anyway.
+        if !self.callbacks.is_empty() {
+            self.queue.push_back(queued);
+        }
         reported
     }
 
@@ -175,6 +178,10 @@ impl Delivery {
 
     /// Returns the next step, or `None` if the queue is empty or acknowledgements are outstanding.
     pub(crate) fn step(&mut self, now: Instant) -> Option<Step> {
+        if self.queue.is_empty() {
+            debug_assert!(self.running.is_empty() && self.slow_at.is_none());
+            return None;
+        }
         for running in self.running.iter_mut().filter(|running| !running.extended) {
             if running.deadline.is_some_and(|deadline| deadline.after(STALL_THRESHOLD) < now) {
                 (running.deadline, running.extended) = (Some(now.after(STALL_GRACE_PERIOD)), true);
@@ -195,7 +202,8 @@ impl Delivery {
                         && callback.edge.is_none_or(|edge| edge == queued.event.edge)
                         && queued.is_for(callback.scope)
                 };
-                self.remaining = self.callbacks.iter().filter(wants).cloned().collect();
+                self.remaining.clear();
+                self.remaining.extend(self.callbacks.iter().filter(wants).cloned());
             }
             if !self.running.is_empty() && (self.slow_at.is_some() || !self.next_may_run_concurrently()) {
                 return None;

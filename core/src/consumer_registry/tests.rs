@@ -40,8 +40,8 @@ fn event_without_region_reaches_all_consumers() {
         cause: Cause::Beats,
         at: Duration::ZERO,
     };
-    assert_eq!(delivery.queue(edge(false)), None, "a second region is no news of the node");
-    assert!(delivery.queue(edge(true)).is_some_and(|event| event.region.is_none()));
+    assert_eq!(delivery.queue(edge(false), true), None, "a second region is no news of the node");
+    assert!(delivery.queue(edge(true), true).is_some_and(|event| event.region.is_none()));
     for consumer in [ConsumerId(1), ConsumerId(2)] {
         let Some(Step::Deliver(to, _)) = delivery.step(Instant::default()) else { panic!() };
         assert_eq!(to, consumer);
@@ -52,8 +52,8 @@ fn event_without_region_reaches_all_consumers() {
     assert_eq!(delivery.delivered(), 1);
     // A consumer with `Scope::EachRegion` receives both events.
     register(&mut delivery, ConsumerId(3), Scope::EachRegion, -1);
-    assert_eq!(delivery.queue(edge(false)), None);
-    assert!(delivery.queue(edge(true)).is_some());
+    assert_eq!(delivery.queue(edge(false), true), None);
+    assert!(delivery.queue(edge(true), true).is_some());
     for (number, to, named) in [(1, 3, true), (2, 3, true), (2, 1, false), (2, 2, false)] {
         let Some(Step::Deliver(consumer, event)) = delivery.step(Instant::default()) else { panic!() };
         assert_eq!((event.number, consumer, event.region.is_some()), (number, ConsumerId(to), named));

@@ -165,7 +165,7 @@ impl Engine {
             }
         }
         let log_enabled = self.should_log(Subject::Heartbeat, true);
-        if let Some(event) = self.consumers.delivery.queue(edge).filter(|_| log_enabled) {
+        if let Some(event) = self.consumers.delivery.queue(edge, log_enabled) {
             self.actions.push_back(Action::Note(Note::Event(event)));
         }
     }
