@@ -28,7 +28,9 @@ impl LockedState {
                 identity.update(self.engine.own());
             }
             while let Some(action) = self.engine.poll_action() {
-                failures.extend(self.run_action(action, monitor));
+                if let Some(failure) = self.run_action(action, monitor) {
+                    failures.push_back(failure);
+                }
             }
             let Some(input) = failures.pop_front() else { return };
             self.engine.handle(monitor.clock.now(), input);

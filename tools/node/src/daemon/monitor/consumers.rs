@@ -79,6 +79,10 @@ impl LockedState {
     /// Extends the acknowledgement timeouts of consumers that were starved of CPU. Must be called before each
     /// input.
     pub(super) fn extend_consumer_timeouts(&mut self, now: Instant) {
+        if self.deadline.is_none_or(|due| now < due) {
+            debug_assert_eq!(self.engine.overdue(now).next(), None);
+            return;
+        }
         let overdue: Vec<_> = self.engine.overdue(now).collect();
         for id in overdue {
             if let Some(time) = self.consumers.get_mut(&id).and_then(|consumer| consumer.timeout_extension())
