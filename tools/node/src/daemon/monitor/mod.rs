@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use uo2cb_core::heartbeat::Method;
 use uo2cb_core::heartbeat::disk::DiskResult;
 use uo2cb_core::net::NetEvent;
-use uo2cb_core::tree::{Answer, Object, Op, Tree};
+use uo2cb_core::tree::{Answer, Op, Tree};
 use uo2cb_core::{
     Caller, Config, ConsumerId, Engine, Errno, Input, Instant, ItemId, Now, Refusal, RequestId, View,
 };
@@ -217,8 +217,10 @@ impl Monitor {
     /// Whether `attribute` is the `pid` attribute of a region that has a heartbeat task. The value of that
     /// attribute depends on the reader's PID namespace.
     fn is_task_pid(&self, engine: &Engine, view: View, item: ItemId, attribute: u8) -> bool {
+        let kind = engine.tree(view).items().kind(item);
+        let attribute = kind.and_then(|kind| kind.attributes.get(usize::from(attribute)));
         view == View::Config
-            && engine.tree(view).items().child(item, b"pid") == Some(Object::Attribute(item, attribute))
+            && attribute.is_some_and(|attribute| attribute.name == "pid")
             && self.disks.has_task(item)
     }
 
