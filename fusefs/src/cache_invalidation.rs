@@ -3,7 +3,7 @@
 //! Almost every change of a tree is made through the mount itself, so entries and attributes may be cached for long.
 //! The kernel is notified of the few changes that it cannot see by itself.
 
-use std::collections::BTreeMap;
+use std::collections::hash_map::Entry;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use fuser::{INodeNo, Notifier};
 use parking_lot::Mutex;
-use uo2cb_core::View;
 use uo2cb_core::tree::{Attr, Change, Object, SetAttr};
+use uo2cb_core::{ItemId, View};
 
+use crate::id_map::IdMap;
 use crate::service_trait::Service;
 use crate::{inode, type_conversion};
 
@@ -27,9 +28,10 @@ pub(crate) fn time_to_live(view: View) -> Duration {
     }
 }
 
-/// The inodes that the kernel has looked up and not yet forgotten.
+/// The inodes that the kernel has looked up and not yet forgotten, by item. An item has one inode for
+/// itself and one for each attribute.
 #[derive(Default)]
-pub(crate) struct KnownInodes(Mutex<BTreeMap<u64, Inode>>);
+pub(crate) struct KnownInodes(Mutex<IdMap<ItemId, Vec<Inode>>>);
 
 struct Inode {
     /// The attributes that were last sent to the kernel.
@@ -40,55 +42,73 @@ struct Inode {
     lookups: u64,
 }
 
+impl Inode {
+    fn number(&self) -> u64 {
+        inode::number(self.attr.object)
+    }
+}
+
 impl KnownInodes {
     /// Records a successful lookup in the directory `parent`.
     pub(crate) fn looked_up(&self, parent: u64, attr: &Attr) {
-        let mut known = self.0.lock();
-        let lookups = known.get(&inode::number(attr.object)).map_or(0, |inode| inode.lookups);
-        known.insert(inode::number(attr.object), Inode { attr: *attr, parent, lookups: lookups + 1 });
+        let (ino, mut known) = (inode::number(attr.object), self.0.lock());
+        let inodes = known.entry(inode::item(ino)).or_insert_with(|| Vec::with_capacity(1));
+        match inodes.iter_mut().find(|inode| inode.number() == ino) {
+            Some(inode) => *inode = Inode { attr: *attr, parent, lookups: inode.lookups + 1 },
+            None => inodes.push(Inode { attr: *attr, parent, lookups: 1 }),
+        }
     }
 
     /// Records that the kernel got new attributes, if it knows the inode.
     pub(crate) fn changed(&self, attr: &Attr) {
-        if let Some(inode) = self.0.lock().get_mut(&inode::number(attr.object)) {
-            inode.attr = *attr;
-        }
+        self.with_inode(inode::number(attr.object), |inode| inode.attr = *attr);
     }
 
     /// Decreases the lookup count after a FORGET request, and drops the inode when it reaches zero.
     pub(crate) fn forget(&self, ino: u64, lookups: u64) {
         let mut known = self.0.lock();
-        if let Some(inode) = known.get_mut(&ino) {
-            inode.lookups = inode.lookups.saturating_sub(lookups);
-            if inode.lookups == 0 {
-                known.remove(&ino);
+        let Entry::Occupied(mut item) = known.entry(inode::item(ino)) else { return };
+        item.get_mut().retain_mut(|inode| {
+            if inode.number() == ino {
+                inode.lookups = inode.lookups.saturating_sub(lookups);
             }
+            inode.lookups > 0
+        });
+        if item.get().is_empty() {
+            item.remove();
         }
     }
 
     /// The last known attributes of a removed object that is still open, with a link count of 0.
     pub(crate) fn removed(&self, ino: u64) -> Option<Attr> {
-        let attr = self.0.lock().get(&ino)?.attr;
-        Some(Attr { nlink: 0, ..attr })
+        self.with_inode(ino, |inode| Attr { nlink: 0, ..inode.attr })
     }
 
     /// Returns the former parent of a removed directory, which the kernel still reaches through `..`.
     pub(crate) fn parent(&self, ino: u64) -> Option<u64> {
-        Some(self.0.lock().get(&ino)?.parent)
+        self.with_inode(ino, |inode| inode.parent)
     }
 
     /// Changes the attributes of a removed object that is still open, as fchmod(2) does.
     pub(crate) fn change_removed(&self, ino: u64, change: SetAttr) -> Option<Attr> {
-        let mut known = self.0.lock();
-        let attr = &mut known.get_mut(&ino)?.attr;
-        change.apply(&mut attr.meta, type_conversion::now());
-        Some(Attr { nlink: 0, ..*attr })
+        self.with_inode(ino, |inode| {
+            change.apply(&mut inode.attr.meta, type_conversion::now());
+            Attr { nlink: 0, ..inode.attr }
+        })
     }
 
-    /// The known inode numbers of these items and of their attributes.
-    fn inodes_of(&self, items: &[uo2cb_core::ItemId]) -> Vec<u64> {
-        let known = self.0.lock();
-        items.iter().flat_map(|item| known.range(inode::numbers_of(*item)).map(|(ino, _)| *ino)).collect()
+    /// The known inode numbers of these items and of their attributes, for the objects that pass `filter`.
+    fn inodes_of(&self, items: &[ItemId], filter: impl Fn(Object) -> bool) -> Vec<u64> {
+        let (known, mut numbers) = (self.0.lock(), Vec::new());
+        for inodes in items.iter().filter_map(|item| known.get(item)) {
+            numbers.extend(inodes.iter().filter(|inode| filter(inode.attr.object)).map(Inode::number));
+        }
+        numbers
+    }
+
+    /// Calls `access` with an inode, if the kernel knows it.
+    fn with_inode<T>(&self, ino: u64, access: impl FnOnce(&mut Inode) -> T) -> Option<T> {
+        self.0.lock().get_mut(&inode::item(ino))?.iter_mut().find(|inode| inode.number() == ino).map(access)
     }
 }
 
@@ -131,12 +151,12 @@ impl Invalidator {
                 // If the object was removed through this mount, the kernel has already dropped it from its
                 // cache, so it needs no invalidation.
                 let itself = items.first().filter(|_| via_mount).copied();
+                let is_stale = |object| {
+                    itself.is_none_or(|item| object != Object::Dir(item) && object != Object::Link(item))
+                };
                 // Invalidating an inode takes no kernel lock, so it is safe while a request is in progress.
-                for ino in self.known.inodes_of(items) {
-                    let object = inode::object(ino);
-                    if itself.is_none_or(|item| object != Object::Dir(item) && object != Object::Link(item)) {
-                        self.invalidate_inode(ino);
-                    }
+                for ino in self.known.inodes_of(items, is_stale) {
+                    self.invalidate_inode(ino);
                 }
                 if !via_mount {
                     let parent = inode::number(Object::Dir(*parent));
@@ -171,5 +191,34 @@ fn send_notifications(notifier: &Notifier, queue: &Receiver<Notification>) {
             }
             Notification::Inode(ino) => notifier.inval_inode(INodeNo(ino), -1, 0),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uo2cb_core::Now;
+    use uo2cb_core::tree::{Owner, Tree};
+
+    use super::*;
+
+    #[test]
+    fn inodes_of_one_item_are_counted_separately() {
+        let root = Tree::new(Owner::default(), 4096, Now::default())
+            .attr(Object::Dir(ItemId::ROOT))
+            .expect("a root");
+        let (known, item) = (KnownInodes::default(), ItemId(5));
+        let objects = [Object::Dir(item), Object::Attribute(item, 0)];
+        let [dir, attribute] = objects.map(inode::number);
+        for (parent, object) in [(7, objects[0]), (dir, objects[1]), (dir, objects[1])] {
+            known.looked_up(parent, &Attr { object, ..root });
+        }
+        assert_eq!([dir, attribute, attribute + 1].map(|ino| known.parent(ino)), [Some(7), Some(dir), None]);
+        assert_eq!(known.inodes_of(&[item], |object| object != objects[0]), [attribute]);
+        known.forget(attribute, 1);
+        assert_eq!(known.inodes_of(&[ItemId(4), item], |_| true), [dir, attribute]);
+        known.forget(dir, 1);
+        assert_eq!(known.inodes_of(&[item], |_| true), [attribute]);
+        known.forget(attribute, 1);
+        assert!(known.0.lock().is_empty());
     }
 }

@@ -40,11 +40,6 @@ pub(crate) fn item(ino: u64) -> ItemId {
     }
 }
 
-/// Returns the range of inode numbers for an item and its attributes.
-pub(crate) fn numbers_of(item: ItemId) -> std::ops::RangeInclusive<u64> {
-    item.0 << 8..=item.0 << 8 | 0xff
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -59,9 +54,8 @@ mod tests {
             Object::Link(ItemId(u64::MAX >> 8)),
         ] {
             assert_eq!(super::object(number(object)), object);
-            if object != Object::Dir(ItemId::ROOT) {
-                assert!(numbers_of(item(number(object))).contains(&number(object)));
-            }
+            let (Object::Dir(id) | Object::Attribute(id, _) | Object::Link(id)) = object;
+            assert_eq!(item(number(object)), id);
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::id_map::IdMap;
 use crate::readdir::DirCursor;
 
 /// The cached text of an open attribute. It is `None` before the first read and after a write.
@@ -26,7 +27,7 @@ struct Table {
     /// Nearly every file is closed before the next one is opened, so this usually saves an insertion into the
     /// map.
     latest: Option<((u64, u64), OpenFile)>,
-    directories: HashMap<u64, DirCursor>,
+    directories: IdMap<u64, DirCursor>,
     /// Sizes set by ftruncate(2). As in configfs, stat(2) reports them as long as the inode is open.
     sizes: HashMap<u64, u64>,
 }
