@@ -153,7 +153,27 @@ impl<'a> TreeLookup<'a> {
     }
 }
 
+/// Follows `path` from `dir` if each component is a subdirectory, and if the mode bits alone let the user `uid`
+/// search each directory. `.` and `..` are not entries of the tree, so a path with them yields `None`.
+fn descend(tree: &Tree, uid: u32, dir: ItemId, path: &[u8]) -> Option<ItemId> {
+    path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).try_fold(dir, |dir, name| {
+        let Meta { mode, owner, .. } = tree.attr(Object::Dir(dir)).ok()?.meta;
+        // If both the group and others may search, the caller's groups do not matter.
+        let needed = if uid == owner.uid { 0o100 } else { 0o011 };
+        match tree.items().child(dir, name)? {
+            Object::Dir(child) if mode & needed == needed => Some(child),
+            _ => None,
+        }
+    })
+}
+
 impl Inside for TreeLookup<'_> {
+    fn descend(&self, dir: u64, path: &[u8]) -> Option<u64> {
+        let Object::Dir(dir) = inode::object(dir) else { return None };
+        let found = self.targets.look(|tree| descend(tree, self.caller.uid, dir, path))?;
+        Some(inode::number(Object::Dir(found)))
+    }
+
     fn may_search(&self, dir: u64) -> bool {
         let meta = self.targets.look(|tree| Some(tree.attr(inode::object(dir)).ok()?.meta));
         // `meta` is `None` if the directory has been removed, as can happen to a caller's current directory.

@@ -98,6 +98,13 @@ pub trait Inside {
     /// Returns the parent of the directory `dir`, or its former parent if it has been removed. Returns `None`
     /// for the root.
     fn parent(&self, dir: u64) -> Option<u64>;
+
+    /// A shortcut for a `path` that leads from `dir` through subdirectories only. Returns the directory that
+    /// [`step`](Self::step) would reach. It may always return `None`, and the path is then walked step by step.
+    fn descend(&self, dir: u64, path: &[u8]) -> Option<u64> {
+        let _ = (dir, path);
+        None
+    }
 }
 
 /// The kernel's identifiers for a mount of the tree.

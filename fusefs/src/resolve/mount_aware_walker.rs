@@ -118,6 +118,11 @@ impl<'a> Walk<'a> {
 
     /// Resolves `path` from `dir`.
     pub(super) fn run(&mut self, dir: Dir, path: &[u8]) -> Result<u64, Stop> {
+        if let Dir::Inside(start, _) = dir {
+            if let Some(ino) = self.inside.descend(start, path) {
+                return Ok(ino);
+            }
+        }
         match follow(self, dir, path)? {
             Dir::Inside(ino, _) => Ok(ino),
             Dir::Outside(_) => Err(Failure::OutsideDirectory.into()),
