@@ -37,7 +37,7 @@ pub(super) struct Dir {
     /// Whether this is a default group. A default group is added and removed together with its parent, or by
     /// the stack itself.
     pub(super) default: bool,
-    pub(super) by_name: HashMap<Name, ItemId>,
+    pub(super) by_name: HashMap<Name, Object>,
     /// The children in order of creation, since ids are allocated in ascending order.
     pub(super) by_age: IdList,
     pub(super) subdirs: u32,
@@ -125,8 +125,8 @@ impl Items {
     /// Like [`child`](Self::child), but fails if `dir` is not a directory.
     pub(super) fn find_child(&self, dir: ItemId, name: &[u8]) -> Result<Option<Object>, Refusal> {
         let parent = self.dir(dir)?;
-        if let Some(id) = parent.by_name.get(name) {
-            return Ok(Some(self.object(*id)));
+        if let Some(child) = parent.by_name.get(name) {
+            return Ok(Some(*child));
         }
         let number = parent.kind.attribute(name).filter(|number| *number < parent.attributes.len());
         Ok(number.and_then(|number| Some(Object::Attribute(dir, u8::try_from(number).ok()?))))

@@ -229,9 +229,10 @@ impl Tree {
         let id = self.next_id();
         self.next += 1;
         if let Ok(Entry { meta, body: Body::Dir(dir), .. }) = self.items.entry_mut(parent) {
-            dir.by_name.insert(name.clone(), id);
+            let is_dir = matches!(body, Body::Dir(_));
+            dir.by_name.insert(name.clone(), if is_dir { Object::Dir(id) } else { Object::Link(id) });
             dir.by_age.push(id);
-            dir.subdirs += u32::from(matches!(body, Body::Dir(_)));
+            dir.subdirs += u32::from(is_dir);
             meta.touch(now.unix.into());
         }
         let meta = Meta::new(mode, self.owner, now.unix.into());
