@@ -18,6 +18,9 @@ use crate::worker_pool::{JobError, Limits, WorkerPool};
 /// such limits, and its callers wait as long as the lookup takes.
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), max_overdue_per_user: 8, max_jobs: 128 };
 
+/// The object that a target leads to, or the error and a description for the log.
+pub(crate) type Resolved = Result<Object, (Refusal, String)>;
+
 /// Resolves targets for one mount.
 pub(crate) struct TargetResolver {
     view: View,
@@ -35,21 +38,23 @@ impl TargetResolver {
         Self { view, service, resolver: OnceLock::new(), pool, known }
     }
 
-    /// Resolves the caller's path and passes the object to `done`. The callback runs immediately if no other
-    /// file system is involved, and otherwise later on another thread. On failure, `done` receives the error
-    /// and a description for the log.
-    pub(crate) fn resolve(
+    /// Resolves the caller's path immediately. Returns `None` if another file system is involved, in which
+    /// case [`resolve_later`](Self::resolve_later) must be used.
+    pub(crate) fn resolve_now(&self, caller: Caller, target: &[u8]) -> Option<Resolved> {
+        let Some(resolver) = self.resolver.get() else {
+            return Some(Err((Refusal::CallerHidden, "not mounted yet".into())));
+        };
+        let result = resolver.within(caller, target, &TreeLookup::new(self, caller))?;
+        Some(self.to_object(caller, target, Ok(result)))
+    }
+
+    /// Resolves the caller's path on another thread, which may take long, and passes the result to `done`.
+    pub(crate) fn resolve_later(
         self: &Arc<Self>,
         caller: Caller,
         target: &[u8],
-        done: impl FnOnce(Result<Object, (Refusal, String)>) + Send + 'static,
+        done: impl FnOnce(Resolved) + Send + 'static,
     ) {
-        let Some(resolver) = self.resolver.get() else {
-            return done(Err((Refusal::CallerHidden, "not mounted yet".into())));
-        };
-        if let Some(result) = resolver.within(caller, target, &TreeLookup::new(self, caller)) {
-            return done(self.to_object(caller, target, Ok(result)));
-        }
         let (for_finish, for_work) = (Arc::clone(self), Arc::clone(self));
         let (target, path) = (target.to_vec(), target.to_vec());
         let work = move || match for_work.resolver.get() {
@@ -65,7 +70,7 @@ impl TargetResolver {
         caller: Caller,
         target: &[u8],
         result: Result<Result<u64, Unresolved>, JobError>,
-    ) -> Result<Object, (Refusal, String)> {
+    ) -> Resolved {
         let (refusal, component, cause) = match result {
             Ok(Ok(ino)) => return Ok(inode::object(ino)),
             Ok(Err(Unresolved { failure, component })) => {

@@ -16,6 +16,8 @@ use uo2cb_core::{Refusal, View};
 
 use super::{MountState, TreeFilesystem, errno_or_eio, is_access_due, reply_entry};
 use crate::inode;
+use crate::service_trait::Service;
+use crate::symlink_target::Resolved;
 use crate::type_conversion::{self, caller, errno, read_slice};
 
 impl Filesystem for TreeFilesystem {
@@ -171,17 +173,21 @@ impl Filesystem for TreeFilesystem {
 
     fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
         self.state.count_request();
-        let (view, service, state) = (self.view, self.service.clone(), self.state.clone());
-        let (caller, dir, name) = (caller(request), inode::item(parent.0), name.as_bytes().to_vec());
-        // The closure may run later and on another thread, because looking up the target may take long.
-        self.targets.resolve(caller, target.as_os_str().as_bytes(), move |target| {
+        let (view, state, caller) = (self.view, self.state.clone(), caller(request));
+        let create = move |service: &dyn Service, name: &[u8], target: Resolved| {
             let target = match &target {
                 Ok(object) => Ok(*object),
                 Err((refusal, detail)) => Err(NoTarget { refusal: *refusal, detail: Some(detail) }),
             };
             let respond = Box::new(move |result| reply_entry(&state, parent, result, reply));
-            service.call(view, caller, Op::Symlink { dir, name: &name, target }, respond);
-        });
+            service.call(view, caller, Op::Symlink { dir: inode::item(parent.0), name, target }, respond);
+        };
+        let (name, target) = (name.as_bytes(), target.as_os_str().as_bytes());
+        if let Some(target) = self.targets.resolve_now(caller, target) {
+            return create(&*self.service, name, target);
+        }
+        let (service, name) = (self.service.clone(), name.to_vec());
+        self.targets.resolve_later(caller, target, move |target| create(&*service, &name, target));
     }
 
     fn rename(
