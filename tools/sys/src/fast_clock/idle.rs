@@ -10,6 +10,10 @@ use crate::range_lock;
 /// The real time allowed for data that may or may not arrive. Examples are the reset from a host whose node has
 /// exited, and data in the open direction of a one-way partition.
 const UNCERTAIN_DATA_TIME: Duration = Duration::from_millis(1);
+/// The real time in which TCP stops sending new data if it gets no acknowledgements: a tail loss probe and a
+/// retransmission timeout of about 200 ms each. If the clock skipped that time, keepalives would continue to cross a
+/// one-way partition.
+const TCP_STALL_TIME: Duration = Duration::from_millis(600);
 
 /// The participants that are running, at one moment.
 pub(super) struct Participants<'a> {
@@ -71,9 +75,15 @@ impl<'a> Participants<'a> {
             );
         }
         ends.sort_unstable_by_key(|(addresses, ..)| *addresses);
-        let mut last_uncertain = 0;
+        let mut uncertain_until = 0;
         for ((local, peer), end, slot) in &ends {
             let other_end = ends.binary_search_by_key(&(*peer, *local), |(addresses, ..)| *addresses);
+            let (from, to) = (usize::from((local >> 16) as u8), usize::from((peer >> 16) as u8));
+            let is_cut = |from: usize, to: usize| self.memory.partitioned[from][to].load(SeqCst) != 0;
+            if is_cut(from, to) && !is_cut(to, from) {
+                uncertain_until =
+                    uncertain_until.max(end.received_at.load(SeqCst).saturating_add(nanos(TCP_STALL_TIME)));
+            }
             // Without another end, the connection is being opened or closed.
             let other_end = other_end.ok().filter(|_| end.connecting.load(SeqCst) == 0).map(|at| ends[at].1);
             let bytes =
@@ -81,22 +91,22 @@ impl<'a> Participants<'a> {
             if bytes == Some(0) {
                 continue;
             }
-            let (from, to) = (usize::from((local >> 16) as u8), usize::from((peer >> 16) as u8));
             let delayed = |from: usize, to: usize| self.memory.delayed[from][to].load(SeqCst);
             if bytes.map_or(delayed(from, to) > 0 || delayed(to, from) > 0, |bytes| bytes < delayed(from, to))
             {
                 continue;
             }
             // A partition in either direction stalls TCP, because it also drops the acknowledgements.
-            let is_cut = |from: usize, to: usize| self.memory.partitioned[from][to].load(SeqCst) != 0;
             let is_peer_running = other_end.is_some()
                 || nodes().any(|(_, node)| u64::from(node.address.load(SeqCst)) == peer >> 16);
             if is_peer_running && !is_cut(from, to) && !is_cut(to, from) {
                 return Traffic::InFlight;
             }
-            last_uncertain = last_uncertain.max(slot.flows_changed.load(SeqCst));
+            uncertain_until = uncertain_until
+                .max(slot.flows_changed.load(SeqCst).saturating_add(nanos(UNCERTAIN_DATA_TIME)));
         }
-        let age = Duration::from_nanos(nanos(since_boot(None)).saturating_sub(last_uncertain));
-        UNCERTAIN_DATA_TIME.checked_sub(age).map_or(Traffic::None, Traffic::Uncertain)
+        Duration::from_nanos(uncertain_until)
+            .checked_sub(since_boot(None))
+            .map_or(Traffic::None, Traffic::Uncertain)
     }
 }

@@ -127,17 +127,20 @@ impl Participant {
     #[must_use]
     pub fn set_flows(&self, address: Option<Ipv4Addr>, flows: &[Flow]) -> bool {
         let pack = |end: SocketAddrV4| u64::from(end.ip().to_bits()) << 16 | u64::from(end.port());
+        let now = nanos(since_boot(None));
         for (record, flow) in self.clock.memory().flows[self.index].iter().zip(flows) {
             record.local.store(pack(flow.local), SeqCst);
             record.peer.store(pack(flow.peer), SeqCst);
             record.sent.store(flow.sent, SeqCst);
-            record.received.store(flow.received, SeqCst);
+            if record.received.swap(flow.received, SeqCst) != flow.received {
+                record.received_at.store(now, SeqCst);
+            }
             record.connecting.store(flow.connecting.into(), SeqCst);
         }
         let slot = self.slot();
         slot.address.store(address.map_or(0, Ipv4Addr::to_bits), SeqCst);
         slot.flow_count.store(flows.len().min(MAX_FLOWS) as u32, SeqCst);
-        slot.flows_changed.store(nanos(since_boot(None)), SeqCst);
+        slot.flows_changed.store(now, SeqCst);
         flows.len() <= MAX_FLOWS
     }
 
