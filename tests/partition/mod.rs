@@ -13,6 +13,8 @@
 //! A scenario runs once for each listed cluster of the right size. If no cluster is listed, all nodes are
 //! kernels, or daemons if the scenario supports only those. The value `lines` prints all log lines. Needs
 //! root and tun devices.
+//!
+//! The test `on_the_fast_clock` runs the scenarios on daemons, with the same expectations.
 
 mod runner;
 
@@ -29,6 +31,9 @@ use uo2cb_tests::partition::{History, scenarios};
 /// The scenarios and clusters that run if `UO2CB_SCENARIOS` is empty.
 const DEFAULT_CASES: &[(&str, &str)] =
     &[("5", "oo"), ("4a", "ko"), ("4b", "ok"), ("2b", "ooo"), ("3a", "oooo"), ("1f", "oo"), ("u", "ooo")];
+/// The scenario that `on_the_fast_clock` runs only if it is selected. Its number of connection attempts depends on
+/// the TCP backoff of the host's kernel, and can exceed the number recorded on guests, on either clock.
+const HOST_DEPENDENT: &str = "7-reset";
 /// The limit for the summed CPU cost of the scenarios that run at the same time. It equals twelve guests,
 /// which two CPUs can run.
 const MAX_COST: usize = 12 * GUEST_COST;
@@ -44,6 +49,24 @@ struct Case {
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn only_daemons() {
     parallel::run_group("partition", nodes::can_run(), |uo2cb| run_chosen(uo2cb, false));
+}
+
+#[test]
+#[ignore = "host tier: needs root, for network namespaces and tun devices"]
+fn on_the_fast_clock() {
+    parallel::run_group("partition", nodes::can_run(), |uo2cb| {
+        let selectors = parallel::selectors();
+        let lines = selectors.iter().any(|selector| selector == "lines");
+        let is_selected = |scenario: &&Scenario| selectors.iter().any(|selector| selector == scenario.name);
+        let is_all = !scenarios::all().any(|scenario| is_selected(&scenario));
+        let passed = scenarios::all()
+            .filter(|scenario| is_all && scenario.name != HOST_DEPENDENT || is_selected(scenario))
+            .map(|scenario| {
+                let case = Case { scenario, kinds: vec![Kind::Daemon; scenario.nodes.into()] };
+                report(&case, runner::run_scenario(scenario, &case.kinds, true, uo2cb), lines)
+            });
+        Ok(passed.filter(|passed| !passed).count() == 0)
+    });
 }
 
 #[test]
@@ -73,8 +96,9 @@ fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
             cost <= MAX_COST
         });
         let (now, later) = rest.split_at(fits.count().max(1));
-        let results =
-            parallel::all(now.iter().map(|case| || runner::run_scenario(case.scenario, &case.kinds, uo2cb)));
+        let results = parallel::all(
+            now.iter().map(|case| || runner::run_scenario(case.scenario, &case.kinds, false, uo2cb)),
+        );
         let failures =
             now.iter().zip(results).filter_map(|(case, result)| (!report(case, result, lines)).then_some(()));
         failed += failures.count();

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use uo2cb_sys::fast_clock::{Waiter, unix_now};
 use uo2cb_tests::disk_latency::DiskLatency;
 use uo2cb_tests::guest::{Error, Guest};
 use uo2cb_tests::log_lines::{self, Line};
 use uo2cb_tests::nodes::cluster::{self, DEAD_THRESHOLD};
-use uo2cb_tests::nodes::{DaemonNode, KernelNode, Kind, Node, numbers, wait};
+use uo2cb_tests::nodes::{DaemonNode, KernelNode, Kind, Node, numbers, wait_for};
 use uo2cb_tests::o2net_wire::{Capture, CapturedMessage};
 use uo2cb_tests::parallel;
 use uo2cb_tests::partition::spec::{Scenario, Step};
@@ -21,6 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(90);
 /// Seconds from starting the regions to the scenario's time 0. Used when disk faults must be scheduled in
 /// advance. The time is long enough for all nodes to connect, even on a busy host.
 const WARMUP_SECS: f64 = 40.0;
+/// How often to check whether all nodes are connected. Querying a guest is expensive.
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often to check whether a node has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -29,30 +32,36 @@ struct Cluster {
     blocks: SlotMonitor,
     daemons: Vec<u8>,
     holders: Vec<u8>,
-    latency: DiskLatency,
+    /// `None` on a fast clock, which waits for the disk.
+    latency: Option<DiskLatency>,
+    /// Keeps a fast clock from skipping between the waits.
+    waiter: Waiter,
     // Dropped last, because the other fields use files in its directories.
     shared: cluster::Cluster,
 }
 
-pub(crate) fn run_scenario(scenario: &Scenario, kinds: &[Kind], uo2cb: &Path) -> Result<History, Error> {
-    let mut cluster = Cluster::make(scenario, kinds, uo2cb)?;
+pub(crate) fn run_scenario(
+    scenario: &Scenario,
+    kinds: &[Kind],
+    fast: bool,
+    uo2cb: &Path,
+) -> Result<History, Error> {
+    let mut cluster = Cluster::make(scenario, kinds, fast, uo2cb)?;
     for step in scenario.before {
         cluster.apply(*step)?;
     }
-    let begin = Instant::now();
-    parallel::all(cluster.nodes.iter_mut().map(|node| || node.start()))
-        .into_iter()
-        .collect::<Result<Vec<_>, _>>()?;
+    let begin = cluster.waiter.now();
+    cluster.start_regions(scenario)?;
     let zero = if scenario.before.is_empty() {
         cluster.connected()?;
         let planned = begin + Duration::from_secs_f64(WARMUP_SECS);
         if cluster.daemons.iter().any(|node| scenario.fault(*node, WARMUP_SECS).is_some()) {
-            if Instant::now() > planned {
+            if cluster.waiter.now() > planned {
                 return Err(format!("not connected within {WARMUP_SECS} s").into());
             }
             planned
         } else {
-            Instant::now()
+            cluster.waiter.now()
         }
     } else {
         begin
@@ -67,9 +76,13 @@ pub(crate) fn run_scenario(scenario: &Scenario, kinds: &[Kind], uo2cb: &Path) ->
 }
 
 impl Cluster {
-    fn make(scenario: &Scenario, kinds: &[Kind], uo2cb: &Path) -> Result<Self, Error> {
-        let shared = cluster::Cluster::new(uo2cb, 1..=scenario.nodes)?;
-        let blocks = SlotMonitor::watch(&shared.image())?;
+    fn make(scenario: &Scenario, kinds: &[Kind], fast: bool, uo2cb: &Path) -> Result<Self, Error> {
+        let mut shared = cluster::Cluster::new(uo2cb, 1..=scenario.nodes)?;
+        if fast {
+            shared.use_fast_clock()?;
+        }
+        let (waiter, shared) = (Waiter::new(shared.clock.as_ref()), shared);
+        let blocks = SlotMonitor::watch_on(&shared.image(), waiter.clock())?;
         let make = |node: u8, kind: Kind| -> Result<Box<dyn Node>, Error> {
             if kind == Kind::Kernel {
                 let mut kernel = KernelNode::boot(&shared, node, DEAD_THRESHOLD, Guest::builder())?;
@@ -87,8 +100,8 @@ impl Cluster {
         let nodes = parallel::all(members.clone().map(|(node, kind)| move || make(node, *kind)));
         let nodes = nodes.into_iter().collect::<Result<_, _>>()?;
         let daemons = members.filter(|(_, kind)| **kind == Kind::Daemon).map(|(node, _)| node).collect();
-        let latency = DiskLatency::measure(shared.dir())?;
-        let mut cluster = Self { nodes, blocks, daemons, holders: Vec::new(), latency, shared };
+        let latency = (!fast).then(|| DiskLatency::measure(shared.dir())).transpose()?;
+        let mut cluster = Self { nodes, blocks, daemons, holders: Vec::new(), latency, waiter, shared };
         cluster.nodes.iter_mut().try_for_each(|node| node.enable_log_mask("QUORUM"))?;
         Ok(cluster)
     }
@@ -98,15 +111,50 @@ impl Cluster {
         node.ok_or_else(|| "no such node".into())
     }
 
+    /// Starts the region on all nodes at the same time.
+    fn start_regions(&mut self, scenario: &Scenario) -> Result<(), Error> {
+        let Self { nodes, blocks, waiter, shared, .. } = self;
+        let (hold, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
+        let started = thread::scope(|scope| {
+            // A blocked write to `dev` skips time. Prevent that until every node has begun to heartbeat.
+            scope.spawn(|| {
+                if hold.clock().is_some() && !scenario.user {
+                    let have_begun = || Ok((1..=count).all(|node| blocks.last(node).is_some()).then_some(()));
+                    let _ = wait_for("all nodes heartbeat", CONNECT_TIMEOUT, have_begun);
+                }
+                drop(hold);
+            });
+            parallel::all(nodes.iter_mut().map(|node| || node.start()))
+        });
+        *waiter = Waiter::new(shared.clock.as_ref());
+        started.into_iter().try_for_each(|result| result.map(drop))
+    }
+
+    /// Runs a call on a node's tree that blocks, and lets it skip time on a fast clock.
+    fn blocking(&mut self, node: u8, call: fn(&mut dyn Node) -> Result<(), Error>) -> Result<(), Error> {
+        self.waiter = Waiter::new(None);
+        let result = call(&mut **self.node(node)?);
+        self.waiter = Waiter::new(self.shared.clock.as_ref());
+        result
+    }
+
     /// Waits until every node lists all others as connected.
     fn connected(&mut self) -> Result<(), Error> {
         let all: Vec<u8> = (1..).take(self.nodes.len()).collect();
         for (node, own) in self.nodes.iter_mut().zip(1..) {
             let others: Vec<u8> = all.iter().copied().filter(|node| *node != own).collect();
-            wait(&format!("node {own} is connected to {others:?}"), CONNECT_TIMEOUT, || {
-                let live = numbers(&node.debug("o2hb/livenodes")?);
-                Ok(live == all && numbers(&node.debug("o2net/connected_nodes")?) == others)
-            })?;
+            let deadline = self.waiter.now() + CONNECT_TIMEOUT;
+            while numbers(&node.debug("o2hb/livenodes")?) != all
+                || numbers(&node.debug("o2net/connected_nodes")?) != others
+            {
+                if self.waiter.now() >= deadline {
+                    return Err(format!(
+                        "node {own} is connected to {others:?}: not within {CONNECT_TIMEOUT:?}"
+                    )
+                    .into());
+                }
+                self.waiter.pause(CONNECT_POLL_INTERVAL, deadline);
+            }
         }
         Ok(())
     }
@@ -123,15 +171,17 @@ impl Cluster {
                 if exits.iter().any(|(_, known, _)| *known == number) {
                     continue;
                 }
-                if let Some(end) = node.try_wait()? {
-                    exits.push((seconds(zero, Instant::now()), number, end));
-                }
+                let exit = node.try_wait()?;
+                // A fast clock then skips nothing between a node's exit and its detection here.
+                let pid = node.pid().filter(|_| exit.is_none());
+                self.waiter.clock().inspect(|clock| clock.supervise(number, pid, false));
+                exits.extend(exit.map(|exit| (seconds(zero, self.waiter.now()), number, exit)));
             }
-            let now = Instant::now();
+            let now = self.waiter.now();
             if now >= until {
                 return Ok(());
             }
-            thread::sleep(POLL_INTERVAL.min(until - now));
+            self.waiter.pause(POLL_INTERVAL, until.min(now + 10 * POLL_INTERVAL));
         }
     }
 
@@ -147,8 +197,8 @@ impl Cluster {
             Step::Kill(node) => self.node(node)?.kill()?,
             // Nothing to do, because the fault was scheduled on the daemon's command line.
             Step::Fail(_) => {}
-            Step::Leave(node) => self.node(node)?.leave()?,
-            Step::Start(node) => drop(self.node(node)?.start()?),
+            Step::Leave(node) => self.blocking(node, |node| node.leave())?,
+            Step::Start(node) => self.blocking(node, |node| node.start().map(drop))?,
             Step::LeaveAsync(node) => self.node(node)?.leave_async()?,
             Step::Call(nodes, calls) => {
                 nodes.iter().try_for_each(|node| self.node(*node)?.call(&calls()))?;
@@ -201,11 +251,10 @@ impl Cluster {
         history.block_reads =
             blocks.clone().map(|seen| (seconds(zero, seen.before), seconds(zero, seen.at))).collect();
         history.blocks = blocks.map(|BlockWrite { at, node, .. }| (seconds(zero, at), node)).collect();
-        let writes = self.latency.writes();
+        let writes = self.latency.as_ref().map(DiskLatency::writes).unwrap_or_default();
         history.writes = writes.iter().map(|(due, end)| (seconds(zero, *due), seconds(zero, *end))).collect();
         // Captures have wall-clock timestamps.
-        let zero =
-            SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64() - zero.elapsed().as_secs_f64();
+        let zero = unix_now(self.waiter.clock()).as_secs_f64() - seconds(zero, self.waiter.now());
         let relative = |at: Duration| at.as_secs_f64() - zero;
         for delivered in [true, false] {
             let capture = Capture::read(&self.shared.switch.capture(!delivered))?;

@@ -1,7 +1,7 @@
 //! Collects a program's output as timestamped lines, and normalizes the log lines of kernels and daemons.
 
 use std::io::{BufRead as _, BufReader, Read};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,20 @@ pub struct Line {
     pub at: Instant,
     /// The text without the line terminator.
     pub text: String,
+}
+
+impl Line {
+    /// Replaces the time at which the line was read with the timestamp in its text, if it has one.
+    #[must_use]
+    pub fn at_timestamp(self) -> Self {
+        let stamp = self.text.split_whitespace().find_map(|word| word.parse::<uo2cb::protocol::Time>().ok());
+        // Use one reference point for all lines, so that lines with equal timestamps keep their order.
+        static REFERENCE: LazyLock<(Instant, Duration)> =
+            LazyLock::new(|| (Instant::now(), std::time::UNIX_EPOCH.elapsed().unwrap_or_default()));
+        let (now, unix_now) = *REFERENCE;
+        let at = |stamp: Duration| now + stamp.saturating_sub(unix_now) - unix_now.saturating_sub(stamp);
+        Self { at: stamp.map_or(self.at, |stamp| at(stamp.unix())), ..self }
+    }
 }
 
 /// Collects lines in a background thread until end of file.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use uo2cb_blockio::{Device as _, DirectFile};
 use uo2cb_core::heartbeat::disk::Block;
+use uo2cb_sys::fast_clock::{FastClock, Participant, now, since_boot};
 use uo2cb_test_support::background::PeriodicJob;
 use uo2cb_test_support::fake_peer::FakePeer;
 
@@ -15,6 +16,9 @@ use crate::nodes::cluster::{BLOCK, START_BLOCK};
 
 /// The polling interval, which is also the precision of the recorded times.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The polling interval on a fast clock, on which each poll costs a jump.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A buffer that is aligned and sized for direct I/O with any sector size.
 #[repr(align(4096))]
@@ -35,28 +39,61 @@ pub struct BlockWrite {
 #[derive(Debug)]
 pub struct SlotMonitor {
     found: Arc<Mutex<Vec<BlockWrite>>>,
-    _poller: PeriodicJob,
+    _poller: Option<PeriodicJob>,
+    /// The timer that polls on a fast clock.
+    timer: Option<Arc<Participant>>,
+}
+
+impl Drop for SlotMonitor {
+    fn drop(&mut self) {
+        self.timer.iter().for_each(|timer| timer.leave());
+    }
 }
 
 impl SlotMonitor {
     /// Starts polling an image whose region is at the default location.
     pub fn watch(image: &Path) -> Result<Self, Error> {
+        Self::watch_on(image, None)
+    }
+
+    /// Like [`watch`](Self::watch), with times on `clock`.
+    pub fn watch_on(image: &Path, clock: Option<&FastClock>) -> Result<Self, Error> {
         // Use direct I/O, because the nodes' writes bypass the page cache.
         let file = DirectFile::open_to_read(image)?;
         let found = Arc::<Mutex<Vec<BlockWrite>>>::default();
-        let (all, mut known, mut before) = (Arc::clone(&found), Page([0; 4096]), Instant::now());
-        let poll = move || {
-            let (mut page, poll) = (Page([0; 4096]), Instant::now());
+        let (all, mut known, mut before) = (Arc::clone(&found), Page([0; 4096]), now(clock));
+        let time_source = clock.cloned();
+        let mut poll = move || {
+            let (mut page, poll) = (Page([0; 4096]), now(time_source.as_ref()));
             // A failed read counts as no change.
             if file.read_at(0, &mut page.0).is_ok() {
                 let slots = page.0.chunks(BLOCK).zip(known.0.chunks(BLOCK)).skip(START_BLOCK as usize);
                 let new = (0..).zip(slots).filter(|(_, (now, then))| now != then);
-                all.lock().extend(new.map(|(node, _)| BlockWrite { node, at: Instant::now(), before }));
+                all.lock().extend(new.map(|(node, _)| BlockWrite {
+                    node,
+                    at: now(time_source.as_ref()),
+                    before,
+                }));
                 known = page;
             }
             before = poll;
         };
-        Ok(Self { found, _poller: PeriodicJob::every(POLL_INTERVAL, poll) })
+        let Some(clock) = clock else {
+            return Ok(Self { found, _poller: Some(PeriodicJob::every(POLL_INTERVAL, poll)), timer: None });
+        };
+        let timer = Arc::new(Participant::join(clock)?);
+        let rearm = |timer: &Participant| {
+            timer.publish(false, Some(since_boot(Some(timer.clock())) + FAST_POLL_INTERVAL))
+        };
+        rearm(&timer);
+        let running = Arc::clone(&timer);
+        std::thread::spawn(move || {
+            running.run_timer(|| {
+                poll();
+                rearm(&running);
+            });
+        });
+        Ok(Self { found, _poller: None, timer: Some(timer) })
     }
 
     /// All writes detected so far, in order.

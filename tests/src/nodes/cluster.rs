@@ -7,6 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
+use uo2cb::FastClock;
 
 use crate::guest::{Error, TREE};
 use crate::host_programs::{format_disk, target_dir};
@@ -32,6 +33,8 @@ pub struct Cluster {
     pub region: Region,
     /// The switch that connects the nodes.
     pub switch: Switch,
+    /// The fast clock of the daemons, if they have one.
+    pub clock: Option<FastClock>,
     /// The directory of the disk image. It is not in /tmp, which may be a tmpfs without direct I/O.
     disk: TempDir,
     /// The directory for Unix sockets. Its path must be short, because socket paths have a length limit.
@@ -64,9 +67,17 @@ impl Cluster {
     ) -> Result<Self, Error> {
         let (disk, sockets) = (tempfile::tempdir_in(target_dir()?)?, tempfile::tempdir()?);
         let region = make(&disk.path().join("image"))?;
-        let switch = Switch::start(sockets.path())?;
+        let switch = Switch::start(sockets.path(), None)?;
         let nodes = nodes.into_iter().collect();
-        Ok(Self { uo2cb: uo2cb.to_owned(), nodes, region, switch, disk, sockets })
+        Ok(Self { uo2cb: uo2cb.to_owned(), nodes, region, switch, clock: None, disk, sockets })
+    }
+
+    /// Puts the cluster on a fast clock. Call this before any node is started.
+    pub fn use_fast_clock(&mut self) -> Result<(), Error> {
+        let clock = FastClock::open(self.socket("clock"))?;
+        self.switch = Switch::start(self.sockets.path(), Some(&clock))?;
+        self.clock = Some(clock);
+        Ok(())
     }
 
     /// The path of the shared disk image.

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use uo2cb::CRASH_STATUS;
+use uo2cb::control::{Client, sockets_in};
+use uo2cb::{CRASH_STATUS, FastClock};
 
 use crate::fuse_server::Mount;
 use crate::guest::Error;
@@ -32,6 +33,8 @@ pub struct DaemonNode {
     /// In user heartbeat mode, the nodes that are symlinked into the region's directory when the region
     /// starts. Empty in disk heartbeat mode.
     members: Vec<u8>,
+    /// Whether the daemon runs on a fast clock.
+    is_fast: bool,
     hold: Option<Hold>,
     exit: Option<NodeExit>,
     // This field must be dropped last. Dropping it stops the thread that spawned the daemon, which terminates
@@ -66,6 +69,9 @@ impl DaemonNode {
         let runtime = cluster.socket(&format!("run-{node}"));
         let mut server = Command::new(&cluster.uo2cb);
         server.env("UO2CB_RUNTIME_DIR", &runtime).arg("mount").args(options).stderr(Stdio::piped());
+        if let Some(file) = cluster.clock.as_ref().and_then(FastClock::path) {
+            server.arg(format!("--fast={}", file.display())).arg("--private-network");
+        }
         let mount = || Mount::start_with(server, &["--debugfs", "--sysfs"], &["--foreground"]);
         let mut mount = netns.run(mount)??;
         let log = Lines::collect(mount.stderr().ok_or("no standard error")?);
@@ -78,6 +84,7 @@ impl DaemonNode {
             uo2cb: cluster.uo2cb.clone(),
             runtime,
             members: if user { cluster.nodes.clone() } else { Vec::new() },
+            is_fast: cluster.clock.is_some(),
             hold: None,
             exit: None,
             netns,
@@ -94,6 +101,11 @@ impl DaemonNode {
     /// Waits for the remaining log lines of a daemon that has exited.
     fn drain_log(&self) {
         self.log.wait_for_eof(OUTPUT_TIMEOUT);
+    }
+
+    /// The lines so far. On a fast clock, the time at which a line was read says nothing, so its timestamp is used.
+    fn timed(&self, lines: &Lines) -> Vec<Line> {
+        lines.so_far().into_iter().map(|line| if self.is_fast { line.at_timestamp() } else { line }).collect()
     }
 
     fn extra_path(&self, option: &str, file: &str) -> PathBuf {
@@ -135,6 +147,15 @@ impl Node for DaemonNode {
         Ok((Instant::now(), Duration::ZERO))
     }
 
+    fn leave_async(&mut self) -> Result<(), Error> {
+        self.run("rmdir $r >/dev/null 2>&1 &")?;
+        let socket = sockets_in(&self.runtime).pop().ok_or("no control socket")?;
+        wait_for("the removal has begun", OUTPUT_TIMEOUT, || {
+            let status = Client::connect(&socket)?.state()?;
+            Ok((status.waiting > 0 || status.regions.is_empty()).then_some(()))
+        })
+    }
+
     fn enable_log_mask(&mut self, mask: &str) -> Result<(), Error> {
         Ok(fs::write(self.extra_path("--sysfs", &format!("o2cb/logmask/{mask}")), "allow")?)
     }
@@ -152,7 +173,7 @@ impl Node for DaemonNode {
     }
 
     fn notifications(&self) -> Vec<Line> {
-        self.hold.as_ref().map(|hold| hold.lines.so_far()).unwrap_or_default()
+        self.hold.as_ref().map(|hold| self.timed(&hold.lines)).unwrap_or_default()
     }
 
     fn add_address(&mut self, address: Ipv4Addr) -> Result<(), Error> {
@@ -187,7 +208,7 @@ impl Node for DaemonNode {
 
     fn lines(&self) -> Vec<Line> {
         let text = |line: Line| Line { at: line.at, text: log_lines::daemon_message(&line.text).to_owned() };
-        log_lines::expand_repeats(self.log.so_far().into_iter().map(text).collect())
+        log_lines::expand_repeats(self.timed(&self.log).into_iter().map(text).collect())
     }
 
     fn try_wait(&mut self) -> Result<Option<NodeExit>, Error> {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use uo2cb::FastClock;
 use uo2cb::lan::{Inspector, Switch as Wires, Verdict};
 
 use crate::guest::{Builder, Error};
@@ -40,19 +41,25 @@ pub struct Switch {
     inner: Wires,
     filters: Filters,
     dir: PathBuf,
+    clock: Option<FastClock>,
 }
 
 impl Switch {
     /// Starts a switch without ports. Its sockets and the captures `delivered.pcap` and `dropped.pcap` are
     /// created in `dir`.
-    pub fn start(dir: &Path) -> Result<Self, Error> {
+    pub fn start(dir: &Path, clock: Option<&FastClock>) -> Result<Self, Error> {
         let filters = Filters::default();
         let inspector = FilterAndCapture {
             filters: Arc::clone(&filters),
-            delivered: Capture::create(&dir.join("delivered.pcap"))?,
-            dropped: Capture::create(&dir.join("dropped.pcap"))?,
+            delivered: Capture::create(&dir.join("delivered.pcap"), clock)?,
+            dropped: Capture::create(&dir.join("dropped.pcap"), clock)?,
         };
-        Ok(Self { inner: Wires::start(Some(Box::new(inspector)))?, filters, dir: dir.to_owned() })
+        Ok(Self {
+            inner: Wires::start_with_clock(Some(Box::new(inspector)), clock)?,
+            filters,
+            dir: dir.to_owned(),
+            clock: clock.cloned(),
+        })
     }
 
     /// Creates the interface of `node` in a namespace, with the IPv4 address [`frame::address`].
@@ -90,6 +97,9 @@ impl Switch {
 
     /// Sets the filter on a node's TCP port [`PORT`]. `None` removes the filter.
     pub fn filter(&self, node: u8, filter: Option<Filter>) {
+        if let Some(clock) = &self.clock {
+            (1..=u8::MAX).for_each(|from| clock.set_partitioned(from, node, filter == Some(Filter::Drop)));
+        }
         let mut filters = self.filters.lock();
         match filter {
             Some(filter) => filters.insert(node, filter),

@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
+
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 const MAGIC: u32 = 0xa1b2_3c4d;
 /// The magic number of a capture with microseconds, as most programs write it.
@@ -13,10 +15,10 @@ const RECORD: usize = 16;
 
 /// A capture being written.
 #[derive(Debug)]
-pub(super) struct Capture(File);
+pub(super) struct Capture(File, Option<FastClock>);
 
 impl Capture {
-    pub(super) fn create(path: &Path) -> io::Result<Self> {
+    pub(super) fn create(path: &Path, clock: Option<&FastClock>) -> io::Result<Self> {
         let mut file = File::create(path)?;
         let mut header = Vec::with_capacity(HEADER);
         header.extend_from_slice(&MAGIC.to_le_bytes());
@@ -25,11 +27,11 @@ impl Capture {
         // Ethernet.
         header.extend_from_slice(&1_u32.to_le_bytes());
         file.write_all(&header)?;
-        Ok(Self(file))
+        Ok(Self(file, clock.cloned()))
     }
 
     pub(super) fn write(&mut self, frame: &[u8]) {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = unix_now(self.1.as_ref());
         let length = u32::try_from(frame.len()).unwrap_or(0);
         let mut record = Vec::with_capacity(RECORD + frame.len());
         for number in [u32::try_from(now.as_secs()).unwrap_or(0), now.subsec_nanos(), length, length] {

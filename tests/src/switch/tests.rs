@@ -19,7 +19,7 @@ struct Net {
 fn net(test: &str) -> Option<Net> {
     let make = || {
         let dir = tempfile::tempdir()?;
-        let switch = Switch::start(dir.path())?;
+        let switch = Switch::start(dir.path(), None)?;
         let [one, two] = [NetNamespace::new()?, NetNamespace::new()?];
         switch.join(1, &one)?;
         switch.join(2, &two)?;
