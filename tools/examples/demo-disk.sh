@@ -1,9 +1,10 @@
 #!/bin/sh
 # Start three nodes that write heartbeats to a shared disk (here, a file). A
-# node is declared dead after it misses 4 heartbeats, which are 2 s apart.
+# node is declared dead after it misses 31 heartbeats, which are 2 s apart.
+# With --fast, commands that wait skip idle time, so watch the timestamps.
 # `dump` shows each node's slot on the disk. `watch` prints the up/down,
 # connection and quorum events on n1.
-uo2cb lab up --nodes 3 --set dead_threshold=4
+uo2cb lab up --fast --nodes 3 --set dead_threshold=31
 uo2cb dump lab/R.disk
 uo2cb lab run 1 -- uo2cb watch &
 # n3 crashes. The other nodes detect this when its slot stops changing.

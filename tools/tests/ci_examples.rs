@@ -116,7 +116,7 @@ fn run_all_jobs(wrapper: &[&str]) {
     run_job(wrapper, &[PYTHON, "test_stack.py"]);
     run_job(wrapper, &["./tests", "--ignored", "--exact", "ci_examples::the_example_with_a_lab_in_rust"]);
     if has_pytest() {
-        run_job(wrapper, &[&PYTEST[..], &["test_lab.py"]].concat());
+        run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py"]].concat());
     }
 }
 

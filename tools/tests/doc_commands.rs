@@ -54,8 +54,8 @@ macro_rules! pages {
 pages! {
     running_a_node "docs/running-a-node.md",
     writing_a_stack "docs/writing-a-stack.md",
-    #[ignore = "host tier: takes a minute"]
     labs "docs/labs.md",
+    fast_clock "docs/fast-clock.md",
     #[ignore = "host tier: needs ocfs2-tools"]
     unmodified_tools "docs/unmodified-tools.md",
     configfs_tree "docs/configfs-tree.md",

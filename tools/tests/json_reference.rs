@@ -115,6 +115,9 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     fs::read(env.at("cluster/heartbeat_mode")).unwrap();
     env.ok("umount config");
     printed.add_lines("log-format json", env.read("trace"));
+    env.ok("mount config --fast");
+    printed.add_lines(STATUS, env.ok("status --json"));
+    env.ok("umount config");
 }
 
 /// Collects the keys of a node that has a tree covered by another mount.

@@ -55,9 +55,10 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn one_node_is_killed_and_another_is_isolated() {
     let Some(labs) = Labs::of(User::Nobody) else { return };
-    labs.ok("lab up --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
+    labs.ok("lab up --fast --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
     // Each node is up when `lab up` returns, but its peers may notice only at their next heartbeat.
-    until("n2 sees all", || labs.node(2) == ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]));
+    labs.ok("lab wait agreed R");
+    assert_eq!(labs.node(2), ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]));
     labs.ok("lab wait connected n2 --on 1");
     labs.ok("lab kill 3");
     labs.ok("lab wait down n3");

@@ -17,6 +17,7 @@ mod doc_commands;
 mod dump;
 mod escaping;
 mod example_stacks;
+mod fast_clock;
 mod json_reference;
 mod lab;
 mod memory_limits;

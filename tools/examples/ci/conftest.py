@@ -43,6 +43,57 @@ class Lab:
             pytest.fail(f"lab {words}: {done.stderr.strip()}")
         return done.stdout
 
+    def kill(self, node: int) -> None:
+        """Crash a node, as a power failure would."""
+        self.call(f"kill {node}")
+
+    def stop(self, node: int) -> None:
+        """Shut a node down cleanly."""
+        self.call(f"stop {node}")
+
+    def start(self, node: int) -> None:
+        """Restart a node that was stopped, killed or fenced."""
+        self.call(f"start {node}")
+
+    def pause(self, node: int) -> None:
+        self.call(f"pause {node}")
+
+    def resume(self, node: int) -> None:
+        self.call(f"resume {node}")
+
+    def partition(self, node: int, other: int | None = None) -> None:
+        """Isolate a node from one other node, or from all. Needs --net namespaces."""
+        self.call(f"cut {node} {other or ''}")
+
+    def heal(self) -> None:
+        """Remove all network faults."""
+        self.call("heal")
+
+    def set_disk_faults(self, node: int, faults: str) -> None:
+        """Replace the faults of a node's disks, for example with "hang", "eio" or "none"."""
+        self.call(f"disk {node} {faults}")
+
+    def sleep(self, seconds: float) -> None:
+        """Let time pass on the lab's clock."""
+        self.call(f"sleep {round(seconds * 1000)}ms")
+
+    def wait(self, condition: str, timeout: float | None = None) -> None:
+        """Wait for a condition of `uo2cb lab wait`. The timeout is in seconds on the lab's clock."""
+        self.call(f"wait {condition}" + ("" if timeout is None else f" --timeout {round(timeout * 1000)}ms"))
+
+    def wait_up(self, node: int, timeout: float | None = None) -> None:
+        self.wait(f"up {node}", timeout)
+
+    def wait_down(self, node: int, timeout: float | None = None) -> None:
+        self.wait(f"down {node}", timeout)
+
+    def wait_fenced(self, node: int, timeout: float | None = None) -> None:
+        self.wait(f"fenced {node}", timeout)
+
+    def wait_agreed(self, timeout: float | None = None) -> None:
+        """Wait until each running node sees exactly the running nodes as up in the first region."""
+        self.wait(f"agreed {self.region}", timeout)
+
     def command(self, node: int | str, *command: str | Path) -> list[str | Path]:
         """Return subprocess arguments that run a command on a node, in the same environment as `uo2cb lab check`."""
         own = {"LAB": self.folder, "NODE": f"n{node}", "NODES": self.nodes, "REGION": self.region}

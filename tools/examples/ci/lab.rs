@@ -18,12 +18,12 @@ pub fn a_node_dies_and_returns() -> Result<(), Box<dyn Error>> {
     for node in 1..=3 {
         lab.command(node, STACK).spawn()?;
     }
-    lab.call("wait agreed R")?;
-    lab.call("kill 3")?;
-    lab.call("wait down n3")?;
-    lab.call("start 3")?;
+    lab.wait_agreed("R")?;
+    lab.kill(3)?;
+    lab.wait_down(3)?;
+    lab.start(3)?;
     lab.command(3, STACK).spawn()?;
-    lab.call("wait agreed R")?;
+    lab.wait_agreed("R")?;
     lab.judge()?;
     Ok(())
 }

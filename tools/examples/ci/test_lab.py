@@ -18,9 +18,9 @@ def test_a_node_dies_and_returns(lab: "Lab") -> None:
     assert os.access(STACK, os.X_OK), "the stack is missing or not executable (chmod +x)"
     for node in 1, 2, 3:
         subprocess.Popen(lab.command(node, STACK))
-    lab.call("wait agreed R")
-    lab.call("kill 3")
-    lab.call("wait down n3")
-    lab.call("start 3")
+    lab.wait_agreed()
+    lab.kill(3)
+    lab.wait_down(3)
+    lab.start(3)
     subprocess.Popen(lab.command(3, STACK))
-    lab.call("wait agreed R")
+    lab.wait_agreed()

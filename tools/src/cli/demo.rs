@@ -37,10 +37,10 @@ Examples:
   # A network partition makes a node self-fence
   uo2cb demo --cut")]
 pub(crate) struct Demo {
-    /// Demonstrate the disk heartbeat: three nodes share a disk, and one crashes (about 30 s)
+    /// Demonstrate the disk heartbeat: three nodes share a disk, and one crashes
     #[arg(long)]
     disk: bool,
-    /// Demonstrate quorum: two nodes are partitioned, and one self-fences (about 90 s)
+    /// Demonstrate quorum: two nodes are partitioned, and one self-fences
     #[arg(long, conflicts_with = "disk")]
     cut: bool,
     /// Demonstrate OCFS2: two VMs write to one volume, and one is fenced (about 2 minutes; requires QEMU and

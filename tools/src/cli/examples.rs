@@ -57,6 +57,8 @@ const FILES: &[File] = files! {
     "examples/ci/conftest.py": "pytest fixture that provides a lab",
     "examples/ci/test_lab.py": "pytest test of a stack in a lab",
     "examples/ci/lab.rs": "Rust test of a stack in a lab",
+    "examples/ci/test_fencing.py": "pytest test of fencing, on a fast clock",
+    "examples/ci/fencing.rs": "Rust test of three nodes in one process",
     "examples/ci/workflow.yml": "GitHub Actions workflow: stack check and tests",
     "examples/ci/gitlab.yml": "GitLab CI job: stack check",
     "examples/ansible/test.sh": "test the Ansible role in `uo2cb run`",

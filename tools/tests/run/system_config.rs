@@ -99,7 +99,7 @@ fn settings_of_a_node_outlast_a_command() {
         return;
     }
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --nodes 1");
+    labs.ok("lab up --fast --nodes 1");
     let script = MOCK_HOST.replace("MOUNTS", "").replace("WHERE", ".");
     let run = |line: &str| ok(&mut wrap_in_shell(&script, labs.command("lab run 1 -- sh -c").arg(line)));
     let settings = run("cat /etc/sysconfig/o2cb; echo O2CB_STACK=o2cb >>/etc/sysconfig/o2cb");

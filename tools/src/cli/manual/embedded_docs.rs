@@ -37,6 +37,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "writing-a-stack" "stacks" "STACKS",
             "checking-a-stack" "check" "CHECK",
             "labs" "LAB",
+            "fast-clock",
             "timelines",
             "ci" "CI",
             "unmodified-tools" "tools" "RUN",

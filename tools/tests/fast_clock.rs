@@ -1,0 +1,278 @@
+//! Tests of `--fast` and of the library's fast clock. Their scenarios would take minutes in real time, so each test
+//! checks that time was skipped. None of them limits the real time.
+
+use std::error::Error;
+use std::fs;
+use std::time::Duration;
+
+use uo2cb::lab::Lab;
+use uo2cb::protocol::{LabNodeState, Waited};
+use uo2cb::{FastClock, FenceAction, Node};
+use uo2cb_test_support::port::reserve;
+
+use crate::common::labs::{Labs, can_unshare};
+use crate::common::{TestEnv, User, assert_contains_all, can_mount, for_each_user, has_file, ok, program};
+
+const O2CB_TIMEOUTS: &str = "--set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000";
+const OTHER_CLOCK: &str = "in use by a node on another clock";
+
+/// Starts three connected nodes with o2cb's default timeouts, on a network that can be impaired.
+fn start_lab(user: User) -> Option<Labs> {
+    let labs = Labs::of(user).filter(|_| can_unshare(user))?;
+    labs.ok(&format!("lab up --fast --net namespaces {O2CB_TIMEOUTS}"));
+    for node in 1..=3 {
+        labs.ok(&format!("lab wait connected {node}"));
+    }
+    Some(labs)
+}
+
+/// The time on the lab's clock, in seconds.
+fn lab_time(labs: &Labs) -> f64 {
+    let skipped = Duration::from_millis(labs.status("lab").clock.unwrap().skipped_ms);
+    (std::time::UNIX_EPOCH.elapsed().unwrap() + skipped).as_secs_f64()
+}
+
+/// Runs lab commands, and asserts that they take at least `seconds` on the lab's clock. They may overshoot by two
+/// heartbeats, plus the real time that passes.
+#[track_caller]
+fn assert_takes(labs: &Labs, commands: &[&str], seconds: f64) {
+    let (real, before) = (std::time::Instant::now(), lab_time(labs));
+    commands.iter().for_each(|command| drop(labs.ok(&format!("lab {command}"))));
+    let elapsed = lab_time(labs) - before;
+    assert!(
+        (seconds..seconds + 4.5 + real.elapsed().as_secs_f64()).contains(&elapsed),
+        "{commands:?}: {elapsed}"
+    );
+}
+
+fn states(labs: &Labs) -> Vec<String> {
+    labs.status("lab").nodes.iter().map(|node| node.lab.state.to_string()).collect()
+}
+
+fn a_partition_has_the_outcome_and_the_times_of_real_time(user: User) {
+    let Some(labs) = start_lab(user) else { return };
+    assert_takes(&labs, &["cut 3", "wait fenced n3", "wait down n3"], 155.5);
+    assert_eq!(states(&labs), ["up", "up", "fenced"]);
+    assert_contains_all(&labs.ok("lab status"), &["s ahead of real time", "2 is needed to make a quorum"]);
+    assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
+    labs.ok("lab heal");
+    labs.ok("lab start 3");
+    labs.ok("lab wait agreed R");
+    labs.ok("lab down --timeline page.html");
+    assert_contains_all(&labs.read("page.html"), &["cut n3", "2 is needed to make a quorum"]);
+}
+for_each_user!(a_partition_has_the_outcome_and_the_times_of_real_time);
+
+#[test]
+fn kill_pause_and_a_delayed_kill_count_on_the_labs_clock() {
+    let Some(labs) = start_lab(User::Current) else { return };
+    assert_takes(&labs, &["kill 3 --after 100s"], 100.0);
+    let waited: Waited = labs.json("lab wait down n3 --on 1 --json");
+    assert!(waited.after_ms > 30_000, "{waited:?}");
+    labs.fails("lab wait fenced n3", "n3 is down, but was not fenced (state: killed)");
+    labs.fails("lab wait fenced n1 --timeout 100s", "n1 is up (timed out after 100s");
+    labs.fails("lab wait fenced n9", "n9");
+    assert_takes(&labs, &["pause 2", "wait down n2"], 60.0);
+    labs.ok("lab resume 2");
+    labs.ok("lab wait fenced n2");
+    assert_eq!(states(&labs), ["up", "fenced", "killed"]);
+}
+
+/// Each of these faults is harmless in real time. It would fence a node if the clock skipped while TCP, the switch
+/// or the disk was still at work.
+#[test]
+fn transient_faults_fence_no_node() {
+    let Some(labs) = start_lab(User::Current) else { return };
+    for (fault, time, repair) in [
+        ("cut 3", "10s", "heal"),
+        ("cut 1 2 --one-way", "10s", "heal"),
+        ("delay 300ms --jitter 300ms 3", "100s", "heal"),
+        ("lose 2% 3", "100s", "heal"),
+        ("pause 3", "10s", "resume 3"),
+        ("disk 3 delay=5s", "100s", "disk 3 none"),
+        ("disk 3 hang", "20s", "disk 3 none"),
+    ] {
+        for command in [fault, &format!("sleep {time}"), repair, "sleep 40s"] {
+            labs.ok(&format!("lab {command}"));
+        }
+        assert_eq!(states(&labs), ["up"; 3], "{fault}");
+        assert!(!labs.read("lab/n1.log").contains("has been idle"), "{fault}");
+    }
+    labs.ok("lab wait agreed R --timeout 0");
+    assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
+}
+
+#[test]
+fn the_clock_waits_for_a_slow_consumer() -> Result<(), Box<dyn Error>> {
+    let (env, clock) = (TestEnv::new(), FastClock::new()?);
+    env.ok("format disk");
+    let node = Node::builder().clock(&clock).start()?;
+    format!("n1=127.0.0.1:{}", reserve()).parse::<uo2cb::setup::Cluster>()?.apply(&node, "n1")?;
+    let (sender, skipped) = std::sync::mpsc::channel();
+    let _watch = node.watch(move |_| {
+        let before = clock.skipped();
+        clock.sleep(Duration::from_millis(200));
+        sender.send(clock.skipped() - before).unwrap();
+    })?;
+    node.mkdir("cluster/c/heartbeat/R")?;
+    for (name, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "8")] {
+        node.write(format!("cluster/c/heartbeat/R/{name}"), value)?;
+    }
+    node.start_region("cluster/c/heartbeat/R", env.path("disk"))?;
+    assert_eq!(skipped.recv()?, Duration::ZERO);
+    Ok(())
+}
+
+#[test]
+fn in_process_example_passes() -> Result<(), Box<dyn Error>> {
+    #[allow(unnameable_test_items, unreachable_pub)]
+    #[path = "../examples/ci/fencing.rs"]
+    mod example;
+    example::a_node_with_a_hung_disk_is_fenced_and_declared_dead()
+}
+
+#[test]
+fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
+    if !can_mount() || !can_unshare(User::Current) {
+        return Ok(());
+    }
+    let mut lab =
+        Lab::builder().program(program()).up(&format!("--fast --net namespaces {O2CB_TIMEOUTS}"))?;
+    lab.wait_connected(3)?;
+    lab.partition_pair(1, 2)?;
+    lab.delay(3, Duration::from_millis(5))?;
+    lab.lose(3, 0.5)?;
+    let status = lab.status()?;
+    assert_eq!((status.cut.len(), status.late[0].ms, status.lost[0].ppm), (2, 5, 5000));
+    lab.heal()?;
+    lab.pause(2)?;
+    lab.sleep(Duration::from_secs(1))?;
+    lab.resume(2)?;
+    lab.set_disk_faults(3, &"hang=write".parse()?)?;
+    lab.wait_fenced(3)?;
+    lab.wait_down(3)?;
+    lab.start(3)?;
+    lab.wait_up(3)?;
+    lab.wait_agreed("R")?;
+    lab.partition(3)?;
+    lab.kill(3)?;
+    lab.stop(2)?;
+    let states: Vec<_> = lab.status()?.nodes.into_iter().map(|node| node.state).collect();
+    assert_eq!(states, [LabNodeState::Up, LabNodeState::Stopped, LabNodeState::Killed]);
+    lab.set_timeout(Duration::from_secs(7));
+    assert!(lab.wait_down(1).unwrap_err().to_string().contains("timed out after 7s"));
+    Ok(())
+}
+
+#[test]
+fn lab_sleep_and_wait_fenced_also_work_in_real_time() {
+    let Some(labs) = Labs::of(User::Current).filter(|_| can_unshare(User::Current)) else { return };
+    labs.ok("lab up --mode user");
+    let start = std::time::Instant::now();
+    labs.ok("lab sleep 300ms");
+    assert!(start.elapsed() >= Duration::from_millis(300) && labs.status("lab").clock.is_none());
+    labs.ok("lab run 1 -- uo2cb lab kill 3");
+    assert!(labs.ok("lab wait fenced 3 --json").contains("n3 was fenced by n1"));
+}
+
+/// The arguments that mount one of three nodes on the directory with its name, with a region on the file `disk`.
+fn mount(node: &str, port: u16, options: &str) -> String {
+    let nodes = format!("n1=127.0.0.1:{port},n2=127.0.0.2:{port},n3=127.0.0.3:{port}");
+    format!("mount {node} --nodes {nodes} --local {node} --region R=disk {options}")
+}
+
+fn env_with_disk() -> Option<TestEnv> {
+    let env = TestEnv::mountable()?;
+    env.ok("format disk");
+    ["n1", "n2", "n3"].iter().for_each(|dir| fs::create_dir(env.path(dir)).unwrap());
+    Some(env)
+}
+
+#[test]
+fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
+    let Some(env) = env_with_disk() else { return };
+    let port = reserve();
+    env.ok(&mount("n1", port, "--fast=clock"));
+    env.ok(&mount("n2", port, "--fast=clock"));
+    for options in ["", "--fast", "--fast=other"] {
+        env.fails(&mount("n3", port, options), 1, OTHER_CLOCK);
+    }
+    env.fails("run --device disk -- true", 125, OTHER_CLOCK);
+    env.ok("wait connected n2 --mount n1");
+    assert!(env.ok("dump disk").lines().any(|line| line.contains("2 ") && line.contains("alive")));
+    crate::common::processes::kill(env.pid_at("n2"), libc::SIGKILL);
+    let waited: Waited = env.json("wait down n2 --mount n1 --json");
+    assert!(waited.after_ms > 30_000, "{waited:?}");
+    assert!(env.status_at("n1").clock.unwrap().skipped_ms > 0);
+    env.ok(&mount("n2", port, "--fast=clock"));
+    env.ok("umount n1");
+    env.ok("umount n2");
+}
+
+#[test]
+fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
+    let Some(env) = env_with_disk() else { return };
+    let block = |seq| {
+        let mut slot = [0; 512];
+        uo2cb::core::heartbeat::disk::Block { seq, node: 2, generation: 1, dead_ms: 62_000 }
+            .encode(&mut slot);
+        slot
+    };
+    let _peer = uo2cb_test_support::fake_peer::FakePeer::on([env.path("disk").as_path()], 3, block).unwrap();
+    env.fails(&mount("n1", reserve(), "--fast"), 1, OTHER_CLOCK);
+}
+
+#[test]
+fn a_blocked_write_to_dev_skips_time_and_the_own_clock_is_removed() {
+    let Some(env) = env_with_disk() else { return };
+    env.ok(&format!("mount config --fast --nodes n1=127.0.0.1:{} --local n1", reserve()));
+    env.ok("start R disk");
+    let clock = env.status().clock.unwrap();
+    assert!(clock.skipped_ms > 0, "{clock:?}");
+    env.ok("umount config");
+    crate::common::until("the clock is removed", || fs::metadata(clock.file.as_ref().unwrap()).is_err());
+}
+
+#[test]
+#[ignore = "host tier: needs root and ocfs2-tools"]
+fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
+    let what = "o2cb start-heartbeat on a fast clock";
+    let Some(env) = TestEnv::for_root(what).filter(|_| has_file("/sbin/mkfs.ocfs2", what)) else { return };
+    fs::File::create(env.path("disk")).unwrap().set_len(64 << 20).unwrap();
+    let script = "o2cb add-cluster c; o2cb add-node --ip 192.168.7.1 c n1; o2cb heartbeat-mode c global
+        mkfs.ocfs2 -q -N 2 -J size=4M --cluster-stack=o2cb --cluster-name=c --global-heartbeat /dev/sdx </dev/null
+        o2cb add-heartbeat c /dev/sdx; o2cb register-cluster c; o2cb start-heartbeat c
+        o2cb cluster-status c; uo2cb status; o2cb stop-heartbeat c";
+    let out = ok(env.command("run --fast --hostname n1 --device disk=sdx -- sh -ec").arg(script));
+    assert_contains_all(&out, &["is online", "s ahead of real time"]);
+    assert!(!out.contains("fast, 0.0 s"), "{out}");
+}
+
+#[test]
+fn real_time_is_rejected_with_the_reason() {
+    let Some(env) = env_with_disk() else { return };
+    fs::write(env.path("notes"), "text").unwrap();
+    for (command, status, why) in [
+        ("lab up --fast --vm", 2, "a real kernel keeps real time"),
+        ("lab up --fast --mode user", 2, "a cluster stack keeps real time"),
+        ("lab up --fast --disk disk", 2, "nodes in real time could use that disk"),
+        ("lab check --fast -- true", 2, "a cluster stack keeps real time"),
+        ("run --fast --vm -- true", 2, "a real kernel keeps real time"),
+        ("run --fast --net 1 -- true", 2, "must share their clock"),
+        ("mount n1 --fast --kernel --fence exit", 2, "a real kernel"),
+        ("mount n1 --fast --fence watchdog=none", 2, "a watchdog"),
+        ("mount n1 --fast --fence machine", 2, "reboots the host"),
+        ("mount n1 --fast --nodes n1=127.0.0.1,n2=192.0.2.1 --local n1", 1, "needs addresses in 127.0.0.0/8"),
+        ("mount n1 --fast=notes", 1, "notes: not a clock file"),
+    ] {
+        env.fails(command, status, why);
+    }
+    assert_eq!(env.read("notes"), "text");
+    env.ok("mount config --fast --heartbeat-mode user");
+    env.fails("bridge corosync --region R", 1, "Corosync keeps real time");
+    env.ok("umount config");
+    let builder = || Node::builder().fence(FenceAction::Watchdog(env.path("none")));
+    let error = builder().clock(&FastClock::new().unwrap()).start().unwrap_err();
+    assert!(error.to_string().contains("a watchdog, which keeps real time"), "{error}");
+    assert!(builder().stop_on_fence(true).start().unwrap_err().to_string().contains("stop_on_fence"));
+}
