@@ -102,6 +102,28 @@ fn transient_faults_fence_no_node() {
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
 }
 
+/// A sandbox has its own time namespace, in which the time since boot differs from the nodes'.
+fn a_command_on_a_node_skips_time_like_any_other(user: User) {
+    let Some(labs) = start_lab(user) else { return };
+    assert_takes(&labs, &["run 1 -- uo2cb lab sleep 100s"], 100.0);
+    assert_takes(&labs, &["kill 3", "run 1 -- uo2cb wait down n3"], 60.0);
+    assert_eq!(states(&labs), ["up", "up", "killed"]);
+    assert!(labs.status("lab").clock.unwrap().skipped_ms > 60_000);
+}
+for_each_user!(a_command_on_a_node_skips_time_like_any_other);
+
+#[test]
+fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
+    let Some(env) = env_with_disk().filter(|_| can_unshare(User::Current)) else { return };
+    let port = reserve();
+    env.ok(&mount("n1", port, "--fast=clock"));
+    let node = mount("n2", port, "--fast=clock --net host").replace("mount n2", "run");
+    env.ok(&format!("{node} -- {} wait connected n1", env.program().display()));
+    env.ok("wait down n2 --mount n1");
+    assert_eq!(env.status_at("n1").regions[0].up.len(), 1);
+    env.ok("umount n1");
+}
+
 #[test]
 fn the_clock_waits_for_a_slow_consumer() -> Result<(), Box<dyn Error>> {
     let (env, clock) = (TestEnv::new(), FastClock::new()?);

@@ -42,7 +42,7 @@ impl SwitchClock {
         if !changes.is_empty() {
             self.0.set_busy();
             changes.into_iter().for_each(|((from, to), bytes)| self.clock().set_delayed(from, to, bytes));
-            self.0.publish(false, delayed.next().map(FastClock::deadline));
+            self.0.publish(false, delayed.next().map(|due| self.clock().deadline(due)));
         }
     }
 }

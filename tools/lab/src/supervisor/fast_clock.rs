@@ -38,7 +38,7 @@ impl LabClock {
         for node in nodes {
             self.clock().supervise(node.num, node.pid(), node.state == LabNodeState::Paused);
         }
-        self.0.publish(false, due.map(FastClock::deadline));
+        self.0.publish(false, due.map(|due| self.clock().deadline(due)));
     }
 
     /// Skips `time` in the background, on behalf of a client that waits for its reply.

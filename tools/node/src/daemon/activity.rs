@@ -246,7 +246,8 @@ impl FaultClock for DiskClock {
     }
 
     fn set_blocked(&self, blocked: Blocked) {
-        let until = if let Blocked::Until(end) = blocked { Some(FastClock::deadline(end)) } else { None };
+        let until =
+            if let Blocked::Until(end) = blocked { Some(self.activity.clock().deadline(end)) } else { None };
         self.update(|work| (work.blocked, work.blocked_until) = (blocked != Blocked::No, until));
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::shared_memory::{FREE, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, Slot};
-use super::{FastClock, nanos, since_boot};
+use super::{FastClock, nanos};
 use crate::range_lock;
 
 /// The real time allowed for data that may or may not arrive. Examples are the reset from a host whose node has
@@ -64,7 +64,7 @@ impl<'a> Participants<'a> {
     }
 
     /// Compares the two ends of each connection. The result is valid only if no node is busy.
-    pub(super) fn traffic(&self) -> Traffic {
+    pub(super) fn traffic(&self, real_time: Duration) -> Traffic {
         let nodes = || self.slots.iter().take_while(|(index, _)| *index < NODE_SLOTS);
         let mut ends = Vec::new();
         for (index, slot) in nodes() {
@@ -105,8 +105,6 @@ impl<'a> Participants<'a> {
             uncertain_until = uncertain_until
                 .max(slot.flows_changed.load(SeqCst).saturating_add(nanos(UNCERTAIN_DATA_TIME)));
         }
-        Duration::from_nanos(uncertain_until)
-            .checked_sub(since_boot(None))
-            .map_or(Traffic::None, Traffic::Uncertain)
+        Duration::from_nanos(uncertain_until).checked_sub(real_time).map_or(Traffic::None, Traffic::Uncertain)
     }
 }

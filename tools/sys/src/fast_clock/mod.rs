@@ -42,6 +42,9 @@ pub struct FastClock(Arc<Shared>);
 struct Shared {
     mapping: Mapping,
     path: Option<PathBuf>,
+    /// How far `CLOCK_BOOTTIME` in this process is ahead of the host's, in nanoseconds. The times in the shared memory
+    /// are the host's, because each sandbox has its own time namespace.
+    boot_offset: i64,
     /// The slots that were taken through this mapping. The kernel does not report an open file's own locks.
     own_slots: Mutex<BTreeSet<usize>>,
 }
@@ -75,7 +78,12 @@ impl FastClock {
     }
 
     fn with(mapping: Mapping, path: Option<PathBuf>) -> Self {
-        Self(Arc::new(Shared { mapping, path, own_slots: Mutex::default() }))
+        Self(Arc::new(Shared {
+            mapping,
+            path,
+            boot_offset: boot_offset().unwrap_or(0),
+            own_slots: Mutex::default(),
+        }))
     }
 
     /// The file of a clock that was created by [`open`](Self::open).
@@ -138,9 +146,9 @@ impl FastClock {
 
     /// Converts a result of [`now`](Self::now), or a time after it, to a deadline for a [`Participant`].
     #[doc(hidden)]
-    pub fn deadline(at: Instant) -> Duration {
+    pub fn deadline(&self, at: Instant) -> Duration {
         // With the clocks read in this order, the deadline can be late by a few nanoseconds but never early.
-        let (now, since_boot) = (Instant::now(), since_boot(None));
+        let (now, since_boot) = (Instant::now(), self.real_time());
         (since_boot + at.saturating_duration_since(now)).saturating_sub(now.saturating_duration_since(at))
     }
 
@@ -179,6 +187,13 @@ impl FastClock {
         self.memory().delayed[usize::from(from)][usize::from(to)].store(entry, SeqCst);
     }
 
+    /// The real time since the host has booted.
+    fn real_time(&self) -> Duration {
+        Duration::from_nanos(
+            nanos(since_boot(None)).saturating_add_signed(self.0.boot_offset.saturating_neg()),
+        )
+    }
+
     fn memory(&self) -> &Memory {
         self.0.mapping.memory()
     }
@@ -197,10 +212,20 @@ pub fn now(clock: Option<&FastClock>) -> Instant {
 
 /// The time since boot, including time in suspend, on `clock`, or the real one for `None`.
 pub fn since_boot(clock: Option<&FastClock>) -> Duration {
+    if let Some(clock) = clock {
+        return clock.real_time() + clock.skipped();
+    }
     let now = clock_gettime(ClockId::Boottime);
     // Neither field is ever negative.
-    let real = Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0));
-    clock.map_or(real, |clock| real + clock.skipped())
+    Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
+}
+
+/// The offset of `CLOCK_BOOTTIME` in this process's time namespace, in nanoseconds; see time_namespaces(7).
+fn boot_offset() -> Option<i64> {
+    let offsets = std::fs::read_to_string("/proc/self/timens_offsets").ok()?;
+    let mut fields = offsets.lines().find_map(|line| line.strip_prefix("boottime"))?.split_whitespace();
+    let mut number = || fields.next()?.parse::<i64>().ok();
+    number()?.checked_mul(1_000_000_000)?.checked_add(number()?)
 }
 
 /// The time since 1970 on `clock`, or the real one for `None`. An earlier date counts as 1970.

@@ -127,7 +127,7 @@ impl Participant {
     #[must_use]
     pub fn set_flows(&self, address: Option<Ipv4Addr>, flows: &[Flow]) -> bool {
         let pack = |end: SocketAddrV4| u64::from(end.ip().to_bits()) << 16 | u64::from(end.port());
-        let now = nanos(since_boot(None));
+        let now = nanos(self.clock.real_time());
         for (record, flow) in self.clock.memory().flows[self.index].iter().zip(flows) {
             record.local.store(pack(flow.local), SeqCst);
             record.peer.store(pack(flow.peer), SeqCst);

@@ -112,7 +112,7 @@ impl Drop for Waiter {
 
 /// Skips time until `until`, or until a change is announced.
 fn skip(waiter: &Participant, until: Instant) {
-    let (clock, own, end) = (waiter.clock(), waiter.slot(), FastClock::deadline(until));
+    let (clock, own, end) = (waiter.clock(), waiter.slot(), waiter.clock().deadline(until));
     let memory = clock.memory();
     waiter.publish(false, Some(end));
     loop {
@@ -141,10 +141,10 @@ fn skip(waiter: &Participant, until: Instant) {
             is_idle &= !is_busy && !is_due;
         }
         let next = Duration::from_nanos(next).min(end);
-        let timeout = match is_idle.then(|| all.traffic()) {
+        let timeout = match is_idle.then(|| all.traffic(clock.real_time())) {
             Some(Traffic::None) => {
                 if memory.activity.load(SeqCst) == activity {
-                    memory.skipped.fetch_max(nanos(next.saturating_sub(since_boot(None))), SeqCst);
+                    memory.skipped.fetch_max(nanos(next.saturating_sub(clock.real_time())), SeqCst);
                 }
                 continue;
             }
