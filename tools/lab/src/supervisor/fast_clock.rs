@@ -1,9 +1,11 @@
 //! The supervisor's part in the fast clock of a lab.
 
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_process::spawn;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sys::error::CommandError;
@@ -41,10 +43,18 @@ impl LabClock {
         self.0.publish(false, due.map(|due| self.clock().deadline(due)));
     }
 
-    /// Skips `time` in the background, on behalf of a client that waits for its reply.
-    pub(super) fn skip(&self, time: Duration) {
-        let mut waiter = Waiter::new(Some(self.clock()));
-        // Without the thread, the time passes at its real rate.
-        let _ = spawn("skip", move || waiter.sleep(time));
+    /// Skips up to `time` in the background, on behalf of a client that waits for its reply. The skipping ends early
+    /// when the client disconnects or the node's process exits, which is when the supervisor replies.
+    pub(super) fn skip_for(&self, client: &UnixStream, node: u8, time: Duration) {
+        let (mut waiter, clock) = (Waiter::new(Some(self.clock())), self.clock().clone());
+        // Without the descriptor or the thread, the time passes at its real rate.
+        let Ok(client) = client.try_clone() else { return };
+        let is_over = move || {
+            let mut hangup = [PollFd::new(&client, PollFlags::empty())];
+            !clock.is_supervised(node) || poll(&mut hangup, Some(&Timespec::default())) != Ok(0)
+        };
+        let _ = spawn("skip", move || {
+            waiter.wait_until(time, is_over);
+        });
     }
 }

@@ -141,7 +141,7 @@ impl Supervisor {
                 self.journal.log_line(&format!("{fault} in {at:?}"));
                 self.schedule
                     .add(self.now(), vec![ScheduledFault { number: 0, fault, at, duration: Duration::ZERO }]);
-                self.clock.iter().for_each(|clock| clock.skip(at));
+                self.clock.iter().for_each(|clock| clock.skip_for(client, num, at));
             }
             NodeAction::Kill => {
                 let incarnation = node.incarnation();

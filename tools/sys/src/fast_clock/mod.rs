@@ -171,6 +171,12 @@ impl FastClock {
         }
     }
 
+    /// Whether a process is registered for this node with [`supervise`](Self::supervise).
+    #[doc(hidden)]
+    pub fn is_supervised(&self, index: u8) -> bool {
+        self.memory().supervised[usize::from(index)].load(SeqCst) != 0
+    }
+
     /// Declares whether the network drops everything from one host to another, so that the clock does not wait
     /// for the data between them. A host is identified by the last octet of its IPv4 address.
     #[doc(hidden)]
