@@ -46,6 +46,8 @@ struct State {
     events: u64,
     /// Whether something has happened that a waiter may be waiting for.
     changed: bool,
+    /// Whether the engine is handling the result of a disk request.
+    in_input: bool,
     published: Option<(bool, Option<Duration>)>,
     has_left: bool,
 }
@@ -88,7 +90,8 @@ impl Activity {
         let busy = state.disks.values().any(DiskWork::is_busy)
             || state.net_busy.is_some_and(|busy| busy || state.net_jobs > 0)
             || !state.consumers.is_empty()
-            || state.changed;
+            || state.changed
+            || state.in_input;
         let deadline = state.disks.values().filter_map(|disk| disk.blocked_until).chain(state.deadline).min();
         if state.published.replace((busy, deadline)) != Some((busy, deadline)) {
             self.participant.publish(busy, deadline);
@@ -115,7 +118,7 @@ impl Activity {
     /// Records the engine's state after it has handled an input, and all resulting actions have been executed.
     pub(crate) fn after_input(&self, deadline: Option<Duration>, events: u64) {
         self.update(|state| {
-            state.deadline = deadline;
+            (state.deadline, state.in_input) = (deadline, false);
             if std::mem::take(&mut state.changed) | (std::mem::replace(&mut state.events, events) != events) {
                 self.clock().announce_change();
             }
@@ -145,9 +148,11 @@ impl Activity {
         self.update(|state| state.disks.get_mut(&disk).map(|work| work.pending += 1));
     }
 
-    /// Records that the engine has handled the result of a request, or of opening the disk.
+    /// Records the result of a request, or of opening the disk. Call this under the monitor's lock, before the engine
+    /// handles that input.
     pub(crate) fn disk_request_done(&self, disk: ItemId) {
         self.update(|state| {
+            state.in_input = true;
             if let Some(work) = state.disks.get_mut(&disk) {
                 (work.pending, work.started) =
                     (work.pending.saturating_sub(1), work.started.saturating_sub(1));

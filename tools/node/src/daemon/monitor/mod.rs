@@ -364,8 +364,10 @@ impl Monitor {
 
 impl DiskEvents for Monitor {
     fn disk_event(&self, disk: ItemId, result: DiskResult<'_>) {
-        self.enter(|state, now| state.engine.handle(now, Input::Disk(disk, result)));
-        self.track(|activity| activity.disk_request_done(disk));
+        self.enter(|state, now| {
+            self.track(|activity| activity.disk_request_done(disk));
+            state.engine.handle(now, Input::Disk(disk, result));
+        });
     }
 }
 
