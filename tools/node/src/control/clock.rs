@@ -15,7 +15,7 @@ pub fn describe_clock(clock: &FastClock) -> Clock {
 }
 
 /// Opens the fast clock in the status of a node or a lab. Returns `None` if there is no such clock, or if this
-/// process cannot open it. The caller then waits in real time, which is slower but has the same result.
+/// process cannot open it. The caller then waits in real time.
 pub fn open_clock(clock: &Option<Clock>) -> Option<FastClock> {
     let file = PathBuf::from(OsString::from_vec(unescape_bytes(clock.as_ref()?.file.as_ref()?)));
     FastClock::open_existing(&file).ok()

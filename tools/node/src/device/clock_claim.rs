@@ -3,7 +3,7 @@
 //!
 //! Heartbeat blocks do not say which clock wrote them. A user of a fast clock therefore holds a shared lock on a
 //! byte far beyond the end of the file, whose offset identifies the clock. Nodes in real time take no lock. They
-//! are detected by their heartbeats.
+//! are detected by their heartbeats, or by the lock of the sandbox that provides their loop device.
 
 use std::fs::File;
 use std::ops::Range;
@@ -23,8 +23,10 @@ use uo2cb_sys::range_lock;
 use super::in_use::LIVENESS_WINDOW;
 use crate::error::errno;
 
-/// The range of the lock bytes.
-pub(super) const ALL_BYTES: Range<u64> = 1 << 62..(1 << 62) + (1 << 48);
+/// The lock byte of an image that nodes use in real time through a loop device.
+const REAL_TIME_BYTE: u64 = 1 << 62;
+/// The lock bytes of fast clocks.
+pub(super) const FAST_BYTES: Range<u64> = REAL_TIME_BYTE + 1..REAL_TIME_BYTE + (1 << 48);
 /// How long to wait for the lock of another clock to disappear. A node that has stopped closes its disk in the
 /// background.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -33,14 +35,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Claims a disk for `clock` until `file` is closed. For `None`, which is real time, only checks that no fast clock
 /// has claimed it.
 pub(crate) fn claim(file: impl AsFd, clock: Option<&FastClock>) -> Result<(), Refusal> {
-    let Range { start, end } = ALL_BYTES;
+    let Range { start, end } = FAST_BYTES;
     let own = clock.map(|clock| start + clock.id() % (end - start));
     if let Some(own) = own {
         if !range_lock::try_lock_shared(&file, own).map_err(|error| Refusal::System(errno(&error)))? {
             return Err(Refusal::OtherClock);
         }
     }
-    let others = own.map_or([start..end, end..end], |own| [start..own, own + 1..end]);
+    let others = own.map_or([start..end, end..end], |own| [REAL_TIME_BYTE..own, own + 1..end]);
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     while others.clone().into_iter().any(|bytes| is_claimed(&file, bytes)) {
         if Instant::now() >= deadline {
@@ -51,13 +53,13 @@ pub(crate) fn claim(file: impl AsFd, clock: Option<&FastClock>) -> Result<(), Re
     Ok(())
 }
 
-/// Whether a fast clock has locked one of `bytes` through another open file.
+/// Whether a clock has locked one of `bytes` through another open file.
 pub(super) fn is_claimed(file: impl AsFd, bytes: Range<u64>) -> bool {
     // A lock that starts before all lock bytes belongs to some other program, which locks the whole file.
-    matches!(range_lock::find(file, bytes), Ok(Some(start)) if start >= ALL_BYTES.start)
+    matches!(range_lock::find(file, bytes), Ok(Some(start)) if start >= REAL_TIME_BYTE)
 }
 
-/// Claims a disk image that nodes will use through a loop device or a VM, which hides the file from them. The claim
+/// Claims a disk image that nodes will use through a loop device, which hides the file from them. The claim
 /// lasts until the result is dropped. A file that cannot be opened is left to its user, which reports the error.
 pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File>, CommandError> {
     let Ok(file) = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path) else {
@@ -65,6 +67,10 @@ pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File
     };
     if clock.is_some() && !file.metadata().is_ok_and(|metadata| metadata.is_file()) {
         return Err(CommandError::at(path, Refusal::FastClockDevice));
+    }
+    if clock.is_none() {
+        // Without this lock, a fast node still detects the heartbeats.
+        let _ = range_lock::try_lock_shared(&file, REAL_TIME_BYTE);
     }
     claim(&file, clock).map_err(|refusal| CommandError::at(path, refusal))?;
     Ok(Some(file))

@@ -210,7 +210,7 @@ impl DiskWriter {
 
     /// Returns the fast clock of the nodes that are heartbeating on `disk`, if they have one.
     pub fn find_clock(disk: &Path) -> Option<FastClock> {
-        let is_claimed = clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::ALL_BYTES);
+        let is_claimed = clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::FAST_BYTES);
         is_claimed
             .then(|| Self::find_all(disk))?
             .iter()
