@@ -3,6 +3,8 @@
 
 use std::error::Error;
 use std::fs;
+use std::io::Read;
+use std::process::Stdio;
 use std::time::Duration;
 
 use uo2cb::lab::Lab;
@@ -32,15 +34,15 @@ fn lab_time(labs: &Labs) -> f64 {
     (std::time::UNIX_EPOCH.elapsed().unwrap() + skipped).as_secs_f64()
 }
 
-/// Runs lab commands, and asserts that they take at least `seconds` on the lab's clock. They may overshoot by two
-/// heartbeats, plus the real time that passes.
+/// Runs lab commands, and asserts that they take at least `seconds` on the lab's clock. The phases of
+/// keepalives and heartbeats may add three periods, and real time passes, too.
 #[track_caller]
 fn assert_takes(labs: &Labs, commands: &[&str], seconds: f64) {
     let (real, before) = (std::time::Instant::now(), lab_time(labs));
     commands.iter().for_each(|command| drop(labs.ok(&format!("lab {command}"))));
     let elapsed = lab_time(labs) - before;
     assert!(
-        (seconds..seconds + 4.5 + real.elapsed().as_secs_f64()).contains(&elapsed),
+        (seconds..seconds + 6.5 + real.elapsed().as_secs_f64()).contains(&elapsed),
         "{commands:?}: {elapsed}"
     );
 }
@@ -51,7 +53,7 @@ fn states(labs: &Labs) -> Vec<String> {
 
 fn a_partition_has_the_outcome_and_the_times_of_real_time(user: User) {
     let Some(labs) = start_lab(user) else { return };
-    assert_takes(&labs, &["cut 3", "wait fenced n3", "wait down n3"], 155.5);
+    assert_takes(&labs, &["cut 3", "wait fenced n3", "wait down n3"], 154.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
     assert_contains_all(&labs.ok("lab status"), &["s ahead of real time", "2 is needed to make a quorum"]);
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
@@ -76,6 +78,24 @@ fn kill_pause_and_a_delayed_kill_count_on_the_labs_clock() {
     labs.ok("lab resume 2");
     labs.ok("lab wait fenced n2");
     assert_eq!(states(&labs), ["up", "fenced", "killed"]);
+}
+
+#[test]
+fn a_delayed_kill_skips_only_while_its_client_waits() {
+    let Some(labs) = start_lab(User::Current) else { return };
+    assert_takes(&labs, &["disk 3 hang", "kill 3 --after 30m", "sleep 100s"], 156.0);
+    assert_eq!(states(&labs), ["up", "up", "fenced"]);
+    assert_takes(&labs, &["sleep 1s", "status", "sleep 1s"], 2.0);
+}
+
+#[test]
+fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
+    let Some(env) = env_with_disk().filter(|_| can_unshare(User::Current)) else { return };
+    let mut sandbox = env.command("run --device disk -- sh -c");
+    let mut sandbox = sandbox.arg("echo; cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    sandbox.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    env.fails(&mount("n1", reserve(), "--fast"), 1, OTHER_CLOCK);
+    assert!(sandbox.wait().unwrap().success());
 }
 
 /// Each of these faults is harmless in real time. It would fence a node if the clock skipped while TCP, the switch

@@ -45,9 +45,9 @@ pub fn a_node_with_a_hung_disk_is_fenced_and_declared_dead() -> Result<(), Box<d
 
     let start = clock.now();
     nodes[2].set_faults("hang".parse()?)?;
-    assert!(clock.wait_until(TIMEOUT, || nodes[2].fenced().is_some()));
+    // When the first node declares n3 dead, n3 must already have fenced itself.
+    assert!(clock.wait_until(TIMEOUT, || nodes[..2].iter().any(|node| members(node) == ["n1", "n2"])));
     assert!(nodes[2].fenced().is_some_and(|reason| reason.contains("heartbeat write timeout")));
-    assert_eq!(members(&nodes[0]), ["n1", "n2", "n3"], "the fence comes first");
 
     assert!(clock.wait_until(TIMEOUT, || nodes[..2].iter().all(|node| members(node) == ["n1", "n2"])));
     assert!(clock.now() - start >= Duration::from_secs(60));
