@@ -248,11 +248,16 @@ fn keys_of_a_lab_match_the_documentation() {
     for node in [1, 2] {
         labs.sh(node, "ln -s $PWD/node/$(hostname) heartbeat/R");
     }
-    let mut lab: Value = serde_json::from_str(&labs.ok("lab status --json")).unwrap();
-    for node in lab["nodes"].as_array_mut().unwrap() {
-        assert_eq!(node["status"].take()["protocol"], uo2cb::control::PROTOCOL);
+    labs.ok("lab --dir fast up --fast --nodes 2");
+    labs.ok("lab --dir fast run 1 -- uo2cb lab kill 2");
+    for dir in ["lab", "fast"] {
+        let mut lab: Value = labs.json(&format!("lab --dir {dir} status --json"));
+        for node in lab["nodes"].as_array_mut().unwrap().iter_mut().filter(|node| node["fenced_by"].is_null())
+        {
+            assert_eq!(node["status"].take()["protocol"], uo2cb::control::PROTOCOL);
+        }
+        printed.add_lines("lab status --json", lab.to_string());
     }
-    printed.add_lines("lab status --json", lab.to_string());
     printed.check(&["lab status --json"]);
 }
 
