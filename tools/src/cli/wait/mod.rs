@@ -205,7 +205,7 @@ impl Wait {
                     }
                     Err(current) => {
                         on_progress(&current);
-                        // In real time, block on the socket instead, so that events are acknowledged at once.
+                        // In real time, block on the socket instead, so that events are acknowledged immediately.
                         match waiter.clock() {
                             Some(_) => waiter.pause(POLL_INTERVAL, deadline),
                             None => next_poll = deadline.min(Instant::now() + POLL_INTERVAL),

@@ -50,7 +50,7 @@ pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
 use pending_requests::PendingTable;
 use shutdown::StopLatch;
 
-/// The options of a monitor, apart from those of its engine.
+/// The options of a monitor. Its engine has a separate configuration.
 #[derive(Debug, Default)]
 pub(crate) struct MonitorConfig {
     pub(crate) disks: DiskConfig,

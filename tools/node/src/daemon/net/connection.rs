@@ -39,7 +39,7 @@ pub(super) struct Connection {
     reset: Option<Errno>,
     /// The events that epoll was last told to wait for.
     pub(super) interest: EventFlags,
-    /// The addresses and byte counts, which a fast clock compares with those of the other end.
+    /// The addresses and byte counts, which a fast clock compares with the peer's counts.
     flow: Flow,
 }
 
