@@ -12,8 +12,8 @@ use uo2cb_test_support::background::PeriodicJob;
 
 use crate::guest::Error;
 
-/// The time between two samples. A thread's run queue delay is summed over two of these intervals, which
-/// together equal one heartbeat period.
+/// A thread's run queue delay is summed over two of these intervals, which together equal one heartbeat
+/// period.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A thread counts as starved if it waits this long in total for a CPU within two sample intervals.
 const STARVED_DELAY: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use crate::scenario::{COMMAND_TIMEOUT, Target};
 
 const BOOT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Defines the shell function `daemon OPTIONS`, which starts the daemon and logs its exit status to the
-/// console. Starting `uo2cb status` is expensive under emulation, so it is polled only once the tree is
-/// mounted.
+/// console. The function polls `uo2cb status` only after the tree is mounted, because starting that command
+/// is expensive under emulation.
 const DAEMON_FUNCTION: &str = "mkdir -p /run /o2cb && export UO2CB_RUNTIME_DIR=/run/uo2cb UO2CB_MOUNT=/o2cb
 daemon() {
     (uo2cb mount /o2cb --foreground --log /log \"$@\"; echo \"<1>ended with $?\" >/dev/kmsg) &
@@ -58,7 +58,6 @@ impl Target for DaemonGuest {
         Ok(())
     }
 
-    /// Returns the daemon's log and the tail of the kernel log.
     fn diagnostics(&mut self) -> String {
         self.run("cat /log; dmesg | tail -n 20").unwrap_or_else(|error| error.to_string())
     }

@@ -16,7 +16,6 @@ use uo2cb_test_support::background::PeriodicJob;
 use crate::guest::Error;
 use crate::slot_monitor::Page;
 
-/// The pause between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// The time that a write may take without counting as delayed.
 const NORMAL_LATENCY: Duration = Duration::from_millis(50);
@@ -43,7 +42,7 @@ impl DiskLatency {
         let writes = Arc::<Mutex<Vec<Write>>>::default();
         let all = Arc::clone(&writes);
         let write = move || {
-            // A write that fails, as on a full disk, also shows how long the disk takes.
+            // Ignore errors such as a full disk, because a failed write still measures the disk's latency.
             let _ = file.write_at(0, &page.0);
             let (now, mut all) = (Instant::now(), all.lock());
             if let Some((_, end)) = all.last_mut() {

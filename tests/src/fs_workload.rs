@@ -44,7 +44,7 @@ impl Files {
         self.dir.join(format!("{}.log", self.name))
     }
 
-    /// The expected content of a file, which is up to 20,000 bytes and depends on its name.
+    /// The expected content of a file. It has up to 20,000 bytes and differs for each writer and file number.
     fn content(&self, number: u64) -> Vec<u8> {
         let line = format!("{} {number}\n", self.name);
         line.bytes().cycle().take((number * 7919 % 20_000) as usize).collect()
@@ -80,8 +80,8 @@ impl Files {
         if last < printed || !log.lines().eq((1..=last).map(|number| number.to_string())) {
             return Err(missing(&self.log()));
         }
-        // Do not check the oldest file, because the writer may have removed it after printing the number
-        // `last`.
+        // Skip the oldest of the `MAX_FILES` files. The writer may have removed it while it was working on
+        // file `last + 1`.
         for number in (last + 2).saturating_sub(MAX_FILES).max(1)..=last {
             if fs::read(self.file(number)).ok().as_ref() != Some(&self.content(number)) {
                 return Err(missing(&self.file(number)));
@@ -94,8 +94,8 @@ impl Files {
     }
 }
 
-/// Removes a file if it exists. The file may already be gone if the writer crashed after removing it but
-/// before updating its log.
+/// Removes a file if it exists. A writer that crashed between removing the file and updating its log repeats
+/// the removal after its restart.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -24,14 +24,15 @@ pub struct Mount {
     dir: TempDir,
     /// Additional mount points, each with the option that requests it (`--debugfs` or `--sysfs`).
     extra_mounts: Vec<(&'static str, TempDir)>,
-    /// The directory of the control socket, unless the caller has chosen one.
+    /// The daemon's runtime directory, which contains its control socket. `None` if the caller built the
+    /// server's command.
     runtime: Option<TempDir>,
 }
 
 impl Mount {
-    /// Starts the daemon with the configfs tree of the mainline kernel, emulating the kernel version
-    /// `release`. `extra` lists the options for additional mounts. The environment variable `UO2CB` overrides
-    /// the binary.
+    /// Starts `uo2cb mount --mainline`, which emulates the configfs tree of the kernel version `release`.
+    /// `extra` lists the options for additional mounts. The environment variable `UO2CB` overrides the
+    /// binary.
     pub fn mainline(release: Release, extra: &[&'static str], allow_other: bool) -> Result<Self, Error> {
         let mut server = Command::new(host_programs::uo2cb()?);
         let runtime = tempfile::tempdir()?;

@@ -66,7 +66,7 @@ impl Loops {
         Ok(Self { devices: images.all().take(count).map(device).collect::<Result<_, _>>()?, _images: images })
     }
 
-    /// The device paths, as arguments for the probe.
+    /// The device paths, as arguments for the `probe` program.
     pub fn paths(&self) -> impl Iterator<Item = OsString> {
         self.devices.iter().map(|device| device.path().into())
     }

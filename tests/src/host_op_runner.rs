@@ -12,11 +12,11 @@ use crate::host_programs;
 use crate::log_lines::Lines;
 use crate::op_list::OpList;
 
-/// Time limit for one list, so that a tree that hangs does not hang the test.
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Runs each list on a cleaned tree and returns the results. `paths` holds the tree's root and the probe's
-/// other [`BasePaths`](crate::probe::BasePaths). `monitor` watches the probe for CPU starvation.
+/// Runs each list in the `probe` program, after resetting the tree, and returns the results. `paths` holds
+/// the tree's root and the probe's other [`BasePaths`](crate::probe::BasePaths). `monitor` watches the probe
+/// for CPU starvation.
 pub fn run_lists(paths: &[OsString], lists: &[OpList], monitor: &Monitor) -> Result<Vec<Vec<String>>, Error> {
     let program = host_programs::test_binary("probe")?;
     let mut results = Vec::new();

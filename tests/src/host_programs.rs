@@ -21,7 +21,7 @@ pub fn target_dir() -> Result<PathBuf, Error> {
 
 /// The path of one of this crate's binaries, such as the [probe](crate::probe).
 pub fn test_binary(name: &str) -> Result<PathBuf, Error> {
-    // Cargo builds the programs of a package before its tests.
+    // No build is needed here, because Cargo builds the binaries of a package before its tests.
     Ok(target_dir()?.join("debug").join(name))
 }
 
@@ -44,8 +44,9 @@ pub fn release_uo2cb() -> Result<PathBuf, Error> {
     Ok(target_dir()?.join("release/uo2cb"))
 }
 
-/// Formats an image as a heartbeat disk. Writes the whole image, because it must not be sparse. QEMU writes
-/// to a sparse image in units of 4096 bytes, so a guest's heartbeat would overwrite the neighboring slots.
+/// Formats an image as a heartbeat disk. `uo2cb format` writes the whole image, which must not be sparse.
+/// QEMU writes to a sparse image in units of 4096 bytes, so a guest's heartbeat would overwrite the
+/// neighboring slots.
 pub fn format_disk(uo2cb: &Path, image: &Path) -> Result<(), Error> {
     output(Command::new(uo2cb).arg("format").arg(image)).map(drop)
 }
@@ -78,7 +79,7 @@ pub(crate) fn busybox() -> Result<Vec<u8>, Error> {
     found.ok_or_else(|| "no static busybox (package busybox-static)".into())
 }
 
-/// Whether a program is statically linked. Dynamically linked programs contain the path of their loader.
+/// A dynamically linked program contains the path of its loader.
 fn is_static(program: &[u8]) -> bool {
     !program.windows(9).any(|window| window == b"/ld-linux")
 }

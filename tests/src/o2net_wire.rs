@@ -17,7 +17,6 @@ pub const HEADER: usize = 24;
 /// The maximum payload size of a message.
 pub const PAYLOAD_MAX: usize = 4072;
 
-/// The magic numbers that identify the message types.
 #[allow(missing_docs)]
 mod magic {
     pub const REQUEST: u16 = 0xfa55;
@@ -94,10 +93,8 @@ impl Header {
         }
     }
 
-    /// Encodes a message with this header and the payload `data`, and sets the length field.
-    ///
-    /// # Panics
-    /// If `data` is too long for the length field.
+    /// Encodes a message with this header and the payload `data`, and sets the length field. Panics if `data`
+    /// is too long for that field.
     pub fn with(self, data: &[u8]) -> Vec<u8> {
         let length = u16::try_from(data.len()).expect("no test sends more");
         [Self { length, ..self }.bytes(), data.to_vec()].concat()
@@ -146,9 +143,8 @@ pub struct Capture {
 /// One direction of a connection.
 #[derive(Default)]
 struct Flow {
-    /// The sequence number of the next byte in order.
+    /// The next expected TCP sequence number.
     next: u32,
-    /// Segments that arrived out of order.
     out_of_order: Vec<(u32, Vec<u8>)>,
     /// Bytes that do not form a complete message yet.
     bytes: Vec<u8>,

@@ -12,13 +12,13 @@ use crate::probe::is_operation;
 
 /// Macros that expand to several operations. `$1` is the first argument, `$2` the second, and so on.
 const MACROS: [(&str, &str); 2] = [
-    // Creates a node. Usage: `node NAME PORT ADDRESS NUMBER`.
+    // Usage: `node NAME PORT ADDRESS NUMBER`.
     (
         "node",
         "mkdir cluster/c1/node/$1 ; put cluster/c1/node/$1/ipv4_port $2 ; put cluster/c1/node/$1/ipv4_address $3 ; \
          put cluster/c1/node/$1/num $4",
     ),
-    // Creates a region. Usage: `region NAME FIRST-BLOCK BLOCKS`.
+    // Usage: `region NAME FIRST-BLOCK BLOCKS`.
     (
         "region",
         "mkdir cluster/c1/heartbeat/$1 ; put cluster/c1/heartbeat/$1/block_bytes 512 ; \
@@ -84,7 +84,6 @@ impl OpList {
     }
 }
 
-/// The operations that can name a disk.
 const DISK_VERBS: [&str; 5] = ["dev", "open", "slot", "zero-slot", "beats"];
 
 /// Whether an operation needs a second user ID, or a capability in the initial user namespace.
@@ -97,7 +96,6 @@ fn is_privileged(operation: &str) -> bool {
     }
 }
 
-/// Expands all templates and macros in a list.
 pub(crate) fn expand(text: &str) -> String {
     let mut all = String::new();
     let mut lines = text.lines().filter(|line| is_operation(line)).peekable();
@@ -135,8 +133,8 @@ fn range(value: &str) -> Vec<String> {
     range.map_or_else(|| vec![value.to_owned()], |range| range.map(|number| number.to_string()).collect())
 }
 
-/// Fills in the `<...>` placeholders of an operation template for one value. `index` is the position of that value
-/// in the template's list of values.
+/// Fills in the `<...>` placeholders of a template. `index` is the position of `value` among the template's
+/// values.
 fn fill(operation: &str, value: &str, index: usize) -> String {
     let mut parts = operation.split(['<', '>']);
     let mut filled = parts.next().unwrap_or_default().to_owned();

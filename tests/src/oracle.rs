@@ -17,7 +17,8 @@ pub enum Tree {
     Nvmet,
     /// The tree of the node manager and the heartbeat, with disks on which regions run.
     Regions,
-    /// The node manager's files in /sys/fs/o2cb. The stack glue's files are in `@/../ocfs2`.
+    /// The node manager's files in /sys/fs/o2cb. Lists reach the stack glue's files in /sys/fs/ocfs2 by a
+    /// relative path, `@/../ocfs2`.
     Sysfs,
 }
 
@@ -51,7 +52,7 @@ pub fn run_lists(
     let modules: &[&str] = match tree {
         Tree::O2cb | Tree::Regions => &["ocfs2_nodemanager"],
         Tree::Nvmet => &["nvmet"],
-        // The `ocfs2` module registers its locking protocol version with the stack glue.
+        // Load `ocfs2` as well, because it registers its locking protocol version with the stack glue.
         Tree::Sysfs => &["ocfs2_stack_o2cb", "ocfs2"],
     };
     let mut builder = modules.iter().copied().fold(Guest::builder().kernel(series), Builder::module);

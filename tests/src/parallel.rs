@@ -32,11 +32,8 @@ pub fn both<A, B: Send>(
     })
 }
 
-/// Calls `run` with the path of the `uo2cb` binary to run a group of scenarios. `run` must return whether all
-/// of them passed. The group is skipped if `precondition` is an error.
-///
-/// # Panics
-/// If a scenario fails.
+/// Runs a group of scenarios by calling `run` with the path of the `uo2cb` binary. Panics unless `run`
+/// returns true, which means that all scenarios passed. Skips the group if `precondition` is an error.
 pub fn run_group(
     name: &str,
     precondition: Result<(), String>,
@@ -80,7 +77,7 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     let (failed, all) = thread::scope(|scope| {
         let start = |(index, (name, run)): (usize, (String, S))| {
             if index >= limit {
-                // Cannot fail, because `sender` is alive.
+                // Wait until a running scenario finishes. This cannot fail, because `sender` is alive.
                 let _ = finished.recv();
             }
             let notifier = NotifyOnDrop(sender.clone());

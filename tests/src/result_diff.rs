@@ -26,8 +26,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// Compares the kernel's result for an operation with uo2cb's result. Returns a difference if the results
-    /// differ or if both are timeouts.
+    /// Returns a difference if the two results differ, or if both are timeouts.
     fn find(list: &OpList, line: usize, operation: &str, kernel: &str, ours: &str) -> Option<Self> {
         (kernel != ours || timed_out(kernel)).then(|| Self {
             list: list.name.clone(),
@@ -95,8 +94,8 @@ impl Table {
         Ok(Self(entries))
     }
 
-    /// Returns a report line for each operation whose live result differs from the recorded one. Results that
-    /// match an entry marked `not always: ` are allowed to vary between runs.
+    /// Compares a kernel's live results with its recording, and returns a line for each difference. Results
+    /// that match a table entry marked `not always: ` may vary between runs.
     pub fn changes(&self, list: &OpList, recorded: &[String], live: &[String]) -> Vec<String> {
         let varies = |operation: &str, result: &str| {
             self.0.iter().any(|KnownDifference { patterns: [pattern, kernel, ours], reason }| {
@@ -139,7 +138,7 @@ pub(crate) fn matches(pattern: &str, text: &str) -> bool {
     text.ends_with(rest)
 }
 
-/// Whether the operation timed out waiting for a state. Two timeouts do not count as identical results.
+/// Whether the result is a timeout of the probe's `until` or `waits` operation.
 fn timed_out(result: &str) -> bool {
     ["late: ", "never: "].iter().any(|start| result.starts_with(start))
 }

@@ -17,7 +17,8 @@ use crate::nodes::cluster::{BLOCK, START_BLOCK};
 /// The polling interval, which is also the precision of the recorded times.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The polling interval on a fast clock, on which each poll costs a jump.
+/// The polling interval on a fast clock, which skips idle time. It is longer because the clock has to stop at
+/// every poll.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A buffer that is aligned and sized for direct I/O with any sector size.
@@ -40,7 +41,7 @@ pub struct BlockWrite {
 pub struct SlotMonitor {
     found: Arc<Mutex<Vec<BlockWrite>>>,
     _poller: Option<PeriodicJob>,
-    /// The timer that polls on a fast clock.
+    /// With a fast clock, the timer that drives the polling instead of `_poller`.
     timer: Option<Arc<Participant>>,
 }
 
@@ -56,7 +57,7 @@ impl SlotMonitor {
         Self::watch_on(image, None)
     }
 
-    /// Like [`watch`](Self::watch), with times on `clock`.
+    /// Like [`watch`](Self::watch), but takes all times from `clock` if one is given.
     pub fn watch_on(image: &Path, clock: Option<&FastClock>) -> Result<Self, Error> {
         // Use direct I/O, because the nodes' writes bypass the page cache.
         let file = DirectFile::open_to_read(image)?;

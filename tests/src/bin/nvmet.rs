@@ -100,7 +100,7 @@ impl Subsystem for Nvmet {
     }
 }
 
-/// A minimal counterpart of the daemon. All requests complete immediately.
+/// A minimal replacement for the uo2cb daemon. All requests complete immediately.
 struct Server {
     state: Mutex<(Tree, Nvmet)>,
     start: Instant,
@@ -137,7 +137,6 @@ fn main() -> Result<(), String> {
     let [dir, kernel] = &args[..] else { return Err("usage: nvmet DIRECTORY KERNEL".into()) };
     let kernel: Release = kernel.parse().map_err(|why: UnknownRelease| why.to_string())?;
     let mut tree = Tree::new(Owner::default(), 4096, now(Duration::ZERO));
-    // List directories in the same order as this kernel version.
     tree.set_order(kernel.order());
     let groups = vec![("subsystems", Made::plain(&SUBSYSTEMS)), ("hosts", Made::plain(&HOSTS))];
     let added = tree.add(ItemId::ROOT, "nvmet", &Made { kind: &NVMET, groups }, now(Duration::ZERO));
@@ -150,7 +149,7 @@ fn main() -> Result<(), String> {
     let done = Box::new(move |_| drop(end));
     let mounted = mount(Path::new(dir), View::Config, server.clone(), &options, done);
     *server.mounted.lock() = Some(mounted.map_err(|error| error.to_string())?);
-    // Block until the channel's sender is dropped.
+    // Block until the tree is unmounted. The callback `done` then drops the sender.
     let _ = ended.recv();
     // Drop the mount after releasing the lock, because unmounting may call the server.
     let mounted = server.mounted.lock().take();

@@ -1,6 +1,6 @@
 //! `oracle [--nvmet | --regions] [--seed N | LIST]...` runs operation lists on a real kernel and prints each
-//! operation with its result. A list is a file, a seed, or an `every-call-...` name from
-//! `op_generator/every_call.rs`.
+//! operation with its result. `--seed N` generates a random list. LIST is a file, or an `every-call-...` name
+//! from `op_generator/every_call.rs`.
 
 use std::process::ExitCode;
 

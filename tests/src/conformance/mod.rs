@@ -23,8 +23,8 @@ const SEEDS: u64 = 25;
 /// Name suffix of the sessions that run as root in a user namespace.
 const ROOTLESS_SUFFIX: &str = "+rootless";
 
-/// Lists that run in order on one tree. Sessions are independent of each other, but the lists in a session
-/// are not. In sysfs, a list sees the values written by the previous list.
+/// Operation lists that run in order on one tree. A list can depend on the earlier lists of its session: in
+/// sysfs, it sees the values that they wrote. Sessions are independent of each other.
 #[derive(Clone, Debug)]
 pub struct Session {
     /// The name of the tree, with a suffix if the tree has several sessions.
@@ -39,7 +39,7 @@ fn ops_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("ops")
 }
 
-/// The known differences from a kernel.
+/// Loads the table of known differences between uo2cb and this kernel release.
 pub fn table(release: Release) -> Result<Table, Error> {
     load_table(&["differences.txt"], release)
 }
@@ -49,13 +49,14 @@ fn load_table(files: &[&str], release: Release) -> Result<Table, Error> {
     Ok(Table::parse(&texts.collect::<Result<String, _>>()?)?.for_kernel(release)?)
 }
 
-/// All sessions for a kernel series, with every operation. Random lists run only for the default series.
+/// Returns all sessions for a kernel series, including the privileged operations. The newest series gets no
+/// random lists.
 pub fn full_sessions(series: &str) -> Result<Vec<Session>, Error> {
     sessions(series != guest::NEWEST)
 }
 
-/// The sessions that root in a user namespace can run. They contain the non-random lists that need no block
-/// devices, each without its [privileged operations](OpList::rootless).
+/// Returns the sessions that root in a user namespace can run. They omit the random lists, the lists that
+/// need block devices, and the [privileged operations](OpList::rootless).
 pub fn rootless_sessions() -> Result<Vec<Session>, Error> {
     let mut sessions = sessions(false)?;
     sessions.retain(|session| session.lists.iter().all(|list| list.disks() == 0));

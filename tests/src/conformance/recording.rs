@@ -104,7 +104,8 @@ fn path(series: &str) -> PathBuf {
     super::ops_directory().join(format!("recorded/{series}.txt"))
 }
 
-/// 64-bit FNV-1a. The standard library's hasher may change between Rust versions.
+/// 64-bit FNV-1a. The hashes are stored in files, and the standard library's hasher may change between Rust
+/// versions.
 fn hash(text: &str) -> String {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     format!("{:016x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, step))

@@ -18,7 +18,6 @@ pub const DEFAULT_SERIES: &str = "6.1";
 /// The newest kernel available for Debian stable.
 pub const NEWEST: &str = "newest";
 
-/// The series for guests that do not name one.
 pub(super) fn default_series() -> String {
     std::env::var(SERIES_VARIABLE).unwrap_or_else(|_| DEFAULT_SERIES.into())
 }
@@ -40,14 +39,15 @@ pub(super) fn get(series: &str) -> Result<Kernel, Error> {
     Ok(Kernel::below(&directory(series)?)?)
 }
 
-/// The directory of the cached kernel. If there is none, the newest kernel of the series that apt offers is downloaded.
+/// Returns the cache directory of a kernel series. If it does not exist yet, downloads the newest kernel of
+/// that series that apt offers.
 pub(super) fn directory(series: &str) -> Result<PathBuf, Error> {
     let name =
         if series == DEFAULT_SERIES { "guest-kernel".into() } else { format!("guest-kernel-{series}") };
     let target = host_programs::target_dir()?;
     let cache = target.join(&name);
     if !cache.is_dir() {
-        // All threads and processes that need the kernel share one download.
+        // The lock makes concurrent threads and processes share one download.
         let lock = File::create(target.join(format!("{name}.lock")))?;
         flock(&lock, FlockOperation::LockExclusive)?;
         if !cache.is_dir() {
@@ -135,7 +135,6 @@ impl Apt {
         self.search(&format!("^linux-(image|binary|modules|base)-{version}$")).map(Some)
     }
 
-    /// The packages whose names match.
     fn search(&self, pattern: &str) -> Result<Vec<String>, Error> {
         let found =
             host_programs::output(self.command("apt-cache").args(["search", "--names-only", pattern]))?;

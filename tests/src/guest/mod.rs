@@ -86,7 +86,7 @@ impl Builder {
         self
     }
 
-    /// A file to put at `path` (relative to the root) with these permissions.
+    /// Adds a file to the guest. `path` is relative to the guest's root directory.
     #[must_use]
     pub fn file(mut self, path: &str, mode: u32, content: Vec<u8>) -> Self {
         self.files.push((path.to_owned(), mode, content));
@@ -183,7 +183,7 @@ impl Builder {
     }
 }
 
-/// The software of a guest, which is the part of its configuration that a snapshot contains.
+/// The part of a guest's configuration that a snapshot contains.
 #[derive(Debug, Default)]
 struct Software {
     series: Option<String>,
@@ -226,7 +226,6 @@ impl Software {
     }
 }
 
-/// QEMU with the devices that all guests have.
 fn qemu() -> Command {
     let mut qemu = Command::new(QEMU);
     qemu.args(MACHINE_ARGUMENTS.split_whitespace());
@@ -285,8 +284,8 @@ impl Guest {
         self.shell.console().so_far()
     }
 
-    /// Returns QEMU's exit status if it has exited, after reading the rest of the console. A guest reboot
-    /// counts as success.
+    /// Returns QEMU's exit status if it has exited, after reading the rest of the console. If the guest
+    /// reboots, QEMU exits with status 0.
     pub fn try_wait(&mut self) -> Result<Option<ExitStatus>, Error> {
         let status = self.child.try_wait()?;
         if status.is_some() {

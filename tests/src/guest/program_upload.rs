@@ -38,7 +38,8 @@ impl Program {
 
     /// The absolute paths of the program's shared libraries and loader.
     pub(super) fn libraries(&self) -> Result<Vec<String>, Error> {
-        // Lines are `NAME => PATH (ADDRESS)`, or `PATH (ADDRESS)` for the loader. For a static program ldd fails.
+        // Lines are `NAME => PATH (ADDRESS)`, or `PATH (ADDRESS)` for the loader. Ignore the exit status,
+        // because ldd fails for a static program.
         let libraries = Command::new("ldd").arg(&self.path).output()?;
         let libraries = String::from_utf8_lossy(&libraries.stdout);
         Ok(libraries.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())

@@ -15,7 +15,6 @@ const TAIL_LINES: usize = 80;
 /// How long to wait for the remaining console output after QEMU has exited.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends commands to the guest and collects their output.
 #[derive(Debug)]
 pub(super) struct Shell {
     input: ChildStdin,
@@ -55,7 +54,6 @@ impl Shell {
         self.collect(command, timeout)
     }
 
-    /// Collects output lines until the line with the exit status of `command` arrives.
     fn collect(&mut self, command: &str, timeout: Duration) -> Result<Vec<String>, Error> {
         let until = Instant::now() + timeout;
         let mut printed = Vec::new();

@@ -43,7 +43,7 @@ pub(super) fn open(software: &Software, timeout: Duration) -> Result<File, Error
     Ok(File::open(state_path)?)
 }
 
-/// Hashes the inputs of a snapshot. If the hash changes, the snapshot is out of date.
+/// Hashes the inputs of a snapshot.
 fn version(software: &Software) -> Result<String, Error> {
     let programs: Vec<_> = software.programs.iter().map(|program| &program.version).collect();
     let kernel = super::kernel_download::directory(&software.series())?.metadata()?.modified()?;

@@ -33,7 +33,7 @@ pub struct Cluster {
     pub region: Region,
     /// The switch that connects the nodes.
     pub switch: Switch,
-    /// The fast clock of the daemons, if they have one.
+    /// The daemons' shared clock that skips idle time, or `None` if they run in real time.
     pub clock: Option<FastClock>,
     /// The directory of the disk image. It is not in /tmp, which may be a tmpfs without direct I/O.
     disk: TempDir,
@@ -72,7 +72,7 @@ impl Cluster {
         Ok(Self { uo2cb: uo2cb.to_owned(), nodes, region, switch, clock: None, disk, sockets })
     }
 
-    /// Puts the cluster on a fast clock. Call this before any node is started.
+    /// Makes the cluster use a clock that skips idle time. Call this before any node is started.
     pub fn use_fast_clock(&mut self) -> Result<(), Error> {
         let clock = FastClock::open(self.socket("clock"))?;
         self.switch = Switch::start(self.sockets.path(), Some(&clock))?;

@@ -33,7 +33,6 @@ pub struct DaemonNode {
     /// In user heartbeat mode, the nodes that are symlinked into the region's directory when the region
     /// starts. Empty in disk heartbeat mode.
     members: Vec<u8>,
-    /// Whether the daemon runs on a fast clock.
     is_fast: bool,
     hold: Option<Hold>,
     exit: Option<NodeExit>,
@@ -42,7 +41,7 @@ pub struct DaemonNode {
     netns: NetNamespace,
 }
 
-/// The `uo2cb hold` process that holds the region.
+/// The `uo2cb hold` process, which keeps the region in use and prints the events that it receives.
 struct Hold {
     process: Child,
     lines: Lines,
@@ -98,12 +97,12 @@ impl DaemonNode {
         Ok(daemon)
     }
 
-    /// Waits for the remaining log lines of a daemon that has exited.
     fn drain_log(&self) {
         self.log.wait_for_eof(OUTPUT_TIMEOUT);
     }
 
-    /// The lines so far. On a fast clock, the time at which a line was read says nothing, so its timestamp is used.
+    /// Returns the lines collected so far. A fast clock skips idle time, so the real time at which a line was
+    /// read is meaningless. In that case each line gets the time of the timestamp in its text.
     fn timed(&self, lines: &Lines) -> Vec<Line> {
         lines.so_far().into_iter().map(|line| if self.is_fast { line.at_timestamp() } else { line }).collect()
     }
@@ -181,8 +180,8 @@ impl Node for DaemonNode {
     }
 
     fn hang(&mut self, _: bool) -> Result<(), Error> {
-        // Nothing to do here. The daemon was started with a fault option that makes its disk hang at the
-        // right time.
+        // Nothing to do. The caller has started the daemon with a fault option that already schedules the
+        // hang.
         Ok(())
     }
 

@@ -22,7 +22,6 @@ const SORRY: &str = "ocfs2 is very sorry to be fencing this system";
 pub struct KernelNode {
     /// The guest. Its console remains readable after it has exited.
     pub guest: Guest,
-    /// The socket of the QEMU monitor.
     monitor: PathBuf,
     exit: Option<NodeExit>,
     /// Whether the guest self-fences by panicking. If so, the test kills QEMU as soon as the kernel logs
@@ -35,7 +34,7 @@ impl KernelNode {
     /// the region.
     pub fn boot(cluster: &Cluster, node: u8, dead_threshold: u32, guest: Builder) -> Result<Self, Error> {
         let monitor = cluster.socket(&format!("monitor-{node}"));
-        // The console gets all messages of the kernel, except those for debugging.
+        // `dmesg -n 7` sends all kernel messages except debug messages to the console.
         let guest = guest.module("ocfs2_nodemanager").disk(cluster.image()).setup("dmesg -n 7");
         let socket = format!("unix:{},server=on,wait=off", monitor.display());
         let guest = guest.argument("-monitor").argument(&socket);
@@ -85,8 +84,8 @@ impl Node for KernelNode {
     }
 
     fn hang(&mut self, hang: bool) -> Result<(), Error> {
-        // Throttle writes to one byte per second; 0 means no limit. The first write after throttling starts
-        // still completes.
+        // Simulate the hang by throttling writes to one byte per second. A limit of 0 ends the throttling.
+        // The first write after throttling starts still completes.
         let mut monitor = UnixStream::connect(&self.monitor)?;
         writeln!(monitor, "block_set_io_throttle disk0 0 0 {} 0 0 0", u8::from(hang))?;
         let mut response = BufReader::new(monitor);

@@ -25,7 +25,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The letter for this kind on a command line.
+    /// The letter that denotes this kind in test parameters.
     pub fn letter(self) -> char {
         match self {
             Self::Kernel => 'k',
@@ -74,7 +74,7 @@ pub trait Node: Send {
         Ok(false)
     }
 
-    /// The events delivered so far to the consumer that holds the region.
+    /// The events delivered so far to the consumer that `hold` started.
     fn notifications(&self) -> Vec<Line> {
         Vec::new()
     }

@@ -3,14 +3,13 @@
 use crate::op_list::{OpList, expand};
 use crate::oracle::Tree;
 
-/// The kind of the object under test.
 enum Kind {
     /// A directory, with the name to use for a `mkdir` inside it.
     Dir(&'static str),
     /// An attribute, with the flags for opening its second descriptor.
     Attribute(&'static str),
-    /// A nonexistent path. The field is the operation to run in place of `mkdir`, which might create the
-    /// path.
+    /// A nonexistent path. The field is the operation that replaces `mkdir OBJECT`, which might create the
+    /// path and so change the later results.
     Missing(&'static str),
 }
 
@@ -88,7 +87,6 @@ pub fn lists(tree: Tree) -> Vec<OpList> {
     objects.iter().map(list).collect()
 }
 
-/// Calls that take a path.
 const PATH: &str = "\
 <> OBJECT
     stat lstat times statfs readlink readdir cat
@@ -152,7 +150,6 @@ open t OBJECT <>
     r,nonblock
 ";
 
-/// Calls on a descriptor.
 const DESCRIPTOR: &str = "\
 open 1 OBJECT r
 fstat 1

@@ -123,7 +123,6 @@ fn put(rng: &mut Rng) -> String {
     format!("put {path} {}", pick_from(rng, values))
 }
 
-/// Returns an `open` operation, usually of an attribute with suitable flags.
 fn open(rng: &mut Rng) -> String {
     let descriptor = rng.pick(super::DESCRIPTORS);
     if rng.chance(60) {

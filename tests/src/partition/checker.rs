@@ -12,8 +12,8 @@ const EARLY_TOLERANCE: f64 = 0.5;
 const LATE_TOLERANCE: f64 = 4.0;
 /// Range of seconds from a node's last heartbeat until it is declared dead.
 const DEAD_WINDOW: (f64, f64) = (14.0, 16.2);
-/// How far the count of a repeating event may be outside its expected range. This allows for one heartbeat or
-/// timer expiry more or less.
+/// How far the count of a repeating event may be outside its expected range. A run may have one heartbeat or
+/// timer expiry more or fewer than the run on real kernels.
 const COUNT_TOLERANCE: usize = 1;
 
 /// Prefixes of the log lines that report a quorum decision.
@@ -223,7 +223,7 @@ fn check_messages(history: &History, round: &[(u8, u8, &str)], count: (usize, us
     }
 }
 
-/// Accepts a quorum decision that was delayed by the exit of a daemon.
+/// Turns a failed verdict into a pass if the exit of a daemon explains the late quorum decision.
 ///
 /// When a daemon exits, its connections close immediately, whereas a dead kernel just goes silent. A node
 /// that was still connected to the daemon sets a quorum hold, and decides only after the heartbeat has
@@ -262,7 +262,6 @@ fn lines_since_start(history: &History) -> impl Iterator<Item = &(f64, u8, Strin
     history.lines.iter().filter(|(at, ..)| *at >= 0.0)
 }
 
-/// The times of a node's lines that contain this text.
 fn times_of(lines: &[(f64, u8, String)], node: u8, text: &str) -> Vec<f64> {
     let found = lines.iter().filter(|(at, of, line)| *at >= 0.0 && *of == node && contains(line, text));
     found.map(|(at, ..)| *at).collect()
@@ -307,9 +306,9 @@ fn check_timing(
     Verdict { what: what.into(), kernel, observed: text, passed: in_time && count_ok }
 }
 
-/// Whether a log line contains `text`. Ignores matches preceded by `not `, so that `fencing this node` does
-/// not match `not fencing this node`. Also ignores the daemon's final lines, which repeat the reason for
-/// fencing.
+/// Whether a log line contains `text`, in which `@N` stands for node N. Ignores matches preceded by `not `,
+/// so that `fencing this node` does not match `not fencing this node`. Also ignores the daemon's final lines,
+/// which repeat the reason for fencing.
 fn contains(line: &str, text: &str) -> bool {
     let name = |text: String, node: u8| {
         text.replace(&format!("@{node}"), &format!("node n{node} (num {node}) at 10.9.0.{node}:7777"))

@@ -37,11 +37,12 @@ pub struct History {
     pub messages: Vec<(f64, u8, u8, String)>,
     /// The nodes that run uo2cb instead of a kernel.
     pub daemons: Vec<u8>,
-    /// The nodes on which a consumer holds the region.
+    /// The nodes on which a consumer keeps the region in use (`Step::Hold`).
     pub holders: Vec<u8>,
     /// The events delivered to those consumers, as (time, node, text).
     pub notifications: Vec<(f64, u8, String)>,
-    /// Probe writes that measure disk latency, as (expected completion time, actual completion time).
+    /// The test's own writes that measure the host's disk latency, as (expected completion time, actual
+    /// completion time).
     pub writes: Vec<(f64, f64)>,
 }
 
@@ -51,9 +52,8 @@ impl History {
         self.writes.iter().map(|(due, end)| (end.min(to) - due.max(from)).max(0.0)).sum()
     }
 
-    /// The uncertainty, in seconds, about when a block was written. This is the time between the previous
-    /// read of the disk and the read at `at`, which first saw the block. Zero if no block was first seen at
-    /// `at`.
+    /// For a heartbeat block first seen at `at`, returns how many seconds earlier it may have been written.
+    /// That is the time since the previous read of the disk. Returns 0 if no block was first seen at `at`.
     fn read_delay(&self, at: f64) -> f64 {
         let reads = self.block_reads.iter().find(|(_, read)| read.total_cmp(&at).is_eq());
         reads.map_or(0.0, |(before, read)| read - before)

@@ -12,8 +12,8 @@ pub struct Scenario {
     pub description: &'static str,
     /// How many nodes there are; they are numbered from 1.
     pub nodes: u8,
-    /// Whether the cluster uses the user heartbeat, which only uo2cb supports. If so, all nodes are up from
-    /// the start.
+    /// Whether the cluster uses the user heartbeat, in which symlinks declare which nodes are up. Only uo2cb
+    /// supports it. All nodes are then up from the start.
     pub user: bool,
     /// Steps to perform before the regions start. If this list is not empty, the scenario's time 0 is when
     /// the regions start, and the runner does not wait for the nodes to connect.
@@ -26,7 +26,6 @@ pub struct Scenario {
     pub expect: &'static [Expect],
 }
 
-/// Creates a scenario without steps or expectations.
 pub(super) const fn scenario(
     name: &'static str,
     description: &'static str,
@@ -83,7 +82,8 @@ pub enum Step {
     LeaveAsync(u8),
     /// Applies these calls to the trees of these nodes.
     Call(&'static [u8], fn() -> Vec<Call>),
-    /// Holds the region on these nodes, as a mounted file system does; has no effect on kernels.
+    /// Starts a consumer that keeps the region in use on these nodes, as a mounted file system does. Has no
+    /// effect on kernel nodes.
     Hold(&'static [u8]),
     /// Adds a second IP address to a node's interface. The second field is the node number that the address
     /// is derived from.
@@ -137,7 +137,7 @@ pub enum Expect {
     Attempts { to: u8, count: (usize, usize) },
     /// A node logs lines with these texts in this order; other lines may be between them.
     Order { node: u8, texts: &'static [&'static str] },
-    /// The consumer that holds the node's region receives this event. Not checked on kernels.
+    /// The consumer that `Step::Hold` started on the node receives this event. Not checked on kernel nodes.
     Event { node: u8, text: &'static str, since: Since, window: (f64, f64), count: (usize, usize) },
     /// Apart from handshakes and keepalives, the nodes exchange only repetitions of `round`. Each message is
     /// given as (sender, receiver, bytes in hexadecimal).

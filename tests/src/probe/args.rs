@@ -9,7 +9,6 @@ use rustix::fs::Mode;
 use super::{BasePaths, Failure};
 use crate::op_encoding::unescape;
 
-/// The remaining arguments of a line.
 pub(super) struct Args<'a> {
     tokens: Split<'a, char>,
     paths: &'a BasePaths,
@@ -60,7 +59,6 @@ impl<'a> Args<'a> {
         mode.map(Mode::from_raw_mode).map_err(|_| Failure::Invalid)
     }
 
-    /// All remaining arguments, unescaped.
     pub(super) fn rest(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
         self.tokens.by_ref().map(|word| unescape(word).ok_or(Failure::Invalid)).collect()
     }

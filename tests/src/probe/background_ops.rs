@@ -19,17 +19,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much earlier than its nominal time a heartbeat may occur.
 const EARLY_TOLERANCE: Duration = Duration::from_millis(100);
 
-/// A process that executes one operation.
 pub(super) struct Child {
     pid: Pid,
     /// Receives the operation's result when the process exits.
     receiver: Receiver<String>,
-    /// The result, once it has been received.
     result: Option<String>,
 }
 
 impl Probe {
-    /// Executes the verbs for background processes. Passes any other verb on to `open_verb`.
+    /// Passes unknown verbs on to `open_verb`.
     pub(super) fn background_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "end" => self.join(args),
@@ -170,7 +168,7 @@ fn sleep(args: &mut Args<'_>) -> OpResult {
     Ok(String::new())
 }
 
-/// Makes this background process die with its parent, even if the parent is killed.
+/// Makes the kernel kill this process when its parent exits.
 pub(super) fn die_with_parent() -> std::io::Result<()> {
     Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }

@@ -16,7 +16,6 @@ use super::{Failure, OpResult, Probe, flags, readdir};
 use crate::op_encoding::escape;
 
 impl Probe {
-    /// Looks up the descriptor named by the next argument.
     fn descriptor(&self, args: &mut Args<'_>) -> Result<&OwnedFd, Failure> {
         self.descriptors.get(args.token()?).ok_or(Failure::Invalid)
     }
@@ -26,8 +25,7 @@ impl Probe {
         Ok(String::new())
     }
 
-    /// Executes the verbs that open or close descriptors, and `symlinkat`. Passes any other verb on to
-    /// `descriptor_verb`.
+    /// Passes unknown verbs on to `descriptor_verb`.
     pub(super) fn open_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "open" => {
@@ -79,7 +77,7 @@ impl Probe {
                 let count = io::pread(file, &mut buffer[..], offset as u64)?;
                 Ok(escape(&buffer[..count]))
             }
-            // Does one read(2) of a region's configfs attribute `dev`, which contains a device name.
+            // Reads a region's configfs attribute `dev` with a single read(2).
             "read-dev" => {
                 let mut text = [0; 4096];
                 let count = io::read(file, &mut text[..])?;

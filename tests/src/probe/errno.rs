@@ -20,7 +20,6 @@ const NAMES: &[(Errno, &str)] = names![
     NOTCONN "ENOTCONN", CONNABORTED "ECONNABORTED", TIMEDOUT "ETIMEDOUT", STALE "ESTALE",
 ];
 
-/// The name of `errno`, such as `EPERM`.
 pub(super) fn name(errno: Errno) -> String {
     match NAMES.iter().find(|(known, _)| *known == errno) {
         Some((_, name)) => (*name).to_owned(),

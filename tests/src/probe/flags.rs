@@ -52,7 +52,6 @@ pub(super) fn letter(file_type: FileType) -> char {
     KINDS.iter().find(|kind| kind.0 == file_type).map_or('?', |kind| kind.2)
 }
 
-/// The flags of renameat2(2).
 pub(super) fn rename(names: Option<&str>) -> Result<RenameFlags, Failure> {
     let mut flags = RenameFlags::empty();
     for name in names.into_iter().flat_map(|names| names.split(',')) {
@@ -81,7 +80,6 @@ pub(super) fn access(letters: &str) -> Result<Access, Failure> {
     Ok(rights)
 }
 
-/// Parses a non-blocking lock operation.
 pub(super) fn lock(name: &str) -> Result<FlockOperation, Failure> {
     Ok(match name {
         "shared" => FlockOperation::NonBlockingLockShared,

@@ -41,11 +41,10 @@ pub use base_paths::BasePaths;
 
 /// Any result of an operation other than `ok`.
 enum Failure {
-    /// The system call failed.
     Errno(Errno),
-    /// The line is invalid.
     Invalid,
-    /// Any other outcome, with the text to print as the result.
+    /// Any other outcome, with the text to print as the result. `end` and `periods` also return successful
+    /// results this way.
     Text(String),
 }
 
@@ -119,7 +118,7 @@ impl Probe {
     }
 }
 
-/// The entry point of the `probe` program. `args` excludes the program name.
+/// `args` must not include the program name.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.collect();
     let outcome = match args.as_slice() {
@@ -141,8 +140,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Creates the scratch directory and then runs the probe. The scratch directory contains a directory `d`, and
-/// a file `f` with ten digits.
+/// Runs the probe with a new scratch directory, which contains a directory `d` and a file `f`.
 fn run_in_scratch(mut paths: BasePaths) -> std::io::Result<()> {
     // Operations that run as other users need access too.
     let mode = Permissions::from_mode(0o755);
@@ -153,7 +151,6 @@ fn run_in_scratch(mut paths: BasePaths) -> std::io::Result<()> {
     run(paths)
 }
 
-/// Executes the lines of standard input and prints the results to standard output.
 fn run(paths: BasePaths) -> std::io::Result<()> {
     std::env::set_current_dir(&paths.root)?;
     let mut probe = Probe { paths, ..Probe::default() };

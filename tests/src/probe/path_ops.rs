@@ -11,7 +11,7 @@ use super::{Failure, OpResult, Probe, flags};
 use crate::op_encoding::escape;
 
 impl Probe {
-    /// Executes the verbs that take a path. Passes any other verb on to `status_verb`.
+    /// Passes unknown verbs on to `status_verb`.
     pub(super) fn path_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "mkdir" => no_data(fs::mkdirat(CWD, args.path()?, args.mode(0o777)?)),
@@ -100,13 +100,11 @@ pub(super) fn contents(args: &mut Args<'_>) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Converts the result of a system call that returns no data.
 pub(super) fn no_data(result: io::Result<()>) -> OpResult {
     result?;
     Ok(String::new())
 }
 
-/// Parses `now`, `omit`, or seconds since the epoch.
 fn time(token: &str) -> Result<Timespec, Failure> {
     let special = |tv_nsec| Timespec { tv_sec: 0, tv_nsec };
     match token {

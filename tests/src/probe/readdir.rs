@@ -22,7 +22,7 @@ pub(super) struct Stream {
 }
 
 impl Probe {
-    /// Executes the verbs that read directories. Passes any other verb on to `disk_verb`.
+    /// Passes unknown verbs on to `disk_verb`.
     pub(super) fn listing_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "readdir" => Ok(readdir(args)?.join(" ")),

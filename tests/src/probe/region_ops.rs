@@ -21,7 +21,7 @@ const BEAT_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_SLOT_AGE_SECS: u64 = 10;
 
 impl Probe {
-    /// Executes the verbs for regions and their disks. Passes any other verb on to `background_verb`.
+    /// Passes unknown verbs on to `background_verb`.
     pub(super) fn disk_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "dev" => dev(args),
@@ -38,8 +38,8 @@ impl Probe {
         }
     }
 
-    /// Replaces a device name by the notation of operation lists, such as `+0`. `text` must be a test disk's
-    /// name followed by a newline. Any other text is only escaped.
+    /// Converts a test disk's name followed by a newline to the notation of operation lists, such as `+0`.
+    /// Any other text is only escaped.
     pub(super) fn normalize_device(&self, text: &[u8]) -> String {
         let name = std::str::from_utf8(text).ok().and_then(|text| text.strip_suffix('\n'));
         let disk = name.and_then(|name| self.paths.disk_token(name));
@@ -120,7 +120,6 @@ fn beats(args: &mut Args<'_>) -> OpResult {
     }
 }
 
-/// Wall-clock seconds.
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

@@ -15,7 +15,7 @@ pub(super) struct Times {
 }
 
 impl Probe {
-    /// Executes the verbs based on stat(2) and statfs(2). Passes any other verb on to `listing_verb`.
+    /// Passes unknown verbs on to `listing_verb`.
     pub(super) fn status_verb(&mut self, verb: &str, args: &mut Args<'_>) -> OpResult {
         match verb {
             "stat" => Ok(describe(&stat(args, AtFlags::empty())?)),
@@ -111,7 +111,6 @@ fn stat(args: &mut Args<'_>, how: AtFlags) -> Result<Stat, Failure> {
     Ok(fs::statat(CWD, args.path()?, how)?)
 }
 
-/// Formats the mode, link count, size, block count, block size, owner and group.
 pub(super) fn describe(stat: &Stat) -> String {
     format!(
         "{:06o} {} {} {} {} {} {}",

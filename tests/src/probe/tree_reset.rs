@@ -56,7 +56,7 @@ fn reset_heartbeat(subsystem: &Path) -> io::Result<()> {
     let cluster = subsystem.join("clean");
     fs::create_dir(&cluster)?;
     let heartbeat = cluster.join("heartbeat");
-    // These attributes do not exist with other heartbeat methods.
+    // These attributes exist only with the disk heartbeat.
     for (name, value) in [("dead_threshold", "31\n"), ("mode", "local\n")] {
         let attribute = heartbeat.join(name);
         if attribute.exists() {

@@ -7,12 +7,10 @@ use crate::log_lines::{self, Line};
 use crate::nodes::cluster::address;
 use crate::switch::PORT;
 
-/// The kind of events to extract from a log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     /// Up and down events about the node with this number.
     Node(u8),
-    /// Events on the connections to other nodes.
     Connections,
 }
 
@@ -55,8 +53,8 @@ fn node_event(text: &str) -> Option<(u8, String)> {
     ["up", "down"].contains(&direction.as_str()).then_some((node.parse().ok()?, direction))
 }
 
-/// Returns the event name for a log line about a connection. Returns `None` for other lines, and for mere
-/// warnings that precede an event.
+/// Returns the event name for an o2net log line, or the text in brackets if the line is unknown. Returns
+/// `None` for lines of other subsystems, for `listening on`, and for the warning that precedes an idle event.
 fn connection_event(text: &str, nodes: &[u8]) -> Option<String> {
     let peer = |node: &u8| format!("node n{node} (num {node}) at {}:{PORT}", address(*node));
     let text = text.strip_prefix("o2net: ")?;
@@ -76,7 +74,8 @@ fn connection_event(text: &str, nodes: &[u8]) -> Option<String> {
     Some(known.map_or_else(|| format!("[{text}]"), |(_, event)| (*event).to_owned()))
 }
 
-/// Matches the pattern `items` against a prefix of `events`. Returns the number of events consumed.
+/// Matches the pattern `items` against a prefix of `events`, and returns the number of events consumed. In an
+/// item, `|`, `*`, `+` and `?` work as in regular expressions.
 pub(super) fn match_prefix(events: &[&str], items: &[&str]) -> Option<usize> {
     let Some((item, rest)) = items.split_first() else { return Some(0) };
     let (names, least, most) = match item.strip_suffix(['*', '+', '?']) {

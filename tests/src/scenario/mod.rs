@@ -54,7 +54,6 @@ pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 pub const MISSING_LAST_MESSAGE: &str = "the node went down without logging";
 /// How long to wait for a log event, which may take several heartbeat periods.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(40);
-/// The heartbeat period.
 const PERIOD_SECS: f64 = 2.0;
 /// How many seconds late an event may be on a loaded host. `LATE_PER_PERIOD` is added for each heartbeat
 /// period, and the measured disk delay is added as well. Lower limits get no such slack, because declaring a
@@ -95,8 +94,8 @@ pub trait Target: Send {
 /// A callback that boots a node, given its name and the text after `boots:`.
 pub type Boot<'a> = &'a (dyn Fn(&str, &str) -> Result<Box<dyn Target>, Error> + Sync);
 
-/// The names of the sections that are complete scenarios. A section is a complete scenario if its name
-/// contains a space.
+/// Returns the names of the sections that are complete scenarios. By convention, these are the names that
+/// contain a space.
 pub fn names(text: &str) -> impl Iterator<Item = &str> {
     sections(text).into_keys().filter(|name| name.contains(' '))
 }
@@ -163,7 +162,6 @@ struct Runner<'a> {
     sections: BTreeMap<&'a str, Vec<String>>,
     boot: Boot<'a>,
     cluster: &'a Cluster,
-    /// The values of the `{name}` variables.
     variables: BTreeMap<String, String>,
     nodes: BTreeMap<String, Box<dyn Target>>,
     exits: BTreeMap<String, Instant>,
@@ -174,16 +172,13 @@ struct Runner<'a> {
     latency: DiskLatency,
     blocks: Option<SlotMonitor>,
     start: Instant,
-    /// When the last action was performed.
     last_action: Instant,
-    /// When the last awaited event was observed.
     last_event: Instant,
 }
 
 /// A parsed step of the form `TARGETS VERB LIMITS: BODY => EXPECTED`.
 struct Step<'a> {
-    /// The line as written. The next field, `short`, holds the beginning of the line after variable
-    /// expansion.
+    /// The line as written, before variable expansion. `short` is the beginning of the expanded line.
     raw: &'a str,
     short: String,
     targets: Vec<&'a str>,
@@ -195,7 +190,9 @@ struct Step<'a> {
     expected: Option<&'a str>,
 }
 
-/// The time limits of a step.
+/// The time limits of a step, such as `in 3..4 beats`. `since` is the keyword: `in` counts from the last
+/// action, and `then` or `for` from the last event. `beats` means that the unit is heartbeat periods instead
+/// of seconds.
 struct Limits<'a> {
     since: &'a str,
     min: f64,
@@ -359,7 +356,6 @@ impl Runner<'_> {
         self.nodes.get_mut(name).ok_or_else(|| format!("{name} has not booted").into())
     }
 
-    /// Runs a command and checks its output.
     fn run(&mut self, step: &Step<'_>) -> Result<(), Error> {
         if step.targets.contains(&"host") {
             for (name, target) in &self.nodes {
@@ -438,8 +434,8 @@ impl Runner<'_> {
         let asked = requests.iter().map(|(_, at)| *at);
         let asked: Vec<_> = [end - time].into_iter().chain(asked).chain([end]).collect();
         let longest = asked.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
-        // The numbers of requests and responses may differ by one per connection and direction, because a
-        // request and its response can fall on different sides of the interval's start or end.
+        // The numbers of requests and responses may differ by one per connection and direction. At the start
+        // or the end of the interval, only one message of a pair may have been captured.
         let count = |message: &[(bool, f64)], own| message.iter().filter(|(by, _)| *by == own).count();
         let open = [true, false].map(|own| count(&requests, own).abs_diff(count(&responses, !own)));
         let (requests, responses) = (requests.len(), responses.len());
@@ -458,7 +454,6 @@ impl Runner<'_> {
         }
     }
 
-    /// Checks the time of an action or event against the limits of the step, if it has any.
     fn check_limits(&mut self, step: &Step<'_>, at: Instant) -> Result<(), Error> {
         let Some(Limits { since, mut min, mut max, beats }) = step.limits else { return Ok(()) };
         let from = if since == "in" { self.last_action } else { self.last_event };
@@ -483,7 +478,7 @@ impl Runner<'_> {
 /// Checks that `writer` has kept writing since the last `mark` in a kernel's log. `writer` logs one number
 /// per write. `disk_delay` returns the delay of the host's disk between two instants.
 fn check_writes(log: &[Line], disk_delay: impl Fn(Instant, Instant) -> Duration) -> Result<(), Error> {
-    // The guest's timestamp, and when the line reached the host.
+    // Parses a line of `writer` into (the guest's timestamp, the time at which the line reached the host).
     let write = |line: &Line| {
         let (timestamp, text) = line.text.strip_prefix('[')?.split_once("] ")?;
         text.parse::<u64>().ok()?;

@@ -118,7 +118,8 @@ impl Simulation {
         let session = session.unwrap_or_else(|| panic!("no request to a closed disk: node {n} {kind:?}"));
         let region = node.region_of(item).or_else(|| node.last_blocks.get(&item).map(|(region, _)| *region));
         let Some(region) = region else {
-            // A heartbeat was due at shutdown. The engine starts it and abandons it in the same call.
+            // This happens if a heartbeat was due at shutdown. The engine then starts the heartbeat and
+            // abandons it in the same call.
             assert!(node.stopping, "no request to a closed disk: node {n} {kind:?}");
             return true;
         };

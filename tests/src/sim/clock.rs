@@ -52,7 +52,7 @@ impl Simulation {
         let rises = seq > before && seq < SEQ_LIMIT;
         assert!(rises, "seq rises whatever the clock does: node {n} writes {seq} behind {before}");
         *last = seq;
-        // The sequence number ignores a clock that is more than a thousand years ahead.
+        // The engine ignores a wall clock that is more than a thousand years ahead.
         let follows = seq == clock.max(before + 1) || clock >= SEQ_LIMIT / 2;
         assert!(follows, "seq follows an advancing wall clock: node {n}: {seq} behind {before} at {clock}");
     }

@@ -11,7 +11,7 @@ use super::event_loop::{Completion, Simulation};
 use super::node::Purpose;
 use super::{MS, SEC};
 
-/// The consumer for all regions.
+/// The consumer that watches all regions.
 pub const WATCHER: ConsumerId = ConsumerId(1);
 const HOLDER: ConsumerId = ConsumerId(2);
 const MAP_INVARIANT: &str = "a consumer's map and its events are the live map";
@@ -53,8 +53,8 @@ impl Simulation {
         self.later(wait, n, move |sim| sim.hold(n, region));
     }
 
-    /// Registers the holding consumer on a region, even if the region has not started yet. If that is not
-    /// possible now, schedules another attempt.
+    /// Registers `HOLDER` on a region, which need not have started yet. If that is not possible now,
+    /// schedules another attempt.
     fn hold(&mut self, n: usize, region: usize) {
         let node = &mut self.nodes[n];
         let exists = node.regions.iter().all(|region| !region.removing)
@@ -110,11 +110,11 @@ impl Simulation {
         });
     }
 
-    /// Checks that, with no delivery in progress, every consumer's view equals the live map derived from the
-    /// node's disk reads.
+    /// Checks that every consumer's view equals the live map derived from the node's disk reads. Skips the
+    /// check while an event is unacknowledged.
     pub fn check_consumers(&self, n: usize) {
         let node = &self.nodes[n];
-        // A shutdown releases the consumers, so its down events are not delivered.
+        // A shutdown unregisters the consumers, so they do not receive the down events that it causes.
         if node.stopping || node.consumers.values().any(|consumer| consumer.delivering) {
             return;
         }

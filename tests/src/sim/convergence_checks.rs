@@ -9,7 +9,7 @@ impl Simulation {
     /// Describes the first unmet condition, if any. Every node must see all nodes as live, be connected to
     /// them, and have no pending request.
     pub fn unsettled(&self) -> Option<String> {
-        // Two nodes that share a slot disturb all others indefinitely.
+        // If two nodes share a slot, the cluster never settles, so there is nothing to check.
         let shares = |fault: &Fault| matches!(fault.kind, Kind::Config(Misconfiguration::Number(_)));
         if self.config.faults.iter().any(shares) {
             return None;

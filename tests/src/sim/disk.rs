@@ -16,8 +16,8 @@ pub const SLOT: usize = 512;
 #[derive(Debug)]
 pub struct Disk {
     slots: Vec<u8>,
-    /// Snapshots of the slots, which stale reads return. Each is taken when a fault starts, and is keyed by
-    /// that fault's index.
+    /// The data that stale reads return. A snapshot is taken when a `StaleRead` fault starts, and is keyed by
+    /// the fault's index.
     snapshots: BTreeMap<usize, Vec<u8>>,
 }
 
@@ -42,9 +42,9 @@ impl Disk {
 /// The operation of a disk request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IoKind {
-    /// Opens the device; carries the generation that the region gets.
+    /// Opens the device. The field is the generation that the region will use.
     Open(u64),
-    /// Reads or writes slots; carries the engine's id of the request.
+    /// Reads or writes slots. `OpId` is the engine's ID for the request.
     Slots(OpId, Access),
 }
 
@@ -132,7 +132,6 @@ impl Simulation {
         visible
     }
 
-    /// Performs the request's read or write on the disk.
     fn apply(&mut self, io: &mut Io) {
         let disk = &mut self.disks[io.region];
         match io.kind {

@@ -38,8 +38,8 @@ impl Simulation {
             }
             Kind::Break(other) => self.break_next(n, other.into()),
             Kind::Leave(other) => {
-                // Delay the recreation of the symlink by the node's slowdown. The removal is delayed by the
-                // same amount, because one process performs both steps.
+                // Add the node's slowdown to the time at which the symlink is recreated. `notify` delays the
+                // removal by the same amount, and one process performs both steps in order.
                 let back = end + self.slowdown(n) - self.now;
                 self.later(back, n, move |sim| sim.link(n, other, true));
                 self.notify(n, move |sim| sim.link(n, other, false));
@@ -51,7 +51,7 @@ impl Simulation {
         }
     }
 
-    /// The current delay of a node's events and timers.
+    /// How much the active `Slow` faults delay a node's events and timers.
     pub fn slowdown(&self, n: usize) -> Us {
         let delay = |fault: &Fault| match fault.kind {
             Kind::Slow(delay) if usize::from(fault.node) == n => delay,
@@ -79,7 +79,6 @@ impl Simulation {
         }
     }
 
-    /// Handles an event, or queues it if the node is paused.
     fn receive(&mut self, n: usize, incarnation: u32, event: Event) {
         let node = &mut self.nodes[n];
         if node.engine.is_none() || node.incarnation != incarnation {

@@ -56,7 +56,7 @@ pub struct Simulation {
     pub fences: Vec<(Us, usize)>,
     /// Nodes that fenced themselves because of quorum, and when.
     pub quorum_fences: Vec<(Us, usize)>,
-    /// The start time of the last partition that is being checked.
+    /// The start time of the last partition for which a check was scheduled.
     pub checked_partition: Option<Us>,
     /// The trace of the run, if tracing is enabled. The same configuration always gives the same trace.
     pub trace: Option<String>,
@@ -70,11 +70,10 @@ pub struct Simulation {
     steps_now: u32,
 }
 
-/// The maximum extra time for a run in which a node still cannot start a region or connect. The run is
-/// extended in steps of `EXTENSION`.
+/// How much longer than configured a run may last while a node still cannot start a region or connect.
 const MAX_EXTENSION: Us = 600 * SEC;
 const EXTENSION: Us = 20 * SEC;
-/// More steps than this without an advance of virtual time count as a livelock.
+/// A run with more steps than this at one virtual instant has a livelock.
 const MAX_STEPS_PER_INSTANT: u32 = 200_000;
 
 /// Runs a simulation and returns its counters, or the message of the failed check.

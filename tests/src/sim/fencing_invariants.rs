@@ -63,7 +63,7 @@ impl Simulation {
         expired && (!global || failed * 2 >= quorum)
     }
 
-    /// The earliest deadline of a node.
+    /// The earliest time at which a write timeout of node `n` expires.
     pub fn deadline(&self, n: usize) -> Option<Us> {
         self.nodes[n].regions.iter().filter_map(|region| region.active.as_ref()?.deadline).min()
     }
@@ -74,8 +74,8 @@ impl Simulation {
         writers.next().filter(|_| writers.next().is_none())
     }
 
-    /// Whether the protocol guarantees that `observer` sees `writer` as live. This requires that the writer's
-    /// write timeout has not expired, and that none of the exceptions checked here applies.
+    /// Whether the protocol guarantees that `observer` sees `writer` as live. The module comment lists the
+    /// cases in which it does not.
     fn is_guaranteed_live(&self, writer: &Node, run: &ActiveRegion, observer: &Node, slot: &Slot) -> bool {
         run.deadline.is_some_and(|deadline| deadline > self.now)
             && run.last_good.is_some_and(|good| good.visible)
@@ -84,12 +84,12 @@ impl Simulation {
             && observer.dead_threshold >= writer.dead_threshold
     }
 
-    /// Checks that observer `b` is right to declare node `num` dead. Called when `num` has fallen silent in
-    /// its last live region.
+    /// Checks that node `b` is allowed to declare node `num` dead. Called when `num` has fallen silent in its
+    /// last live region.
     ///
-    /// A region is not checked if `b` never saw `num` live in it. It is also not checked until `b` has taken
-    /// three samples since `num` recovered. The reason is that `num` recovers with one good heartbeat,
-    /// whereas `b` must see the slot change twice.
+    /// A region is checked only if `b` has seen `num` live in it, and has taken three samples since `num`
+    /// recovered. Those samples are needed because `num` recovers with one good heartbeat, whereas `b` must
+    /// see the slot change twice.
     pub fn check_dead(&self, b: usize, num: u8) {
         let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
         for (at, (written, observed)) in writer.regions.iter().zip(&observer.regions).enumerate() {

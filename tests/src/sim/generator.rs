@@ -4,7 +4,6 @@ use super::run_config::{ALL, ClockFault, DiskFault, Fault, Filter, Kind, Misconf
 use super::{MS, SEC, Us};
 use crate::rng::Rng;
 
-/// The earliest start time of a fault.
 const FIRST_FAULT: Us = 30 * SEC;
 /// The fault-free time at the end of a run, in which the cluster can recover.
 const RECOVERY: Us = 170 * SEC;
@@ -25,8 +24,8 @@ impl SimConfig {
             ..Self::default()
         };
         match seed % 8 {
-            // No faults. Boot the nodes close together, because a region may fail to become steady while
-            // nodes keep joining.
+            // A run without faults. Boot the nodes close together, because a region may fail to become steady
+            // while nodes keep joining.
             7 => config.start_spread = 2 * SEC,
             3 => config.add_long_partition(&mut rng),
             5 => config.use_user_heartbeat(&mut rng),
@@ -47,7 +46,6 @@ impl SimConfig {
         config
     }
 
-    /// Adds a single long partition.
     fn add_long_partition(&mut self, rng: &mut Rng) {
         let at = 100 * SEC + rng.below(60 * SEC);
         let end = at + self.decision_delay() + 5 * SEC + rng.below(30 * SEC);
@@ -61,7 +59,6 @@ impl SimConfig {
         }
     }
 
-    /// Switches to the user heartbeat, and adds node and network faults.
     fn use_user_heartbeat(&mut self, rng: &mut Rng) {
         (self.user, self.regions, self.global) = (true, 1, false);
         for _ in 0..1 + rng.below(8) {
@@ -88,7 +85,6 @@ impl SimConfig {
         FIRST_FAULT + rng.below(self.length - RECOVERY - FIRST_FAULT)
     }
 
-    /// Adds a fault of a node or a disk.
     fn add_node_fault(&mut self, rng: &mut Rng, kind: u64) {
         let nodes = u64::from(self.nodes);
         let node = rng.below(nodes) as u8;
@@ -147,7 +143,6 @@ impl SimConfig {
         self.faults.push(Fault { node, at, end, kind });
     }
 
-    /// Adds a network fault, or a group of related faults.
     fn add_network_fault(&mut self, rng: &mut Rng, kind: u64) {
         let [a, b] = [0; 2].map(|_: u8| rng.below(self.nodes.into()) as u8);
         let at = self.random_start(rng);

@@ -65,8 +65,8 @@ impl Simulation {
             self.check_heartbeating(n);
         }
         self.set_wake(n);
-        // The list of quorum regions is needed only if there are several regions. With a single region, its
-        // failure always means that at least half of the quorum regions have failed.
+        // Skip this with a single region. Its failure always means that at least half of the quorum regions
+        // have failed, so the list of quorum regions does not matter.
         let several = self.config.global && self.config.regions > 1;
         if beats && several && self.nodes[n].regions.iter().any(|region| region.active.is_some()) {
             self.read_quorum(n);
@@ -140,7 +140,9 @@ impl Simulation {
         }
     }
 
-    /// Processes the slots returned by a baseline read or by a heartbeat's read.
+    /// Updates the reference state with the slots that a read returned. A region's first read is the
+    /// baseline, with which the first heartbeat is compared. `written` is the block that the engine writes in
+    /// response to the read.
     fn process_slots(
         &mut self,
         n: usize,
@@ -199,7 +201,6 @@ impl Simulation {
         }
     }
 
-    /// Handles the reply to a request.
     fn on_reply(&mut self, n: usize, request: RequestId, result: &Result<Reply, Refusal>) {
         let node = &mut self.nodes[n];
         let purpose = node.requests.remove(&request);

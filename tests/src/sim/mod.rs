@@ -1,9 +1,10 @@
-//! A discrete-event simulator that runs a cluster of engines in virtual time, with shared disks, a network
-//! and faults.
+//! A discrete-event simulator that runs a cluster in virtual time, with shared disks, a network and faults.
+//! Each node runs an engine, the sans-I/O state machine of `uo2cb_core`. A parameter `n` is the index of a
+//! node.
 //!
-//! A run is fully determined by its [`SimConfig`](run_config::SimConfig), which can be generated from one seed.
-//! The simulator uses no real clock, no threads and no unordered collections. A run returns event counters,
-//! or the message of the first failed check.
+//! A run is fully determined by its [`SimConfig`](run_config::SimConfig), which can be generated from one
+//! seed. The simulator uses no real clock, no threads and no unordered collections. A run returns event
+//! counters, or the message of the first failed check.
 
 pub mod action_executor;
 pub mod clock;

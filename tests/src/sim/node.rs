@@ -38,7 +38,7 @@ pub struct Node {
     pub started_at: Us,
     /// The offset of the node's wall clock, in seconds.
     pub wall_offset: i64,
-    /// The node number that the node uses for itself.
+    /// The node's own node number. It differs from the node's index only if it is misconfigured.
     pub own: u8,
     /// The node's dead threshold.
     pub dead_threshold: u32,
@@ -77,7 +77,7 @@ pub struct Node {
     pub consumers: BTreeMap<ConsumerId, Consumer>,
     /// Whether the node is shutting down cleanly.
     pub stopping: bool,
-    /// Whether the host is powered on. The process may have exited even so.
+    /// Whether the host is powered on. This stays true if only the process has exited.
     pub powered: bool,
     /// The address and port on which the node listens.
     pub listens: Option<([u8; 4], u16)>,

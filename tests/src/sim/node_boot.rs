@@ -108,7 +108,7 @@ impl Simulation {
         if node.regions[region].item.is_none() || node.regions[region].removing || node.stopping {
             return;
         }
-        // A region that is held cannot be removed.
+        // Unregister the holding consumer first, because a region that is in use cannot be removed.
         self.release(n);
         let node = &mut self.nodes[n];
         let Some(engine) = &node.engine else { return };

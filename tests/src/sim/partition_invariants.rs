@@ -90,7 +90,6 @@ impl Simulation {
         })
     }
 
-    /// Checks that exactly the nodes in `must_fence` have self-fenced, within `window`.
     fn check_partition(&mut self, at: Us, must_fence: Vec<usize>, window: (Us, Us)) {
         self.count("judged");
         let mut fenced: Vec<_> = self.quorum_fences.iter().filter(|(when, _)| *when >= at).copied().collect();

@@ -44,7 +44,8 @@ struct PeerState {
     silent: bool,
     /// When a quorum decision will be requested.
     due: Option<Us>,
-    /// When a healthy connection was lost. The next attempt must wait for the idle timeout.
+    /// When a connection that was not idle was lost. The next connection attempt must wait one idle timeout
+    /// from then.
     lost: Option<Us>,
 }
 
@@ -91,7 +92,6 @@ impl QuorumModel {
         }
     }
 
-    /// Whether `own` must fence itself.
     fn fences(&self, own: u8) -> bool {
         let (all, connected) = (self.heartbeating.len(), self.connected.len());
         if all <= 1 || !self.heartbeating.contains(&own) {

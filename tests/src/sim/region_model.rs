@@ -46,7 +46,8 @@ pub struct ActiveRegion {
     pub generation: u64,
     /// The state of each slot.
     pub slots: Vec<Slot>,
-    /// Whether the baseline has been read.
+    /// Whether the region's first read has completed. That read is the baseline, with which the first
+    /// heartbeat is compared.
     pub baseline: bool,
     /// How many good heartbeats without a membership change make the region steady.
     pub needs: u32,
@@ -65,7 +66,8 @@ pub struct ActiveRegion {
     /// The number of good heartbeats in which no node joined or left. Only these count towards becoming
     /// steady.
     pub steady_beats: u32,
-    /// The write of the last good heartbeat.
+    /// The write of the last good heartbeat. A heartbeat is good if the node found its own slot intact, and
+    /// the write succeeded within the write timeout.
     pub last_good: Option<BeatWrite>,
     /// Whether the region is steady, which means that the write to the configfs attribute `dev` has returned.
     pub steady: bool,
@@ -87,8 +89,8 @@ pub struct ActiveRegion {
     pub failing: bool,
     /// The nodes that have requested an extension since the last approval or good heartbeat.
     pub requesters: BTreeSet<u8>,
-    /// Whether this node is the master and checks once per second whether all nodes have requested an
-    /// extension.
+    /// Whether this node is the master of the timeout negotiation (the lowest live node) and is waiting for
+    /// requests. The master checks once per second whether all nodes have requested an extension.
     pub polling: bool,
     /// Whether the write timeout was extended since the last good heartbeat.
     pub extended: bool,
@@ -111,7 +113,8 @@ impl ActiveRegion {
         (self.failed, self.extended) = (false, true);
     }
 
-    /// Whether unchanged samples in the current heartbeat count towards the dead threshold.
+    /// Whether unchanged samples in the current heartbeat count towards the dead threshold. If they do,
+    /// records the heartbeat's start time in `counted`.
     pub fn counts(&mut self) -> bool {
         let counts = self.counted.is_none_or(|last| self.began >= last + PERIOD);
         if counts {

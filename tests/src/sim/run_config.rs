@@ -32,7 +32,6 @@ pub struct SimConfig {
     pub faults: Vec<Fault>,
 }
 
-/// A cluster without faults.
 impl Default for SimConfig {
     fn default() -> Self {
         Self {

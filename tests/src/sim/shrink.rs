@@ -12,7 +12,8 @@ pub fn shrink(mut config: SimConfig, failure: &str) -> SimConfig {
     let rule = failure.split(':').next();
     let fails =
         |config: &SimConfig| event_loop::run(config).is_err_and(|other| other.split(':').next() == rule);
-    // Any attempt may panic. Silence the panic hook, because the failure has already been reported.
+    // Silence the panic hook. Each attempt that still fails panics, and the failure has already been
+    // reported.
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
     loop {

@@ -55,7 +55,8 @@ pub struct Endpoint {
     pub id: Option<ConnectionId>,
     /// Whether the process has this endpoint open.
     pub(super) open: bool,
-    /// Whether the send buffer has overflowed. The process will be notified, and further data is discarded.
+    /// Whether the send buffer has overflowed. The process then receives `Closing::Full`, and any further
+    /// data that it sends is discarded.
     pub(super) full: bool,
     /// Events that the process has not received yet.
     pub(super) inbox: VecDeque<SocketEvent>,
@@ -83,10 +84,8 @@ pub struct Tcp {
     pub ends: [Endpoint; 2],
     pub(super) flows: [Flow; 2],
     pub(super) established: bool,
-    /// The destination address.
     to: [u8; 4],
     port: u16,
-    /// The source address.
     from: [u8; 4],
     /// Whether a reset will interrupt the next message.
     pub breaks: bool,
@@ -148,7 +147,6 @@ impl Simulation {
         self.schedule(self.now, n, move |sim| sim.syn(number, 0));
     }
 
-    /// Sends or retransmits a SYN.
     fn syn(&mut self, number: u64, retries: usize) {
         let Some(tcp) = self.tcps.get(&number).filter(|tcp| tcp.ends[0].open && !tcp.established) else {
             return;
@@ -194,7 +192,6 @@ impl Simulation {
         self.schedule_arrival(number, 1, SocketEvent::Accepted, accepted)
     }
 
-    /// Schedules the arrival of an event at an endpoint.
     pub(super) fn schedule_arrival(&mut self, number: u64, side: usize, event: SocketEvent, at: Us) {
         if let Some(n) = self.tcps.get(&number).map(|tcp| tcp.ends[side].node) {
             self.schedule(at, n, move |sim| sim.arrives(number, side, event));
@@ -237,7 +234,6 @@ impl Simulation {
         }
     }
 
-    /// Passes the next event of a socket to the engine.
     fn deliver_socket_event(&mut self, n: usize, number: u64, side: usize) {
         let Some(tcp) = self.tcps.get_mut(&number) else { return };
         let from = tcp.from;

@@ -9,7 +9,7 @@ use uo2cb_core::heartbeat::disk::{Block, Found, Left, SlotVerdict};
 /// A node's view of one slot in one region.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Slot {
-    /// Seq and generation of the last sample.
+    /// The sequence number and the generation of the last sample.
     pub last: (u64, u64),
     /// The numbers of unchanged and of changed samples since each counter was last reset.
     equal: u32,

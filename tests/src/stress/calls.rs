@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::{Process, SHARED, SHARED_NODE, Step, Stop, is_below, report};
 
-/// How many nodes and regions each process has.
+/// How many nodes and regions each worker has.
 const NODES: u64 = 3;
 const REGIONS: u64 = 2;
 
@@ -18,7 +18,6 @@ fn leaf(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// Fails unless `found` equals `expected`.
 fn expect_eq<T: PartialEq + std::fmt::Debug>(what: &str, found: &T, expected: &T) -> Step {
     if found == expected { Ok(()) } else { Err(Stop::Wrong(format!("{what}: {found:?}, not {expected:?}"))) }
 }
@@ -36,12 +35,10 @@ impl Process {
         }
     }
 
-    /// The node number for this worker's node with the given index.
     fn num(&self, index: u64) -> u64 {
         1 + u64::from(self.number) * NODES + index
     }
 
-    /// Performs one random operation.
     pub(super) fn step(&mut self) -> Step {
         let index = self.rng.below(NODES);
         let node = self.node(index);
@@ -164,7 +161,7 @@ impl Process {
         expect_eq(&node, &text, &expected)
     }
 
-    /// The links of this process in a region.
+    /// Lists this worker's symlinks in a region.
     fn links(&mut self, region: &str) -> Step<Result<BTreeSet<String>, Errno>> {
         let (path, own) = (self.root.join(region), format!("w{}-", self.number));
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
@@ -187,7 +184,7 @@ impl Process {
         expect_eq(region, &links, &expected)
     }
 
-    /// Performs a call that must fail regardless of what the other processes do.
+    /// Performs a call that must fail regardless of what the other workers do.
     fn invalid_call(&mut self) -> Step {
         let cluster = self.root.join("cluster/c");
         let result = match self.rng.below(4) {
@@ -201,7 +198,7 @@ impl Process {
         expect_eq("what must be refused", &result.is_err(), &true)
     }
 
-    /// Creates or removes the link that all processes share. Losing the race to another process is not an
+    /// Creates or removes the symlink that all workers share. Losing the race to another worker is not an
     /// error.
     fn shared(&mut self) -> Step {
         let link = self.root.join(SHARED).join("s1");
@@ -214,7 +211,7 @@ impl Process {
         if result == Err(other) { Ok(()) } else { expect_eq("a shared link", &result, &Ok(())) }
     }
 
-    /// Lists the objects of this process that exist in the tree.
+    /// Lists this worker's objects that exist in the tree.
     pub(super) fn scan(&mut self) -> Step<BTreeSet<String>> {
         let mut found = BTreeSet::new();
         for node in (0..NODES).map(|index| self.node(index)).collect::<Vec<_>>() {

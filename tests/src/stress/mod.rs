@@ -96,7 +96,6 @@ impl Process {
         Ok(())
     }
 
-    /// Makes a call and records its duration.
     fn timed<T>(&mut self, call: impl FnOnce() -> io::Result<T>) -> Step<Result<T, Errno>> {
         let start = Instant::now();
         let result = call();

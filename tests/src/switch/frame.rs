@@ -25,7 +25,7 @@ pub struct Segment<'a> {
     pub seq: u32,
     /// The acknowledgment number.
     pub ack: u32,
-    /// FIN 1, SYN 2, RST 4, ACK 16.
+    /// The TCP flags: a combination of `FIN`, `SYN`, `RST` and `ACK`.
     pub flags: u8,
     /// The payload.
     pub data: &'a [u8],

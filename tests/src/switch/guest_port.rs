@@ -14,7 +14,7 @@ static NEXT: AtomicUsize = AtomicUsize::new(0);
 #[derive(Debug)]
 pub(super) struct Guest(UnixDatagram, PathBuf);
 
-/// The link to a guest, and the `-netdev` argument for its QEMU.
+/// Returns the switch's side of the connection to a guest, and the `-netdev` argument for the guest's QEMU.
 pub(super) fn link(node: u8, dir: &Path) -> io::Result<(Guest, String)> {
     let serial = NEXT.fetch_add(1, Ordering::Relaxed);
     let [local, remote] = ["switch", "guest"].map(|end| dir.join(format!("{end}-{node}-{serial}")));

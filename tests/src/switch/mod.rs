@@ -68,7 +68,7 @@ impl Switch {
         Ok(())
     }
 
-    /// Plugs in a guest that is about to boot as `node`, with the node's address.
+    /// Adds a network interface to a guest that is about to boot as `node`, and connects it to the switch.
     pub fn guest(&self, node: u8, guest: Builder) -> Result<Builder, Error> {
         let (link, netdev) = guest_port::link(node, &self.dir)?;
         self.inner.plug(node, Box::new(link));

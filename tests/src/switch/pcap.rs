@@ -8,12 +8,11 @@ use std::time::Duration;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 const MAGIC: u32 = 0xa1b2_3c4d;
-/// The magic number of a capture with microseconds, as most programs write it.
+/// The magic number of a capture with microsecond timestamps, which most programs write.
 const MICROSECONDS: u32 = 0xa1b2_c3d4;
 const HEADER: usize = 24;
 const RECORD: usize = 16;
 
-/// A capture being written.
 #[derive(Debug)]
 pub(super) struct Capture(File, Option<FastClock>);
 
@@ -24,7 +23,7 @@ impl Capture {
         header.extend_from_slice(&MAGIC.to_le_bytes());
         header.extend_from_slice(&[2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         header.extend_from_slice(&65536_u32.to_le_bytes());
-        // Ethernet.
+        // The link type is Ethernet.
         header.extend_from_slice(&1_u32.to_le_bytes());
         file.write_all(&header)?;
         Ok(Self(file, clock.cloned()))
@@ -44,10 +43,8 @@ impl Capture {
     }
 }
 
-/// Reads the frames captured so far, each with its time since the epoch.
-///
-/// # Errors
-/// Fails if the file cannot be read or is not a pcap file.
+/// Reads the frames captured so far, each with its time since the epoch. Fails if the file is not a pcap
+/// file.
 pub fn read(path: &Path) -> io::Result<Vec<(Duration, Vec<u8>)>> {
     let bytes = std::fs::read(path)?;
     let unit = match bytes.first_chunk().map(|magic| u32::from_le_bytes(*magic)) {

@@ -57,7 +57,7 @@ impl Net {
         (one, two)
     }
 
-    /// How many TCP segments of a capture carry `data`.
+    /// Counts the TCP segments whose payload is `data`, among either the dropped or the delivered frames.
     fn carrying(&self, dropped: bool, data: &[u8]) -> usize {
         let frames = pcap::read(&self.switch.capture(dropped)).unwrap();
         let segments = frames.iter().filter_map(|(_, frame)| frame::segment(frame));

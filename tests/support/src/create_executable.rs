@@ -8,10 +8,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Writes a script that all users can execute.
-///
-/// # Panics
-/// When the file cannot be written.
+/// Writes a script that all users can execute. Panics on failure.
 pub fn script(path: &Path, text: &str) {
     let mut writer = Command::new("sh");
     writer.args(["-c", "cat >\"$0\" && chmod 755 \"$0\""]).arg(path).stdin(Stdio::piped());
@@ -21,10 +18,7 @@ pub fn script(path: &Path, text: &str) {
     assert!(writer.wait().expect("sh").success(), "{} cannot be written", path.display());
 }
 
-/// Copies a program to `to` and makes it executable for all users.
-///
-/// # Panics
-/// When it cannot be copied.
+/// Copies a program to `to` and makes it executable for all users. Panics on failure.
 pub fn copy(program: &Path, to: &Path) {
     let mut copier = Command::new("install");
     let copied = copier.args(["-m", "755"]).arg(program).arg(to).status();

@@ -9,8 +9,7 @@ use std::time::Duration;
 use crate::background::PeriodicJob;
 
 const SLOT: usize = 512;
-/// The interval between two blocks. It is short enough that a reader finds a new block within any heartbeat
-/// period.
+/// Short enough that the block changes at least once in every heartbeat period.
 const WRITE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A node that appears alive on disks with 512-byte slots until this value is dropped.

@@ -38,7 +38,7 @@ impl LoopDevice {
     }
 
     fn set_writable(&self) {
-        // If this fails, later writes will fail, too.
+        // Ignore errors. If the device stays read-only, the test's own writes fail and report it.
         let _ = output(Command::new("blockdev").arg("--setrw").arg(&self.path));
     }
 }

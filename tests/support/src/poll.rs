@@ -5,22 +5,15 @@ use std::time::{Duration, Instant};
 /// How long to wait for a condition. It is generous enough for a loaded host; a passing test never waits this
 /// long.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
-/// Time between two checks of the condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until `condition` holds.
-///
-/// # Panics
-/// If `condition` does not hold within [`TIMEOUT`]. `what` describes the condition in the message.
+/// Waits until `condition` holds. Panics after [`TIMEOUT`], with `what` in the message.
 #[track_caller]
 pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     until_some(what, || condition().then_some(()));
 }
 
-/// Waits until `find` returns a value.
-///
-/// # Panics
-/// If `find` returns no value within [`TIMEOUT`]. `what` describes the condition in the message.
+/// Waits until `find` returns a value. Panics after [`TIMEOUT`], with `what` in the message.
 #[track_caller]
 pub fn until_some<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;

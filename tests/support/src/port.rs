@@ -7,10 +7,7 @@ use rustix::net::sockopt::set_socket_reuseaddr;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, getsockname, socket_with};
 
 /// Reserves a port on 127.0.0.1 for the lifetime of this process. The kernel will not assign it as an
-/// ephemeral port, but a test node can still listen on it.
-///
-/// # Panics
-/// When the system has no free port.
+/// ephemeral port, but a test node can still listen on it. Panics if no port is free.
 #[must_use]
 pub fn reserve() -> u16 {
     let reserved = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();

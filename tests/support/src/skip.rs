@@ -2,12 +2,11 @@
 
 use std::io::Write as _;
 
-/// Reports that `what` is not tested on this host. The text should name the missing precondition.
+/// Reports that `what` is not tested on this host. The text should name the missing precondition. The test
+/// harness cannot mark a running test as ignored, so this prints a line that is visible even if the test
+/// passes.
 ///
-/// The test harness cannot mark a running test as ignored, so this prints a line that is visible even if the test passes.
-///
-/// # Panics
-/// If the environment variable `CI` is `true`, because in CI every selected test must run.
+/// Panics if the environment variable `CI` is `true`, because in CI every selected test must run.
 #[track_caller]
 pub fn skip(what: &str) {
     let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");

@@ -7,7 +7,6 @@ use super::{Expect, Scenario, Since, Step, line, scenario};
 const NO_CONNECTION_1: &str = "o2net: No connection established with node 1 after 5.0 seconds, check network and cluster configuration.";
 const NO_CONNECTION_2: &str = "o2net: No connection established with node 2 after 5.0 seconds, check network and cluster configuration.";
 
-/// The time window in which the nodes connect after the port is opened at 60 s.
 const CONNECT_WINDOW: (f64, f64) = (60.0, 61.2);
 
 const fn connected(node: u8, text: &'static str) -> Expect {

@@ -8,8 +8,8 @@ use super::{Expect, Scenario, Since, Step, scenario};
 const HUNG: (f64, f64) = (5.9, 7.2);
 /// The write timeout, (dead threshold - 1) x 2 s.
 const TIMEOUT: (f64, f64) = (11.9, 12.4);
-/// The time window in which the lowest node approves an extension of the write timeout. While requests from
-/// other nodes are missing, the lowest node checks only once per second, which delays the approval.
+/// The time window in which the lowest node approves an extension of the write timeout. It ends later than
+/// `HUNG`, because the lowest node checks only once per second whether all requests have arrived.
 const APPROVED: (f64, f64) = (5.9, 8.4);
 
 const HUNG_1: &str = "o2hb: node 1 hb write hung for 6s on region R1 (";
@@ -152,8 +152,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     scenario("1j", "three nodes, 1 and 2 hang, the writes of 3 fail; released after 30 s", 3, 40.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (0.0, Step::Fail(&[3])), (30.0, Step::Release(&[1, 2]))])
         .expect(&[
-            // The writes of node 3 fail instead of hanging, so node 3 never requests an extension. No node's
-            // write timeout is therefore extended.
+            // The writes of node 3 fail instead of hanging, so node 3 never requests an extension. An
+            // extension needs a request from every live node, so all three nodes self-fence.
             Expect::Never { nodes: &[1], text: FROM_3 },
             Expect::Never { nodes: &[1], text: ALL_HUNG },
             fence(&[1, 2, 3], TIMEOUT),

@@ -30,7 +30,6 @@ const fn line(node: u8, text: &'static str, window: (f64, f64), count: (usize, u
     Expect::Line { node, text, since: Since::Begin, window, count }
 }
 
-/// Expects `node` to log that its connection to `to` is idle.
 const fn idle(node: u8, to: usize, count: (usize, usize)) -> Expect {
     const TEXTS: [&str; 3] = [
         "o2net: Connection to @1 has been idle for ",

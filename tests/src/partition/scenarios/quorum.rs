@@ -141,7 +141,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .steps(&[(0.0, Step::Blackhole(&[(2, 1)]))])
         .expect(&[
             idle(1, 2, (6, 8)),
-            // Node 2 receives one more keepalive request, and after that only TCP retransmissions of it.
+            // Node 2 also sees an idle connection. It receives one more keepalive request, and after that
+            // only TCP retransmissions of that request.
             idle(2, 1, (3, 5)),
             fence(&[2], HALF_OF_TWO),
             Expect::Survives(&[1], ONE_OF_TWO),
@@ -222,8 +223,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .steps(&[(0.0, Step::Split(&[&[1], &[2]])), (8.0, Step::Leave(1))])
         .expect(&[
             idle(1, 2, (1, 1)),
-            // The idle message appears twice if a delayed heartbeat makes node 2 notice late that node 1 has
-            // left.
+            // Node 2 logs the idle message twice if its heartbeat is delayed, because it then notices later
+            // that node 1 has left.
             idle(2, 1, (1, 2)),
             line(1, "No longer connected to @2", (8.0, 8.2), (1, 1)),
             // Logged when the next heartbeat of node 2 detects that node 1 has left.

@@ -127,7 +127,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .expect(&[
             line(2, "o2net: Connection to @1 shutdown, state 7", (0.0, 1.5), (2, 8)),
             line(2, "No longer connected to @1", (0.0, 1.5), (1, 1)),
-            // Node 1 receives no ACKs until the port is opened, and TCP retransmits with exponential backoff.
+            // Node 1 notices the reset only when it retransmits after the port is opened. Until then it
+            // receives no ACKs, so TCP backs off exponentially.
             line(1, "o2net: Connection to @2 shutdown, state 7", (8.0, 15.0), (1, 1)),
             line(1, "No longer connected to @2", (8.0, 15.0), (1, 1)),
             line(2, "o2net: Connected to @1", (8.0, 16.0), (1, 1)),
@@ -140,7 +141,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .expect(&[
             line(2, "No longer connected to @1", (3.0, 4.5), (1, 1)),
             line(2, "negotiate timeout with node 1.", (4.0, 8.0), (1, 1)),
-            // The message is not sent again when the connection is back.
+            // The send fails with ENOTCONN, and node 2 does not retry it after reconnecting.
             line(2, "send NEGO_TIMEOUT msg to node 1 fail -107", (4.0, 8.0), (1, 1)),
             Expect::Messages { round: &[(2, 1, "")], count: (0, 0) },
             Expect::Fence {
