@@ -84,7 +84,6 @@ impl Builder {
 pub struct Lab {
     program: PathBuf,
     dir: PathBuf,
-    /// The temporary directory, which is removed on drop.
     temporary: Option<TempDir>,
     /// Whether `lab up` succeeded. If not, the directory may belong to another lab.
     started: bool,
@@ -280,7 +279,7 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        // Ignore errors. Either the lab never started, or it stops when this process exits.
+        // If this fails, either the lab never started, or it stops when this process exits.
         if self.started || self.temporary.is_some() {
             let _ = self.call(if self.temporary.is_some() { "down" } else { "down --keep" });
         }

@@ -19,7 +19,6 @@ use crate::state_dir::LabDir;
 
 /// How long a node may take to start or stop. The individual steps have their own, shorter timeouts.
 const NODE_ACTION_TIMEOUT: Duration = Duration::from_secs(90);
-/// The prefix of each error message that uo2cb prints.
 const ERROR_PREFIX: &str = "uo2cb: ";
 
 /// Sends a request to the supervisor and returns the reply. The reply to a node action arrives only after the
@@ -104,8 +103,7 @@ impl Subscription {
         Ok(Self(supervisor))
     }
 
-    /// Returns a duplicate of the socket, so that the caller can poll it together with other file
-    /// descriptors.
+    /// Returns a duplicate of the socket for use with poll(2).
     pub fn stream(&self) -> Result<UnixStream, CommandError> {
         Ok(self.0.sender()?)
     }
@@ -151,7 +149,7 @@ pub struct CommandFailure {
 }
 
 impl CommandFailure {
-    /// The command's standard error, without the leading `uo2cb: `. It is empty if the command printed nothing.
+    /// The command's standard error, without the leading `uo2cb: `. It may be empty.
     pub fn message(&self) -> &str {
         strip_error_prefix(&self.stderr)
     }

@@ -19,7 +19,8 @@ use crate::state_dir::LabDir;
 use crate::user_disk::{self, UserDisk, VolumeRequirements};
 use crate::{etc_files, volume};
 
-/// Timeouts of all nodes, unless `--set` changes them. They are short, so that failures show within seconds, not minutes.
+/// The timeouts of all nodes, unless `--set` changes them. They are short, so that failures are detected
+/// within seconds.
 const LAB_TIMEOUTS: Settings = Settings {
     idle_timeout_ms: Some(5000),
     keepalive_delay_ms: Some(1000),
@@ -118,13 +119,12 @@ pub(crate) struct LabLayout {
     pub(crate) cluster: Cluster,
     mode: &'static str,
     net: NetworkMode,
-    /// Whether the heartbeat is started by mount.ocfs2 instead of by the lab. If so, the lab has a single
-    /// region, which belongs to an OCFS2 volume.
+    /// Whether mount.ocfs2, instead of the lab, starts the heartbeat. If so, the lab's only region belongs to
+    /// an OCFS2 volume.
     heartbeat_on_mount: bool,
     pub(crate) log_format: LogFormat,
     release: Release,
     trace: bool,
-    /// The file of the fast clock, if the lab has one.
     clock_file: Option<PathBuf>,
     regions: Vec<(String, Option<PathBuf>)>,
     /// The settings chosen by the user or implied by the volume.
@@ -136,7 +136,6 @@ pub(crate) struct LabLayout {
 }
 
 impl LabLayout {
-    /// Applies the lab's defaults to the timeouts that the user has not set.
     pub(crate) fn apply_default_timeouts(&mut self, emulated: bool) {
         let dead_threshold = (self.mode == "disk" && !emulated).then_some(DEAD_THRESHOLD);
         self.cluster.settings =
@@ -156,8 +155,7 @@ impl LabLayout {
             ("--like", &self.release.to_string()),
             ("--log-format", if self.log_format == LogFormat::Json { "json" } else { "text" }),
         ] {
-            // Pass the option and its value as one argument, because a cluster or node name may start with a
-            // dash.
+            // Pass name and value as one argument, because a cluster or node name may start with a dash.
             options.push(format!("{name}={value}").into());
         }
         options.push("--own-disks".into());
@@ -182,20 +180,17 @@ impl LabLayout {
         options
     }
 
-    /// Returns a node's name in the cluster.
     fn node_name(&self, node: u8) -> String {
         let mut members = self.cluster.members.iter();
         members.find(|member| member.num == node).map(|member| member.name.clone()).unwrap_or_default()
     }
 
-    /// Returns whether the lab uses the user heartbeat, in which a cluster stack declares nodes up with
-    /// symlinks.
     pub(crate) fn uses_user_heartbeat(&self) -> bool {
         self.mode == "user"
     }
 
-    /// Returns the path and content of each file to write in a VM. The files give the VM the same
-    /// configuration as a sandboxed node.
+    /// Returns the path and content of each file that a VM needs to have the same configuration as a
+    /// sandboxed node.
     pub(crate) fn guest_files(&self, lab_dir: &LabDir) -> Vec<(PathBuf, String)> {
         let program = std::env::current_exe().unwrap_or_else(|_| "uo2cb".into());
         let etc = etc_files::cluster_files(

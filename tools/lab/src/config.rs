@@ -40,7 +40,7 @@ pub struct LabConfig {
     pub log_format: LogFormat,
     /// The kernel version whose behavior the nodes emulate.
     pub release: Release,
-    /// Whether the nodes log every operation on their trees.
+    /// Whether the nodes log every operation on the file systems that they serve.
     pub trace: bool,
     /// Whether the lab runs on a clock that skips idle time.
     pub fast: bool,
@@ -69,7 +69,6 @@ impl NetworkMode {
 }
 
 impl LabConfig {
-    /// Whether the nodes are VMs.
     pub(crate) fn is_vm(&self) -> bool {
         self.network_mode == NetworkMode::Vms
     }

@@ -15,7 +15,6 @@ use crate::state_dir::LabDir;
 use crate::user_disk::UserDisk;
 
 impl LabConfig {
-    /// Reserves the user-supplied disks, if there are any.
     pub(crate) fn reserve_disks(&self) -> Result<ReservedDisks, CommandError> {
         let first = self.user_disks.first().map(|disk| UserDisk::reserve(disk)).transpose()?;
         let others = self.user_disks.iter().skip(1).map(|disk| ExclusiveDevice::acquire(disk));
@@ -35,8 +34,8 @@ impl LabConfig {
             return Ok((name, None));
         }
         if let Some(user_disk) = user_disk {
-            // Report a disk without heartbeat slots here only if the nodes are VMs. Nodes that are processes
-            // report that error themselves when they start.
+            // Only VMs need this check for heartbeat slots. A process node reports the error itself at
+            // startup.
             let why = user_disk.slots_error.as_ref().filter(|_| self.is_vm());
             let why = why.map(|why| Err(CommandError::at(&user_disk.disk.path, why)));
             return why.unwrap_or_else(|| Ok((name, Some(user_disk.disk.path.clone()))));
@@ -55,13 +54,12 @@ fn mark_slots_used(disk: &Path, nodes: u8, slot_bytes: u32) -> io::Result<()> {
     for node in 1..=nodes {
         let mut slot = vec![0; slot_bytes as usize];
         Block { seq: 1, node, generation: 0, dead_ms: 0 }.encode(&mut slot);
-        // The slots begin after the leading block.
+        // The slots start at block 1.
         file.write_all_at(&slot, u64::from(slot_bytes) * (1 + u64::from(node)))?;
     }
     Ok(())
 }
 
-/// The user-supplied disks that a lab has reserved.
 #[derive(Default)]
 pub(crate) struct ReservedDisks {
     pub(crate) first: Option<UserDisk>,

@@ -9,8 +9,7 @@ use uo2cb_sys::which;
 
 use crate::state_dir::LabDir;
 
-/// The environment variable that selects a command's region. If the user has already set it, that value is
-/// kept.
+/// Selects a command's region. A value that the user has set is kept.
 const REGION_VAR: &str = "UO2CB_REGION";
 
 /// Returns the directory of this executable. Commands on a node need it in `PATH` to fence other nodes.

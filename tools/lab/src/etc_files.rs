@@ -14,15 +14,14 @@ use crate::state_dir::LabDir;
 pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Result<PathBuf> {
     let etc = lab_dir.node_path(node, "etc");
     if !etc.exists() {
-        // Fill a temporary directory and rename it, because another command may start on this node at the
-        // same time.
+        // Fill a temporary directory and rename it, because another command may be doing the same.
         let new = tempfile::Builder::new().prefix(".etc-").tempdir_in(lab_dir.runtime_dir())?;
         for subdir in ["ocfs2", "default"] {
             fs::create_dir(new.path().join(subdir))?;
         }
         // Copy the host's /etc/default, so that programs other than o2cb keep their settings.
         for entry in fs::read_dir("/etc/default").into_iter().flatten().flatten() {
-            // Files that this user may not read are left out, and so are subdirectories.
+            // Subdirectories and unreadable files are skipped.
             let _ = fs::copy(entry.path(), new.path().join("default").join(entry.file_name()));
         }
         let conf = fs::read_to_string(lab_dir.cluster_conf())?;
@@ -40,8 +39,7 @@ pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Res
     Ok(etc)
 }
 
-/// Returns the files that hold the node's hostname and machine ID. Each pair has a path below /etc and the
-/// file's content.
+/// Returns the hostname and machine ID files, as pairs of a path below /etc and the content.
 pub(crate) fn identity(lab_dir: &LabDir, node: u8) -> [(&'static str, String); 2] {
     [(HOSTNAME, format!("n{node}\n")), (MACHINE_ID, machine_id(&lab_dir.mount_point(node)))]
 }

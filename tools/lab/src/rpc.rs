@@ -47,13 +47,13 @@ pub enum LabRequest {
         cables: Cables,
     },
     /// Registers the client as one of a node's processes, and returns the information that it needs to run a
-    /// command on the node. If `plain` is true, the client executes the command itself. Otherwise the client
-    /// stays outside the sandbox and waits for the command.
+    /// command on the node.
     #[serde(rename = "spaces")]
     Enter {
         /// The node's number.
         node: u8,
-        /// Whether the client itself becomes the command, as with `lab run --plain`.
+        /// Whether the client itself becomes the command, as with `lab run --plain`. Otherwise the client
+        /// stays outside the sandbox and waits for the command.
         #[serde(default)]
         plain: bool,
     },
@@ -64,8 +64,7 @@ pub enum LabRequest {
         /// The node's number.
         node: u8,
     },
-    /// Requests a [`LabSnapshot`] now and after every change. If `boot_ms` is set, nodes that go down from
-    /// now on restart after that delay.
+    /// Requests a [`LabSnapshot`] now and after every change.
     #[serde(rename = "follow")]
     Subscribe {
         /// The heartbeat region whose members are reported.
@@ -73,8 +72,8 @@ pub enum LabRequest {
         /// The delay in milliseconds before a node that is down restarts. With `None`, nodes stay down.
         boot_ms: Option<u64>,
     },
-    /// Schedules faults, with start times relative to now. The supervisor does not inject faults that target
-    /// a node's cluster stack. It only records them, and the process that started the stack injects them.
+    /// Schedules faults, with start times relative to now. A fault that targets a node's cluster stack is
+    /// only recorded by the supervisor. The process that started the stack must inject it.
     #[serde(rename = "play")]
     Schedule {
         /// The faults to add to the schedule.
@@ -152,11 +151,11 @@ pub struct LabSnapshot {
     pub running: BTreeMap<u8, u32>,
     /// The nodes that are members of the region.
     pub members: BTreeSet<u8>,
-    /// The most recent liveness goal. It is set only once the goal has been reached or has timed out.
+    /// The most recent liveness goal, once it has been reached or has timed out.
     pub decided: Option<Goal>,
-    /// The time at which the goal in `decided` was reached. `None` if it was not reached.
+    /// When the goal in `decided` was reached, or `None` if it timed out.
     pub reached: Option<Time>,
-    /// The periods in which the rules could not be checked.
+    /// The periods in which the checker could not observe the nodes.
     #[serde(rename = "blind")]
     pub observation_gaps: Vec<Blind>,
     /// The violations, oldest first.
@@ -280,8 +279,7 @@ pub struct NodeEntry {
     /// Whether the node logs in JSON format.
     #[serde(rename = "json")]
     pub json_log: bool,
-    /// The socket of the node's guest agent, if the node is a VM. The namespace fields are unused in that
-    /// case.
+    /// The socket of the guest agent if the node is a VM. The namespace fields are then unused.
     #[serde(rename = "machine", skip_serializing_if = "Option::is_none")]
     pub vm_socket: Option<String>,
     /// Whether host directories can be shared with the VM.
@@ -292,14 +290,12 @@ pub struct NodeEntry {
     pub data: Option<String>,
 }
 
-/// Serializes an RPC message.
 pub(crate) fn to_json(message: &impl Serialize) -> Value {
     // This cannot fail, as all keys are strings.
     to_value(message).unwrap_or_default()
 }
 
-/// Returns the directed links, as (sender, receiver), that `cables` selects among the switch ports in
-/// `ports`.
+/// Returns the directed links, as (sender, receiver), that `cables` selects among the switch `ports`.
 pub fn selected_links(cables: &Cables, ports: RangeInclusive<u8>) -> BTreeSet<(u8, u8)> {
     let Cables { node, other, one_way, .. } = *cables;
     let matches_endpoint = |endpoint: Option<u8>, num| endpoint.is_none_or(|endpoint| endpoint == num);

@@ -19,22 +19,18 @@ use uo2cb_protocol::Lab;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree;
 
-/// The file that describes a lab.
 pub(crate) const DESCRIPTION_FILE: &str = "lab.json";
 /// The file name prefix of a `lab.json` that is still being written. The writer's pid is appended, because
 /// two labs may start in the same directory concurrently.
 const TEMP_DESCRIPTION_PREFIX: &str = "lab.json.new";
 /// The key in `lab.json` that holds the directory's original permissions.
 const MODE_KEY: &str = "mode";
-/// The key in `lab.json` that holds the names of the lab's files.
 const FILES_KEY: &str = "files";
-/// The interval between attempts to take the lock.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Names of entries in the lab directory.
 pub(crate) type FileNames = BTreeSet<String>;
 
-/// Whether `name` is the temporary name of a description that is still being written.
 pub(crate) fn is_temp_description(name: &str) -> bool {
     name.strip_prefix(TEMP_DESCRIPTION_PREFIX)
         .is_some_and(|pid| pid.bytes().all(|byte| byte.is_ascii_digit()))
@@ -54,7 +50,7 @@ impl LabDir {
     }
 
     /// Fails unless the current user owns the lab. Other users could neither connect to its nodes nor read
-    /// their trees.
+    /// their mount points.
     ///
     /// Root is rejected in another user's lab too, because the owner could swap the directory while root
     /// removes its contents. Inside a lab's VM, root is accepted because it owns the guest's socket
@@ -75,7 +71,7 @@ impl LabDir {
     /// lab. Also returns whether the directory was created.
     pub(crate) fn create(dir: &Path) -> Result<(Self, bool), CommandError> {
         let failed = |error: io::Error| CommandError::at(dir, error);
-        // Other users must not be able to open the directory, because they could lock it and enter the trees.
+        // Other users must not be able to open the directory. They could lock it and enter the mount points.
         let created = match DirBuilder::new().mode(0o700).create(dir) {
             Ok(()) => true,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
@@ -144,7 +140,6 @@ impl LabDir {
         self.0.join("cluster.conf")
     }
 
-    /// The path of the disk that the lab creates for `region`.
     pub(crate) fn disk(&self, region: &str) -> PathBuf {
         self.0.join(format!("{region}.disk"))
     }
@@ -159,17 +154,14 @@ impl LabDir {
         self.runtime_dir().join(format!("{pid}.sock"))
     }
 
-    /// The file of the lab's fast clock.
     pub(crate) fn clock_file(&self) -> PathBuf {
         self.runtime_dir().join("clock")
     }
 
-    /// The socket on which the supervisor listens.
     pub(crate) fn supervisor_socket(&self) -> PathBuf {
         self.0.join("keeper")
     }
 
-    /// The supervisor's log.
     pub(crate) fn supervisor_log(&self) -> PathBuf {
         self.0.join("lab.log")
     }
@@ -179,7 +171,7 @@ impl LabDir {
         self.0.join("faults.log")
     }
 
-    /// The file that describes the lab.
+    /// The path of `lab.json`, which describes the lab.
     pub fn description(&self) -> PathBuf {
         self.0.join(DESCRIPTION_FILE)
     }
@@ -214,8 +206,7 @@ impl LabDir {
         Ok(Some(dir))
     }
 
-    /// Kills all processes that hold the lock. They are recognized by having the lab directory as their
-    /// standard input.
+    /// Kills all processes that hold the lock. Each has the lab directory as its standard input.
     pub(crate) fn kill_all(&self) {
         let Ok(lab_dir) = fs::metadata(&self.0) else { return };
         let is_lab_dir = |input: fs::Metadata| (input.dev(), input.ino()) == (lab_dir.dev(), lab_dir.ino());
@@ -265,8 +256,7 @@ impl LabDir {
         let mode = text.as_object_mut().and_then(|text| text.remove(MODE_KEY)?.as_u64());
         if let Some(mode) = mode.and_then(|mode| u32::try_from(mode).ok()) {
             let restored = fs::set_permissions(&self.0, Permissions::from_mode(mode & 0o7777));
-            // Drop the saved mode, because the user may change the permissions before the next lab starts
-            // here.
+            // Drop the saved mode, because the user may change the permissions before the next lab starts.
             let _ = restored.map(|()| self.write(&text));
         }
     }
@@ -283,7 +273,6 @@ impl LabDir {
         }
     }
 
-    /// Replaces the list of the entries that belong to the lab.
     pub(crate) fn set_files(&self, files: &FileNames) -> Result<(), CommandError> {
         let Ok(Ok(Value::Object(mut description))) = self.read() else { return Ok(()) };
         description.insert(FILES_KEY.into(), json!(files));
@@ -298,8 +287,6 @@ impl LabDir {
         written.map_err(|error| CommandError::at(&path, error)).inspect_err(|_| drop(fs::remove_file(&temp)))
     }
 
-    /// Reads and parses `lab.json`. Returns an I/O error if the file cannot be read, and a JSON error if it
-    /// is not a valid description.
     fn read<T: DeserializeOwned>(&self) -> io::Result<serde_json::Result<T>> {
         let path = self.description();
         // Read only a regular file, because reading a FIFO without a writer would block forever.
@@ -312,12 +299,11 @@ impl LabDir {
     pub(crate) fn is_lab(&self) -> bool {
         match self.read::<Description>() {
             Ok(description) => description.is_ok(),
-            // Other errors, such as EMFILE, do not mean that the lab is gone.
+            // An error such as EMFILE does not mean that the lab is gone.
             Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
         }
     }
 
-    /// Whether the lab created the directory itself.
     pub(crate) fn was_created_by_lab(&self) -> bool {
         self.read::<Description>()
             .is_ok_and(|description| description.is_ok_and(|description| description.made))

@@ -15,11 +15,9 @@ use uo2cb_sys::mountinfo::Mounts;
 use crate::rpc::{LabRequest, to_json};
 use crate::state_dir::{DESCRIPTION_FILE, FileNames, LabDir, is_temp_description};
 
-/// How long to wait for nodes to exit after their supervisor is gone. The same limit applies to processes
-/// that were sent SIGKILL.
+/// How long to wait for nodes to exit after their supervisor is gone, or after SIGKILL.
 const ORPHAN_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the supervisor may take to stop the lab. This is longer than the supervisor's own timeout for its
-/// nodes.
+/// How long the supervisor may take to stop the lab. Longer than the supervisor's timeout for its nodes.
 const SUPERVISOR_EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for the lock before checking which supervisor holds it.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -151,8 +149,7 @@ pub fn remove(lab_dir: &LabDir) -> Result<(), CommandError> {
         _ => {}
     }
     if created_by_lab {
-        // This removal fails if the user has put files in the directory. The failure is ignored, because
-        // those files must be kept.
+        // This fails, as intended, if the user has put files in the directory.
         let _ = fs::remove_dir(lab_dir.path());
     }
     Ok(())
@@ -194,8 +191,8 @@ pub(crate) fn remove_files(
                 check_no_mounts(&path).and_then(|()| fs::remove_dir_all(&path))
             }
             Some(EntryKind::SocketDir) => {
-                // The directory may belong to the user and only be named like a socket directory. The user's
-                // files are safe, because only a socket and an empty directory are removed.
+                // This may be a user's directory with a similar name, so remove only a socket and an empty
+                // directory.
                 let socket = path.join("socket");
                 if socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()) {
                     let _ = fs::remove_file(socket);
@@ -208,9 +205,8 @@ pub(crate) fn remove_files(
         removed.map_err(|error| cannot_remove(&path, error))?;
     }
     if keep {
-        // Shrink the lab's list of its own files to those that were kept. If the user later creates a file
-        // with a removed file's name, the lab then leaves it alone. On a full disk, this update fails and the
-        // old list stays.
+        // Drop the removed names from the lab's file list, so that the lab leaves alone any file that the
+        // user later creates under such a name. On a full disk, the update fails and the old list stays.
         let _ = lab_dir.set_files(&kept);
         lab_dir.restore_mode();
     }
@@ -265,8 +261,8 @@ pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
         .chain(node_entries)
 }
 
-/// Returns the kind of the directory entry `name`, or `None` if it does not belong to the lab. `files` lists
-/// the files that the lab has created. If there is no list, the name alone decides.
+/// Returns `None` if the entry `name` does not belong to the lab. `files` is the lab's file list. Without a
+/// list, the name alone decides.
 fn owned_kind(files: Option<&FileNames>, name: &str) -> Option<EntryKind> {
     let is_listed = files.is_none_or(|files| files.contains(name));
     entry_kind(name).filter(|kind| is_listed || *kind == EntryKind::SocketDir || is_temp_description(name))

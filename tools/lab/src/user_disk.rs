@@ -10,34 +10,26 @@ use uo2cb_node::device::slot_layout::{self, SlotHints};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
-/// A user-supplied disk that is reserved for the lab, and its contents.
 #[derive(Debug)]
 pub(crate) struct UserDisk {
     pub(crate) disk: ExclusiveDevice,
-    /// The superblock of the disk's OCFS2 volume, if there is one.
     pub(crate) volume: Option<Superblock>,
     /// The reason why the disk has no heartbeat slots, or `None` if it has slots.
     pub(crate) slots_error: Option<String>,
     bytes: u64,
 }
 
-/// The lab's requirements for a volume.
 pub(crate) struct VolumeRequirements {
     pub(crate) nodes: u8,
     /// Whether all nodes will mount the volume.
     pub(crate) mount: bool,
-    /// Whether the lab uses the user heartbeat, in which symlinks declare nodes up.
     pub(crate) user_heartbeat: bool,
-    /// Whether the user selected global or local heartbeat. `None` if the mode was not set.
+    /// Whether the user selected global heartbeat (`true`), local heartbeat (`false`) or neither.
     pub(crate) global: Option<bool>,
 }
 
 impl UserDisk {
-    /// Reserves a disk and inspects its contents.
-    ///
-    /// # Errors
-    /// Fails if the disk cannot be reserved or read, has partitions, or is in use for heartbeats by other
-    /// nodes.
+    /// Locks and inspects a disk. Fails if it has partitions, or if other nodes write heartbeats to it.
     pub(crate) fn reserve(disk: &Path) -> Result<Self, CommandError> {
         let exclusive = ExclusiveDevice::acquire(disk)?;
         let device = slot_layout::open(disk)?;
@@ -65,7 +57,6 @@ impl UserDisk {
         volume: &Superblock,
         requirements: &VolumeRequirements,
     ) -> Result<(), CommandError> {
-        // Quote the path for the shell commands suggested below.
         let path = format!("'{}'", escape_path(&self.disk.path).replace('\'', r"'\''"));
         let tunefs = |args: &str| {
             format!("uo2cb run --nodes n1=127.0.0.1 --local n1 -- tunefs.ocfs2 -y {args} {path}")

@@ -16,12 +16,12 @@ use crate::client::{self, query_status, send_request};
 use crate::rpc::LabRequest;
 use crate::state_dir::LabDir;
 
-/// The default size of a new volume. The backing file is sparse.
+/// The backing file is sparse.
 const DEFAULT_VOLUME_BYTES: u64 = 1 << 30;
 /// The volume's mount point in each VM.
 pub const MOUNT_POINT: &str = "/mnt";
 
-/// Returns the device path in a VM of the disk at `index` in the lab's list of disks.
+/// Returns the path under which the VMs see the lab's disk with this index.
 pub(crate) fn device(index: usize) -> PathBuf {
     PathBuf::from(format!("/dev/vd{}", char::from(b'a' + index as u8)))
 }
@@ -160,7 +160,6 @@ fn link_and_mount(lab_dir: &LabDir) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Runs a script on all nodes in parallel. Fails if the script fails on any node.
 fn run_on_all(
     lab_dir: &LabDir,
     names: &[String],

@@ -36,7 +36,7 @@ impl NodeSelector {
         Ok(choose(self.mount_point())?.client())
     }
 
-    /// Returns the mount point of the selected node. An empty `UO2CB_MOUNT` selects no node.
+    /// An empty `UO2CB_MOUNT` selects no node.
     pub(crate) fn mount_point(&self) -> Option<&Path> {
         self.mount.as_deref().filter(|dir| !dir.as_os_str().is_empty())
     }
@@ -82,7 +82,7 @@ impl ShareOption {
     }
 }
 
-/// Parses the value of `--device`. The path need not be UTF-8.
+/// The path need not be UTF-8.
 pub(crate) fn device() -> impl TypedValueParser<Value = Device> {
     OsStringValueParser::new().try_map(|text| Device::parse(&text))
 }
@@ -99,12 +99,11 @@ pub(crate) fn block_bytes(text: &str) -> Result<u32, String> {
     bytes.ok_or_else(|| "must be a power of two from 512 to 4096".into())
 }
 
-/// The upper limit for a parsed duration: 100 years.
 const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// Parses a duration. A number without a unit is in seconds.
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
-    // Clamp the value to `MAX_DURATION`, so that adding it to the current time cannot overflow.
+    // Clamp the value, so that adding it to the current time cannot overflow.
     uo2cb::duration(text)
         .map(|time| time.min(MAX_DURATION))
         .map_err(|_| "expected a duration such as 30s, 500ms or 2m".into())
@@ -126,7 +125,6 @@ pub(crate) fn region_name(text: &str) -> String {
     dashed.map_or_else(|| text.into(), |uuid| uuid.to_string())
 }
 
-/// Parses the name of a region.
 pub(crate) fn region() -> impl TypedValueParser<Value = String> {
     node().map(|name| region_name(&name))
 }
@@ -137,19 +135,16 @@ pub(crate) fn node() -> impl TypedValueParser<Value = String> {
         .map(|name| name.into_string().unwrap_or_else(|other| escape_bytes(other.as_bytes())))
 }
 
-/// Completes the mount points of running nodes.
 pub(crate) fn mounts(typed: &OsStr) -> Vec<CompletionCandidate> {
     let nodes = running();
     candidates(typed, nodes.iter().flat_map(|node| node.mounts()).map(|dir| dir.as_os_str().to_owned()))
 }
 
-/// Completes region names.
 pub(crate) fn regions(typed: &OsStr) -> Vec<CompletionCandidate> {
     let regions = states().into_iter().flat_map(|status| status.regions);
     candidates(typed, regions.map(|region| unescape_name(&region.name)))
 }
 
-/// Completes node names.
 pub(crate) fn nodes(typed: &OsStr) -> Vec<CompletionCandidate> {
     let nodes = states().into_iter().filter_map(|status| status.cluster).flat_map(|cluster| cluster.nodes);
     candidates(typed, nodes.map(|node| unescape_name(&node.name)))
@@ -172,8 +167,7 @@ fn candidate_id(name: &OsStr) -> String {
     format!("{name:?}")
 }
 
-/// Returns whether a completion candidate is the name of a node, region or directory, as opposed to an option
-/// with or without a value.
+/// Whether a candidate is the name of a node, region or directory, as opposed to an option.
 pub(crate) fn is_name(candidate: &CompletionCandidate) -> bool {
     candidate.get_id().is_some_and(|found| *found == candidate_id(candidate.get_value()))
 }

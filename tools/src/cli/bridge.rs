@@ -150,7 +150,6 @@ impl Bridge {
     }
 }
 
-/// Sends a request to the local node's bridge and waits for the reply.
 fn send_request(which: &NodeSelector, request: &BridgeRequest) -> Result<Value, CommandError> {
     let socket = choose(which.mount_point())?.socket.with_extension("bridge");
     let mut client = Client::connect(&socket).map_err(|failure| match failure {
@@ -218,7 +217,6 @@ fn region_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses `confirm` or `wait=TIME`.
 fn fence(text: &str) -> Result<Fence, String> {
     if text == "confirm" {
         return Ok(Fence::Confirm);

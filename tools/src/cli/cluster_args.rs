@@ -24,9 +24,8 @@ use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
 use crate::cli::args;
 
-/// The size limit for a cluster.conf. It is more than 255 nodes and 32 regions need.
+/// Ample for a cluster.conf with 255 nodes and 32 regions.
 const MAX_CONF_BYTES: u64 = 256 * 1024;
-/// How many problems in a file are reported. The others show up once these are fixed.
 const MAX_REPORTED_PROBLEMS: usize = 4;
 
 /// The options that describe the initial cluster of a node.
@@ -74,10 +73,9 @@ pub(crate) struct ClusterSetup {
     pub(crate) cluster: Cluster,
     pub(crate) local: String,
     pub(crate) regions: Vec<NewRegion>,
-    /// Whether to skip the check that nothing else uses the regions' disks. It is set if the caller has
-    /// already done that check.
+    /// Whether the caller has already checked that nothing else uses the regions' disks.
     own_disks: bool,
-    /// The contents of the file that describes the cluster, if there is one.
+    /// The contents of the user's cluster.conf, if there is one.
     file: Option<Vec<u8>>,
 }
 
@@ -153,7 +151,6 @@ impl ClusterArgs {
     }
 }
 
-/// Formats the first few problems in a file, one per line.
 fn format_problems<'a>(file: &Path, problems: impl Iterator<Item = &'a Mistake>) -> Vec<String> {
     let file = escape_path(file);
     let mut lines: Vec<_> = problems
@@ -257,7 +254,8 @@ impl ClusterSetup {
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
         let (own_disks, clock) = (self.own_disks, node.clock().cloned());
-        // The check of a disk may wait, and then needs to skip time itself.
+        // Drop the waiter if the disks are checked. A check may have to wait, and the waiter would keep the
+        // fast clock from skipping that time.
         let waiter = own_disks.then_some(waiter);
         // Check the disks in parallel, because each check may take a while.
         let found = parallel_map(disks, move |(region, device)| {
@@ -297,12 +295,10 @@ impl Disk {
     }
 }
 
-/// How long regions may take to become steady. With a responsive disk, this takes about 12 s.
+/// With a responsive disk, a region becomes steady in about 12 s.
 const STEADY_TIMEOUT: Duration = Duration::from_secs(50);
-/// How often to check whether the start has been cancelled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A region to create.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NewRegion {
     pub(crate) name: String,
@@ -311,7 +307,7 @@ pub(crate) struct NewRegion {
 }
 
 impl NewRegion {
-    /// A parser for clap. The path need not be UTF-8.
+    /// The path need not be UTF-8.
     fn parser() -> impl TypedValueParser<Value = Self> {
         OsStringValueParser::new().try_map(|text| Self::parse(&text))
     }
@@ -364,8 +360,8 @@ fn start_all(
         if is_cancelled() {
             return Err(CommandError::new("canceled while the regions were starting"));
         }
-        // Block only on the first region that is still starting, and check the others without waiting. If any
-        // region has failed, the start is aborted immediately.
+        // Block only on the first region and poll the others, so that a failure of any region aborts the
+        // start immediately.
         let (mut timeout, mut failed) = (POLL_INTERVAL, None);
         if waiter.clock().is_some() {
             waiter.pause(std::mem::take(&mut timeout), deadline);

@@ -33,7 +33,6 @@ const SHELLS: Shells<'_> = Shells(&[&bash::BASH, &zsh::ZSH, &fish::FISH]);
 /// Writes the candidates for the arguments that a shell's script has passed.
 type Completer = fn(&mut Command, Vec<OsString>, Option<&Path>, &mut dyn Write) -> io::Result<()>;
 
-/// The completion support for one shell.
 struct Shell {
     name: &'static str,
     /// The completion script. The placeholder `VARIABLE` in it is replaced with the value of
@@ -136,18 +135,15 @@ fn candidates(
     Ok(found)
 }
 
-/// The first line of a candidate's help text.
 fn description(candidate: &CompletionCandidate) -> Option<String> {
     candidate.get_help().and_then(|help| help.to_string().lines().next().map(str::to_owned))
 }
 
-/// Returns a copy of the command without its hidden options and subcommands. clap would otherwise offer the
-/// hidden ones when nothing else matches.
+/// clap would offer hidden options and subcommands when nothing else matches, so remove them.
 pub(super) fn without_hidden(command: &Command) -> Command {
     let arguments = command.get_arguments().filter(|argument| !argument.is_hide_set());
     let mut copy = Command::new(command.get_name().to_owned())
-        // Reset `required_unless_present`, because it may name a hidden argument that is missing from the
-        // copy.
+        // `required_unless_present` may name a hidden argument, which is missing from the copy.
         .args(arguments.map(|argument| argument.clone().required_unless_present(Resettable::Reset)))
         .subcommands(command.get_subcommands().filter(|command| !command.is_hide_set()).map(without_hidden));
     if let Some(about) = command.get_about() {

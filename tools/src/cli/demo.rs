@@ -17,7 +17,6 @@ use uo2cb_sys::which;
 
 use super::examples;
 
-/// How often to check whether the shell has exited or must be killed.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to retry removing a lab that was interrupted during startup.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -82,7 +81,7 @@ impl Demo {
         let flag = Arc::clone(&interrupted);
         signals::on_termination(move || flag.store(true, Ordering::SeqCst))?;
         let failed = |error: io::Error| CommandError::new(format!("demo: {error}"));
-        // Disable removal on drop, because the lab in the directory must be stopped first.
+        // Do not remove the directory on drop, because the lab in it must be stopped first.
         let dir = tempfile::Builder::new().prefix("uo2cb-demo-").tempdir().map_err(failed)?.keep();
         let result = run_script(&dir, &commands, &interrupted);
         clean_up(&dir).map_err(|error| CommandError::at(&dir, format!("cannot remove: {error}")))?;

@@ -60,8 +60,8 @@ impl Dump {
             .map_err(|error| CommandError::at(&self.device, error))?;
         let clock = DiskWriter::find_clock(&self.device);
         let (start, start_unix) = (fast_clock::now(clock.as_ref()), fast_clock::unix_now(clock.as_ref()));
-        // Read the wall clock only once, and add monotonic time to it. If the wall clock were stepped between
-        // two readings, the times of the samples could not be compared.
+        // Read the wall clock only once, and add monotonic time to it. Otherwise a clock step between the
+        // samples would distort their times.
         let now = || start_unix + (fast_clock::now(clock.as_ref()) - start);
         let mut last = self.sample(&device, &area, now())?;
         let mut first = None;
@@ -90,7 +90,7 @@ struct Snapshot {
     slots: Vec<(usize, Found)>,
 }
 
-/// Builds the result from the `last` sample, comparing it with the `first` one if two were taken.
+/// `first` is `None` if only one sample was taken.
 fn dump(area: &SlotArea, first: Option<&Snapshot>, last: &Snapshot) -> protocol::Dump {
     let slot = |(num, found): &(usize, Found)| {
         let Block { seq, node, generation, dead_ms } = found.block;
@@ -128,7 +128,7 @@ fn dump(area: &SlotArea, first: Option<&Snapshot>, last: &Snapshot) -> protocol:
     })
 }
 
-/// The state of a slot. It does not depend on any clock.
+/// Compares the slot's contents only, so that clock skew cannot affect the result.
 fn state(num: usize, found: &Found, first: Option<&Snapshot>) -> &'static str {
     match first {
         _ if !found.good => "bad checksum",
@@ -153,7 +153,6 @@ fn clock_skew(seq: u64, first: Duration, last: Duration) -> i64 {
     i64::try_from(skew).unwrap_or(i64::MAX)
 }
 
-/// Formats a clock skew for the SKEW column.
 fn format_skew(clock: Option<i64>) -> String {
     match clock {
         None => "-".into(),
@@ -165,7 +164,7 @@ fn format_skew(clock: Option<i64>) -> String {
 
 fn format_table(dump: &protocol::Dump) -> String {
     let mut out = String::new();
-    // Writing to a String cannot fail.
+    // The results of `writeln!` are ignored below, because writing to a String cannot fail.
     if let Some(Volume { uuid, .. }) = &dump.ocfs2 {
         let protocol::Dump { block_bytes, start_block, blocks, .. } = dump;
         let _ = writeln!(
@@ -243,8 +242,7 @@ mod tests {
     #[test]
     fn skew_is_zero_within_the_sampling_window() {
         let skew = |seq| clock_skew(seq, Duration::from_millis(1_000_200), Duration::from_millis(1_002_700));
-        // The samples were taken at 1000.2 and 1002.7. A correct clock cannot read 998 or 1003 in that
-        // window.
+        // A correct clock cannot read 998 or 1003 between the samples at 1000.2 and 1002.7.
         assert_eq!([0, 998, 1000, 1001, 1002, 1003, 2001].map(skew), [-1000, -2, 0, 0, 0, 2, 1000]);
     }
 

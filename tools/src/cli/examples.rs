@@ -88,7 +88,6 @@ impl Examples {
     }
 }
 
-/// The content of the named example.
 pub(super) fn text(name: &str) -> &'static str {
     FILES.iter().find(|file| file.name() == name).map_or("", |file| file.text)
 }

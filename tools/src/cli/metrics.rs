@@ -59,8 +59,7 @@ impl Metrics {
 /// One sample of a metric: its labels as comma-separated text, and its value.
 type Sample = (String, f64);
 
-/// Formats the metrics. `status` is `None` if the node did not respond. `common` is a label that is added to
-/// every sample.
+/// `status` is `None` if the node did not respond. `common` is a label that is added to every sample.
 fn format_metrics(status: Option<&Status>, common: Option<&str>) -> String {
     let mut out = String::new();
     let mut add = |name: &str, help: &str, samples: Vec<Sample>| {
@@ -139,7 +138,7 @@ fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }
 
-/// The `node` label for a peer. Uses the node number if the node is no longer configured.
+/// Uses the node number if the node is no longer configured.
 fn node_label(name: Option<&String>, num: u8) -> String {
     name.map_or_else(|| label("node", &num.to_string()), |name| label("node", name))
 }

@@ -56,7 +56,6 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Integration", &["bridge", "metrics"]),
 ];
 
-/// The help template, which lists the subcommands by group.
 fn help_template() -> String {
     let all = Command::augment_subcommands(clap::Command::new("uo2cb"));
     let about =
@@ -147,7 +146,6 @@ impl Command {
     }
 }
 
-/// Parses the command line, runs the subcommand, and returns the exit status.
 pub(crate) fn main() -> ExitCode {
     uo2cb::vm::run_if_guest_init();
     if let Some(status) = uo2cb_sandbox::run_helper(systemctl::parse) {
@@ -177,8 +175,8 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// Preprocesses the arguments for clap. `--fence exec PROGRAM` and `--fence watchdog DEVICE` are joined into
-/// one value, because clap could not distinguish a second value from a following directory argument.
+/// Joins the two words after `--fence` in `--fence exec PROGRAM` and `--fence watchdog DEVICE` into one
+/// value. clap could not distinguish a second value from the directory argument.
 fn join_fence_arguments(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut joined: Vec<OsString> = Vec::new();
     let mut after_separator = false;

@@ -143,7 +143,6 @@ pub(super) struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// With `--mainline`, rejects a heartbeat mode that mainline kernels do not have.
     pub(super) fn check(&self) -> Result<(), CommandError> {
         let mode = self.heartbeat_mode;
         if !self.mainline || mainline_methods().iter().any(|method| method.name() == mode) {
@@ -209,8 +208,8 @@ impl Mount {
         }
         let setup = self.validate()?;
         if !self.foreground {
-            // Check the mount points and the permission to mount before starting the daemon, so that these
-            // errors are reported without delay.
+            // Check the mount points and the permission to mount here, so that errors are reported without
+            // delay.
             let dirs = [Some(&self.dir), self.sysfs.as_ref(), self.debugfs.as_ref()].into_iter().flatten();
             let identities = dirs.map(|dir| mountpoint::identity(dir)).collect::<Result<Vec<_>, _>>()?;
             mountpoint::may_mount(self.allow_other)?;
@@ -232,8 +231,7 @@ impl Mount {
     /// prints a warning to `caller_stderr`, or to this process's standard error if `caller_stderr` is `None`.
     fn finish(&self, node: Node, caller_stderr: Option<File>) {
         let stall = match (self.stack.trace, self.attached) {
-            // `uo2cb run --trace` waits without a limit until its output has been read, like any command in a
-            // pipeline.
+            // Like any command in a pipeline, `uo2cb run --trace` waits until its output has been read.
             (true, true) => Duration::MAX,
             (true, false) => TRACE_STALL_TIMEOUT,
             (false, _) => LOG_STALL_TIMEOUT,
@@ -242,14 +240,14 @@ impl Mount {
         let warning = node.finish_and_drain_log(stall);
         self.remove_own_clock(clock.as_ref());
         let Some(warning) = warning else { return };
-        // Limit the time for this write, because standard error may be the same blocked stream as the log.
+        // Standard error may be the same blocked stream as the log.
         run_with_timeout(WARNING_TIMEOUT, move || {
             let mut stderr = caller_stderr.or_else(|| open_log(Path::new(STDERR)).ok())?;
             stderr.write_all(format!("uo2cb: {warning}\n").as_bytes()).ok()
         });
     }
 
-    /// Validates the options. Returns the cluster to set up, if any.
+    /// Returns the cluster to set up, if any.
     fn validate(&self) -> Result<Option<ClusterSetup>, CommandError> {
         self.stack.check()?;
         if self.stack.fast.is_some() {
@@ -284,8 +282,8 @@ impl Mount {
             None => Some(socket.with_extension("log")),
         };
         let file = path.as_deref().map(open_log).transpose()?;
-        // Redirect standard error to the log file only if the log is text. A JSON log must not receive plain
-        // text, and it already contains the messages that go to standard error.
+        // `log` becomes the daemon's standard error. A JSON log must not receive plain text, and it already
+        // contains the messages that go to standard error.
         let log = file.as_ref().filter(|_| self.log_format == LogFormatArg::Text);
         let log = log.and_then(|file| file.try_clone().ok());
         let target = match (file, &self.log) {
@@ -298,8 +296,7 @@ impl Mount {
         let builder = clock.iter().fold(self.builder(&socket).log(target, format), Builder::clock);
         signals::ignore_stop_signals();
         handle_signals(builder.stopper(), path.clone())?;
-        // Check that the control socket responds. A daemon that has run out of descriptors or threads is
-        // useless.
+        // A daemon that has run out of descriptors or threads cannot serve its control socket.
         let check_responsive = || Ok(control::Client::connect(&socket)?.status().map(drop)?);
         let node = self
             .start_node(builder, setup, clock.as_ref())
@@ -315,15 +312,14 @@ impl Mount {
         if let Some(path) = &path {
             text += &format!("logging to {}\n", escape_path(path));
         }
-        // If the shell's working directory is the mount point, the shell still sees the directory beneath the
-        // mount. Tell the user how to enter the tree.
+        // A shell whose working directory is the mount point still sees the directory beneath the mount.
         if std::env::current_dir().is_ok_and(|cwd| cwd == dir) {
             text += "your shell is still in the underlying directory; run `cd .` to enter the tree\n";
         }
         Ok(daemonize::Ready { node, text, log })
     }
 
-    /// Opens the clock that `--fast` selects. A node's own clock is a file next to its control socket.
+    /// Without a FILE for `--fast`, the node gets its own clock file next to its control socket.
     fn open_clock(&self, socket: &Path) -> Result<Option<FastClock>, CommandError> {
         let Some(shared) = &self.stack.fast else { return Ok(None) };
         let file = shared.clone().unwrap_or_else(|| socket.with_extension("clock"));
@@ -342,7 +338,7 @@ impl Mount {
         }
     }
 
-    /// Starts the node and sets up its cluster. On failure, the node is dropped, which removes its mounts.
+    /// On failure, the node is dropped, which removes its mounts.
     fn start_node(
         &self,
         builder: Builder,
@@ -354,24 +350,23 @@ impl Mount {
         let waiter = Waiter::new(clock);
         let node = builder.start()?;
         let is_cancelled = || shutdown.is_asked() || self.report.is_some() && !daemonize::is_awaited();
-        // With `--kernel`, the cluster may already have been restored from the state that an earlier daemon
-        // left.
+        // With `--kernel`, the node may already have restored the cluster of an earlier daemon.
         let setup = setup.filter(|_| !self.kernel || node.state().cluster.is_none());
         setup.map_or(Ok(()), |setup| setup.apply(&node, waiter, is_cancelled))?;
         Ok(node)
     }
 
-    /// Makes the node stop when its owner process exits, if it has an owner.
+    /// Makes the node stop when its owner, the process to which its lifetime is tied, exits.
     fn stop_with_owner(&self, shutdown: &ShutdownHandle) -> Result<(), CommandError> {
-        // A foreground node with `--die-with-parent` is owned by its parent. A background node uses the owner
-        // that its starting process has recorded.
+        // In the foreground, `--die-with-parent` makes the parent the owner. For a background node, the
+        // process that started it has recorded the owner.
         let parent = self.die_with_parent && self.report.is_none();
         let owner = if parent { Some(parent_death::parent()?) } else { parent_death::owner() };
         let shutdown = shutdown.clone();
         match owner.map(|owner| parent_death::watch(owner, move |why| shutdown.stop(why))) {
             Some(Err(fail)) if self.die_with_parent => Err(fail),
-            // Without `--die-with-parent`, a failure to watch the owner is harmless. For example, a lab stops
-            // its nodes itself.
+            // Without `--die-with-parent`, a failure to watch the owner is harmless. A lab, for example,
+            // stops its nodes itself.
             _ => Ok(()),
         }
     }
@@ -393,7 +388,7 @@ impl Mount {
             builder = builder.client_timeout(timeout);
         }
         // The value of `--report` identifies the mount point directories as the starting process saw them. It
-        // is empty if that process runs outside this VM and cannot identify them.
+        // is empty if that process runs outside this VM.
         if let Some(identities) = self.report.as_ref().filter(|identities| !identities.is_empty()) {
             builder = builder.seen(identities.split(',').map(str::to_owned).collect());
         }
@@ -411,7 +406,6 @@ impl Mount {
     }
 }
 
-/// Parses the name of a registered heartbeat method.
 pub(super) fn heartbeat_mode(name: &str) -> Result<&'static str, String> {
     let known = methods().iter().map(|method| method.name()).find(|known| *known == name);
     known.ok_or_else(|| format!("expected one of: {}", mode_names()))
@@ -453,8 +447,7 @@ pub(super) fn check_log(log: Option<&Path>) -> Result<(), CommandError> {
 
 /// How long a stopping node waits for a blocked log.
 const LOG_STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for a blocked log with `--trace`. It is longer, because a person may be reading the trace in a
-/// pager.
+/// Longer than `LOG_STALL_TIMEOUT`, because a person may be reading the trace in a pager.
 const TRACE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for standard error to accept the warning about lost log lines.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -465,8 +458,8 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Handles the signals that reopen the log or stop the node.
 ///
 /// The first stop signal starts a clean shutdown. A second one exits immediately, unless that would leave
-/// OCFS2 volumes mounted in the kernel without their node. Before such an exit, the node's trees are
-/// detached. Their mount points could otherwise be neither entered nor removed.
+/// OCFS2 volumes mounted in the kernel without their node. The node's mounts are detached before that exit,
+/// because their mount points could otherwise be neither entered nor removed.
 fn handle_signals(shutdown: ShutdownHandle, log: Option<PathBuf>) -> Result<(), CommandError> {
     let mut signaled = false;
     signals::on_signal(move |request| {

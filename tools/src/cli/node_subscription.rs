@@ -6,10 +6,8 @@ use serde_json::json;
 use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{Line, Request};
 
-/// A watch connection that also requests the status periodically.
 pub(crate) struct Watcher {
     pub(crate) client: Client,
-    /// Whether a status request is awaiting its reply.
     status_pending: bool,
 }
 
@@ -43,7 +41,7 @@ impl Watcher {
     }
 }
 
-/// Returns whether the node closed this stream because the client was too slow, as opposed to exiting.
+/// Whether `last`, the final line of a stream, says that the node disconnected the client for being too slow.
 pub(crate) fn is_evicted(last: &Line) -> bool {
     // Nodes of earlier versions report this only in the message text.
     let text = || last.ended.as_ref().is_some_and(|why| why.starts_with("expelled"));

@@ -143,8 +143,8 @@ impl Run {
         let json = self.log_format == LogFormatArg::Json;
         options.extend(json.then(|| "--log-format=json".into()));
         let local = || setup.as_ref().map(|setup| setup.local.clone());
-        // ocfs2-tools identifies the local node by the host name, so the host name defaults to the node's
-        // name. The kernel accepts any characters in a host name, but limits its length.
+        // ocfs2-tools identifies the local node by the host name. The kernel accepts any characters in a host
+        // name, but limits its length.
         let hostname = self.hostname.or_else(|| local().filter(|name| name.len() <= MAX_HOSTNAME_LEN));
         let members = || setup.iter().flat_map(|setup| &setup.cluster.members);
         let nodes = members().map(|member| (member.name.clone(), *member.address.ip())).collect();
@@ -170,8 +170,8 @@ impl Run {
         .run(&self.command)
     }
 
-    /// Handles `--fast`: adds the daemon's options and the file that it needs. Returns a clock with the ID of the
-    /// daemon's clock.
+    /// For `--fast`, extends the daemon's `options` and adds the clock file, if any, to the `shared` paths.
+    /// The returned clock has the same ID as the daemon's clock.
     fn open_clock(
         &self,
         options: &mut Vec<OsString>,

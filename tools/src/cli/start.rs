@@ -26,7 +26,6 @@ use uo2cb_sys::name_matching;
 use super::status_text;
 use crate::cli::args::{self, NodeSelector, SlotArgs};
 
-/// How often to poll the region's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between progress lines if there is no terminal.
 const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -92,8 +91,7 @@ impl Start {
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };
-        // Open the device for reading and writing. The node requires that access mode if the descriptor
-        // belongs to another user.
+        // The node requires read-write access mode if the descriptor belongs to another user.
         let mut options = OpenOptions::new();
         let device = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&self.device);
         let device = device.map_err(|error| CommandError::at(&self.device, error))?;
@@ -105,14 +103,13 @@ impl Start {
         };
         let started = self.start_in(&dir, &area, device, &mut node);
         if created && started.is_err() {
-            // Remove the new region, or the next attempt would reuse this device's layout. The removal fails
-            // only if the region is already in use.
+            // Otherwise the next attempt would reuse this device's layout. The removal fails only if the
+            // region is already in use.
             let _ = std::fs::remove_dir(&dir);
         }
         started
     }
 
-    /// Starts the region in its directory, and waits until it is steady.
     fn start_in(
         &self,
         dir: &Path,
@@ -134,7 +131,6 @@ impl Start {
         })
     }
 
-    /// The region's directory in the mounted tree.
     fn directory(&self, status: &Status, mounts: &[PathBuf]) -> Result<PathBuf, CommandError> {
         if self.region.is_empty() || self.region.contains('/') {
             return Err(CommandError::usage("the name must not be empty or contain a slash"));
@@ -159,7 +155,6 @@ impl Start {
         Ok(config.join("cluster").join(cluster).join("heartbeat").join(&self.region))
     }
 
-    /// The region's status, if the region exists.
     fn region<'a>(&self, status: &'a Status) -> Option<&'a Region> {
         name_matching::find_by_name(&status.regions, |region| &region.name, &self.region)
     }
@@ -175,8 +170,7 @@ impl Start {
             area.check(&device).map_err(|why| CommandError::at(&self.device, why))?;
         }
         let nodes = || status.cluster.iter().flat_map(|cluster| &cluster.nodes);
-        // The slot can be claimed only if a local node is configured. If there is none, the daemon rejects
-        // the region anyway.
+        // Without a local node there is no slot to claim, and the daemon rejects the region anyway.
         let mut slot_claim = None;
         if let Some(local_num) = nodes().find(|node| node.local).and_then(|node| node.num) {
             let address = |node: &protocol::Node| {
@@ -220,7 +214,7 @@ impl Start {
     }
 }
 
-/// The numeric value of a region's attribute, unless it is unset.
+/// Returns `None` for 0, which means that the attribute is unset.
 fn read_attribute(dir: &Path, file: &str) -> Option<u64> {
     let text = std::fs::read_to_string(dir.join(file)).unwrap_or_default();
     text.trim_end().parse().ok().filter(|number| *number != 0)
@@ -239,19 +233,17 @@ fn spawn_dev_write(dev: PathBuf, device: File) -> Result<Receiver<io::Result<()>
     spawn("start", work).map(|()| written)
 }
 
-/// A connection to the node, used to ask why an operation failed. `since` is the time at which this command
-/// began to start the region. Errors that the node recorded earlier are ignored.
+/// Asks the node why an operation failed. Errors that the node recorded before `since` are ignored.
 struct NodeConnection {
     client: Client,
     since: Time,
 }
 
 impl NodeConnection {
-    /// Explains why an operation on `path` in the mounted tree failed. Uses the node's reason and advice if
-    /// available, and `error` otherwise.
+    /// Explains why an operation on `path` failed. Falls back to `error` if the node has recorded no reason.
     fn explain(&mut self, path: &Path, error: io::Error) -> CommandError {
         let refusals = self.client.state().map(|status| status.refusals).unwrap_or_default();
-        // Match the whole path from the root of the tree, because another region has files of the same names.
+        // Match the whole path, because other regions have files of the same names.
         let is_match = |one: &&protocol::Refusal| {
             let relative = one.details.path.as_deref();
             one.time >= self.since
@@ -268,7 +260,6 @@ impl NodeConnection {
     }
 }
 
-/// Advice for the error with this rule name.
 fn advice(rule: &str) -> Option<&'static str> {
     let known = [
         (Refusal::NoLocalNode, "write 1 to this node's `local` attribute, or use `uo2cb mount --local`"),

@@ -156,7 +156,6 @@ fn write_kernel_region(out: &mut String, mirrored: &Followed) -> std::fmt::Resul
     Ok(())
 }
 
-/// Writes the state of peers and quorum. Writes nothing if the node is not listening.
 fn write_net(out: &mut String, status: &protocol::Status) -> std::fmt::Result {
     if !status.net.listens {
         return Ok(());

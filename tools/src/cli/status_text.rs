@@ -2,7 +2,6 @@
 
 use uo2cb::protocol::{self, Disk, Peer, PeerPhase, Recovery, Region, RegionPhase};
 
-/// Formats a node as `n1 (1)`. A missing number is shown as a dash.
 pub(super) fn name_and_number(name: &str, num: Option<u8>) -> String {
     format!("{name} ({})", or_dash(num))
 }
@@ -11,12 +10,10 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
 }
 
-/// A suffix with the repeat count of a rejected operation. Empty if it was rejected only once.
 pub(super) fn repeat_suffix(times: u64) -> String {
     if times > 1 { format!(" ({times} times in a row)") } else { String::new() }
 }
 
-/// Describes a recovery.
 pub(super) fn describe_recovery(recovery: &Recovery) -> String {
     let took = recovery.took_ms.map_or_else(
         || "in progress, most I/O on the volume is blocked".into(),
@@ -25,7 +22,6 @@ pub(super) fn describe_recovery(recovery: &Recovery) -> String {
     format!("of {} at {}: {took}", node_title(recovery.name.as_deref(), recovery.num), recovery.time)
 }
 
-/// Describes the phase of a disk heartbeat region.
 pub(super) fn describe_region(region: &Region) -> String {
     match (&region.disk, &region.phase) {
         (Some(disk), phase) => describe_with_device(phase.as_ref(), disk),
@@ -34,7 +30,6 @@ pub(super) fn describe_region(region: &Region) -> String {
     }
 }
 
-/// Describes the phase of a region whose device is not open.
 pub(super) fn describe_without_device(phase: &RegionPhase) -> String {
     match phase {
         RegionPhase::Incomplete => "not started (block_bytes, start_block or blocks is not set)".into(),
@@ -45,14 +40,13 @@ pub(super) fn describe_without_device(phase: &RegionPhase) -> String {
     }
 }
 
-/// Describes the phase of a region whose device is open. `phase` is `None` if the node runs the first uo2cb
-/// release, which does not report it.
+/// `phase` is `None` for a node of uo2cb's first release, which does not report it.
 pub(super) fn describe_with_device(phase: Option<&RegionPhase>, disk: &Disk) -> String {
     match phase {
         Some(RegionPhase::Reading) => "reading its slots".into(),
         Some(RegionPhase::Starting) => {
             let ms = |time: Option<u64>| time.unwrap_or_default();
-            // Round the minimum down and the maximum up, so that the range in seconds covers the exact range.
+            // Round outward, so that the range in seconds covers the exact range.
             let least = ms(disk.start_at_least_in_ms) / 1000;
             let most = ms(disk.start_at_most_in_ms).div_ceil(1000);
             format!(
@@ -76,8 +70,7 @@ pub(super) const QUORUM: &str = "quorum";
 /// The topic of a line about a quorum hold.
 pub(super) const HOLD: &str = "hold";
 
-/// Describes the heartbeating and connected nodes, the quorum holds, and the last quorum decision. Returns
-/// the topic and the text of each output line.
+/// Returns the topic and the text of each line about quorum: the node lists, the holds and the last decision.
 pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, String)> {
     let Some(quorum) = &status.quorum else { return Vec::new() };
     let mut lines = Vec::new();
@@ -101,12 +94,11 @@ pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, S
     lines
 }
 
-/// Formats a node as `n1 (1)`, or as `node 1` if it is no longer configured and has no name.
+/// `name` is `None` if the node is no longer configured.
 pub(super) fn node_title(name: Option<&str>, num: u8) -> String {
     name.map_or_else(|| format!("node {num}"), |name| format!("{name} ({num})"))
 }
 
-/// Describes the state of the connection to a peer.
 pub(super) fn describe_connection(peer: &Peer) -> String {
     let since = peer.since.map(|since| since.to_string()).unwrap_or_default();
     match &peer.phase {
@@ -122,12 +114,10 @@ pub(super) fn describe_connection(peer: &Peer) -> String {
     }
 }
 
-/// Formats milliseconds as seconds with one decimal place.
 pub(super) fn seconds(ms: u64) -> String {
     format!("{}.{}", ms / 1000, ms % 1000 / 100)
 }
 
-/// Joins node names or numbers. Returns `none` for an empty list.
 pub(super) fn join_or_none(items: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
     let items: Vec<_> = items.into_iter().map(|one| one.to_string()).collect();
     if items.is_empty() { "none".into() } else { items.join(separator) }

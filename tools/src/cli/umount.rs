@@ -60,7 +60,7 @@ fn is_tree(dir: &Path) -> bool {
     Tree::at(dir).is_ok_and(|tree| tree.is_some())
 }
 
-/// Removes a stale mount that a killed daemon has left. Returns whether there was one.
+/// Returns whether there was a stale mount.
 fn remove_stale_mount(dir: &Path) -> Result<bool, CommandError> {
     let dead = mountpoint::recover(dir)?;
     if dead {
@@ -90,8 +90,8 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if stopped.is_err() && (tree.is_none() || !may_be_exiting) {
         return stopped;
     }
-    // Wait until the mount disappears, because another process may have stopped the node, and the node may
-    // still be exiting. If the node leaves a stale mount behind, remove it.
+    // Another process may have stopped the node, which may still be exiting. Wait until its mount disappears,
+    // and remove the mount if it becomes stale.
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while tree.is_some() && Tree::at(dir).ok().flatten() == tree && !mountpoint::recover(dir)? {
         if Instant::now() > deadline {
@@ -116,8 +116,8 @@ fn stop_all() -> Vec<CommandError> {
         };
         let name = found.name();
         let mut client = found.client();
-        // Probe the node before sending the stop request. Otherwise a paused node would find the request in
-        // its socket when it resumes, and stop unexpectedly.
+        // Probe the node first. A paused node would otherwise find the stop request when it resumes, and stop
+        // unexpectedly.
         let result = client.node().and_then(|_| client.stop());
         result.err().map(|failure| CommandError::new(format!("{name}: {failure}")))
     };

@@ -48,8 +48,7 @@ pub(super) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> 
     let machine = machine.map_err(lost)?;
     let exit = signals.run(machine.agent(), argv, |_| ()).map_err(|error| failed(&error))?;
     let exit = exit.ok_or_else(|| lost(machine.lost()))?;
-    // Check for a crash even though the command has finished. A kernel can survive an oops, and the command
-    // may then even succeed.
+    // A kernel can survive an oops, so check for a crash even though the command has finished.
     machine.signal(Signal::KILL);
     if let Some(crash) = machine.crash() {
         return Err(failed(&format!("kernel crashed: {crash}; {}", save_console(&machine.console()))));
@@ -58,8 +57,7 @@ pub(super) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> 
     exit_like_command(argv, exit)
 }
 
-/// Saves the console output of a crashed guest. Returns a phrase for an error message, which names the file
-/// or says why it could not be written.
+/// Returns a phrase for an error message, which names the file or says why it could not be written.
 fn save_console(console: &str) -> String {
     match fs::write(CONSOLE_FILE, console) {
         Ok(()) => format!("the console output is in {CONSOLE_FILE}"),
@@ -67,13 +65,12 @@ fn save_console(console: &str) -> String {
     }
 }
 
-/// The working directory. The command runs in the same directory, which is shared so that its writes persist.
+/// The command runs in the same directory, which is shared with the VM so that writes persist.
 pub(super) fn working_dir() -> Result<PathBuf, CommandError> {
     env::current_dir()
         .map_err(|error| CommandError::new(format!("cannot determine the current directory: {error}")))
 }
 
-/// Exits this process in the same way as the command.
 pub(super) fn exit_like_command(argv: &[OsString], exit: Exit) -> Result<(), CommandError> {
     match exit {
         Exit::Exited(status) => std::process::exit(status),
@@ -135,15 +132,13 @@ impl SignalForwarder {
         let Err(error) = written else { return Ok(Some(exit)) };
         let fail = CommandError::new(format!("cannot write the command's output: {error}")).for_wrapper();
         fail.report();
-        // Some of the command's output was lost, so report a failure. If the command itself has failed, keep
-        // its exit status instead. Death by SIGPIPE does not count as the command's own failure, because the
-        // guest closes the command's pipe after a write error.
+        // Output was lost, so report a failure, unless the command has its own failure to report. SIGPIPE is
+        // not its own failure, because the guest closes the command's pipe after a write error.
         let is_hidden = matches!(exit, Exit::Exited(0) | Exit::Killed(libc::SIGPIPE));
         Ok(Some(if is_hidden { Exit::Exited(fail.code.into()) } else { exit }))
     }
 }
 
-/// Forwards a signal to the command, if it is already running.
 fn forward(signal: libc::c_int, command: Option<&Control>) {
     match (command, signal) {
         (Some(command), libc::SIGWINCH) => {
@@ -164,7 +159,6 @@ fn forward(signal: libc::c_int, command: Option<&Control>) {
     }
 }
 
-/// Rows and columns of the terminal.
 fn terminal_size() -> Option<(u16, u16)> {
     terminal::size().ok().map(|(columns, rows)| (rows.max(1), columns))
 }

@@ -95,7 +95,6 @@ impl Hold {
         })
     }
 
-    /// The names of the node's regions, for an error message.
     fn regions(&self) -> Option<String> {
         let regions = self.which.connect().ok()?.state().ok()?.regions;
         Some(join_or_none(regions.iter().map(|region| &region.name), ", "))
@@ -117,8 +116,8 @@ fn stream(
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |fail| &fail.message).to_owned()),
-            // Include the key `released` in this last line, because programs may wait for it. The node sends
-            // the same key in its reply to the release request.
+            // Programs may wait for the key `released`, which the node sends in its reply to the release
+            // request.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
             time: Some(now.into()),
             what: reason_code,
@@ -164,7 +163,7 @@ fn print_events(
         // Keep the raw JSON, so that the output includes fields that only a newer node sends.
         let raw = client.receive().map_err(|failure| stream_error(failure, &client))?;
         let line = Line::deserialize(&raw).map_err(|error| CommandError::new(error.to_string()))?;
-        // Only the node's first line must arrive within a timeout. After that, wait indefinitely for events.
+        // Only the node's first line has a timeout.
         client.disable_timeout()?;
         if let Some(why) = line.ended {
             *reason_code = line.what;
@@ -183,7 +182,6 @@ fn print_events(
     }
 }
 
-/// The error for a stream that broke off.
 pub(super) fn stream_error(failure: Failure, client: &Client) -> CommandError {
     match (failure, client.fenced()) {
         (Failure::Closed, Some(fenced)) => {
@@ -219,7 +217,7 @@ fn format_line(line: &Line, label: &str) -> String {
     if line.released.is_some() { format!("{label}released\n") } else { String::new() }
 }
 
-/// Describes an event without its time. Node-wide events have no region.
+/// Describes an event without its time. Disk heartbeat events have no region.
 pub(super) fn describe_event(event: &Event, with_region: bool) -> String {
     let by = event.pid.map_or_else(String::new, |pid| format!(" by pid {pid}"));
     let region = event.region.as_ref().filter(|_| with_region);
@@ -236,7 +234,6 @@ fn title(node: &NodeRef) -> String {
     name_and_number(&node.name, Some(node.num))
 }
 
-/// Returns the region of `up` followed by a space. Returns an empty string if `up` names no region.
 pub(super) fn region_prefix(up: &Up) -> String {
     up.region.as_ref().map(|region| format!("{region} ")).unwrap_or_default()
 }

@@ -69,15 +69,15 @@ impl ActiveFaults {
     /// Heals all faults on `links`, including the scheduled ones that are active now.
     pub(super) fn heal(&mut self, links: &Links) {
         self.remove_links(|_, link| links.contains(link));
-        // If a node has no impaired links to other nodes left, also heal its links to the gateway. A fault
-        // that remained there would be invisible, because `lab status` does not show gateway links.
+        // Once all links between a node and its peers are healed, also heal its links to the gateway. A fault
+        // there would be invisible, because `lab status` does not show gateway links.
         let between_nodes = self.link_table().into_keys().filter(is_between_nodes);
         let impaired_nodes: BTreeSet<_> = between_nodes.flat_map(|(from, to)| [from, to]).collect();
         self.remove_links(|_, (from, to)| !impaired_nodes.contains(from.max(to)));
     }
 
-    /// Adds the network faults that have started in `schedule`, and removes those that have ended. `schedule` is
-    /// the list of all scheduled faults that are active now, and `ports` are all ports of the switch.
+    /// Adds the scheduled network faults that have started, and removes those that have ended. `schedule`
+    /// lists all scheduled faults that are active now.
     pub(super) fn sync_schedule(&mut self, schedule: &[&ScheduledFault], ports: RangeInclusive<u8>) {
         self.faults.retain(|active| active.scheduled().is_none_or(|scheduled| schedule.contains(&scheduled)));
         for &scheduled in schedule.iter().filter(|scheduled| scheduled.fault.is_of_network()) {
@@ -104,8 +104,7 @@ impl ActiveFaults {
         for active in &mut self.faults {
             active.links = active.links.iter().filter(|link| !is_healed(active, link)).copied().collect();
         }
-        // Keep a scheduled fault in the list even if it has no links left. Otherwise `sync_schedule` would
-        // inject it again.
+        // Keep a scheduled fault even if it has no links left, or `sync_schedule` would inject it again.
         self.faults.retain(|active| !active.is_manual() || !active.links.is_empty());
     }
 }

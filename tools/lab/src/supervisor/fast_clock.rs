@@ -1,4 +1,4 @@
-//! The supervisor's part in the fast clock of a lab.
+//! Connects the supervisor to the lab's fast clock, which skips ahead while all participants are idle.
 
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -13,7 +13,7 @@ use uo2cb_sys::fast_clock::{FastClock, Participant, Waiter};
 
 use super::node::Node;
 
-/// The fast clock of a lab. No time is skipped before the first [`set_idle`](Self::set_idle).
+/// No time is skipped before the first [`set_idle`](Self::set_idle).
 pub(super) struct LabClock(Arc<Participant>);
 
 impl LabClock {
@@ -43,11 +43,12 @@ impl LabClock {
         self.0.publish(false, due.map(|due| self.clock().deadline(due)));
     }
 
-    /// Skips up to `time` in the background, on behalf of a client that waits for its reply. The skipping ends early
-    /// when the client disconnects or the node's process exits, which is when the supervisor replies.
+    /// Skips the clock forward by at most `time`, on a background thread, while `client` waits for a reply.
+    /// Stops early if the client disconnects or the node's process exits. The supervisor replies on that
+    /// exit.
     pub(super) fn skip_for(&self, client: &UnixStream, node: u8, time: Duration) {
         let (mut waiter, clock) = (Waiter::new(Some(self.clock())), self.clock().clone());
-        // Without the descriptor or the thread, the time passes at its real rate.
+        // If the socket cannot be duplicated or the thread cannot start, time passes at its real rate.
         let Ok(client) = client.try_clone() else { return };
         let is_over = move || {
             let mut hangup = [PollFd::new(&client, PollFlags::empty())];

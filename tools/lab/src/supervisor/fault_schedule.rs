@@ -8,12 +8,10 @@ use uo2cb_protocol::{Fault, FaultKind};
 
 use crate::rpc::{InjectedFault, ScheduledFault};
 
-/// An action that the supervisor must carry out.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
     Inject(Fault),
     Heal(Fault),
-    /// Restart this node, which is down.
     Boot(u8),
 }
 
@@ -27,7 +25,6 @@ pub(super) struct FaultSchedule {
     active: Vec<(Instant, ScheduledFault)>,
     /// The earliest restart time of each node that is down.
     reboot_times: BTreeMap<u8, Instant>,
-    /// All faults that have been injected so far.
     injected: Vec<InjectedFault>,
 }
 
@@ -40,7 +37,7 @@ impl FaultSchedule {
         self.pending.extend(faults.into_iter().map(|planned| (now + planned.at, planned)));
     }
 
-    /// Returns the next step if one is due. `down` contains the nodes that are down.
+    /// Returns the next step if one is due.
     pub(super) fn next(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         let is_over =
             |(end, planned): &(Instant, ScheduledFault)| *end <= now && can_heal(&planned.fault, down);
@@ -76,9 +73,8 @@ impl FaultSchedule {
         Some(Step::Boot(node))
     }
 
-    /// Returns the time until the next step, or zero if a step is overdue. `down` contains the nodes that are
-    /// down. Steps that are waiting for a node to exit are ignored, because the exit wakes the supervisor
-    /// anyway.
+    /// Returns the time until the next step, or zero if a step is overdue. Steps that are waiting for a node
+    /// to exit are ignored, because the exit wakes the supervisor anyway.
     pub(super) fn due(&self, now: Instant, down: &BTreeSet<u8>) -> Option<Duration> {
         let heals = self.active.iter().filter(|(_, planned)| can_heal(&planned.fault, down));
         let faults = self.pending.iter().chain(heals).map(|(at, _)| *at);
@@ -94,7 +90,6 @@ impl FaultSchedule {
         self.active.iter().map(|(_, planned)| planned)
     }
 
-    /// Like `active`, but yields only the faults, without their numbers and times.
     pub(super) fn active_faults(&self) -> impl Iterator<Item = &Fault> {
         self.active().map(|planned| &planned.fault)
     }

@@ -13,7 +13,6 @@ use super::{Supervisor, find_node};
 use crate::rpc::{self, LabAnswer};
 
 impl Supervisor {
-    /// Executes all steps of the fault schedule that are due.
     pub(super) fn run_schedule(&mut self) {
         while self.shutdown_started.is_none() {
             let Some(step) = self.schedule.next(self.now(), &self.nodes_down()) else { return };
@@ -30,7 +29,6 @@ impl Supervisor {
         }
     }
 
-    /// Injects a scheduled fault.
     fn inject_scheduled(&mut self, fault: Fault) {
         let node = fault.cables.node.and_then(|num| find_node(&mut self.nodes, num).ok());
         let incarnation = node.as_ref().map_or((0, 0), |node| node.incarnation());
@@ -64,7 +62,6 @@ impl Supervisor {
         }
     }
 
-    /// All ports of the switch, including the gateway's.
     fn ports(&self) -> RangeInclusive<u8> {
         GATEWAY..=self.nodes.len() as u8
     }
@@ -127,7 +124,7 @@ impl Supervisor {
         Ok(LabAnswer::Done("healed".into()))
     }
 
-    /// Returns the directed links that `cables` selects. Fails if it names an unknown node.
+    /// Fails if `cables` names an unknown node.
     fn resolve_links(&mut self, cables: &Cables) -> Result<Links, String> {
         for num in [cables.node, cables.other].into_iter().flatten() {
             find_node(&mut self.nodes, num)?;

@@ -64,7 +64,6 @@ impl Journal {
         }
     }
 
-    /// Appends a timestamped line to the supervisor's log.
     pub(super) fn log_line(&mut self, line: &str) {
         let result = writeln!(self.log, "{} {line}", self.now());
         self.record_result("lab.log", result);
@@ -83,8 +82,7 @@ impl Journal {
     }
 
     /// Records the scheduled faults that have started or ended since the last call. Each fault gets its own
-    /// start entry and heal entry. This holds even if it overlaps an identical fault, or if another fault
-    /// keeps the same link impaired.
+    /// start entry and heal entry, even if it overlaps another fault on the same link.
     pub(super) fn record_schedule(&mut self, schedule: &FaultSchedule) {
         let is_active =
             |(planned, _): &(ScheduledFault, Time)| schedule.scheduled().any(|active| active == planned);
@@ -134,7 +132,6 @@ impl Journal {
         self.write(FaultLine { healed, broken: Some(broken), ..FaultLine::default() });
     }
 
-    /// Records as healed each open fault for which `is_active` returns false.
     pub(super) fn record_healed(&mut self, is_active: impl Fn(&Fault, Incarnation) -> bool) {
         let open = std::mem::take(&mut self.open);
         let (open, ended) = open.into_iter().partition(|(fault, incarnation)| is_active(fault, *incarnation));

@@ -49,22 +49,18 @@ use super::{etc_files, teardown};
 /// How long nodes may take to shut down cleanly. A node waits up to a few seconds for its disks, and a few
 /// more for its clients.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often to check that the lab directory still exists.
 const DIR_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// An input to the supervisor's event loop.
 enum Event {
     /// A node has changed its state. If the node is down, the string gives the reason.
     Node(Incarnation, LabNodeState, String),
-    /// A node has failed because its guest kernel crashed, with the reason.
+    /// A node's guest kernel has crashed. The string gives the reason.
     KernelCrashed(Incarnation, String),
-    /// An invariant was violated.
     Violation(Broken),
     /// The observer's state has changed, so each [`Subscriber`] may need a new snapshot.
     Observed,
     /// A request from a lab command, with the connection for the reply.
     Request(LabRequest, UnixStream),
-    /// The lab must shut down for the given reason.
     Shutdown(String),
     /// The background work of [`Supervisor::run_while_serving`] has finished.
     WorkDone,
@@ -82,12 +78,12 @@ struct Subscriber {
 /// The supervisor of a running lab. It owns the nodes, the network and the logs.
 pub struct Supervisor {
     lab_dir: LabDir,
-    /// The names of the lab's entries in its directory. This copy allows cleaning up even if the user has
-    /// deleted `lab.json`.
+    /// A copy of the file list in `lab.json`, which allows cleaning up even if the user has deleted that
+    /// file.
     files: FileNames,
     layout: LabLayout,
-    /// The fast clock, if the lab has one. It applies to the nodes, the faults and the timestamps, but not to the
-    /// timeouts for processes.
+    /// The fast clock applies to the nodes, the faults and the timestamps. The supervisor's timeouts for its
+    /// child processes use real time.
     clock: Option<LabClock>,
     network: Network,
     network_faults: ActiveFaults,
@@ -99,16 +95,16 @@ pub struct Supervisor {
     /// The clients that requested the shutdown. They are sent an error for each guest kernel that crashes
     /// during the shutdown.
     shutdown_clients: Vec<UnixStream>,
-    /// When the shutdown began.
     shutdown_started: Option<Instant>,
     journal: Journal,
     /// Records the history and checks the cluster stack. Present only with the user heartbeat.
     observer: Option<Arc<Observer>>,
-    /// The guest kernel crashes, if there is no observer to store them.
+    /// The guest kernel crashes for `lab status`. Used only without an observer, which keeps its own list.
     crashes: Vec<Broken>,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,
-    /// Whether the lab's processes run in a user namespace, outside of which its trees are not visible.
+    /// Whether the lab's processes run in a user namespace, outside of which the nodes' mounts are not
+    /// visible.
     in_user_namespace: bool,
     /// The snapshot from which VM nodes are cloned.
     vm_snapshot: Option<Snapshot>,
@@ -126,7 +122,7 @@ impl Supervisor {
         }
         self.journal.log_line("lab stopped");
         if !self.lab_dir.is_locked_by(std::io::stdin()) {
-            // Skip the cleanup, because the directory was moved and another lab may now be using its path.
+            // The directory was moved, and another lab may now be using its path. Skip the cleanup.
             return Ok(());
         }
         let _ = fs::remove_file(self.lab_dir.supervisor_socket());
@@ -166,8 +162,6 @@ impl Supervisor {
                 }
             }
             Ok(Event::Violation(violation)) => {
-                // Store the violation for `lab status` only if there is no observer. An observer keeps its
-                // own list.
                 if self.observer.is_none() && self.crashes.len() < MAX_RECORDS {
                     self.crashes.push(violation.clone());
                 }
@@ -186,8 +180,7 @@ impl Supervisor {
         }
     }
 
-    /// Records and logs a node's new state. Returns false, and does nothing, if `incarnation` is outdated
-    /// because the node has restarted.
+    /// Returns false, and does nothing, if the node has restarted since `incarnation`.
     fn set_node_state(&mut self, incarnation: Incarnation, state: LabNodeState, why: String) -> bool {
         let Some(node) = self.nodes.iter_mut().find(|node| node.incarnation() == incarnation) else {
             return false;
@@ -198,7 +191,6 @@ impl Supervisor {
         true
     }
 
-    /// Starts the shutdown of the lab by asking all nodes to stop.
     fn begin_shutdown(&mut self, why: &str) {
         if self.shutdown_started.is_none() {
             self.journal.log_line(&format!("stopping the lab: {why}"));
@@ -212,7 +204,6 @@ impl Supervisor {
         self.clock.as_ref().map(LabClock::clock)
     }
 
-    /// The current time on the lab's clock.
     fn now(&self) -> Instant {
         now(self.fast_clock())
     }
@@ -251,8 +242,7 @@ impl Supervisor {
                 };
                 drop(events.send(Event::Node(incarnation, state, why)));
             });
-            // Each incarnation gets a new network stack, because a rebooted host has no state from its
-            // earlier connections.
+            // Each incarnation gets a new network stack, because a rebooted host keeps no connection state.
             let Some(vm_snapshot) = vm_snapshot else {
                 let network = network.create_netns(num).map_err(|error| node::start_error(num, &error))?;
                 return Ok(Box::new(ProcessNode::start(lab_dir, num, options, network, on_change)?));
@@ -277,7 +267,6 @@ fn find_node(nodes: &mut [Node], num: u8) -> Result<&mut Node, String> {
         .ok_or_else(|| unknown_node_message(&format!("n{num}"), count))
 }
 
-/// Builds the violation for a guest kernel crash, which is not attributed to the cluster stack.
 fn kernel_crash_violation(num: u8, why: &str) -> Broken {
     let text = format!("the kernel of n{num} crashed (not caused by the cluster stack): {why}");
     let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().into();

@@ -18,15 +18,14 @@ use uo2cb_sys::fast_clock::FastClock;
 
 use crate::config::NetworkMode;
 
-/// How many subnets to try for one port before trying the next port. The limit is needed because no subnet
-/// works if another process listens on the port with the wildcard address.
+/// How many subnets to try for one port before trying the next port. If another process listens on the port
+/// with the wildcard address, every subnet fails.
 const ATTEMPTS_PER_PORT: u16 = 16;
 const MAX_ATTEMPTS: u16 = 64 * ATTEMPTS_PER_PORT;
 
 pub(super) enum Network {
-    /// The host's loopback network. The fields are the first three octets of the nodes' /24 subnet in
-    /// 127.0.0.0/8, the port on which the nodes listen, and a socket. That socket reserves the subnet and
-    /// port for the lab while it is open.
+    /// The host's loopback network: the first three octets of the nodes' /24 subnet, the port on which the
+    /// nodes listen, and the socket that reserves both for the lab.
     Loopback([u8; 3], u16, #[allow(dead_code, reason = "only held")] OwnedFd),
     /// Each node has its own network stack, connected to this switch.
     Lan(Switch),
@@ -53,7 +52,6 @@ impl Network {
         }
     }
 
-    /// The address on which a node listens.
     pub(super) fn address(&self, node: u8) -> SocketAddrV4 {
         match self {
             Self::Lan(_) => SocketAddrV4::new(frame::address(node), PORT),
@@ -79,7 +77,7 @@ impl Network {
         self.switch().map(Switch::wires).unwrap_or_default()
     }
 
-    /// Replaces the switch's table of impaired links. Links that are not in `table` are healed.
+    /// Links that are not in `table` are healed.
     pub(super) fn set_link_table(&self, table: LinkTable) -> Result<(), String> {
         let Some(switch) = self.switch() else {
             let why = "cannot inject or heal faults on the host's loopback network; \
@@ -94,7 +92,7 @@ impl Network {
 /// The impairment of each directed link, keyed by sender and receiver.
 pub(super) type LinkTable = BTreeMap<(u8, u8), Wire>;
 
-/// Whether a link connects two nodes, as opposed to a node and the gateway.
+/// False for a link between a node and the gateway.
 pub(super) fn is_between_nodes((from, to): &(u8, u8)) -> bool {
     ![*from, *to].contains(&GATEWAY)
 }

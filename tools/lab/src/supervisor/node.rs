@@ -30,8 +30,7 @@ pub(super) trait NodeBackend {
     fn signal(&mut self, signal: Signal);
     /// Whether the host process `pid` runs on this node.
     fn has_process(&self, pid: Pid) -> bool;
-    /// Whether the client runs inside this node's VM, so that its connection was forwarded from there. Always
-    /// false if the node is not a VM.
+    /// Whether the client's connection was forwarded from inside this node's VM.
     fn has_forwarded(&self, _client: &UnixStream) -> bool {
         false
     }
@@ -50,13 +49,12 @@ pub(super) type StateCallback = Box<dyn Fn(StateChange) + Send>;
 /// A function that forwards a client connection into a VM.
 pub(super) type Forwarder = Box<dyn FnOnce(UnixStream) -> io::Result<()> + Send>;
 
-/// A state change reported by a node's backend.
 pub(super) enum StateChange {
-    /// The node is up. The value is the pid of the process whose exit takes the node down.
+    /// The value is the pid of the process whose exit takes the node down.
     Up(u32),
-    /// The node is down, with its final state and the reason.
+    /// The node's final state, and the reason.
     Down(LabNodeState, String),
-    /// The guest kernel has crashed, with a description of the crash.
+    /// The guest kernel has crashed.
     Crashed(String),
 }
 
@@ -66,25 +64,23 @@ pub(super) struct Node {
     pub(super) state: LabNodeState,
     /// The reason why the node is down. Empty while it is running.
     pub(super) reason: String,
-    /// The node whose process has killed this incarnation, if any.
+    /// The node that requested the kill of this incarnation, if any.
     pub(super) fenced_by: Option<u8>,
     backend: Option<Box<dyn NodeBackend>>,
     /// Whether the node has been sent SIGTERM. A second SIGTERM would make it exit immediately and uncleanly.
     stopping: bool,
 }
 
-/// The error when a node cannot be started.
 pub(super) fn start_error(num: u8, error: &io::Error) -> CommandError {
     CommandError::new(format!("cannot start n{num}: {error}"))
 }
 
-/// Creates the mount point for one of a node's trees, unless an earlier incarnation has created it.
+/// Succeeds if the directory exists from an earlier incarnation.
 pub(super) fn create_mount_point(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o755).create(path)
 }
 
-/// Reads the daemon's startup report, which says that it is ready or has failed. Returns `None` if the daemon
-/// exited without a report.
+/// Reads the daemon's startup report. Returns `None` if the daemon exited without one.
 pub(super) fn read_report(output: impl Read) -> Option<Report> {
     let mut line = String::new();
     let _ = BufReader::new(output).read_line(&mut line);
@@ -108,7 +104,6 @@ impl Node {
         (self.num, self.starts)
     }
 
-    /// The host pid of the daemon or VM, unless the node is down.
     pub(super) fn pid(&self) -> Option<u32> {
         self.backend.as_ref().map(|backend| backend.pid())
     }
@@ -117,7 +112,6 @@ impl Node {
         !matches!(self.state, LabNodeState::Starting | LabNodeState::Up | LabNodeState::Paused)
     }
 
-    /// Returns the node, or an error if it is down.
     pub(super) fn running(&mut self) -> Result<&mut Self, String> {
         let num = self.num;
         match &self.state {
@@ -127,7 +121,6 @@ impl Node {
         }
     }
 
-    /// Starts a new incarnation with the backend that `start` creates.
     pub(super) fn start(
         &mut self,
         start: impl FnOnce(Incarnation) -> Result<Box<dyn NodeBackend>, CommandError>,
@@ -139,7 +132,6 @@ impl Node {
         Ok(())
     }
 
-    /// Sets the node's state, and drops the backend if the node is down. `reason` says why it is down.
     pub(super) fn set_state(&mut self, state: LabNodeState, reason: String) {
         (self.state, self.reason) = (state, reason);
         if self.is_down() {
@@ -147,7 +139,6 @@ impl Node {
         }
     }
 
-    /// Returns a function that forwards a connection to the guest agent, if this node is a VM.
     pub(super) fn forwarder(&self) -> Option<Forwarder> {
         self.backend.as_ref()?.forwarder()
     }

@@ -15,7 +15,7 @@ use uo2cb_sys::procfs::state_and_parent;
 #[derive(Default)]
 pub(super) struct NodeProcesses {
     all: Vec<NodeProcess>,
-    /// Guards for the paused processes. Dropping a guard resumes its processes.
+    /// Dropping a guard resumes its processes.
     stopped: Vec<Stopped>,
 }
 

@@ -41,7 +41,6 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// If a node exits within this time after its cluster stack, the stack's exit is attributed to the node going
 /// down.
 const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// Delay between attempts to establish a watch on a node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum length of each stored list: violations, fences and observation gaps. A stack may repeat an
 /// error indefinitely. The oldest records are kept, because they show the cause.
@@ -61,9 +60,10 @@ struct State {
     checker: Checker,
     /// The PID and pidfd of each running node.
     running: BTreeMap<u8, (u32, OwnedFd)>,
-    /// Nodes that have been killed. On a loaded host, their trees disappear long before their processes exit.
+    /// Nodes that have been killed. On a loaded host, their mounts disappear long before their processes
+    /// exit.
     dying: BTreeSet<u8>,
-    /// Nodes whose links are currently unknown.
+    /// Nodes whose symlinks are currently unknown.
     unobserved: BTreeSet<u8>,
     /// The current or most recent liveness goal.
     goal: Option<Goal>,
@@ -159,7 +159,6 @@ impl Observer {
         result
     }
 
-    /// Like `with_state`, but also notifies the subscribers of the change.
     fn update(&self, event: impl FnOnce(&mut State, core::Instant)) {
         self.with_state(event);
         (self.notify)(None);
@@ -177,14 +176,12 @@ impl Observer {
         })
     }
 
-    /// Records a violation that the checker did not detect itself, because it does not concern the stack's
-    /// symlinks.
+    /// Records a violation that was detected outside the checker, such as a guest kernel crash.
     pub(super) fn record_violation(&self, violation: Broken) {
         push_bounded(&mut self.state.lock().snapshot.violations, violation.clone());
         (self.notify)(Some(violation));
     }
 
-    /// Ignores all further verdicts of the checker, because the lab is shutting down.
     pub(super) fn close(&self) {
         self.state.lock().closed = true;
     }
@@ -210,7 +207,6 @@ impl Observer {
         Some(due.since_start().saturating_sub(self.started.elapsed()))
     }
 
-    /// Requires `goal` to be reached within `limit` from now.
     pub(super) fn expect(&self, goal: Goal, region: &str, limit: Duration) {
         if let Some((aim, region)) = goal.to_aim().zip(parse_region(region)) {
             self.update(|state, now| {
@@ -220,8 +216,7 @@ impl Observer {
         }
     }
 
-    /// Records that a node is being killed. If another node requested the kill, `by` is that node, and a
-    /// fence is recorded.
+    /// If another node requested the kill, `by` is that node, and a fence is recorded.
     pub(super) fn record_kill(&self, by: Option<u8>, node: u8) {
         let time = (self.started_unix + self.started.elapsed()).into();
         let mut state = self.state.lock();
@@ -239,8 +234,7 @@ impl Observer {
         }
     }
 
-    /// Records an observation gap for a node. A violation may have been missed during the gap, so the run
-    /// must not pass.
+    /// A violation may be missed during an observation gap, so a run with a gap must not pass.
     fn record_gap(&self, node: u8) {
         self.update(|state, now| state.mark_unobserved(node, self.time(now)));
     }
@@ -318,12 +312,12 @@ impl Observer {
         })
     }
 
-    /// Passes a node's link events to the checker until the watch ends. If the node evicted the watch,
-    /// returns the time from which events may have been missed.
+    /// Passes a node's symlink events to the checker until the watch ends. If the node disconnected the
+    /// observer for being too slow, returns the time from which events may have been missed.
     fn forward_events(&self, on: NodeNum, mut client: Client) -> Option<Time> {
         loop {
             let mut lines = vec![client.receive_line().ok()?];
-            // Also read the lines that are already queued, in case one of them reports an eviction.
+            // Also read the lines that are already queued, in case one of them announces the disconnection.
             while let Ok(Some(line)) = client.receive_line_within(Duration::ZERO) {
                 lines.push(line);
             }
@@ -359,7 +353,7 @@ fn push_bounded<T>(records: &mut Vec<T>, record: T) {
     }
 }
 
-/// Opens a watch on a node. Returns the connection and the node's current links.
+/// Subscribes to a node's events. Returns the connection and the node's current symlinks.
 fn watch(socket: &Path) -> Result<(Client, Links), Failure> {
     let mut client = Client::connect(socket)?;
     client.request(&Request::Watch)?;
@@ -384,7 +378,7 @@ mod tests {
     #[test]
     fn a_node_that_cannot_be_observed_is_an_observation_gap() {
         let observer = Observer::new(|_| {});
-        // Use PID 0 to make the call fail, because no pidfd can be opened for it.
+        // No pidfd can be opened for PID 0.
         observer.observe(2, 0, Path::new("/none"));
         assert!(
             matches!(&observer.snapshot("R").observation_gaps[..], [gap] if gap.nodes == ["n2"] && gap.to.is_none())

@@ -30,20 +30,18 @@ use crate::state_dir::LabDir;
 pub(super) struct ProcessNode {
     pid: u32,
     pidfd: OwnedFd,
-    /// The node's network namespace, if it has its own.
     network: Option<File>,
     /// The IPC namespace that the node's commands share. It is needed because ocfs2-tools counts the users of
     /// a region with System V semaphores. `None` if this user cannot create a namespace, in which case each
     /// command gets its own.
     ipc: Option<File>,
-    /// Keeps the node's /dev/shm alive. Created for the node's first sandbox.
+    /// The mount namespace that keeps the node's /dev/shm alive. Created for the node's first sandbox.
     shm: Option<OwnedFd>,
     processes: NodeProcesses,
 }
 
 impl ProcessNode {
-    /// Starts the node's daemon. `options` are the `uo2cb mount` options that configure the node. `network`
-    /// is its network namespace, if it has its own.
+    /// `options` are passed to `uo2cb mount`.
     pub(super) fn start(
         lab_dir: &LabDir,
         num: u8,
@@ -97,14 +95,13 @@ impl ProcessNode {
         let monitor = move || {
             let (state, why) = wait_for_exit(child, &sockets, || on_change(StateChange::Up(pid)));
             for tree in &trees {
-                // Ignore errors. The unmount is tried again when the node restarts and when the lab is
-                // removed.
+                // If this fails, the unmount is retried when the node restarts and when the lab is removed.
                 let _ = mountpoint::recover(tree);
             }
             on_change(StateChange::Down(state, why));
         };
-        // Without this thread, the daemon's exit would go unnoticed. If it cannot be spawned, dropping
-        // `daemon` kills the process.
+        // If the thread cannot be spawned, nothing would notice the daemon's exit, so dropping `daemon` kills
+        // the process.
         std::thread::Builder::new().name(format!("n{num}")).spawn(monitor).map_err(failed)?;
         Ok(daemon)
     }
@@ -157,7 +154,6 @@ impl Drop for ProcessNode {
     }
 }
 
-/// Removes the mount that the node's previous daemon may have left at `tree`.
 fn remove_stale_mount(tree: &Path) -> Result<(), Error> {
     match mountpoint::recover(tree) {
         Ok(_) | Err(Error::NoMountPoint(_)) => Ok(()),

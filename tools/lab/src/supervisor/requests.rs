@@ -51,8 +51,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Handles a request and replies to it. The reply to a node action is deferred until the action
-    /// completes.
+    /// The reply to a node action is deferred until the action completes.
     pub(super) fn handle_request(&mut self, request: LabRequest, client: UnixStream) {
         let answer = match request {
             LabRequest::Node { request, node, after_ms } => {
@@ -118,7 +117,7 @@ impl Supervisor {
             .ok_or_else(|| "checking a cluster stack requires a lab with --mode user".into())
     }
 
-    /// Starts an action on a node. `reply_to_finished_actions` sends the reply later.
+    /// `reply_to_finished_actions` sends the reply later.
     fn start_action(
         &mut self,
         action: NodeAction,
@@ -149,7 +148,7 @@ impl Supervisor {
             }
             NodeAction::Stop if node.state == LabNodeState::Stopped => {}
             NodeAction::Stop => node.running()?.stop(),
-            // Reject a pause during shutdown, because a paused node would be unable to shut down.
+            // A paused node would be unable to shut down.
             NodeAction::Pause if shutting_down => return Err("the lab is shutting down".into()),
             NodeAction::Pause if node.state == LabNodeState::Starting => {
                 return Err(format!("n{num} is still starting"));
@@ -195,8 +194,6 @@ impl Supervisor {
         });
     }
 
-    /// Attaches the client's process to a node, and returns the information that the client needs to enter
-    /// the node.
     fn attach_process(&mut self, client: &UnixStream, num: u8, plain: bool) -> Result<LabAnswer, String> {
         let node = find_node(&mut self.nodes, num)?.running()?;
         if node.state != LabNodeState::Up {
@@ -212,7 +209,6 @@ impl Supervisor {
         }))
     }
 
-    /// Returns the status of the lab and its nodes.
     fn describe(&self) -> Lab {
         let mut lab = self.layout.describe();
         let snapshot = self.observer.as_ref().map(|observer| observer.snapshot("")).unwrap_or_default();
@@ -235,7 +231,6 @@ impl Supervisor {
     }
 }
 
-/// Acknowledges the request, and then forwards the client's connection to the guest agent.
 fn proxy_to_guest(client: UnixStream, forward: node::Forwarder) {
     reply(&client, &to_response(Ok(LabAnswer::Done("reached".into()))));
     // Clear the socket timeouts, which were meant only for reading and answering the request. If forwarding

@@ -33,9 +33,7 @@ use crate::disks::ReservedDisks;
 use crate::state_dir::LabDir;
 use crate::teardown;
 
-/// How often to check whether the command that starts the lab still waits for it.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long to wait for the other threads of this process to exit.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Supervisor {
@@ -49,7 +47,7 @@ impl Supervisor {
         config: &LabConfig,
         vm_config: impl FnOnce() -> Result<(vm::VmConfig, Hardware), CommandError>,
     ) -> Result<Ready<Self>, CommandError> {
-        // Raise `RLIMIT_NOFILE`, because the supervisor holds several file descriptors per node.
+        // The supervisor holds several file descriptors per node.
         let files = getrlimit(Resource::Nofile);
         let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
         let in_user_namespace = needs_user_namespace(config.network_mode)?;
@@ -92,9 +90,8 @@ impl Supervisor {
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
         let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
         if in_user_namespace {
-            // Wait for the other threads to exit, because unshare(2) can create a user namespace only in a
-            // single-threaded process. Threads that inspected the mounts of an earlier lab may still be
-            // running.
+            // unshare(2) can create a user namespace only in a single-threaded process. Threads that
+            // inspected the mounts of an earlier lab may still be running.
             let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
             let threads = || fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
             while threads() > 1 && Instant::now() < deadline {
@@ -102,8 +99,7 @@ impl Supervisor {
             }
             namespaces::enter_user(UnshareFlags::NEWNS)
                 .map_err(|error| CommandError::new(namespaces::explain_error(&error)))?;
-            // Make this process dumpable, because otherwise even its own user cannot open its namespaces in
-            // /proc.
+            // Unless this process is dumpable, even its own user cannot open its namespaces in /proc.
             let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
         }
         let (sender, events) = unbounded();
@@ -156,7 +152,6 @@ impl Supervisor {
         })
     }
 
-    /// Starts all nodes and waits until they are up.
     fn start_nodes(
         &mut self,
         config: &LabConfig,

@@ -2,7 +2,6 @@
 
 use uo2cb_core::judge::{Aim, Lack, Verdict, Violation};
 
-/// Maximum number of unmet conditions that are listed for a missed liveness goal.
 const MAX_LISTED_CONDITIONS: usize = 3;
 
 /// Describes a violation as a lowercase clause without a final period.

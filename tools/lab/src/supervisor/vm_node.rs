@@ -33,14 +33,12 @@ const GUEST_EXE: &str = "/proc/1/exe";
 /// Kills the user's processes in the guest, which may be using a volume, and then unmounts all OCFS2 volumes.
 const UNMOUNT_SCRIPT: &str = "echo 1 >/sys/fs/cgroup/users/cgroup.kill; umount -a -t ocfs2";
 
-/// The exit status of a daemon that was stopped cleanly.
 const STOPPED_STATUS: &str = "exit status: 0";
 const KILLED_STATUS: &str = "signal: 9 (SIGKILL)";
 /// The host memory used by each VM with a mounted volume.
 const MEMORY_PER_VM_MB: usize = 300;
 
-/// Fails if the host has too little available memory for `vm_count` VMs. The OOM killer would otherwise kill
-/// some of them later.
+/// Fails early if the host has too little memory, because the OOM killer would otherwise kill VMs later.
 pub(super) fn check_memory(vm_count: usize) -> Result<(), CommandError> {
     let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let free = field(&memory, "MemAvailable").and_then(|free| free.split(' ').next()?.parse::<usize>().ok());
@@ -55,7 +53,7 @@ pub(super) fn check_memory(vm_count: usize) -> Result<(), CommandError> {
 
 pub(super) struct VmNode(Arc<VmSession>);
 
-/// The state of one VM from its start to its exit, shared with the threads that serve it.
+/// The state of one VM, shared with the threads that serve it.
 struct VmSession {
     vm: vm::Machine,
     /// The host socket through which commands reach the guest agent. The node's control socket is created in
@@ -63,15 +61,15 @@ struct VmSession {
     agent_socket: PathBuf,
     /// The node's data directory on the host, and its mount point in the guest.
     data: (PathBuf, PathBuf),
-    /// The handle for signaling the daemon in the guest. It is set when the daemon is ready.
+    /// Signals the daemon in the guest. Set when the daemon is ready.
     daemon: OnceLock<Control>,
     /// The state and reason to report if the lab has killed the guest.
     kill_reason: Mutex<Option<(LabNodeState, &'static str)>>,
 }
 
 impl VmNode {
-    /// Starts the VM as a clone of `snapshot`. `options` are the `uo2cb mount` options that configure the
-    /// node. Also returns the socket that connects the VM to the switch.
+    /// Starts the VM as a clone of `snapshot`. `options` are passed to `uo2cb mount`. Also returns the socket
+    /// that connects the VM to the switch.
     pub(super) fn start(
         lab_dir: &LabDir,
         num: u8,
@@ -101,8 +99,7 @@ impl VmNode {
         task.words.extend(args.map(Into::into));
         task.environment.retain(|(name, _)| name != "UO2CB_MOUNT" && name != "UO2CB_BELONGS_TO");
         task.environment.push(("UO2CB_RUNTIME_DIR".into(), lab_dir.runtime_dir().into()));
-        // Keep the daemon's state in the lab directory, because the record of a self-fence must outlive the
-        // VM.
+        // The record of a self-fence must outlive the VM, so the daemon's state is in the lab directory.
         task.environment.push(("UO2CB_STATE_DIR".into(), lab_dir.node_path(num, "state").into()));
         task.folder = "/".into();
         task.stay = KillScope::System;
@@ -126,8 +123,8 @@ impl VmNode {
         let (records, mount_path) =
             (lab_dir.node_path(num, "state"), lab_dir.mount_point(num).to_string_lossy().into_owned());
         spawn(&format!("n{num}"), move || {
-            // Remember the existing fence records, so that a new record can be recognized later. Timestamps
-            // cannot be used for that, because the guest's clock may be wrong.
+            // A new fence record is recognized by its absence from this list. Timestamps cannot be used,
+            // because the guest's clock may be wrong.
             let before = Fenced::all(&records);
             let exit = session.run_daemon(&identity, &task, journal, || on_change(StateChange::Up(pid)));
             let mut records = Fenced::all(&records).into_iter();
@@ -208,7 +205,7 @@ impl Drop for VmNode {
     }
 }
 
-/// Runs a command in the guest with its standard streams on /dev/null, and returns its exit status.
+/// Runs a command in the guest with its standard streams on /dev/null.
 fn run_quietly(vm: &vm::Machine, task: &Task) -> io::Result<Exit> {
     let null =
         || Ok::<_, io::Error>(OwnedFd::from(File::options().read(true).write(true).open("/dev/null")?));
@@ -224,8 +221,8 @@ impl VmSession {
         fenced: Option<Fenced>,
         console: &str,
     ) -> StateChange {
-        // Call `lost` before looking for a crash. It kills the guest if that is still running, which ensures
-        // that the console output is complete.
+        // Call `lost` before `crash`. It kills a guest that is still running, so that the console output is
+        // complete.
         let lost = self.vm.lost().to_string();
         let crash = self.vm.crash().map(|crash| format!("{crash}; see {console}"));
         let fence_reason = fenced.map(|fenced| fenced.reason().to_owned());
@@ -286,8 +283,7 @@ fn final_state(
     daemon: Result<Exit, String>,
 ) -> StateChange {
     let (state, why) = match (killed, fence_reason, crash, daemon) {
-        // Report a crash only if the node did not self-fence, because a self-fence may panic the kernel on
-        // purpose.
+        // A self-fence may panic the kernel on purpose, which does not count as a crash.
         (_, None, Some(crash), _) => return StateChange::Crashed(crash),
         (Some((state, why)), ..) => (state, why.into()),
         (_, Some(reason), ..) => (LabNodeState::Fenced, reason),

@@ -18,7 +18,6 @@ use uo2cb_sys::unix_socket::connect_with_timeout;
 use super::Fenced;
 use super::socket_file::{error_with_path, is_backlog_full, peer_pid, pid_from_socket_name};
 
-/// How long to wait for a node's reply.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
 /// for its disks, and a few more for its clients.
@@ -29,14 +28,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Client {
     stream: UnixStream,
     lines: BufReader<DeadlineStream>,
-    /// The part of the next line that has been received so far.
     partial_line: Vec<u8>,
     pid: Option<u32>,
     socket: PathBuf,
     /// Fence records older than this UTC timestamp are ignored. They were written by an earlier node that
     /// happened to have the same PID.
     since: String,
-    /// Whether `receive` waits without a timeout.
     no_timeout: AtomicBool,
     /// Whether connecting failed because the node's listen backlog was full. If so, `stream` is only a
     /// placeholder.
@@ -61,9 +58,9 @@ impl Read for DeadlineStream {
     }
 }
 
-/// Why a request to a node failed. `{:?}` gives the same text as `{}`.
+/// The error of a request to a node. `{:?}` gives the same text as `{}`.
 pub enum Failure {
-    /// A single node could not be chosen, because no running node matches or several do.
+    /// No running node matches the selection, or several do.
     Choice(String),
     /// The node rejected the request with this message and errno.
     Refused(String, Option<String>),
@@ -128,7 +125,6 @@ fn is_stopped(pid: u32) -> bool {
     state_and_parent(format!("/proc/{pid}")).is_some_and(|(state, _)| matches!(state, 'T' | 't'))
 }
 
-/// Deserializes a node's reply.
 fn deserialize<T: DeserializeOwned>(reply: Value) -> Result<T, Failure> {
     Ok(from_value(reply).map_err(io::Error::from)?)
 }
@@ -247,8 +243,7 @@ impl Client {
         self.read_line(Some(timeout))
     }
 
-    /// Like [`receive_within`](Self::receive_within), but deserializes the line as
-    /// [`receive_line`](Self::receive_line) does.
+    /// Like [`receive_within`](Self::receive_within), but deserializes the line. Unknown keys are ignored.
     pub fn receive_line_within(&mut self, timeout: Duration) -> Result<Option<Line>, Failure> {
         self.read_line(Some(timeout))?.map(deserialize).transpose()
     }
@@ -281,14 +276,13 @@ impl Client {
     /// engine is busy.
     pub fn node(&mut self) -> Result<Value, Failure> {
         match self.query(&Request::Node, "node") {
-            // Nodes of the first release support only the `status` request, whose reply has no device
+            // Nodes of uo2cb's first release do not know this request. Their `status` reply has no device
             // numbers.
             Err(Failure::Refused(why, None)) if why == "unknown request" => self.status(),
             other => other,
         }
     }
 
-    /// Like [`node`](Self::node), but deserializes the reply.
     pub(super) fn node_info(&mut self) -> Result<About, Failure> {
         deserialize(self.node()?)
     }

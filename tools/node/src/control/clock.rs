@@ -1,4 +1,4 @@
-//! Describes a fast clock in a status, and opens the clock that a status describes.
+//! Converts between a fast clock and its description in the status of a node or a lab.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

@@ -22,8 +22,7 @@ use crate::mountpoint::{Tree, canonical, parallel_map};
 
 /// How long after a fence the "no such node" errors still mention it.
 const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
-/// A running node that was found through its control socket. Its mounts are read from the mount record next
-/// to the socket. If that file is missing, they are requested from the node.
+/// A running node that was found through its control socket.
 #[derive(Debug)]
 pub struct Found {
     /// The node's control socket.
@@ -33,7 +32,8 @@ pub struct Found {
     #[deprecated(note = "use `found.client().status()`, which reports why the node did not respond")]
     pub status: LazyStatus,
     client: Client,
-    /// The node's mounts, or `None` if there is no record and the node does not respond.
+    /// The node's mounts, from the mount record next to the socket, or else from the node itself. `None` if
+    /// there is no record and the node does not respond.
     trees: Option<Vec<(PathBuf, Device)>>,
 }
 
@@ -66,7 +66,6 @@ impl Found {
         self.client.pid()
     }
 
-    /// Whether the node serves this FUSE connection.
     fn serves(&self, device: Device) -> bool {
         self.trees.iter().flatten().any(|(_, served)| *served == device)
     }
@@ -157,12 +156,10 @@ pub fn mounted_by(dir: &Path) -> Option<u32> {
     running().iter().find(|found| found.is_at(dir)).and_then(Found::pid)
 }
 
-/// The PID of this user's node that serves the FUSE connection `device`, if any.
 pub(crate) fn serving_pid(device: Device) -> Option<u32> {
     running().iter().find(|found| found.serves(device)).and_then(Found::pid)
 }
 
-/// The error for a stale mount that a killed daemon has left at `path`.
 fn stale_mount_error(path: &Path) -> Failure {
     let path = escape_path(path);
     Failure::Choice(format!(
@@ -170,8 +167,8 @@ fn stale_mount_error(path: &Path) -> Failure {
     ))
 }
 
-/// Builds the error for a `path` that is not in a uo2cb tree. If a running node was mounted at `path` when it
-/// started, the message names that node. That node is not used instead, because its mount may have moved.
+/// Builds the error for a `path` that is not in a uo2cb tree. A running node that was mounted at `path` when
+/// it started is named in the message. It is not selected, because its mount may have moved.
 fn no_node_error(path: &Path) -> Failure {
     let mut text = format!("{}: no uo2cb node of this user is mounted there", escape_path(path));
     let point = canonical(path).ok();
@@ -191,7 +188,6 @@ fn no_node_error(path: &Path) -> Failure {
     Failure::Choice(text + &point.map(|point| describe_recent_fence(&point)).unwrap_or_default())
 }
 
-/// Finds the node that serves the tree containing `path`.
 fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     let Some(tree) = Tree::at(path).map_err(|error| Failure::Choice(error.to_string()))? else {
         return Ok(None);
@@ -215,12 +211,11 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
         )));
     };
     let mut found = nodes.swap_remove(index);
-    // The node was chosen by its mount record, which an earlier node may have left behind. To confirm the
-    // choice, ask the node which FUSE connections it serves. If it has no record, `found` was already built
-    // from the node's own reply.
+    // The mount record may be left over from an earlier node, so ask the node which FUSE connections it
+    // really serves.
     let reply = found.client.node_info()?;
     let in_record = |device: &String| device.parse().is_ok_and(|device| found.serves(device));
-    // Nodes of the first release report only their mount points.
+    // Nodes of uo2cb's first release report only their mount points.
     let no_devices = reply.devices.is_empty() && !reply.mounts.is_empty();
     if no_devices || reply.devices.values().any(in_record) {
         return Ok(Some(found));
@@ -232,8 +227,7 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     )))
 }
 
-/// Describes the most recent fence of a node mounted at `path`, for an error message. Returns an empty string
-/// if there was no recent fence.
+/// Returns a suffix for an error message, which is empty unless a node mounted at `path` was fenced recently.
 fn describe_recent_fence(path: &Path) -> String {
     let records =
         runtime_dirs().into_iter().filter(|dir| is_private_dir(dir)).flat_map(|dir| Fenced::all(&dir));
@@ -251,7 +245,6 @@ fn describe_recent_fence(path: &Path) -> String {
     })
 }
 
-/// The directories that are searched for sockets, as text for a message.
 fn describe_runtime_dirs() -> String {
     let dirs: Vec<_> = runtime_dirs().iter().map(|dir| escape_path(dir)).collect();
     dirs.join(", ")

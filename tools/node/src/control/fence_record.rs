@@ -21,7 +21,6 @@ pub struct Fenced {
 }
 
 impl Fenced {
-    /// Parses the record from the first line of a file. Returns `None` if it is invalid.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes.split(|byte| *byte == b'\n').next()?).ok()
     }
@@ -38,7 +37,6 @@ impl Fenced {
     }
 }
 
-/// Strips the `fenced:` prefix, if any, from the last line of a log.
 pub(crate) fn reason(why: &str) -> &str {
     why.strip_prefix("fenced: ").unwrap_or(why)
 }

@@ -32,7 +32,7 @@ fn default_lab() -> Option<PathBuf> {
     canonical(Path::new(&dir)).ok()
 }
 
-/// The start of a command line for the lab in `dir`, for use in a message.
+/// Returns `uo2cb lab` with the `--dir` option that selects `dir`, if one is needed, for use in a message.
 #[doc(hidden)]
 pub fn lab_command(dir: &Path) -> String {
     if default_lab().as_deref() == Some(dir) {

@@ -1,10 +1,7 @@
-//! The control socket: a Unix socket with mode 0600 for each node, which carries JSON lines in both
-//! directions.
+//! The client of the control socket, and the code that it shares with the server in the daemon.
 //!
+//! Each node has a Unix socket with mode 0600, which carries JSON lines in both directions.
 //! `docs/control-socket-and-json.md` describes the messages and the location of the sockets.
-//!
-//! This module contains the client and the code that it shares with the server. The server is part of the
-//! daemon.
 
 mod client;
 mod clock;
@@ -35,7 +32,7 @@ pub use uo2cb_sys::escape::escape_path;
 /// Version of the control protocol and of all JSON output; see `docs/control-socket-and-json.md`. It is
 /// incremented only for incompatible changes.
 pub const PROTOCOL: u32 = 1;
-/// Maximum length of a line that the daemon accepts, in bytes.
+/// The longest line that the daemon accepts.
 pub(crate) const MAX_LINE_BYTES: usize = 4096;
 /// Default time within which a client must acknowledge an event to avoid being disconnected.
 pub(crate) const DEFAULT_ACK_TIMEOUT: Duration = Duration::from_secs(2);

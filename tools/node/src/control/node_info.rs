@@ -19,7 +19,6 @@ use super::socket_file::record_path;
 use crate::error::view_name;
 use crate::version::commit;
 
-/// A mounted tree.
 #[derive(Clone, Debug)]
 pub(crate) struct MountedTree {
     pub(crate) view: View,
@@ -28,7 +27,6 @@ pub(crate) struct MountedTree {
     pub(crate) id: Id,
 }
 
-/// A node's mounted trees and its start time.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeInfo {
     pub(crate) trees: Vec<MountedTree>,
@@ -69,7 +67,6 @@ impl NodeInfo {
     }
 }
 
-/// The contents of the mount record file.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct MountRecord {
@@ -102,11 +99,10 @@ fn hidden_reason(mounts: &Mounts, tree: &MountedTree) -> Option<&'static str> {
     }
 }
 
-/// Size limit for reading a record. A record holds a few paths, with each byte written as a number.
+/// A record holds a few paths, with each byte written as a number.
 const MAX_RECORD_BYTES: u64 = 256 * 1024;
 
-/// Reads the contents of a record. Anything but a regular file is treated as empty, because reading a FIFO,
-/// for example, could block.
+/// Anything but a regular file is treated as empty, because reading a FIFO, for example, could block.
 fn read_record_bytes(socket: &Path) -> io::Result<Vec<u8>> {
     let flags = libc::O_NONBLOCK | libc::O_NOFOLLOW;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(record_path(socket))?;
@@ -117,8 +113,7 @@ fn read_record_bytes(socket: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Reads the mount point and device number of each of a node's trees from its record. Returns `None` if there
-/// is no record.
+/// Returns the mount point and device number of each tree, or `None` if there is no record.
 pub(super) fn read(socket: &Path) -> Option<Vec<(PathBuf, Device)>> {
     let text = match read_record_bytes(socket) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -129,9 +124,8 @@ pub(super) fn read(socket: &Path) -> Option<Vec<(PathBuf, Device)>> {
     Some(record.mounts.into_iter().filter_map(tree).collect())
 }
 
-/// Like [`read`], but for a node without a mount record, such as a node of the first release. `reply` is the
-/// node's reply to a `node` request. Each mount that it names is looked up in the node's mount table, because
-/// the first release reports no device numbers.
+/// Like [`read`], but uses the node's reply to a `node` request, for a node without a mount record. Each
+/// mount is looked up in the node's mount table, because uo2cb's first release reports no device numbers.
 pub(super) fn mounts_from_reply(reply: &protocol::About, pid: Option<u32>) -> Vec<(PathBuf, Device)> {
     let node_mounts = pid.and_then(|pid| Mounts::of_process(pid).ok());
     let mounts = node_mounts.or_else(|| Mounts::read().ok()).unwrap_or_default();
@@ -167,8 +161,7 @@ mod tests {
         assert_eq!(read(&socket), Some(vec![(point, device)]));
         let reply = about.to_protocol();
         assert_eq!(reply.mounts[&protocol::View::Sysfs], "/a\\n\\xff");
-        // The test's mount ID refers to the root file system and not to a uo2cb tree, so the tree is reported
-        // as hidden.
+        // The mount ID belongs to the root file system, not to a uo2cb tree, so the tree counts as hidden.
         assert!(reply.hidden.contains_key(&protocol::View::Sysfs));
         for invalid in ["", "[]", "{\"mounts\":[{}]}", "{\"mounts\":[{\"point\":[256],\"device\":\"0:1\"}]}"]
         {
@@ -177,7 +170,6 @@ mod tests {
         }
     }
 
-    /// Any type of file may exist at the record's path.
     #[test]
     fn reading_a_special_file_as_record_does_not_block() {
         let dir = tempfile::tempdir().unwrap();

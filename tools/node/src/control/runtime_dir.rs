@@ -23,13 +23,12 @@ const MAX_OLD_LOGS: usize = 8;
 /// overrides all others.
 pub(super) fn runtime_dirs() -> Vec<PathBuf> {
     if let Some(dir) = env::var_os("UO2CB_RUNTIME_DIR").filter(|dir| !dir.is_empty()) {
-        // Make the path absolute, because a daemon changes its working directory.
+        // The path must be absolute, because a daemon changes its working directory.
         return vec![std::path::absolute(&dir).unwrap_or_else(|_| dir.into())];
     }
     let uid = rustix::process::geteuid();
     let mut dirs = Vec::new();
-    // Check the owner, because after su or sudo `XDG_RUNTIME_DIR` may still name the directory of another
-    // user.
+    // After su or sudo, `XDG_RUNTIME_DIR` may still name the directory of another user.
     let runtime = env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|dir| dir.is_absolute());
     if let Some(dir) = runtime.filter(|dir| fs::metadata(dir).is_ok_and(|dir| dir.uid() == uid.as_raw())) {
         dirs.push(dir.join("uo2cb"));
@@ -41,7 +40,6 @@ pub(super) fn runtime_dirs() -> Vec<PathBuf> {
     dirs
 }
 
-/// Whether a directory is owned by this user and inaccessible to all other users.
 pub(super) fn is_private_dir(dir: &Path) -> bool {
     fs::symlink_metadata(dir).is_ok_and(|found| {
         let mine = found.uid() == rustix::process::geteuid().as_raw();
@@ -88,8 +86,8 @@ pub(super) fn is_generated_name(path: &Path, extension: &str) -> bool {
     path.extension() == Some(OsStr::new(extension)) && number(pid) && number(other)
 }
 
-/// Returns an unused socket path for `pid`: `PID.sock`, or `PID-N.sock` if that name is taken. The name may
-/// be taken by a node with the same PID in another PID namespace, or by the log of an exited node.
+/// Returns `PID.sock`, or `PID-N.sock` if that name is taken by a node in another PID namespace or by the log
+/// of an exited node.
 fn unused_socket_path(dir: &Path, pid: u32) -> PathBuf {
     let taken = |path: &Path| {
         [path, &path.with_extension("log")].iter().any(|path| fs::symlink_metadata(path).is_ok())
@@ -149,7 +147,6 @@ fn remove_stale_files(dir: &Path) {
             }
         }
     }
-    // Remove mount records whose socket no longer exists.
     for record in files_with_extension(dir, "mounts") {
         let socket = record.with_extension("");
         if is_generated_name(&socket, "sock") && fs::symlink_metadata(&socket).is_err() {
@@ -175,7 +172,6 @@ mod tests {
 
     use super::*;
 
-    /// Only files created by uo2cb are removed. The user may keep other files in the same directory.
     #[test]
     fn cleanup_keeps_unrelated_files() {
         for (name, extension, ours) in [

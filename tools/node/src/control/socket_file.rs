@@ -11,14 +11,12 @@ use std::time::Duration;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
-/// Whether [`connect_with_timeout`] failed because the listen backlog was full.
 pub(super) fn is_backlog_full(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// Returns the PID in a socket's file name. This is the only way to identify a node that does not accept
-/// connections. A PID from another PID namespace could refer to an unrelated process here. To guard against
-/// that, the PID is returned only if the process has `/dev/fuse` open.
+/// Identifies a node that does not accept connections, by the PID in its socket's file name. A PID from
+/// another PID namespace could refer to an unrelated process here, so the process must have `/dev/fuse` open.
 pub(super) fn pid_from_socket_name(socket: &Path) -> Option<u32> {
     let name = socket.file_stem()?.to_str()?;
     let pid = name.split('-').next()?.parse().ok()?;
@@ -37,14 +35,13 @@ pub(crate) fn bind(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -
     bind_at(path, write_record).map_err(|error| error_with_path(path, &error))
 }
 
-/// Prefixes an error's message with a path.
 pub(super) fn error_with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {}", escape_path(path), strip_errno(error)))
 }
 
 fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Result<UnixListener> {
     let parent = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-    // Bind in a temporary directory first, which is removed on return.
+    // The temporary directory is removed on return.
     let temp_dir = tempfile::Builder::new().prefix(".uo2cb-").tempdir_in(parent)?;
     let temp_path = temp_dir.path().join("socket");
     let socket = with_short_path(&temp_path, |path| UnixListener::bind(path))?;
@@ -60,8 +57,7 @@ fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Re
 /// The PID of a socket's peer (`SO_PEERCRED`). Returns `None` if the peer is not visible in this PID
 /// namespace.
 pub fn peer_pid(socket: &UnixStream) -> Option<u32> {
-    // Use libc, because rustix assumes a nonzero PID and the kernel returns 0 for a process outside this PID
-    // namespace.
+    // rustix assumes a nonzero PID, but the kernel returns 0 for a process outside this PID namespace.
     let mut peer = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut length = size_of::<libc::ucred>() as libc::socklen_t;
     let (level, option) = (libc::SOL_SOCKET, libc::SO_PEERCRED);
@@ -86,13 +82,11 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
 pub(super) struct StaleSocket(Metadata);
 
 impl StaleSocket {
-    /// Removes the socket at `path` and its mount record, if the socket has no listener.
     pub(super) fn remove_if_stale(path: &Path) -> io::Result<()> {
         Self::at(path).map_or(Ok(()), |stale| stale.remove(path))
     }
 
-    /// Returns the socket at `path` if it has no listener. Ignores other file types and does not follow
-    /// symlinks.
+    /// Does not follow symlinks.
     fn at(path: &Path) -> Option<Self> {
         let found = fs::symlink_metadata(path).ok()?;
         if !found.file_type().is_socket() || found.uid() != rustix::process::geteuid().as_raw() {
@@ -114,7 +108,6 @@ impl StaleSocket {
     }
 }
 
-/// The files in `dir` that have the given extension, sorted by name.
 pub(super) fn files_with_extension(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut files: Vec<_> = entries
@@ -125,14 +118,12 @@ pub(super) fn files_with_extension(dir: &Path, extension: &str) -> Vec<PathBuf> 
     files
 }
 
-/// The path of a node's mount record, which is next to its control socket.
 pub(crate) fn record_path(socket: &Path) -> PathBuf {
     let mut name = socket.as_os_str().to_owned();
     name.push(".mounts");
     name.into()
 }
 
-/// Removes the mount record next to a socket, if the record is a regular file that this user owns.
 pub(crate) fn remove_record(socket: &Path) {
     let record = record_path(socket);
     let euid = rustix::process::geteuid().as_raw();
@@ -199,7 +190,6 @@ mod tests {
         uo2cb_test_support::poll::until("its socket is replaced", || listen(&path).is_ok());
     }
 
-    /// Connecting to a listener that never accepts must not block forever.
     #[test]
     fn connect_times_out_on_a_full_backlog() {
         let dir = tempfile::tempdir().unwrap();

@@ -61,7 +61,7 @@ impl Conf {
             let is_selected = cluster == chosen.name;
             let (kind, name) = match stanza.kind {
                 "heartbeat" => ("region", stanza.required("region", &mut diagnostics, Ok)),
-                // A node of the selected cluster. A later check compares these nodes for duplicate names.
+                // `conflicts` checks the nodes of the selected cluster for duplicates below.
                 _ if is_selected => {
                     members
                         .extend(member(stanza, &mut diagnostics).map(|member| (Some(stanza.line), member)));
@@ -88,7 +88,6 @@ impl Conf {
     }
 }
 
-/// A `cluster:` stanza with its parsed name and heartbeat mode.
 struct ClusterStanza<'a> {
     stanza: &'a Stanza<'a>,
     name: &'a str,
@@ -144,8 +143,7 @@ fn choose<'a>(
     Err(Mistakes::one(why))
 }
 
-/// Validates a cluster name against the rules of ocfs2-tools. The tools refuse to start a cluster whose name
-/// breaks these rules.
+/// ocfs2-tools refuses to start a cluster whose name breaks these rules.
 fn cluster_name(name: &str) -> Result<String, String> {
     let fits = name.len() <= 16 && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if fits {
@@ -185,14 +183,13 @@ fn member(stanza: &Stanza<'_>, diagnostics: &mut Diagnostics) -> Option<Member> 
     Some(Member { name: name?, num: num?, address: SocketAddrV4::new(ip?, port?) })
 }
 
-/// Strips leading white space and a plus sign. ocfs2-tools accepts both before a number.
+/// ocfs2-tools accepts white space and a plus sign before a number.
 fn unsigned(text: &str) -> &str {
     let text = text.trim_ascii_start();
     text.strip_prefix('+').unwrap_or(text)
 }
 
-/// Validates a node that is not in the selected cluster, and returns its name. Only the checks of ocfs2-tools
-/// are applied.
+/// Validates a node of another cluster, only as strictly as ocfs2-tools does, and returns its name.
 fn other_member<'a>(stanza: &Stanza<'a>, diagnostics: &mut Diagnostics) -> Option<&'a str> {
     stanza.required("number", diagnostics, check_non_negative);
     stanza.required("ip_address", diagnostics, ip);
@@ -217,7 +214,7 @@ impl Cluster {
         let Self { name: cluster, members, settings, regions } = self;
         let mode = if settings.global == Some(true) { "global" } else { "local" };
         let count = members.len();
-        // Writing to a String cannot fail.
+        // The results of `write!` are ignored below, because writing to a String cannot fail.
         let mut out =
             format!("cluster:\n\tname = {cluster}\n\theartbeat_mode = {mode}\n\tnode_count = {count}\n\n");
         for region in regions {

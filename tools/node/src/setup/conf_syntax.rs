@@ -45,13 +45,12 @@ impl<'a> Stanza<'a> {
         self.parameters.push(parameter);
     }
 
-    /// Looks up a parameter. If it occurs more than once, the last occurrence wins.
+    /// If a parameter occurs more than once, the last occurrence wins.
     pub(super) fn get(&self, name: &str) -> Option<&Parameter<'a>> {
         self.parameters.iter().rev().find(|parameter| parameter.name == name)
     }
 
-    /// The value of a required parameter, converted by `parse`. Records an error and returns `None` if it is
-    /// missing or invalid.
+    /// Records an error and returns `None` if the parameter is missing or `parse` rejects it.
     pub(super) fn required<T>(
         &self,
         name: &str,
@@ -85,7 +84,7 @@ impl<'a> Stanza<'a> {
     }
 }
 
-/// Decodes a file to text. Encodings that ocfs2-tools cannot read, such as UTF-16, cause a warning.
+/// Encodings that ocfs2-tools cannot read, such as UTF-16, cause a warning.
 pub(super) fn decode<'a>(file: &'a [u8], diagnostics: &mut Diagnostics) -> Cow<'a, str> {
     let unit: Option<fn([u8; 2]) -> u16> = match file {
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => Some(u16::from_le_bytes),
@@ -115,7 +114,6 @@ pub(super) fn decode<'a>(file: &'a [u8], diagnostics: &mut Diagnostics) -> Cow<'
     String::from_utf8_lossy(&text[..end.unwrap_or(text.len())])
 }
 
-/// Splits a text into stanzas.
 pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<Stanza<'a>> {
     let mut stanzas: Vec<Stanza<'a>> = Vec::new();
     let mut open = false;
@@ -125,8 +123,8 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
         let indented = text.starts_with(SPACES);
         let bare = text.trim_start_matches(SPACES).trim_end_matches(['\r', ' ', '\t']);
         let kind = bare.strip_suffix(':').filter(|kind| is_identifier(kind));
-        // Warn about a carriage return, unless it follows a parameter's value and precedes a newline. There,
-        // ocfs2-tools treats it as white space.
+        // ocfs2-tools treats the CR of a CRLF as white space after a parameter's value. Warn about any other
+        // carriage return at the end of a line.
         if end == '\r' || text.ends_with('\r') && (bare.is_empty() || kind.is_some()) {
             let what =
                 format!("the line ends with a carriage return (Windows line ending); {TOOLS_WOULD_REJECT}");
@@ -167,7 +165,6 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
     stanzas
 }
 
-/// The error message for a line that is neither a stanza header nor a parameter.
 fn describe_syntax_error(line: &str, indented: bool) -> String {
     let (before, is_parameter) = line.split_once('=').map_or((line, false), |(before, _)| (before, true));
     if let Some(odd) = find_unusual_space(before) {
@@ -182,8 +179,7 @@ fn describe_syntax_error(line: &str, indented: bool) -> String {
     }
 }
 
-/// Whether a line that failed to parse looks like a stanza header, but is not a misspelling of a known stanza
-/// type.
+/// Whether an invalid line looks like a stanza header, other than a misspelling of a known stanza type.
 fn is_invalid_unknown_header(line: &str) -> bool {
     let kind = line.strip_suffix(':').filter(|kind| !kind.is_empty() && !kind.contains(['=', ':']));
     kind.is_some_and(|kind| find_unusual_space(kind).is_none() && intended_kind(kind).is_none())
@@ -194,7 +190,6 @@ fn intended_kind(name: &str) -> Option<&'static str> {
     KINDS.into_iter().find(|kind| normalize(name) == *kind)
 }
 
-/// Normalizes a name for comparison by lowercasing it and keeping only letters and digits.
 fn normalize(name: &str) -> String {
     name.replace(|char: char| !char.is_ascii_alphanumeric(), "").to_ascii_lowercase()
 }
@@ -209,8 +204,8 @@ fn is_identifier(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// Finds the first character that is invisible or looks like a space, but is not white space to ocfs2-tools.
-/// Returns a description of that character.
+/// Describes the first character that is invisible or looks like a space, but is not white space to
+/// ocfs2-tools.
 fn find_unusual_space(text: &str) -> Option<String> {
     let odd = |char: &char| match char {
         ' ' | '\t' | '\r' => false,

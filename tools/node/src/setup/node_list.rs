@@ -46,8 +46,7 @@ fn member(text: &str, next: u32) -> Result<Member, String> {
     };
     let (address, port) = match endpoint.rsplit_once(':') {
         Some((address, text)) if !address.contains(':') => (address, port(text)),
-        // No port is given. Text with several colons also ends up here: it is an IPv6 address, which is
-        // rejected later.
+        // Either no port is given, or this is an IPv6 address, which `ip` rejects below.
         _ => (endpoint, Ok(PORT)),
     };
     if let Some(why) = bad_name(name) {

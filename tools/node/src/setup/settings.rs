@@ -20,7 +20,6 @@ pub struct Settings {
     pub global: Option<bool>,
 }
 
-/// Default of `keepalive_delay_ms`.
 const DEFAULT_KEEPALIVE_DELAY_MS: u32 = 2000;
 
 impl Settings {

@@ -25,7 +25,6 @@ impl Mistakes {
         Self(vec![Mistake { line: None, what }])
     }
 
-    /// Returns the errors sorted by line, or `Ok` if there are none.
     pub(super) fn check(mut mistakes: Vec<Mistake>) -> Result<(), Self> {
         mistakes.sort_by_key(|mistake| mistake.line);
         if mistakes.is_empty() { Ok(()) } else { Err(Self(mistakes)) }
@@ -38,7 +37,6 @@ impl Mistakes {
 }
 
 impl fmt::Display for Mistakes {
-    /// Formats one error per line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, Mistake { line, what }) in self.0.iter().enumerate() {
             let before = if index > 0 { "\n" } else { "" };
@@ -53,7 +51,6 @@ impl fmt::Display for Mistakes {
 
 impl error::Error for Mistakes {}
 
-/// The errors and warnings that are collected while a file is parsed.
 #[derive(Default)]
 pub(super) struct Diagnostics {
     pub(super) errors: Vec<Mistake>,
@@ -69,12 +66,10 @@ impl Diagnostics {
         self.warnings.push(Mistake { line: Some(line), what: message });
     }
 
-    /// Adds the errors of `others` as warnings.
     pub(super) fn add_as_warnings(&mut self, others: Self) {
         self.warnings.extend(others.errors);
     }
 
-    /// Fails if any error has been collected.
     pub(super) fn check(&self) -> Result<(), Mistakes> {
         Mistakes::check(merged(self.errors.clone()))
     }
@@ -132,7 +127,7 @@ pub(super) fn conflicts(members: &[(Option<usize>, Member)]) -> Vec<Mistake> {
     errors
 }
 
-/// Returns the reason if a name cannot be used in the tree.
+/// Returns the reason if `name` cannot be a directory name in configfs.
 pub(crate) fn bad_name(name: &str) -> Option<&'static str> {
     match name {
         "" => Some("is empty"),
@@ -157,13 +152,12 @@ pub(super) fn ip(text: &str) -> Result<std::net::Ipv4Addr, String> {
     text.parse().map_err(|_| format!("{} is not an IPv4 address such as 127.0.0.1", quote_if_needed(text)))
 }
 
-/// Formats an invalid value, with quotes if it is empty or contains spaces or unusual characters.
 fn quote_if_needed(text: &str) -> Cow<'_, str> {
     let is_printable = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     if is_printable { text.into() } else { format!("{text:?}").into() }
 }
 
-/// Parses a number that consists only of digits. The standard library would also accept a sign.
+/// Accepts only digits. `str::parse` would also accept a sign.
 fn decimal(text: &str) -> Option<u32> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }

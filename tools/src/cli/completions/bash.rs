@@ -39,8 +39,7 @@ fn write_candidates(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let (kept, words, terminator) = match std::env::var("_CLAP_COMPLETE_INDEX") {
-        // Completion scripts from earlier uo2cb versions pass each word of the command line as a separate
-        // argument.
+        // The scripts of earlier uo2cb versions pass each word as a separate argument.
         Ok(index) => {
             let count = index.parse().unwrap_or(usize::MAX).saturating_add(1);
             let mut line = Vec::new();
@@ -67,8 +66,8 @@ fn write_candidates(
     Ok(())
 }
 
-/// Lexes the line twice. The first lexer stops before `replaced`, the text that a candidate replaces. The
-/// second lexer reads the whole line.
+/// Returns two lexers. The first has read the line up to `replaced`, the text that a candidate replaces. The
+/// second has read the whole line.
 fn lex_line(line: &[u8], replaced: &[u8]) -> (Lexer, Lexer) {
     let whole = Lexer::new(Dialect::Bash).read(line);
     let mut kept = line.strip_suffix(replaced).unwrap_or(line).len();
@@ -134,7 +133,6 @@ fn quoted(text: &[u8], quote: Quote) -> String {
 mod tests {
     use super::*;
 
-    /// For any opening quote and any name, the completed word must evaluate to exactly that name.
     #[test]
     fn the_completed_word_evaluates_to_the_name() {
         let names = [

@@ -32,8 +32,8 @@ fn write_candidates(
     let terminator = if std::env::var_os(NUL_TERMINATED_ENV).is_some() { b'\0' } else { b'\n' };
     for candidate in candidates(command, args, dir)? {
         let name = candidate.get_value().as_bytes();
-        // A tab starts the description, so a name that contains one cannot be offered. A name that starts
-        // with a tilde needs an opening quote, or fish would expand it to a home directory.
+        // fish reads a tab as the start of the description, so a name with a tab cannot be offered. It would
+        // also expand a leading tilde to a home directory, unless the user has typed an opening quote.
         let is_home = typed.is_empty() && name.starts_with(b"~");
         if name.contains(&b'\t') || name.contains(&terminator) || is_home {
             continue;

@@ -15,7 +15,6 @@ pub(super) enum Quote {
     AnsiC,
 }
 
-/// The shell whose quoting rules apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Dialect {
     Bash,
@@ -40,7 +39,6 @@ impl Lexer {
         Self { dialect, finished: Vec::new(), last: None, quote: Quote::None, quoted_from: 0, offset: 0 }
     }
 
-    /// The unquoted text of the last word.
     pub(super) fn last(&self) -> &[u8] {
         self.last.as_deref().unwrap_or_default()
     }

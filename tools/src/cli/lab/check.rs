@@ -16,7 +16,6 @@ use uo2cb_sys::escape::shell_quote;
 use crate::cli::args;
 use crate::cli::vm::VmOptions;
 
-/// The options of the stack check that conflict with `--pacemaker`.
 const STACK_ONLY_OPTIONS: [&str; 8] =
     ["command", "vm", "seed", "nodes", "runs", "notice", "at_most", "without"];
 
@@ -174,8 +173,8 @@ impl FaultArg {
     }
 }
 
-/// The value of `--only`: a list of fault numbers, empty for `none`. The alias hides the `Vec` from clap,
-/// which would otherwise parse each value as a single element.
+/// The value of `--only`, which is empty for `none`. The alias hides the `Vec` from clap, which would
+/// otherwise expect the parser to return one element.
 type FaultNumbers = Vec<usize>;
 
 fn parse_fault_numbers(text: &str) -> Result<FaultNumbers, String> {
@@ -205,8 +204,7 @@ impl Check {
         run_check(common, target, usage_error, &cancel)
     }
 
-    /// Converts the arguments to the check's configuration. Faults that the chosen check does not know are
-    /// omitted here, and [`Self::validate_faults`] reports them.
+    /// Omits the faults that the chosen check does not know. [`Self::validate_faults`] reports them.
     fn into_config(self) -> (CommonConfig, Target) {
         let Self { output, json, junit, keep, jobs, within, boot, .. } = self;
         let faults = self.faults.into_iter().map(FaultArg::name);
@@ -236,7 +234,6 @@ impl Check {
         (CommonConfig { output, json, junit, keep, jobs, within, boot }, target)
     }
 
-    /// Fails if there are positional arguments before `--`.
     fn reject_stray_arguments(&self) -> Result<(), CommandError> {
         let Some(stray) = &self.stray else { return Ok(()) };
         let has_command = !self.command.is_empty() || self.after_stray.iter().any(|arg| arg == "--");
@@ -248,7 +245,6 @@ impl Check {
         }))
     }
 
-    /// Fails if `--faults` names a fault that this kind of check cannot inject.
     fn validate_faults(&self) -> Result<(), CommandError> {
         let conflict = |name: &str| match FaultType::from_name(name) {
             _ if self.pacemaker.is_some() => {

@@ -37,7 +37,7 @@ fn help() -> String {
     format!("The faults to inject, or `none` to clear them\n\n{}", Faults::HELP)
 }
 
-/// Validates a fault specification. Returns it as text, because the node parses it again.
+/// Returns the validated text, because the node parses it again.
 fn parse_fault_spec(text: &str) -> Result<String, String> {
     if text != "none" {
         text.parse::<Faults>().map_err(|error| error.to_string())?;

@@ -98,7 +98,7 @@ impl Down {
 fn check_log_format(lab_dir: &LabDir) -> Result<(), CommandError> {
     let mut first = [0];
     let read = File::open(lab_dir.node_path(1, "log")).and_then(|mut log| log.read_exact(&mut first));
-    // Each line of a text log starts with the year, so a leading digit identifies that format.
+    // Each line of a text log starts with the year.
     if read.is_ok() && first[0].is_ascii_digit() {
         let why = "cannot write a timeline of a lab that was started with --log-format text; omit --timeline";
         return Err(CommandError::at(lab_dir.path(), why));

@@ -16,8 +16,7 @@ use uo2cb_sys::error::CommandError;
 
 use crate::cli::args;
 
-/// Parses a node number or name, such as `3` or `n3`. Ignores a trailing comma, which separates the items of
-/// a list.
+/// Parses `3` or `n3`. Ignores a trailing comma, which separates the items of a list.
 pub(super) fn parse_node(text: &str) -> Result<u8, String> {
     let word = text.trim();
     let word = word.strip_suffix(',').unwrap_or(word);
@@ -32,8 +31,7 @@ pub(super) fn parse_nodes(text: &str) -> Result<NodeList, String> {
     if nodes.is_empty() { parse_node("").map(|_| nodes) } else { Ok(nodes) }
 }
 
-/// A list of nodes in a single argument. The alias hides the `Vec` from clap, which would otherwise parse
-/// each value as a single element.
+/// The alias hides the `Vec` from clap, which would otherwise expect the parser to return one element.
 pub(super) type NodeList = Vec<u8>;
 
 /// The nodes to which a command applies.
@@ -56,14 +54,13 @@ impl Nodes {
         let names: Vec<_> = nodes.iter().map(|node| format!("n{node}")).collect();
         let label = format!("lab {}: {}", request.name(), names.join(", "));
         let progress = Progress::show(&label);
-        // Validate the node numbers against the lab's status. The status request has a short timeout, so a
-        // hung supervisor is also detected early.
+        // The status request has a short timeout, so it also detects a hung supervisor early.
         check_nodes(&query_status(&lab_dir)?, nodes.iter().copied())?;
         let order = move |node: u8| {
             uo2cb::fault_point(&format!("request-n{node}"));
             let response = send_request(&lab_dir, LabRequest::Node { request, node, after_ms });
-            // Treat a failed kill as a success if the node is already down. Fencing must be idempotent, but
-            // the supervisor of uo2cb 0.1.0 rejects such a kill.
+            // Fencing must be idempotent, but the supervisor of uo2cb 0.1.0 refuses to kill a node that is
+            // already down. Treat that failure as a success.
             let running_states = [LabNodeState::Starting, LabNodeState::Up, LabNodeState::Paused];
             let has_exited = |found: &LabNode| found.num == node && !running_states.contains(&found.state);
             let is_off = || query_status(&lab_dir).is_ok_and(|lab| lab.nodes.iter().any(has_exited));
@@ -136,7 +133,6 @@ pub(super) fn parse_ppm(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "expected a percentage from 0% to 100%, such as 20%".into())
 }
 
-/// Parses a duration into milliseconds.
 pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
     args::time(text).map(|time| time.as_millis() as u64)
 }

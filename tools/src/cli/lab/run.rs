@@ -151,8 +151,7 @@ impl Run {
         let cwd_fd = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
         process_tree::die_with_node(process_tree::to_pid(daemon)).map_err(|error| match error.kind() {
-            // The node is already down. Exit with the status of SIGKILL, as if the node had gone down just
-            // after the command started.
+            // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
             io::ErrorKind::NotFound => CommandError {
                 code: 128 + libc::SIGKILL as u8,
                 message: format!("n{num} went down before the command started"),
@@ -183,7 +182,6 @@ impl Run {
         }
     }
 
-    /// Runs the command on a VM node. `can_share_dirs` is true if host directories can be shared with the VM.
     fn run_in_vm(
         &self,
         lab_dir: &LabDir,
@@ -198,8 +196,8 @@ impl Run {
         let signals = SignalForwarder::start()?;
         let failed =
             |error: io::Error| CommandError::new(format!("cannot connect to n{}: {error}", self.node));
-        // If this process itself runs in a VM, it can reach only the supervisor's socket. The supervisor then
-        // forwards the connection to the node's VM.
+        // From inside a VM, only the supervisor's socket is reachable, so the supervisor forwards the
+        // connection.
         let on_host = socket.exists();
         let connect = || match on_host {
             true => Agent::reach(socket).map_err(failed),
@@ -248,7 +246,6 @@ impl Run {
         CommandError { code: 128 + libc::SIGKILL as u8, message: format!("n{} failed: {why}", self.node) }
     }
 
-    /// Runs the command on several nodes at the same time.
     fn run_on_all(self, dir: &Path) -> Result<(), CommandError> {
         let known = query_status(&LabDir::open(dir)?)?;
         client::check_nodes(&known, self.nodes.iter().copied())?;
@@ -263,7 +260,7 @@ impl Run {
             let mut run = client::command(dir)?;
             run.args(["run", &node.to_string()]);
             run.args(self.plain.then_some("--plain")).args(self.join.then_some("--join"));
-            // Pass each option and its value as a single argument, because a path may start with a hyphen.
+            // Pass name and value as one argument, because a path may start with a hyphen.
             let option = |name: &str, value: OsString| OsString::from_iter([name.into(), value]);
             run.args(self.device.iter().map(|device| option("--device=", device.to_arg())));
             run.args(self.shared.share.iter().map(|path| option("--share=", path.into())));
@@ -314,8 +311,7 @@ impl Run {
         let num = self.node;
         // Other users cannot enter the lab directory, so a service account needs another path to the node's data.
         let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
-        // With `--join`, set `UO2CB_DATA` only if the data directory exists. A shared sandbox that an older
-        // uo2cb created does not have it.
+        // A `--join` sandbox that an older uo2cb created has no data directory.
         if !self.join || data.1.is_dir() {
             environment.push(("UO2CB_DATA", data.1.clone().into()));
         }
@@ -351,7 +347,6 @@ impl Run {
         .run(&self.command)
     }
 
-    /// Replaces this process with the command, using execve(2).
     fn exec_plain(&self, lab_dir: &LabDir, environment: Environment) -> Result<(), CommandError> {
         let (program, arguments) =
             self.command.split_first().ok_or_else(|| CommandError::usage("no command given"))?;
@@ -375,7 +370,7 @@ fn parse_nodes_or_all(text: &str) -> Result<NodeList, String> {
     if text == "all" { Ok(NodeList::new()) } else { parse_nodes(text) }
 }
 
-/// Copies lines, prefixing each with the node's name. Returns the first write error other than EPIPE.
+/// Returns the first write error other than EPIPE.
 fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io::Result<()> {
     let mut result = Ok(());
     let mut lines = from.map(BufReader::new);
@@ -389,8 +384,7 @@ fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io
         if line.last() != Some(&b'\n') {
             line.push(b'\n');
         }
-        // Keep draining the command's output even if the reader has closed the pipe, so that the command can
-        // continue.
+        // Keep draining the command's output after a write error, so that the command does not block.
         match to.write_all(&line) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => result = result.and(Err(error)),
             _ => {}
@@ -400,8 +394,7 @@ fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io
     result
 }
 
-/// Enters the node's namespaces, as described by the supervisor. Returns a mount of the node's /dev/shm,
-/// unless `plain` is set.
+/// Returns a mount of the node's /dev/shm, unless `plain` is set.
 fn enter_namespaces(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
     // Open all namespaces before entering any, because the supervisor may not be visible in /proc afterwards.
     let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));

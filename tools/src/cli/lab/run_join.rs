@@ -61,7 +61,7 @@ pub(super) fn enter(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
     let name = format!("{daemon}.shared");
     let socket = lab_dir.runtime_dir().join(&name);
     let holder = || Client::connect(&socket).ok()?.pid().and_then(process_tree::to_pid);
-    // The lock serializes concurrent commands, so that only one of them starts the holder.
+    // Only one of several concurrent commands may start the holder.
     let lock = File::open(lab_dir.runtime_dir())?;
     flock(&lock, FlockOperation::LockExclusive)?;
     let holder = match holder() {
@@ -72,8 +72,8 @@ pub(super) fn enter(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
     drop(lock);
     let mut differing = ThreadNameSpaceType::empty();
     for (name, kind) in NAMESPACES {
-        // Enter only the namespaces that differ from this process's own. setns(2) fails for a user namespace
-        // that the caller is already in.
+        // setns(2) fails for a user namespace that the caller is already in, so enter only the namespaces
+        // that differ.
         let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/{name}"));
         match (namespace("self"), namespace(&holder.to_string())) {
             // The kernel does not support this namespace type.

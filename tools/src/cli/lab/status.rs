@@ -37,7 +37,7 @@ pub(crate) struct Status {
     json: bool,
 }
 
-/// A lab node together with the status that it reported, if it responded.
+/// A lab node with the status that it reported, if it responded.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct NodeReport<S> {
     #[serde(flatten)]
@@ -60,7 +60,7 @@ impl Status {
     }
 }
 
-/// Maximum number of violations shown. The first one is usually the cause of the others.
+/// The first violation is usually the cause of the others.
 const MAX_SHOWN_VIOLATIONS: usize = 3;
 
 /// Queries all nodes in parallel, so that a paused or hung node does not delay the others.
@@ -89,7 +89,7 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     let widths: Vec<usize> =
         (0..5).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
     let mut out = String::new();
-    // Writing to a String cannot fail.
+    // The results of `write!` are ignored below, because writing to a String cannot fail.
     for row in &rows {
         for (cell, width) in row.iter().zip(&widths) {
             let _ = write!(out, "{cell:<width$}  ");
@@ -137,8 +137,7 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     out
 }
 
-/// Formats the nodes that a node sees as up: as one list if all its regions agree, otherwise as one list per
-/// region.
+/// Returns one list if all regions of the node agree, and otherwise one list per region.
 fn format_up_nodes(status: &NodeStatus) -> String {
     let names =
         |region: &Region| format_node_ranges(region.up.iter().map(|node| node.name.to_string()).collect());
@@ -162,7 +161,6 @@ fn format_connected_peers(status: &NodeStatus) -> String {
     format_node_ranges(status.net.peers.iter().filter_map(name).collect())
 }
 
-/// Minimum number of consecutive nodes that are shown as a range.
 const MIN_RANGE_LEN: usize = 4;
 
 /// Joins node names and collapses consecutive ones into ranges, as in `n1-n7 n9`.

@@ -148,7 +148,6 @@ enum Net {
 }
 
 impl Up {
-    /// Validates the arguments and starts the supervisor, which sets up the lab.
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
         if let Some(arg) = &self.misplaced {
             let is_number = arg.parse::<u8>().is_ok();
@@ -191,7 +190,7 @@ impl Up {
         if self.mount { volume::mount_all(dir) } else { Ok(()) }
     }
 
-    /// The option that involves real time, with the reason.
+    /// Returns an option that cannot be combined with `--fast`, and the reason.
     fn fast_conflict(&self) -> Option<&'static str> {
         match () {
             () if self.vm => Some("--vm, because a real kernel keeps real time"),
@@ -201,7 +200,7 @@ impl Up {
         }
     }
 
-    /// Runs the lab supervisor in this process, which [`run`](Self::run) has started with `--report`.
+    /// Runs as the supervisor process, which [`run`](Self::run) has started with `--report`.
     pub(super) fn supervise(&self, dir: &Path) -> Result<(), CommandError> {
         exit_on_panic();
         let start = || Supervisor::start(dir, &self.config(), || self.machines.resolve(&MODULES));

@@ -25,7 +25,7 @@ use super::status::{NodeReport, format_node_ranges, query_all};
 use crate::cli::args;
 use crate::cli::wait::{self, Satisfied, Wait, WaitOptions, json_result, matches_node, progress_message};
 
-/// How often to check a condition about the whole lab in real time.
+/// The interval, in real time, for polling a condition about the whole lab.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Default timeout for VM labs with the disk heartbeat. In emulated VMs, an isolated node is declared dead
 /// only after 133 s.
@@ -140,8 +140,7 @@ fn wait_on_each(
     lab_dir: &LabDir,
 ) -> Result<(), CommandError> {
     let is_explicit = on.is_some();
-    // When waiting for a connection to a peer, do not wait on the peer itself, because a node never connects
-    // to itself.
+    // A node never connects to itself, so a condition about a peer is not checked on that peer.
     let is_other = |node: &&LabNode| wait.condition.peer().is_none_or(|peer| !matches_lab_node(node, peer));
     let nodes = on.unwrap_or_else(|| running(lab).filter(is_other).cloned().collect());
     if nodes.is_empty() {
@@ -198,10 +197,9 @@ fn wait_on_each(
     if failed.is_empty() { Ok(()) } else { Err(CommandError::new(failed.join("\nuo2cb: "))) }
 }
 
-/// The description of a condition that holds, or as an error the current state if it does not.
+/// `Ok` describes a condition that holds. `Err` describes the current state if it does not hold yet.
 type Evaluation = Result<String, String>;
 
-/// Polls a condition about the whole lab until it holds.
 fn poll(
     condition: &str,
     lab: &Lab,
@@ -229,7 +227,7 @@ fn poll(
     result.map(drop)
 }
 
-/// Checks whether a node has been fenced. Fails if it is down for another reason.
+/// Fails if the node is down for a reason other than fencing.
 fn check_fenced(lab: &Lab, num: u8) -> Result<Evaluation, CommandError> {
     let node = lab.nodes.iter().find(|node| node.num == num).cloned().unwrap_or_default();
     match (node.state, node.fenced_by) {
@@ -240,8 +238,7 @@ fn check_fenced(lab: &Lab, num: u8) -> Result<Evaluation, CommandError> {
     }
 }
 
-/// Checks that each selected node sees exactly the running nodes as up in a region. Returns a description of
-/// the agreement, or of the first mismatch.
+/// Checks that each selected node sees exactly the running nodes as up in a region.
 fn check_agreement(
     lab: &Lab<NodeReport<Status>>,
     region: &str,
@@ -273,7 +270,6 @@ fn check_agreement(
     Ok(format!("{} are up in region {region}", format_node_ranges(all)))
 }
 
-/// Returns the node with this number. Fails unless the node is up.
 fn find_running_node(lab: &Lab, num: u8) -> Result<LabNode, CommandError> {
     let node = lab.nodes.iter().find(|node| node.num == num);
     let node =
@@ -284,7 +280,6 @@ fn find_running_node(lab: &Lab, num: u8) -> Result<LabNode, CommandError> {
     }
 }
 
-/// Returns whether `wanted` is the name or number of `node`.
 fn matches_lab_node(node: &LabNode, wanted: &str) -> bool {
     matches_node(&node.name, Some(node.num), wanted)
 }
@@ -296,8 +291,7 @@ fn validate_names(
     lab_dir: &LabDir,
 ) -> Result<(), CommandError> {
     let node = node.filter(|name| !lab.nodes.iter().any(|node| matches_lab_node(node, name)));
-    // Accept an unknown region whose name is a UUID. ocfs2-tools names a region after its volume's UUID, and
-    // may create the region later.
+    // ocfs2-tools may create a region later and name it after a volume's UUID, so accept any UUID.
     let region = region.filter(|name| {
         name.parse::<Uuid>().is_err()
             && !lab.regions.iter().any(|one| name_matching::name_matches(&one.name, name))
@@ -324,7 +318,6 @@ fn validate_names(
     Err(CommandError::new(format!("unknown region {name}; the lab has: {}", regions.join(", "))))
 }
 
-/// Returns the nodes that the supervisor reports as up.
 fn running(lab: &Lab) -> impl Iterator<Item = &LabNode> {
     lab.nodes.iter().filter(|node| node.state == LabNodeState::Up)
 }

@@ -75,7 +75,6 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
     ),
 ];
 
-/// All pages.
 fn all() -> impl Iterator<Item = &'static Page> {
     PARTS.iter().flat_map(|(_, pages)| *pages)
 }
@@ -180,7 +179,8 @@ mod tests {
         }
     }
 
-    /// The packages contain only the documents and the examples, so links must not lead to other files of the repository.
+    /// The distribution packages contain only the documents and the examples, so a link to any other file of
+    /// the repository would be broken there.
     #[test]
     fn links_lead_to_headings_of_packaged_files() {
         let root = fs::canonicalize(ROOT).unwrap();

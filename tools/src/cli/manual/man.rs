@@ -39,7 +39,7 @@ fn man_pages() -> Vec<ManPage> {
     pages
 }
 
-/// Adds the pages of a command and of its subcommands. `ancestors` are the page names of the commands above it.
+/// `ancestors` are the page names of the command's parent commands, outermost first.
 fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[String]) {
     let own = command.get_name();
     let name = ancestors.last().map_or_else(|| own.to_owned(), |parent| format!("{parent}-{own}"));
@@ -157,7 +157,7 @@ impl ManPage {
         self.roff.push('\n');
     }
 
-    /// Adds texts to the current paragraph, each on a new line.
+    /// Adds lines to the current paragraph, with a line break after each.
     fn lines(&mut self, lines: impl IntoIterator<Item = String>) {
         for line in lines {
             self.text(&line);

@@ -21,7 +21,6 @@ pub(super) enum Block {
     },
 }
 
-/// Parses Markdown with tables.
 pub(super) fn events(markdown: &str) -> Parser<'_> {
     Parser::new_ext(markdown, Options::ENABLE_TABLES)
 }

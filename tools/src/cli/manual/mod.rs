@@ -31,7 +31,6 @@ pub(super) fn requested_page(arguments: &[OsString]) -> Option<&'static Page> {
     }
 }
 
-/// The names of all pages, grouped for `uo2cb --help`.
 pub(super) fn table_of_contents() -> String {
     let part = |(title, pages): (&str, &[Page])| {
         let names: Vec<_> = pages.iter().map(|page| page.name).collect();

@@ -7,7 +7,7 @@ use super::markdown::{self, Block, labelled_cells};
 
 const WIDTH: usize = 80;
 
-/// The page with its prose wrapped to [`WIDTH`] columns. Code is not wrapped.
+/// Wraps prose to [`WIDTH`] columns, but not code.
 pub(super) fn format(page: &str) -> String {
     let mut out = String::new();
     let mut in_list = false;

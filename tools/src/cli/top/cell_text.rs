@@ -12,8 +12,7 @@ use crate::cli::status_text::{
     HOLD, QUORUM, describe_quorum, describe_recovery, join_or_none, name_and_number,
 };
 
-/// Between two responses of a daemon, the displayed ages advance with the local clock. They advance by at
-/// most this duration.
+/// Between two responses of a daemon, the displayed ages advance with the local clock, by at most this much.
 const MAX_EXTRAPOLATION: Duration = Duration::from_secs(2);
 
 pub(super) const DIM: Style = Style::new().add_modifier(Modifier::DIM);
@@ -46,14 +45,12 @@ pub(super) fn tab(node: &Daemon, now: Instant) -> Span<'static> {
     }
 }
 
-/// Whether the daemon has a warning to show.
 fn has_warning(daemon: &Daemon, now: Instant) -> bool {
     daemon.status.regions.iter().any(|region| region.phase == Some(RegionPhase::Silent))
         || daemon.status.net.peers.iter().any(|peer| peer.warning.is_some())
         || notices(daemon, now).iter().any(|remark| remark.style == WARNING)
 }
 
-/// The header line that identifies the node.
 pub(super) fn header(daemon: &Daemon) -> String {
     let cluster = match (daemon.local(), &daemon.status.cluster) {
         (Some(local), Some(cluster)) => {
@@ -95,8 +92,7 @@ pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span<'static>> {
         for recovery in mirrored.recoveries.iter().filter(|recovery| recovery.took_ms.is_none()) {
             warn(&mirrored.region, &format!("recovery {}", describe_recovery(recovery)));
         }
-        // Show the nodes that the kernel considers live only if they differ from the nodes that are up in the
-        // daemon's region.
+        // Show the kernel's live nodes only if they differ from the nodes that are up in the daemon's region.
         let nums = |members: &[Member]| members.iter().map(|member| member.num).collect::<BTreeSet<_>>();
         let region = daemon.status.regions.iter().find(|region| region.name == mirrored.region);
         let live = nums(&mirrored.live);
@@ -146,7 +142,6 @@ impl<'a> Cells<'a> {
         Self { status: &daemon.status, elapsed_ms: elapsed.as_millis().try_into().unwrap_or_default() }
     }
 
-    /// The cell for the connection to a node.
     pub(super) fn connection(&self, node: &Node) -> Span<'static> {
         if node.local {
             return Span::styled("this node", DIM);
@@ -164,7 +159,6 @@ impl<'a> Cells<'a> {
         }
     }
 
-    /// The cell for the age of a node's last heartbeat in a region.
     pub(super) fn heartbeat(&self, region: &Region, node: &Node) -> Span<'static> {
         let up = region.up.iter().find(|up| Some(up.num) == node.num);
         let disk = region.disk.as_ref();
@@ -182,8 +176,7 @@ impl<'a> Cells<'a> {
     }
 }
 
-/// The phase of a region, and whether it is in use, for example by a volume that the host's kernel has
-/// mounted.
+/// The phase of a region, and whether it is mounted or otherwise in use.
 pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
     let starts =
         region.disk.as_ref().and_then(|disk| disk.start_at_least_in_ms.zip(disk.start_at_most_in_ms));
@@ -206,7 +199,6 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
     Span::styled(text + held, style)
 }
 
-/// Wraps a span into lines of at most `width` columns.
 pub(super) fn wrapped(span: &Span<'_>, width: usize) -> Vec<Line<'static>> {
     let lines = uo2cb_sys::word_wrap::wrap_text(&span.content, width).into_iter();
     lines.map(|line| Line::styled(line, span.style)).collect()

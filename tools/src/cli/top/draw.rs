@@ -11,7 +11,6 @@ use ratatui::widgets::{Row, Table};
 use super::cell_text::{self, BOLD, Cells, DIM};
 use super::model::{Daemon, Daemons};
 
-/// The width of the connection column, and the minimum and maximum width of a region's column.
 const CONNECTION_WIDTH: u16 = 30;
 const MIN_REGION_WIDTH: u16 = 19;
 const MAX_REGION_WIDTH: u16 = 34;
@@ -19,19 +18,16 @@ const MAX_REGION_WIDTH: u16 = 34;
 /// `PREFERRED_EVENT_LINES` lines remain for events.
 const MIN_EVENT_LINES: usize = 2;
 const PREFERRED_EVENT_LINES: usize = 8;
-/// The width of an event's timestamp.
 const TIME_WIDTH: usize = 9;
 const KEYS: &str = "q: quit   Tab: next node   arrows: scroll";
 const LEGEND: &str = "TIMEOUT: idle timeout (connection), dead time (peer), write timeout (this node)";
-/// The legend for the user heartbeat, which has no heartbeat timeouts.
+/// The user heartbeat has no heartbeat timeouts.
 const USER_MODE_LEGEND: &str = "TIMEOUT: idle timeout of the connection";
 
 /// Headings of the columns within a cell. They line up with the text of `cell_text::age`.
 const AGE_COLUMNS: &str = "LAST SEEN TIMEOUT";
-/// Height of the table header.
 const HEADER_LINES: u16 = 3;
 
-/// A heading, which separates parts of the screen.
 fn title(text: &str, width: u16) -> Line<'static> {
     let width = usize::from(width);
     Line::styled(format!("{text:<width$}"), BOLD.add_modifier(Modifier::REVERSED))
@@ -105,7 +101,6 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
         members.len().min(free.saturating_sub(notices.len() + MIN_EVENT_LINES.min(events.len()))).max(1);
     *row = (*row).min(members.len().saturating_sub(rows));
 
-    // The legend and empty lines are shown only if events have enough room.
     let spacious = free >= rows + notices.len() + PREFERRED_EVENT_LINES + 4;
     let gap = usize::from(spacious);
     let hidden = |from: usize, shown: usize, all: usize, what: &str| {

@@ -61,7 +61,7 @@ impl Top {
 
     /// Shows the nodes of a lab, whose control sockets are in `socket_dir`.
     pub(crate) fn run_in(mut self, socket_dir: PathBuf) -> Result<(), CommandError> {
-        // Ignore `UO2CB_MOUNT`. It selects a single node, but all nodes of the lab should be shown.
+        // Ignore `UO2CB_MOUNT`, which would select only one node of the lab.
         let variable = std::env::var_os("UO2CB_MOUNT").map(PathBuf::from);
         self.mount.retain(|dir| Some(dir) != variable.as_ref());
         self.show(move || sockets_in(&socket_dir))
@@ -75,8 +75,7 @@ impl Top {
             only.extend(found.mounts().map(Path::to_owned));
             selected.push(found.socket);
         }
-        // Also list the sockets of the nodes given with `--mount`. These nodes may belong to a lab whose
-        // socket directory is not scanned.
+        // A node given with `--mount` may belong to a lab whose socket directory is not scanned.
         let list_sockets = move || {
             let mut all: Vec<_> = list_sockets().into_iter().chain(selected.iter().cloned()).collect();
             // Deduplicate by inode. On a lab node, the runtime directory is a bind mount of the lab's socket

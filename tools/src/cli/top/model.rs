@@ -8,9 +8,7 @@ use uo2cb::protocol::{self, Line, Status, Time};
 use crate::cli::status_text::{name_and_number, repeat_suffix};
 use crate::cli::watch;
 
-/// How many events are kept per daemon.
 const MAX_EVENTS: usize = 100;
-/// How many of the most recent exited daemons remain visible.
 const MAX_EXITED_DAEMONS: usize = 16;
 /// A daemon that does not respond to a request within this time is shown as unresponsive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -18,21 +16,19 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A report from the thread that polls a daemon.
 #[derive(Debug)]
 pub(super) enum Update {
-    /// The daemon was discovered, with its mount point and PID.
+    /// The daemon's mount point and PID.
     Found(Option<String>, Option<u32>),
-    /// The daemon's response to a `status` request.
     Status(Box<Status>),
-    /// The next request is sent after this delay, so no response is expected until then.
+    /// No response is expected until this delay has passed.
     NextPollIn(Duration),
     /// A line of the daemon's `watch` stream.
     Line(Box<Line>),
     /// The daemon cannot be queried at the moment, for this reason.
     Unresponsive(String),
-    /// The daemon has exited.
+    /// How the daemon exited: `Stopped` or `Dead`.
     Exited(Health),
 }
 
-/// The state of a daemon.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Health {
     /// The daemon has not responded yet.
@@ -51,9 +47,7 @@ pub(super) enum Health {
 pub(super) struct Daemon {
     pub(super) mount: Option<String>,
     pub(super) pid: Option<u32>,
-    /// The most recent status.
     pub(super) status: Status,
-    /// Whether the daemon has ever responded.
     answered: bool,
     /// Why the daemon does not respond, if known.
     pub(super) error: Option<String>,
@@ -80,17 +74,14 @@ impl Daemon {
         }
     }
 
-    /// The age of the most recent status.
     pub(super) fn status_age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_response)
     }
 
-    /// The local node among the nodes of its cluster.
     pub(super) fn local(&self) -> Option<&protocol::Node> {
         self.status.cluster.as_ref()?.nodes.iter().find(|node| node.local)
     }
 
-    /// The display name: the name of the local node, or else the name of the mount point.
     pub(super) fn name(&self) -> String {
         let fallback = || match &self.mount {
             Some(mount) => mount.rsplit('/').next().unwrap_or(mount).to_owned(),
@@ -112,7 +103,6 @@ impl Daemon {
         events
     }
 
-    /// Records the events in a line of the `watch` stream.
     fn record_line(&mut self, line: &Line) {
         // For nodes that are already up, synthesize an up event at the time they came up.
         for up in line.watching.iter().flat_map(|watching| &watching.up) {
@@ -128,7 +118,7 @@ impl Daemon {
     }
 
     fn push_event(&mut self, time: Time, text: String) {
-        // Skip duplicates, because each new watch starts by listing the nodes that are up.
+        // Each new watch starts by listing the nodes that are up, which causes duplicates.
         if !self.events.contains(&(time, text.clone())) {
             self.events.push((time, text));
         }
@@ -148,7 +138,7 @@ pub(super) struct Daemons {
 }
 
 impl Daemons {
-    /// Applies an update to the daemon `number`. Daemons are numbered in the order of their discovery.
+    /// Daemons are numbered in the order of their discovery.
     pub(super) fn apply(&mut self, number: usize, update: Update, now: Instant) {
         if let Update::Found(mount, pid) = update {
             // A new daemon replaces an exited one on the same mount point.
@@ -191,7 +181,6 @@ impl Daemons {
         }
     }
 
-    /// All daemons in display order: by cluster, node number and mount point.
     pub(super) fn sorted(&self) -> Vec<(usize, &Daemon)> {
         let mut nodes: Vec<_> = self.nodes.iter().map(|(id, node)| (*id, node)).collect();
         nodes.sort_by_key(|(_, node)| {
@@ -202,13 +191,13 @@ impl Daemons {
         nodes
     }
 
-    /// The selected daemon. Defaults to the first one.
+    /// Defaults to the first daemon.
     pub(super) fn selected(&self) -> Option<usize> {
         let chosen = self.selected.filter(|chosen| self.nodes.contains_key(chosen));
         chosen.or_else(|| self.sorted().first().map(|(id, _)| *id))
     }
 
-    /// Moves the selection by `step` entries, wrapping around at either end.
+    /// Wraps around at either end.
     pub(super) fn move_selection(&mut self, step: isize) {
         let ids: Vec<_> = self.sorted().into_iter().map(|(id, _)| id).collect();
         let at = ids.iter().position(|id| Some(*id) == self.selected()).unwrap_or(0);

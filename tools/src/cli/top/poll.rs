@@ -60,7 +60,7 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
     let found = loop {
         match Found::at(socket.to_owned()) {
             Some(found) => break found,
-            // Stop polling if the socket is gone. `Found::at` has removed it if the node was killed.
+            // `Found::at` removes the socket of a killed node.
             None if !socket.exists() => return,
             None => thread::sleep(POLL_INTERVAL),
         }
@@ -80,8 +80,8 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
             Err(silent @ Failure::Silent { .. }) => report(Update::Unresponsive(silent.to_string())),
             Err(_) => {}
         }
-        // The watch has failed because the node was killed, has too many clients, or has evicted this client
-        // as too slow. Reconnect to find out whether the node is still running.
+        // The node may have been killed, may have too many clients, or may have disconnected this client as
+        // too slow. Reconnect to find out whether it is still running.
         client = match Client::connect(socket) {
             Ok(client) => client,
             Err(_) => return report(Update::Exited(Health::Dead)),

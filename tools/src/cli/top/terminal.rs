@@ -31,7 +31,7 @@ pub(super) fn check() -> Result<(), CommandError> {
     Err(CommandError::usage(format!("top: {problem}; {instead}")))
 }
 
-/// The terminal in full-screen mode. It is restored on drop.
+/// The terminal is restored on drop.
 pub(super) struct Screen {
     terminal: DefaultTerminal,
     stopped: Arc<AtomicBool>,

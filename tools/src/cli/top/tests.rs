@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::model::{Daemons, Health, Update};
 
-/// The model under test, with a simulated clock.
 struct Fixture {
     nodes: Daemons,
     begin: Instant,
@@ -37,7 +36,6 @@ impl Fixture {
         self.apply(node, Update::Line(serde_json::from_value(line).unwrap()));
     }
 
-    /// The screen as lines of text, without trailing spaces.
     fn screen(&mut self, width: u16, height: u16) -> Vec<String> {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
         terminal.draw(|frame| super::draw::draw(frame, &mut self.nodes, self.now)).unwrap();
@@ -213,7 +211,6 @@ fn nodes_of_the_user_heartbeat_are_up_or_down() {
     ] {
         assert!(screen.iter().any(|one| one == line), "{line}: {screen:#?}");
     }
-    // The user heartbeat has no dead time, so the legend does not mention one.
     let tall = fixture.screen(80, 40).join("\n");
     assert!(tall.contains("idle timeout of the connection") && !tall.contains("dead"), "{tall}");
 }
@@ -276,8 +273,7 @@ fn kernel_recoveries_and_membership_mismatches_are_shown() {
     assert!(has(&screen, "R: live nodes in the kernel: 1 3"), "{screen:#?}");
 }
 
-/// A slow node, for example on a busy host, is polled less often. It must not count as unresponsive between
-/// polls.
+/// A slow node, for example on a busy host, is polled less often.
 #[test]
 fn a_node_is_not_unresponsive_during_poll_backoff() {
     let mut fixture = Fixture::new();

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
-/// The interval between progress lines. It is longer than a normal emulated boot, so standard error usually
-/// has only the command's own output.
+/// Longer than a normal emulated boot, so that standard error usually has only the command's own output.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Prints a line to standard error at intervals, until it is dropped.
@@ -23,7 +22,7 @@ impl BootNotices {
         let ((sender, dropped), start) = (bounded::<()>(0), Instant::now());
         let print = move || {
             while dropped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                // Ignore a write error, because the boot does not depend on these lines.
+                // The boot must continue even if the line cannot be written.
                 let _ = output.write_all(format!("{what} ... {} s\n", start.elapsed().as_secs()).as_bytes());
             }
         };
@@ -35,7 +34,6 @@ impl Drop for BootNotices {
     fn drop(&mut self) {
         if let Some((sender, thread)) = self.0.take() {
             drop(sender);
-            // The thread has no result.
             let _ = thread.join();
         }
     }

@@ -97,7 +97,6 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
         .map_err(|error| CommandError::new(format!("{error}; download one with: uo2cb vm kernel")))
 }
 
-/// The user's cache directory for uo2cb.
 fn cache_dir() -> Result<PathBuf, CommandError> {
     let named = |name| env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
     let cache = named("XDG_CACHE_HOME").or_else(|| Some(named("HOME")?.join(".cache")));
@@ -107,7 +106,6 @@ fn cache_dir() -> Result<PathBuf, CommandError> {
     Ok(cache.join("uo2cb"))
 }
 
-/// The extracted kernels in the cache.
 fn cached_kernels(cache: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(cache.join(KERNELS_DIR)).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
@@ -132,7 +130,7 @@ fn update_cache() -> Result<(Kernel, PathBuf), CommandError> {
     let kernel = Kernel::for_machines(std::slice::from_ref(&dir), &MODULES);
     let kernel = kernel.map_err(|error| CommandError::new(error.to_string()))?;
     for old in cached_kernels(&cache).into_iter().filter(|old| *old != dir) {
-        // Ignore errors, because a leftover kernel only wastes disk space.
+        // A kernel that cannot be removed only wastes disk space.
         let _ = fs::remove_dir_all(old);
     }
     Ok((kernel, dir))

@@ -43,7 +43,7 @@ pub(crate) struct VmOptions {
 }
 
 impl VmOptions {
-    /// Builds the VM configuration, and selects a kernel that has `modules`.
+    /// Selects a kernel that has `modules`.
     pub(crate) fn resolve(&self, modules: &[&str]) -> Result<(VmConfig, Hardware), CommandError> {
         let mut config = VmConfig::new(choose(self.kernel_from.as_deref(), modules)?);
         config.modules = modules.iter().map(|&name| name.to_owned()).collect();
@@ -56,7 +56,6 @@ impl VmOptions {
         Ok((config, hardware))
     }
 
-    /// Converts these options into arguments for another command line.
     pub(crate) fn to_args(&self) -> Vec<OsString> {
         let mut all: Vec<(&str, OsString)> = Vec::new();
         all.extend(self.kernel_from.iter().map(|path| ("--kernel-from", path.into())));
@@ -65,15 +64,13 @@ impl VmOptions {
         all.extend(self.append.iter().map(|text| ("--append", text.into())));
         all.extend(self.qemu.iter().map(|text| ("--qemu", text.into())));
         let cache = self.cache.then(|| "--cache".into());
-        // Join each option and its value with `=`. As a separate argument, a value that starts with a dash
-        // would be taken for an option.
+        // Pass name and value as one argument, because a value may start with a dash.
         let joined =
             |(name, value): (&str, OsString)| OsString::from_iter([name.as_ref(), "=".as_ref(), &*value]);
         all.into_iter().map(joined).chain(cache).collect()
     }
 }
 
-/// Parses a size and converts it to MiB.
 fn megabytes(text: &str) -> Result<u32, String> {
     let bytes = args::bytes(text)?;
     let fits = u32::try_from(bytes >> 20).ok().filter(|size| *size >= 128);

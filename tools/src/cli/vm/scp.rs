@@ -157,7 +157,7 @@ fn split_remote(operand: &[u8]) -> Option<(&[u8], &[u8])> {
         return Some((split(authority, b':').map_or(authority, |(host, _port)| host), path));
     }
     let (host, path) = split(operand, b':').filter(|(host, _)| !host.is_empty() && !host.contains(&b'/'))?;
-    // Strip `USER@` from the host, because ssh does not need the user name.
+    // ssh does not need the `USER@` part.
     let host = host.rsplit(|byte| *byte == b'@').next()?;
     Some((host.strip_prefix(b"[").and_then(|inner| inner.strip_suffix(b"]")).unwrap_or(host), path))
 }

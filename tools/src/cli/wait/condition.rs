@@ -146,7 +146,6 @@ pub(crate) fn matches_node(name: &str, num: Option<u8>, wanted: &str) -> bool {
 }
 
 impl Condition {
-    /// For `connected`, the name or number of the peer.
     pub(crate) fn peer(&self) -> Option<&str> {
         match self {
             Self::Connected { node } => Some(node),
@@ -154,7 +153,6 @@ impl Condition {
         }
     }
 
-    /// The node and the region that the condition names, if any.
     pub(crate) fn names(&self) -> (Option<&str>, Option<&str>) {
         match self {
             Self::Up(NodeInRegion { node, region }) | Self::Down(NodeInRegion { node, region }) => {
@@ -167,7 +165,6 @@ impl Condition {
         }
     }
 
-    /// Whether `event` satisfies the condition.
     pub(super) fn matches_event(&self, event: &Event) -> bool {
         let Self::Event { what, node, region } = self else { return false };
         [event.edge.word(), event.cause.word()].contains(&what.as_str())
@@ -185,8 +182,7 @@ impl Condition {
         Some(format!("{unknown}, so {} counts as down", name_matching::display_name(node)))
     }
 
-    /// Evaluates the condition. Returns a description of the current state, as `Ok` if the condition is true
-    /// and as `Err` otherwise.
+    /// Returns a description of the current state, as `Ok` if the condition is true and as `Err` otherwise.
     pub(super) fn evaluate(&self, status: &Status) -> Result<String, String> {
         let cluster = status.cluster.as_ref().ok_or("no cluster is configured")?;
         // Resolves a node's name or number to its name.
@@ -263,7 +259,6 @@ impl Condition {
     }
 }
 
-/// The region with this name, or an error that lists the existing regions.
 fn find_region<'a>(status: &'a Status, name: &str) -> Result<&'a Region, String> {
     let found = name_matching::find_by_name(&status.regions, |region| &region.name, name);
     found.ok_or_else(|| does_not_exist("region", name, status.regions.iter().map(|region| &region.name)))

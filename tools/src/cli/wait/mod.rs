@@ -22,7 +22,7 @@ use crate::cli::node_subscription::{Watcher, is_evicted};
 /// change causes an event.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The default on a fast clock, which covers a partition with o2cb's default timeouts.
+/// Long enough for a partition to take effect with o2cb's default timeouts.
 const FAST_DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Wait for a node, region, connection or event
@@ -68,7 +68,6 @@ pub(super) struct WaitOptions {
     which: NodeSelector,
 }
 
-/// The progress message while the condition is false.
 pub(super) fn progress_message(current: &str, condition: impl fmt::Display, start: Instant) -> String {
     format!("{current} (waiting for `{condition}`, {} s elapsed)", start.elapsed().as_secs())
 }
@@ -78,12 +77,11 @@ impl WaitOptions {
         self.timeout.unwrap_or(if waiter.clock().is_some() { FAST_DEFAULT_TIMEOUT } else { DEFAULT_TIMEOUT })
     }
 
-    /// When the timeout of the wait expires.
     pub(super) fn deadline(&self, waiter: &Waiter) -> Instant {
         waiter.started() + self.timeout_or_default(waiter)
     }
 
-    /// The error for a timeout. `current` describes the actual state.
+    /// `current` describes the actual state.
     pub(super) fn timeout_error(
         &self,
         current: &str,
@@ -108,7 +106,6 @@ pub(super) struct Satisfied {
     pub(super) warning: Option<String>,
 }
 
-/// The JSON result of a wait.
 pub(super) fn json_result(
     waiter: &Waiter,
     condition: impl fmt::Display,
@@ -142,7 +139,7 @@ impl Wait {
         result.map(|warning| warning.iter().for_each(|warning| warn(warning)))
     }
 
-    /// Waits on the node with this control socket. Calls `on_progress` repeatedly with the current state.
+    /// Calls `on_progress` repeatedly with the current state.
     pub(super) fn wait_on_socket(
         mut self,
         socket: PathBuf,
@@ -181,8 +178,8 @@ impl Wait {
                         "events were missed because this command was too slow ({why})"
                     )));
                 }
-                // The node has disconnected this client. Reconnect, because the condition is about the node's
-                // state, which can be queried again. A missed event could not be recovered this way.
+                // The node has disconnected this client. A condition about the state can be checked again on
+                // a new connection.
                 (watcher, next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
             } else if let Some(event) = line.event {
                 if self.condition.matches_event(&event) {
@@ -205,7 +202,8 @@ impl Wait {
                     }
                     Err(current) => {
                         on_progress(&current);
-                        // In real time, block on the socket instead, so that events are acknowledged immediately.
+                        // On a fast clock, pause so that time can be skipped. In real time, block on the
+                        // socket instead, so that events are acknowledged immediately.
                         match waiter.clock() {
                             Some(_) => waiter.pause(POLL_INTERVAL, deadline),
                             None => next_poll = deadline.min(Instant::now() + POLL_INTERVAL),
@@ -216,7 +214,6 @@ impl Wait {
         }
     }
 
-    /// Connects to the node, retrying until it exists.
     fn connect(&self, waiter: &Waiter, on_progress: &mut dyn FnMut(&str)) -> Result<Watcher, CommandError> {
         let selector = &self.how.which;
         loop {
