@@ -9,10 +9,8 @@ use std::{fs, thread};
 
 use parking_lot::Mutex;
 
-/// How long the CPU load is sampled before a lab starts.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limits the number of running labs according to the CPU load.
 pub(crate) struct AdmissionControl {
     /// The number of labs that may run regardless of the load. Without this minimum, other programs could
     /// keep all labs from starting.

@@ -6,23 +6,18 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
 
-/// The HTML timeline of a run.
 pub(crate) const TIMELINE_FILE: &str = "timeline.html";
 
 /// The HTML timeline of the original run. This file is used when [`TIMELINE_FILE`] shows a minimal reproducer
 /// instead.
 pub(crate) const FULL_TIMELINE_FILE: &str = "timeline-full.html";
 
-/// The subdirectory that holds the logs of the minimal reproducer.
 pub(crate) const MINIMAL_DIR: &str = "minimal";
 
-/// The subdirectory that holds a run's lab.
 pub(crate) const LAB_SUBDIR: &str = "lab";
 
-/// The shell script that reproduces the faults of a run.
 pub(crate) const REPRO_SCRIPT_FILE: &str = "faults.sh";
 
-/// The JSON file that describes the violation.
 pub(crate) const VIOLATION_FILE: &str = "broken.json";
 
 /// The file that receives the stdout and stderr of the stack on a node.
@@ -35,7 +30,6 @@ pub(crate) fn failure_path(dir: &Path, node: u8) -> PathBuf {
     dir.join(format!("n{node}.failure"))
 }
 
-/// The disk image that the nodes share.
 pub(crate) fn volume_path(dir: &Path) -> PathBuf {
     dir.join("volume")
 }
@@ -54,7 +48,6 @@ pub(crate) fn log_paths(lab: &Path, nodes: u8) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Removes the logs of the minimal reproducer from a run's directory.
 pub(crate) fn clear_minimal(dir: &Path, nodes: u8) {
     let minimal = dir.join(MINIMAL_DIR);
     for file in

@@ -17,7 +17,6 @@ impl Cancel {
         self.0.swap(true, Ordering::Relaxed)
     }
 
-    /// Fails if the check has been asked to stop.
     pub(crate) fn check(&self) -> Result<(), CommandError> {
         match self.0.load(Ordering::Relaxed) {
             true => Err(CommandError::new("interrupted by a signal")),

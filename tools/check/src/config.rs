@@ -24,7 +24,6 @@ pub struct CommonConfig {
 }
 
 impl CommonConfig {
-    /// The maximum number of parallel labs, with a default of `labs_per_cpu` for each CPU.
     pub(crate) fn jobs_or_per_cpu(&self, labs_per_cpu: usize) -> usize {
         self.jobs.unwrap_or_else(|| labs_per_cpu * thread::available_parallelism().map_or(1, usize::from))
     }

@@ -8,17 +8,15 @@ use uo2cb_sys::escape::escape_xml;
 
 use crate::artifacts::TIMELINE_FILE;
 
-/// The result of one run.
 pub(crate) struct TestCase {
     pub(crate) name: String,
     pub(crate) duration: Duration,
     /// The violations, the worst first.
     pub(crate) violations: Vec<BrokenRule>,
-    /// The reason why a run without a violation is inconclusive, if it is.
+    /// Set if the run found no violation but is inconclusive. Holds the reason.
     pub(crate) doubt: Option<String>,
 }
 
-/// Formats the `failure` element of a run. Its attributes describe the worst violation.
 fn format_failure(worst: &BrokenRule, others: &[BrokenRule]) -> String {
     let message = |violation: &BrokenRule| {
         let rule = &violation.rule;

@@ -12,7 +12,6 @@ use crate::artifacts::{LAB_SUBDIR, TIMELINE_FILE};
 /// The environment variable that sets how long a node waits for a consumer to acknowledge an event.
 const ACK_TIMEOUT_VAR: &str = "UO2CB_PATIENCE";
 
-/// Runs `uo2cb lab` with `args` on the lab in the directory `lab`, and waits for the command to exit.
 pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<(), CommandError> {
     let subcommand = args.first().map_or(Path::new(""), Path::new);
     let failed =
@@ -31,12 +30,11 @@ pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<
     })
 }
 
-/// Fails if the lab supervisor could not write its logs.
 pub(crate) fn check_logs(lab_dir: &LabDir) -> Result<(), CommandError> {
     query_status(lab_dir)?.log_error.map_or(Ok(()), |why| Err(CommandError::new(why)))
 }
 
-/// Stops the lab of the run in `dir`, keeps its logs, and writes its timeline. `options` are passed to `lab down`.
+/// Stops the lab of the run in `dir`, keeps its logs, and writes its timeline.
 pub(crate) fn stop_with_timeline(dir: &Path, title: &str, options: &[&str]) -> Result<(), CommandError> {
     let mut arguments: Vec<OsString> = ["down", "--keep"].iter().chain(options).map(Into::into).collect();
     arguments.extend([format!("--run={title}").into(), "--timeline".into(), dir.join(TIMELINE_FILE).into()]);
@@ -46,8 +44,7 @@ pub(crate) fn stop_with_timeline(dir: &Path, title: &str, options: &[&str]) -> R
     run_lab_command(&lab, &arguments).inspect_err(|_| drop(run_lab_command(&lab, &["down", "--keep"])))
 }
 
-/// Tests whether a lab with the network mode `net` can start on this host. Uses a temporary subdirectory of
-/// `dir`.
+/// Fails if this host cannot start a lab with the network mode `net`.
 pub(crate) fn probe_lab(dir: &Path, net: &str) -> Result<(), CommandError> {
     let temp_dir = tempfile::tempdir_in(dir).map_err(|error| CommandError::at(dir, error))?;
     let lab = temp_dir.path().join("lab");

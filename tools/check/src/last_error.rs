@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-/// Keywords that occur in most error messages.
 const ERROR_KEYWORDS: [&str; 10] =
     ["error", "panic", "exception", "fatal", "fail", "cannot", "denied", "not found", "no such", "refused"];
 

@@ -29,15 +29,11 @@ pub(crate) fn check_executable(command: &[OsString]) -> Result<(), CommandError>
     exec_error::check(program, &path).map_err(|error| CommandError::new(format!("run: {}", error.why)))
 }
 
-/// Starts the stack and other commands on the nodes of a lab.
 pub(crate) struct StackLauncher {
-    /// The lab's directory.
     pub(crate) lab: PathBuf,
-    /// The command and its arguments.
     pub(crate) command: Vec<OsString>,
     /// The heartbeat region whose membership is checked.
     pub(crate) region: String,
-    /// Whether the nodes are VMs.
     pub(crate) vm: bool,
     /// Host directories that the command must be able to see. They stay visible even below a directory such
     /// as /var, which the sandbox replaces with a private one.
@@ -60,8 +56,7 @@ impl StackLauncher {
         })
     }
 
-    /// Starts the stack on `node`. `node_pid` identifies the node's current incarnation, and `dir` is the
-    /// run's directory.
+    /// Starts the stack on `node`. `dir` is the run's directory.
     pub(crate) fn spawn(&self, node: u8, node_pid: u32, dir: &Path) -> io::Result<StackProcess> {
         let failure = failure_path(dir, node);
         let mut options = vec!["--failure".into(), failure.clone().into_os_string()];
@@ -73,8 +68,8 @@ impl StackLauncher {
         Ok(StackProcess { child, pidfd, killed: None, stopped: Vec::new(), failure, node_pid, vm: self.vm })
     }
 
-    /// Builds a command that runs `args` on a node. The processes that it starts and the contents of /run
-    /// persist after the command exits, until the node exits. `options` are additional options for `lab run`.
+    /// Builds a `lab run` command that runs `args` on a node. The processes that it starts and the contents
+    /// of /run persist until the node exits.
     pub(crate) fn command(&self, node: u8, options: &[OsString], args: &[OsString]) -> io::Result<Command> {
         let mut command = client::command(&self.lab)?;
         command.args(["run", &format!("n{node}"), "--join"]).args(options).arg("--").args(args);
@@ -83,13 +78,12 @@ impl StackLauncher {
     }
 }
 
-/// The reason why a stack exited.
 pub(crate) enum StackExit {
     /// The stack was terminated by a fault, or its node changed state before the stack could start.
     Expected,
     /// The stack exited by itself, or together with its node.
     Unprompted,
-    /// The command could not be executed. Contains the error message.
+    /// The command could not be executed.
     ExecFailed(String),
 }
 
@@ -102,16 +96,15 @@ pub(crate) struct StackProcess {
     killed: Option<Vec<OwnedFd>>,
     /// The processes that are stopped to simulate a hang. Dropping an entry resumes them.
     stopped: Vec<Stopped>,
-    /// The file to which `lab run` writes the error if it cannot start the command.
     failure: PathBuf,
-    /// The PID of the node on which the stack runs. It identifies the node's incarnation.
+    /// The PID of the node's process, which identifies the node's incarnation.
     pub(crate) node_pid: u32,
-    /// Whether the stack runs in a VM.
     vm: bool,
 }
 
 impl StackProcess {
-    /// Returns the pidfd of a process that must still exit before the stack counts as exited.
+    /// Returns the pidfd of `lab run` or of a killed process that is still alive. `None` once all have
+    /// exited.
     pub(crate) fn pending_pidfd(&self) -> Option<&OwnedFd> {
         let all = [&self.pidfd].into_iter().chain(self.killed.iter().flatten());
         all.into_iter().find(|process| !process_tree::has_exited(process, Duration::ZERO))
@@ -140,7 +133,6 @@ impl StackProcess {
         self.child.try_wait().ok()?.filter(|_| self.killed.is_none())
     }
 
-    /// Asks the stack to exit by sending SIGTERM, as a service manager does.
     pub(crate) fn terminate(&mut self) {
         self.killed.get_or_insert_default();
         let run = self.descendants();
@@ -160,7 +152,6 @@ impl StackProcess {
         self.stopped.clear();
     }
 
-    /// Pauses or resumes the stack.
     pub(crate) fn set_paused(&mut self, paused: bool) {
         match (paused, self.vm) {
             (true, false) => {
@@ -174,7 +165,6 @@ impl StackProcess {
         }
     }
 
-    /// Returns the PIDs of all processes that `lab run` has started.
     fn descendants(&self) -> std::collections::HashSet<Pid> {
         // The PID of a reaped process may have been reused.
         let is_running = !process_tree::has_exited(&self.pidfd, Duration::ZERO);

@@ -25,7 +25,6 @@ pub(crate) struct OutputLock {
 }
 
 impl OutputLock {
-    /// Creates the directory if necessary, and locks it.
     pub(crate) fn acquire(path: &Path) -> Result<Self, CommandError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         while Instant::now() < deadline {
@@ -68,7 +67,7 @@ impl Drop for OutputLock {
             owned_files::seal(&entry.path());
         }
         if self.created {
-            // Fails if the directory contains results.
+            // Removes the directory only if it is empty.
             let _ = fs::remove_dir(&self.path);
         }
     }

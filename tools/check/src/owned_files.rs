@@ -28,7 +28,7 @@ use crate::lab_command::run_lab_command;
 const MANIFEST: &str = ".uo2cb-check";
 /// The subdirectory in which the Pacemaker check places fault markers for its mock agents.
 pub(crate) const FAULT_MARKERS: &str = "fail";
-/// The files of a Pacemaker scenario that do not belong to one node, including those of earlier versions.
+/// The files of a Pacemaker scenario that are not specific to a node, including those of earlier versions.
 const SCENARIO_FILES: [&str; 15] = [
     "mocks",
     "node.sh",
@@ -46,10 +46,9 @@ const SCENARIO_FILES: [&str; 15] = [
     "healed",
     "uo2cb",
 ];
-/// The maximum number of bytes to read from a file. The limit avoids reading a whole 1 GiB disk image.
+/// Keeps the checksum from reading a whole 1 GiB disk image.
 const MAX_READ_BYTES: u64 = 1 << 20;
 
-/// The kind of run, which determines the names of its files.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(tag = "check", rename_all = "lowercase")]
 pub(crate) enum Layout {
@@ -125,7 +124,6 @@ struct Manifest {
     /// The directory's name at the time the manifest was written. A directory with a different name is
     /// assumed to be a copy made by the user, and is not cleared.
     name: String,
-    /// Whether the check created the directory itself.
     created: bool,
     layout: Layout,
     /// The length and CRC-32 of each file. `None` until the check exits.
@@ -211,7 +209,7 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     for path in manifest.owned_files(dir).into_keys().chain(stored).map(|name| dir.join(name)) {
         fs::remove_file(&path).map_err(|error| CommandError::at(&path, format!("cannot remove: {error}")))?;
     }
-    // These calls fail if the user's files remain.
+    // A directory that still contains the user's files is kept.
     let _ = fs::remove_dir(dir.join(manifest.layout.subdirectory()));
     if manifest.created {
         let _ = fs::remove_dir(dir);
@@ -241,7 +239,6 @@ pub(crate) fn vacate(dir: &Path, layout: Layout) -> Result<(), CommandError> {
         .map_or(Ok(()), |path| Err(CommandError::at(path, why)))
 }
 
-/// Prepares `dir` for a new run.
 pub(crate) fn claim(dir: &Path, layout: Layout) -> Result<(), CommandError> {
     vacate(dir, layout)?;
     let created = !dir.exists();
@@ -266,7 +263,6 @@ fn name_of(dir: &Path) -> String {
     dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Whether `path` is a directory. Returns false for a symbolic link to a directory.
 fn is_directory(path: &Path) -> bool {
     path.symlink_metadata().is_ok_and(|found| found.is_dir())
 }
@@ -299,7 +295,6 @@ mod tests {
         }
     }
 
-    /// Lists the relative paths of all files and symbolic links below `dir`, in sorted order.
     fn list(dir: &Path) -> Vec<String> {
         let expand = |entry: fs::DirEntry| {
             let name = name_of(&entry.path());

@@ -17,7 +17,6 @@ const INCONCLUSIVE_STATUS: u8 = 3;
 /// is killed.
 const UNFINISHED: &str = "the check was terminated before it finished";
 
-/// The results of the runs that have finished.
 #[derive(Default)]
 pub(crate) struct Summary {
     pub(crate) json: Checked,
@@ -42,18 +41,15 @@ fn is_stream(path: &Path) -> bool {
 
 /// Writes the results of a check to the console and the JUnit file.
 pub(crate) struct Reporter {
-    /// Print only the final result, as JSON.
     pub(crate) json: bool,
     pub(crate) junit: Option<PathBuf>,
 }
 
-/// Whether the progress line and the results appear on a terminal together.
 fn is_interactive() -> bool {
     io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
 impl Reporter {
-    /// Prints text for the user, unless the output is JSON.
     pub(crate) fn print(&self, text: &str) {
         if !self.json && !text.is_empty() {
             set_progress_line("");
@@ -79,7 +75,7 @@ impl Reporter {
         }
     }
 
-    /// Saves the results so far. `complete` is true if all runs have finished.
+    /// `complete` is true if all runs have finished.
     pub(crate) fn update_junit(&self, summary: &Summary, complete: bool) -> Result<(), CommandError> {
         if self.junit.as_deref().is_some_and(is_stream) {
             return Ok(());

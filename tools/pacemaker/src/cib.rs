@@ -28,7 +28,7 @@ pub(crate) struct Cib<'input> {
 pub(crate) struct Setting<'a> {
     pub(crate) name: &'a str,
     pub(crate) value: &'a str,
-    /// The XML element that contains the value. `attribute` is the name of the XML attribute that holds it.
+    /// The XML element whose attribute `attribute` holds the value.
     pub(crate) node: Node<'a, 'a>,
     pub(crate) attribute: &'a str,
 }
@@ -65,7 +65,6 @@ impl<'input> Cib<'input> {
         self.document.root_element()
     }
 
-    /// Returns all XML nodes of the configuration section. The status section is excluded.
     pub(crate) fn config_nodes(&self) -> impl Iterator<Item = Node<'_, '_>> {
         children(self.root(), "configuration").flat_map(|all| all.descendants())
     }
@@ -99,19 +98,19 @@ impl<'input> Cib<'input> {
         pairs.filter_map(|pair| self.setting(pair)).filter(|setting| setting.name == name).collect()
     }
 
-    /// Returns the name and value of an nvpair, which may take either from the nvpair that it refers to.
+    /// With `id-ref`, the value comes from the referenced nvpair, and so does the name unless `pair` has its
+    /// own.
     pub(crate) fn setting<'a>(&'a self, pair: Node<'a, 'a>) -> Option<Setting<'a>> {
         let node = self.resolve_ref(pair);
         let name = pair.attribute("name").or(node.attribute("name"))?;
         Some(Setting { name, value: node.attribute("value")?, node, attribute: "value" })
     }
 
-    /// Returns every nvpair called `name`, in any attribute set of the configuration.
     pub(crate) fn all_nvpairs<'a>(&'a self, name: &'a str) -> impl Iterator<Item = Setting<'a>> {
         self.elements("nvpair").filter_map(|pair| self.setting(pair)).filter(move |pair| pair.name == name)
     }
 
-    /// Returns the nvpairs in `crm_config` that have exactly this name.
+    /// Looks up a cluster property by exactly this name, ignoring `RENAMED_PROPERTIES`.
     pub(crate) fn named_properties(&self, name: &str) -> Vec<Setting<'_>> {
         let config = self.section("crm_config");
         config.map(|config| self.nvpairs(config, "cluster_property_set", name)).unwrap_or_default()
@@ -125,7 +124,6 @@ impl<'input> Cib<'input> {
         renamed.unwrap_or_else(|| self.named_properties(name))
     }
 
-    /// Returns the first setting of a cluster property that satisfies `predicate`.
     pub(crate) fn property(
         &self,
         name: &str,
@@ -134,7 +132,6 @@ impl<'input> Cib<'input> {
         self.properties(name).into_iter().find(|setting| predicate(*setting))
     }
 
-    /// Returns the version of the cluster's Pacemaker, if the CIB records it.
     pub(crate) fn dc_version(&self) -> Option<[u32; 3]> {
         parse_version(self.named_properties("dc-version").first()?.value)
     }
@@ -143,7 +140,6 @@ impl<'input> Cib<'input> {
         self.dc_version().is_none_or(|version| version >= [3, 0, 2])
     }
 
-    /// Returns the primitive, followed by its template if it has one.
     fn with_template<'a>(&'a self, primitive: Node<'a, 'a>) -> impl Iterator<Item = Node<'a, 'a>> {
         [primitive].into_iter().chain(primitive.attribute("template").and_then(|id| self.by_id(id)))
     }
@@ -157,8 +153,8 @@ impl<'input> Cib<'input> {
         self.agent(primitive, "class") == "stonith"
     }
 
-    /// Returns the settings that a resource may take the attribute `name` from. They are on the primitive, its
-    /// template, its group or its clone, or in the resource defaults.
+    /// Returns all settings that could define the attribute `name` of a resource. They are on the primitive,
+    /// its template, its group or its clone, or in the resource defaults.
     pub(crate) fn candidates<'a>(
         &'a self,
         primitive: Node<'a, 'a>,
@@ -175,7 +171,7 @@ impl<'input> Cib<'input> {
         all.into_iter().find(|setting| setting.value == value)
     }
 
-    /// Returns the settings that a resource's stop operation may take `on-fail` from.
+    /// Returns all settings that could define `on-fail` for a resource's stop operation.
     pub(crate) fn stop_on_fail<'a>(&'a self, primitive: Node<'a, 'a>) -> Vec<Setting<'a>> {
         let name = "on-fail";
         let lists = self.with_template(primitive).flat_map(|one| children(one, "operations"));
@@ -188,7 +184,6 @@ impl<'input> Cib<'input> {
         owners.flat_map(settings).collect()
     }
 
-    /// Returns the `node` elements of the CIB's nodes section.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Node<'_, '_>> {
         self.section("nodes").into_iter().flat_map(|nodes| children(nodes, "node"))
     }
@@ -224,12 +219,10 @@ pub(crate) fn id<'a>(node: Node<'a, 'a>) -> &'a str {
     node.attribute("id").unwrap_or_default()
 }
 
-/// Returns the line number at which an element starts.
 pub(crate) fn line(node: Node<'_, '_>) -> u32 {
     node.document().text_pos_at(node.range().start).row
 }
 
-/// The score that Pacemaker treats as infinite.
 pub(crate) const INFINITY: i64 = 1_000_000;
 
 /// Parses a score such as `100` or `-INFINITY`. Invalid text yields 0.

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::mem;
 
-/// The maximum nesting depth of sections. Corosync's own sections are nested at most four deep.
+/// Corosync's own sections are nested at most four deep.
 const MAX_DEPTH: usize = 8;
 
 /// The named entries of a section, in file order.
@@ -54,7 +54,6 @@ impl Section {
         }
     }
 
-    /// Returns the subsections called `name`.
     pub(crate) fn sections<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Self> {
         self.0.iter().filter(move |(found, _)| found == name).filter_map(|(_, entry)| match entry {
             Entry::Section(section) => Some(section),
@@ -62,7 +61,6 @@ impl Section {
         })
     }
 
-    /// Returns mutable references to the subsections called `name`.
     pub(crate) fn sections_mut<'a>(&'a mut self, name: &str) -> impl Iterator<Item = &'a mut Self> {
         self.0.iter_mut().filter(move |(found, _)| found == name).filter_map(|(_, entry)| match entry {
             Entry::Section(section) => Some(section),
@@ -70,7 +68,6 @@ impl Section {
         })
     }
 
-    /// Returns the `node` sections of the nodelist.
     pub(crate) fn members(&self) -> Vec<&Self> {
         self.sections("nodelist").flat_map(|list| list.sections("node")).collect()
     }
@@ -85,7 +82,6 @@ impl Section {
         })
     }
 
-    /// Recursively removes all values and sections whose name satisfies `predicate`.
     pub(crate) fn remove_matching(&mut self, predicate: &impl Fn(&str) -> bool) {
         self.0.retain(|(name, _)| !predicate(name));
         for (_, entry) in &mut self.0 {
@@ -113,7 +109,6 @@ impl Section {
         section.section_or_insert(rest)
     }
 
-    /// Sets a value, or removes it if `value` is `None`.
     pub(crate) fn set(&mut self, name: &str, value: Option<&str>) {
         self.0.retain(|(found, entry)| found != name || matches!(entry, Entry::Section(_)));
         self.0.extend(value.map(|value| (name.to_owned(), Entry::Value(value.to_owned(), 0))));

@@ -15,10 +15,10 @@ use super::input::ClusterFiles;
 use super::model::{ClusterModel, PROMOTION_SCORE, Role};
 use super::xml_edit::Edits;
 
-/// Why a role does not run anywhere, if that is not a violation.
+/// An acceptable reason for a role to run nowhere.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Excuse {
-    /// The configuration asks for it.
+    /// The configuration stops the role on purpose.
     Intended(String),
     /// The resource belongs to a node that is down.
     NodeLocal,
@@ -36,7 +36,7 @@ pub(crate) enum Relaxation {
     /// Settings that usually prevent a failover by accident: constraints left by `pcs resource move`, nodes in
     /// standby, and rules on known node attributes.
     Oversight,
-    /// Colocations by which a resource gives way to another, or follows an unpromoted instance.
+    /// Colocations that keep a resource away from another resource, or tie it to an unpromoted instance.
     GivesWay,
     /// Conditions that the lab cannot reproduce: tickets, dates, and attributes that only real agents set.
     External,
@@ -44,7 +44,7 @@ pub(crate) enum Relaxation {
     Pinned,
 }
 
-/// One setting or constraint, and how to undo it.
+/// A setting or constraint that may keep a resource from running.
 pub(crate) struct Obstacle<'a> {
     /// The setting with its location, for messages.
     pub(crate) text: String,
@@ -81,7 +81,6 @@ impl Obstacle<'_> {
     }
 }
 
-/// Finds the obstacles in a cluster's CIB.
 pub(crate) struct ObstacleFinder<'a> {
     pub(crate) model: &'a ClusterModel,
     pub(crate) files: &'a ClusterFiles,
@@ -194,7 +193,8 @@ impl<'a> ObstacleFinder<'a> {
 type Findings = BTreeMap<Role, (Relaxation, String)>;
 
 impl ClusterModel {
-    /// Applies the relaxations one on top of the other, while the nodes in `down` are offline.
+    /// Undoes the `kinds` of obstacles cumulatively, and records which kind lets each `stopped` role run. The
+    /// nodes in `down` are offline.
     fn relax(
         &self,
         mut stopped: BTreeSet<Role>,
@@ -207,7 +207,8 @@ impl ClusterModel {
             let cib = files.parse()?;
             let obstacles = ObstacleFinder { model: self, files: &files, cib: &cib }.find(kind);
             let mut reasons: Vec<_> = obstacles.iter().map(|obstacle| obstacle.text.clone()).collect();
-            // The real agents change the promotion scores and health attributes that the status section records.
+            // Relax the recorded promotion scores and health attributes too, because the real agents would
+            // change them.
             for (name, value) in
                 scheduler.attributes.iter_mut().flatten().filter(|_| kind == Relaxation::External)
             {
@@ -266,8 +267,8 @@ impl ClusterModel {
             .then(|| Excuse::Untestable("a remote node, which was left out, may be needed".into()))
     }
 
-    /// Finds excuses for the roles that were `lost` while the nodes in `down` were offline. `others_survived` tells
-    /// whether any other service failed over or kept running.
+    /// Finds excuses for the roles that were `lost` while the nodes in `down` were offline. `others_survived`
+    /// is true if any other service failed over or kept running.
     pub fn excuse_lost(
         &self,
         lost: &BTreeSet<Role>,
@@ -284,7 +285,7 @@ impl ClusterModel {
             Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
             Some((External, condition)) => Some(Excuse::Untestable(condition.clone())),
             Some((Pinned, _)) if local.contains(&role.resource) => Some(Excuse::NodeLocal),
-            // Beside other services, a pinned resource may be either a mistake or a local helper.
+            // If other services survived, the pinned resource may be either a mistake or a node-local helper.
             Some((Pinned, setting)) if others_survived => Some(Excuse::Untestable(format!(
                 "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
             ))),
@@ -304,9 +305,11 @@ impl ClusterModel {
         Ok(roles.filter(|role| !placed.contains_key(role)).collect())
     }
 
-    /// Selects the resources that are pinned to the nodes in `down` on purpose. The constraints of such a resource
-    /// turn off resource discovery, or it is named after its node, or a counterpart whose name differs only by a
-    /// number is pinned to another node.
+    /// Selects the resources that are pinned to the nodes in `down` on purpose. Any of these signs suffices:
+    ///
+    /// - The resource's constraints turn off resource discovery.
+    /// - The resource is named after its node.
+    /// - A resource whose name differs only by a number is pinned to another node.
     fn node_local(
         &self,
         mut pinned: BTreeSet<usize>,
@@ -364,7 +367,6 @@ mod tests {
     use super::super::fixtures::{CONF, build_model, cib_with, nvpairs, primitive};
     use super::*;
 
-    /// Formats the excuse for the started role of a resource.
     fn excuse(model: &ClusterModel, excuses: &BTreeMap<Role, Excuse>, name: &str) -> String {
         let resource = model.resources.iter().position(|resource| resource.name == name).unwrap();
         match excuses.get(&Role { resource, promoted: false }) {

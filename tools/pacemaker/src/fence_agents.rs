@@ -52,7 +52,8 @@ pub(crate) enum DelayParameter {
 use DelayParameter::{Ignored, Integer, LeadingDigits};
 use FenceKind::{Bmc, Dummy, Fabric, Kdump, Manual, Ping, Ports, Reservation, SbdDisk, Watchdog};
 
-/// Each row has a kind, the treatment of `delay`, a name prefix, and the rest of the agents' names.
+/// The columns are the kind, the treatment of `delay`, a name prefix, and the agents' names without that
+/// prefix.
 const AGENTS: [(FenceKind, DelayParameter, &str, &str); 18] = [
     (
         Bmc,
@@ -94,7 +95,6 @@ const AGENTS: [(FenceKind, DelayParameter, &str, &str); 18] = [
     (Watchdog, Ignored, "fence_", "watchdog"),
 ];
 
-/// A fence agent and its row in the table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FenceAgent {
     pub(crate) name: String,

@@ -24,24 +24,23 @@ pub struct FenceDevice {
     pub(crate) targets: BTreeMap<usize, Target>,
 }
 
-/// How a device is used for one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
     /// The lowest fencing level that contains the device, if any.
     pub(crate) level: Option<i64>,
-    /// Whether only levels with a pattern or an attribute, which may not match the node, contain the device.
+    /// Set if no level that names the node contains the device, but levels with a pattern or an attribute
+    /// might match the node.
     is_uncertain: bool,
     pub(crate) delay: Delay,
     /// Identifiers of the outlets or machines that the device switches for this node.
     outlets: BTreeSet<String>,
-    /// The other nodes for which one of these outlets is switched too.
+    /// The other nodes that share one of these outlets.
     pub(crate) confused_with: BTreeSet<usize>,
     /// Whether `confused_with` might be incomplete.
     pub(crate) may_be_confused: bool,
 }
 
-/// The delay before a node is fenced, in seconds. It consists of a fixed part and a random part of at most
-/// `random`.
+/// The delay before a node is fenced, in seconds. `random` is the maximum of the random part.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(crate) struct Delay {
     pub(crate) fixed: f64,
@@ -67,13 +66,11 @@ fn entries(list: &str) -> Vec<(&str, Vec<&str>)> {
     all
 }
 
-/// Looks up `node` in a list, and returns its values.
 pub(crate) fn list_entry<'a>(list: &'a str, node: &str) -> Option<Vec<&'a str>> {
     entries(list).into_iter().find(|(name, _)| name.eq_ignore_ascii_case(node)).map(|(_, values)| values)
 }
 
 impl FenceDevice {
-    /// Returns a parameter's value on a node, or an empty string.
     pub(crate) fn parameter(&self, node: usize, name: &str) -> &str {
         self.parameters.get(node).and_then(|all| all.get(name)).map_or("", String::as_str)
     }
@@ -82,7 +79,7 @@ impl FenceDevice {
         names.iter().map(|name| self.parameter(node, name)).find(|value| !value.is_empty())
     }
 
-    /// The kind of the device. Some parameters change what an agent does.
+    /// Unlike `agent.kind`, this accounts for parameters that change what the agent does.
     pub(crate) fn kind(&self) -> FenceKind {
         let cuts_network =
             self.first_parameter(0, &["network-fencing", "network_fencing"]).is_some_and(is_true);
@@ -173,7 +170,6 @@ impl FenceDevice {
     }
 }
 
-/// Fills in the `targets` of each device.
 pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: &[String]) {
     for (index, node) in nodes.iter().enumerate() {
         let levels = cib.elements("fencing-level");

@@ -13,7 +13,8 @@ pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
 #[derive(Clone, Copy, Debug)]
 pub struct FencingRace {
     pub(crate) delays: [Delay; 2],
-    /// Whether only the delays can keep both nodes from succeeding.
+    /// Whether the delays alone decide the race. False if a ping or reservation device picks a winner, or if
+    /// further devices add delays of their own.
     pub(crate) is_symmetric: bool,
 }
 
@@ -49,7 +50,6 @@ impl FencingRace {
             && (self.delays[0].fixed + added[0] - self.delays[1].fixed - added[1]).abs() < POWER_OFF_SECS
     }
 
-    /// Whether the outcome depends on a random delay.
     fn is_random(&self) -> bool {
         self.delays.iter().any(|delay| delay.random > 0.0)
     }

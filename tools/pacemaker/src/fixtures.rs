@@ -34,12 +34,10 @@ pub(crate) fn portable(cib: &str) -> PortableCib {
     PortableCib::new(&files, &cib, &network, &Tools { root: Some("/nowhere".into()) })
 }
 
-/// Returns the XML of an OCF resource.
 pub(crate) fn primitive(id: &str, agent: &str, inner: &str) -> String {
     format!("<primitive id='{id}' class='ocf' provider='heartbeat' type='{agent}'>{inner}</primitive>")
 }
 
-/// Parses settings such as `a=1 b=2`.
 pub(crate) fn parameters(settings: &str) -> Parameters {
     settings
         .split(' ')

@@ -15,7 +15,7 @@ use super::scenario::Scenario;
 pub enum Event {
     /// `boots`
     Boots,
-    /// `off [NODE]`: the node has lost power. The other node requested that, if there is one.
+    /// `off [NODE]`: the node has lost power. `NODE` is the node that requested the power-off, if any.
     Off(Option<usize>),
     /// `resets watchdog` or `resets panic`: the node is about to reset itself.
     Resets {
@@ -37,13 +37,13 @@ pub enum Event {
     Demoted(Instance),
     /// `stuck RESOURCE`: a stop has failed.
     StopFailed(Instance),
-    /// `fence NODE DEVICE STEP`: the node uses a fence device on the other node.
+    /// `fence NODE DEVICE STEP`: the node uses a fence device on `NODE`.
     Fence {
         /// The node to be fenced.
         target: usize,
         /// The device that is used.
         device: usize,
-        /// How far the action has come.
+        /// The progress of the action.
         step: FenceStep,
     },
     /// `rejects DEVICE`: a fence agent has rejected its parameters.

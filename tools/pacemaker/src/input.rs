@@ -19,14 +19,11 @@ use super::xml_edit::newlines_only;
 pub const COROSYNC_CONF_PATH: &str = "/etc/corosync/corosync.conf";
 /// The path of the CIB on a cluster node.
 pub const CIB_PATH: &str = "/var/lib/pacemaker/cib/cib.xml";
-/// The maximum size of an input file, in MiB.
 const MAX_FILE_MIB: u64 = 16;
-/// The maximum number of primitives other than fence devices, and the maximum number of fence devices.
 const MAX_RESOURCES: usize = 500;
 const MAX_FENCE_DEVICES: usize = 100;
 /// The words with which the statements of `crm configure show` usually begin.
 const CRMSH_KEYWORDS: [&str; 7] = ["node", "primitive", "property", "group", "clone", "ms", "rsc_defaults"];
-/// The hint that tells the user how to export the CIB from a cluster.
 const EXPORT_HINT: &str =
     "export the CIB on a cluster node with `pcs cluster cib`, `crm configure show xml` or `cibadmin -Q`";
 
@@ -62,7 +59,6 @@ impl ClusterFiles {
         Ok(Self { crmsh_text: Some(text), ..Self::from_text(corosync, &conf, cib, &xml)? })
     }
 
-    /// Returns a copy with another CIB.
     pub(crate) fn with_cib(&self, cib: String) -> Self {
         Self { cib, ..self.clone() }
     }
@@ -92,7 +88,6 @@ impl ClusterFiles {
             .map_err(|error| CommandError::at(&self.cib_path, format!("invalid XML: {error}")))
     }
 
-    /// Fails if the CIB is incomplete or has too many resources.
     fn check_supported(&self) -> Result<(), CommandError> {
         let cib = self.parse()?;
         if !cib.root().has_tag_name("cib") || cib.section("resources").is_none() {
@@ -147,7 +142,6 @@ fn crmsh_line(text: &str, node: Node<'_, '_>) -> Option<usize> {
     lines[start..].iter().position(assigns).map(|offset| start + offset + 1)
 }
 
-/// Returns the last component of `path`, escaped for display.
 pub(crate) fn display_name(path: &Path) -> String {
     escape_path(Path::new(path.file_name().unwrap_or_default()))
 }
@@ -195,8 +189,7 @@ fn end_of(text: &str, end_tag: &str) -> usize {
     text.len()
 }
 
-/// Guesses the format of a text that is not a CIB, and returns an error message that explains how to get the
-/// CIB.
+/// Guesses the format of a text that is not a CIB, and explains how to get the CIB.
 fn wrong_format_message(text: &str, path: &Path) -> String {
     let hint_for_line = |line: &str| {
         let mut words = line.split_whitespace().skip_while(|word| ["sudo", "$"].contains(word));

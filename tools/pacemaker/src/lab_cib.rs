@@ -14,7 +14,6 @@ use super::fencing::FenceDevice;
 use super::secrets;
 use super::xml_edit::{Edits, added_property_id, instance_attributes_xml};
 
-/// Cluster properties that always apply in the lab.
 const LAB_PROPERTIES: [(&str, &str); 2] = [
     // Pacemaker throttles itself under high load, but the host's load says nothing about the real cluster.
     ("load-threshold", "100000%"),
@@ -30,19 +29,18 @@ fn is_mocked_by_name(class: &str) -> bool {
     ["ocf", "stonith"].contains(&class)
 }
 
-/// Returns the OCF provider that a resource has in the lab.
 pub(crate) fn lab_provider(class: &str, provider: &str) -> String {
     if class == "ocf" { provider.to_owned() } else { format!("lab-{class}") }
 }
 
-/// Returns the CIB for the lab. `text` is a portable CIB, and `cib` is its parsed form.
+/// `text` is a portable CIB, and `cib` is its parsed form.
 pub(crate) fn rewrite(text: &str, cib: &Cib<'_>, devices: &[FenceDevice]) -> String {
     let mut edits = Edits::new(text);
     secrets::hide(cib, &mut edits);
     edits.set_properties(cib, &LAB_PROPERTIES);
     convert_classes(cib, &mut edits);
     for device in devices.iter().filter(|device| device.agent.kind != FenceKind::Watchdog) {
-        // The fencer does not tell an agent for which device it runs.
+        // Pass the device's ID as a parameter, because the fencer does not pass it to the agent.
         let mut params = vec![("lab_device", device.name.clone())];
         // The mock agent applies a precomputed delay instead of the random one, so that runs are reproducible.
         params.extend(device.has_random_delay().then(|| ("pcmk_delay_max", "0".to_owned())));
@@ -65,7 +63,8 @@ fn convert_classes(cib: &Cib<'_>, edits: &mut Edits<'_>) {
     let by_class =
         || cib.elements("rsc_expression").filter(|expression| !expression.has_attribute("provider"));
     by_class().filter_map(convert).for_each(drop);
-    // An expression for all OCF resources must not match the converted ones, so it lists the real providers.
+    // An expression for all OCF resources must not match the converted resources. Replace it with a rule that
+    // lists the original providers.
     let real = agents().filter(|one| one.attribute("class") == Some("ocf"));
     let providers: BTreeSet<_> =
         real.filter_map(|one| one.attribute("provider")).chain(["lab-none"]).collect();

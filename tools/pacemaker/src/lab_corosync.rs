@@ -12,12 +12,9 @@ use super::corosync_conf::{Entry, Section};
 use super::input::{ClusterFiles, display_name};
 use super::list_format::join_with_and;
 
-/// The maximum number of cluster nodes that the check supports.
 const MAX_NODES: usize = 16;
 const MAX_RINGS: usize = 8;
-/// The maximum length of a host name.
 const MAX_NAME_LEN: usize = 64;
-/// Corosync's defaults for `token` and `token_coefficient`, in milliseconds.
 const DEFAULT_TOKEN_MS: u64 = 3_000;
 const DEFAULT_TOKEN_COEFFICIENT_MS: u64 = 650;
 /// The sections that define membership and timing. All other sections are dropped because they refer to the
@@ -40,7 +37,6 @@ const REMOVED_KEYS: [&str; 9] = [
 /// membership when all rings of a node fail together.
 const COROSYNC_2_KEYS: [&str; 7] =
     ["crypto_", "secauth", "rrp_", "interface", "ring1_addr", "transport", "vsftype"];
-/// The default of the quorum device's `sync_timeout`, in milliseconds.
 const DEFAULT_SYNC_TIMEOUT_MS: u32 = 30_000;
 
 /// The Corosync configuration of a lab, and the addresses that it uses.
@@ -64,7 +60,7 @@ pub struct LabCorosyncConf {
 }
 
 impl LabCorosyncConf {
-    /// Rewrites the user's corosync.conf. Appends to `notes` each feature that the lab does not reproduce.
+    /// Appends to `notes` each feature that the lab does not reproduce.
     pub(crate) fn new(
         files: &ClusterFiles,
         cib: &Cib<'_>,

@@ -1,6 +1,5 @@
 //! Formats lists for messages.
 
-/// The maximum number of items in an abbreviated list.
 pub(crate) const MAX_LISTED: usize = 3;
 
 /// Joins items as in `a, b and c`.

@@ -11,7 +11,6 @@ use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
 use super::scenario::Scenario;
 
-/// The maximum number of fence actions in the description of a run.
 const MAX_FENCINGS: usize = 4;
 
 impl ClusterModel {
@@ -120,7 +119,7 @@ impl ClusterModel {
             .collect()
     }
 
-    /// Joins node names. `conjunction` stands before the last one.
+    /// `conjunction` precedes the last name.
     pub(crate) fn node_list(&self, nodes: &BTreeSet<usize>, conjunction: &str) -> String {
         join_with_and(&nodes.iter().map(|node| self.nodes()[*node].clone()).collect::<Vec<_>>())
             .replace(" and ", conjunction)
@@ -149,8 +148,8 @@ impl ClusterModel {
         abbreviate(names)
     }
 
-    /// Says something about roles. The first predicate is for started roles. The second is for promoted roles whose
-    /// resource is not already listed.
+    /// Builds a sentence such as `web may not run, and db may not be promoted`. The first predicate is for
+    /// started roles. The second is for promoted roles whose resource is not already listed.
     pub(crate) fn describe_roles(&self, roles: &[Role], predicates: [&str; 2]) -> String {
         let (started, mut promoted): (Vec<Role>, Vec<Role>) = roles.iter().partition(|role| !role.promoted);
         promoted.retain(|role| !started.contains(&Role { promoted: false, ..*role }));
@@ -161,7 +160,8 @@ impl ClusterModel {
             .join(", and ")
     }
 
-    /// Returns one sentence for each reason among either the intended or the untestable excuses.
+    /// Returns one sentence per reason. Covers the untestable excuses if `intended` is false, and all others
+    /// if it is true.
     pub(crate) fn describe_excuses(
         &self,
         excuses: &BTreeMap<Role, Excuse>,
@@ -225,7 +225,7 @@ impl ClusterModel {
 }
 
 impl Replay<'_> {
-    /// Describes who fenced whom, and with which device.
+    /// Describes which node fenced which, and with which device.
     pub(crate) fn describe_fencings(&self) -> Vec<String> {
         let (model, mut parts) = (self.model, Vec::new());
         let is_relevant = |fencing: &&Fencing| match fencing.method {

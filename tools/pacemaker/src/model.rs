@@ -37,7 +37,6 @@ const DELAY_SETTINGS: [&str; 7] = [
     "delay",
     "start-delay",
 ];
-/// The upper limit for the sum of the configured delays, in seconds.
 const MAX_TOTAL_DELAY_SECS: f64 = 3_600.0;
 
 /// A resource in the started or the promoted role.
@@ -57,9 +56,8 @@ pub struct Resource {
     /// The OCF provider and the type of the resource's agent in the lab.
     pub(crate) provider: String,
     pub(crate) agent: String,
-    /// The ID of the group that contains the resource, if any.
     pub(crate) group: Option<String>,
-    /// The number of nodes on which one instance may be active, and the number of promoted instances allowed.
+    /// The number of nodes on which one instance may be active.
     pub(crate) max_active: usize,
     pub(crate) max_promoted: usize,
     pub(crate) is_promotable: bool,
@@ -91,7 +89,7 @@ impl Resource {
     }
 
     pub(crate) fn limits(&self) -> Service {
-        // The verdict checks for missing roles itself, including promoted ones.
+        // `expected` is false because the verdict checks for missing roles itself, including promoted roles.
         Service { most: self.max_active, promoted: self.max_promoted, expected: false }
     }
 }
@@ -176,7 +174,6 @@ impl ClusterModel {
         Ok(model)
     }
 
-    /// Adds the resources and fence devices with their effective parameters.
     fn add_primitives(&mut self, portable: &PortableCib, cib: &Cib<'_>) -> Result<(), CommandError> {
         let mut all = self.scheduler.parameters(&portable.text, cib)?;
         for primitive in cib.elements("primitive") {
@@ -199,7 +196,8 @@ impl ClusterModel {
             let max_promoted = number("promoted_max").or(number("master_max"));
             for (node, attributes) in self.scheduler.attributes.iter_mut().enumerate() {
                 let Some(mut attribute) = on_node(node).attribute() else { continue };
-                // An agent that monitors the network is assumed to find what it found in the real cluster.
+                // An agent that monitors the network is assumed to report the same value as in the real
+                // cluster.
                 let recorded = attributes.remove(&attribute.name).filter(|_| attribute.inactive.is_none());
                 attribute.active = recorded.unwrap_or(attribute.active);
                 self.scheduler.agent_attributes.insert((name.clone(), node), attribute);
@@ -237,8 +235,9 @@ impl ClusterModel {
         Ok(())
     }
 
-    /// Gives each node the promotion scores that the real agents would set. The CIB's own scores take precedence. If
-    /// it has scores for a resource, but none on a node that was online, the agent has refused that node.
+    /// Gives each node the promotion scores that the real agents would set. Scores in the CIB take
+    /// precedence. If an online node has no score there while another node has one, the agent is assumed to
+    /// forbid promotion on that node.
     fn add_promotion_scores(&mut self, cib: &Cib<'_>) {
         let (nodes, attributes) = (&self.scheduler.network.nodes, &mut self.scheduler.attributes);
         let is_named = |element: &Node<'_, '_>, node: &str| {
@@ -306,7 +305,7 @@ impl ClusterModel {
         let mut groups = HashMap::<_, Vec<usize>>::new();
         for (index, resource) in self.resources.iter().enumerate() {
             let settings = cib.by_id(&resource.name).map(&candidates).unwrap_or_default();
-            // The position of a setting is irrelevant if it is the only one and has no rule.
+            // Two settings with the same value are equivalent if each is the only candidate and has no rule.
             let has_rule = |setting: &Setting<'_>| {
                 setting.node.parent().is_some_and(|set| children(set, "rule").next().is_some())
             };
@@ -350,7 +349,6 @@ impl ClusterModel {
         roles.filter(|role| !role.promoted || self.resources[role.resource].is_promotable)
     }
 
-    /// Maps each role of a placement to its nodes.
     pub(crate) fn roles(&self, placement: &Placement) -> BTreeMap<Role, BTreeSet<usize>> {
         let indices: HashMap<_, _> =
             self.resources.iter().enumerate().map(|(index, one)| (&*one.name, index)).collect();
@@ -374,7 +372,7 @@ impl ClusterModel {
         nodes
     }
 
-    /// Whether a role is one that moves from node to node, unlike an instance of a clone.
+    /// Whether a role moves from node to node, unlike an instance of a clone.
     pub(crate) fn is_exclusive(&self, role: Role) -> bool {
         role.promoted || self.resources[role.resource].max_active == 1
     }
@@ -389,7 +387,6 @@ impl ClusterModel {
         self.sbd.as_ref().is_some_and(|sbd| sbd.mode != super::sbd::SbdMode::Passive)
     }
 
-    /// Whether every device that can fence `node` is the node's own BMC.
     pub(crate) fn has_only_bmc(&self, node: usize) -> bool {
         let devices = fencing::devices_for(&self.devices, node);
         !devices.is_empty() && devices.iter().all(|device| device.kind() == FenceKind::Bmc)
@@ -420,7 +417,7 @@ fn check_agents(files: &ClusterFiles, cib: &Cib<'_>) -> Result<(), CommandError>
     };
     for primitive in cib.elements("primitive") {
         let [class, provider, agent] = ["class", "provider", "type"].map(|key| cib.agent(primitive, key));
-        // Pacemaker reports a missing attribute itself.
+        // Skip missing attributes, because Pacemaker reports them itself.
         let parts = agent.split('/').chain([class, provider]).filter(|part| !part.is_empty());
         if !parts.into_iter().all(is_file_name) {
             let why = format!(
@@ -451,7 +448,7 @@ fn version_note(cib: &Cib<'_>, tools: &Tools) -> Result<Option<String>, CommandE
 }
 
 /// Returns each node's attributes from the status section, if they can affect the placement. Fail counts and
-/// other records of past events are not among them.
+/// other records of past events are omitted.
 fn status_attributes(cib: &Cib<'_>, network: &LabCorosyncConf) -> Vec<Parameters> {
     let references = References::new(cib);
     let is_needed = |name: &str| {
@@ -474,7 +471,6 @@ fn status_attributes(cib: &Cib<'_>, network: &LabCorosyncConf) -> Vec<Parameters
     network.nodes.iter().map(of_node).collect()
 }
 
-/// Returns the tickets that the status section shows as granted.
 fn granted_tickets(cib: &Cib<'_>) -> Vec<String> {
     let states = children(cib.root(), "status")
         .flat_map(|status| status.descendants())

@@ -36,7 +36,7 @@ pub(crate) struct PortableCib {
     pub(crate) notes: Vec<String>,
     /// Descriptions of settings that the cluster's own Pacemaker ignores.
     pub(crate) warnings: Vec<String>,
-    /// Maps the ID of each resource, template or tag that depends on a part that was left out to that part.
+    /// Maps the ID of a resource, template or tag to the removed bundle or remote node that it depends on.
     pub(crate) dependents: BTreeMap<String, String>,
     pub(crate) has_remote_nodes: bool,
 }
@@ -49,14 +49,14 @@ struct Converter<'a> {
 }
 
 impl PortableCib {
-    /// Converts `cib`, which is the parsed CIB of `files`.
     pub(crate) fn new(files: &ClusterFiles, cib: &Cib<'_>, network: &LabCorosyncConf, tools: &Tools) -> Self {
         let mut converter = Converter { files, cib, edits: Edits::new(&files.cib), result: Self::default() };
         converter.select_schema(tools);
         converter.translate_names();
         converter.sync_nodes(network);
         converter.remove_bundles_and_remote_nodes();
-        // Alerts would make Pacemaker run programs. ACLs do not restrict the cluster itself.
+        // Remove alerts because they would make Pacemaker run programs. ACLs are not needed, because they do
+        // not restrict the cluster itself.
         let unused = children(cib.root(), "status").chain(cib.section("alerts")).chain(cib.section("acls"));
         unused.for_each(|section| converter.edits.remove(section));
         Self { text: converter.edits.apply(), ..converter.result }
@@ -167,7 +167,7 @@ impl Converter<'_> {
             let kind = if element.has_tag_name("bundle") { "bundle" } else { "remote node" };
             let part = format!("{kind} {} ({})", id(element), self.files.location(element));
             remote_nodes.extend((kind != "bundle").then(|| (id(element), part.clone())));
-            // A group must not become empty.
+            // Remove the whole group if it would become empty.
             let is_emptied = |group: &Node<'_, '_>| {
                 group.has_tag_name("group") && children(*group, "primitive").all(|one| is_connection(&one))
             };
@@ -202,7 +202,7 @@ impl Converter<'_> {
                 .filter(|_| is_preference)
                 .and_then(|node| remote_nodes.get(node));
             let Some(part) = missing.or(preferred) else { continue };
-            // In a constraint between two resources, one of them is independent of the other.
+            // The resource in `first` or `with-rsc` does not depend on the other resource of the constraint.
             let independent: HashSet<_> =
                 ["first", "with-rsc"].iter().filter_map(|key| constraint.attribute(*key)).collect();
             let dependents = constrained_ids(constraint).filter(|id| !independent.contains(id));

@@ -50,7 +50,7 @@ pub struct Replay<'a> {
     /// The fault, once it has been injected.
     pub injection: Option<Injection>,
     pub(crate) before_fault: Roles,
-    /// The roles that were running when the fault was healed, and the time at which it was.
+    /// When the fault was healed, and the roles that were running at that time.
     pub(crate) at_heal: Option<(Roles, Duration)>,
     /// The longest outage that ended before any lost node returned.
     pub(crate) downtime: Option<Duration>,
@@ -122,8 +122,9 @@ impl<'a> Replay<'a> {
         roles
     }
 
-    /// Chooses the node for a fault that was planned for `planned`. If the lab has placed the resources differently
-    /// than the simulation, a node that runs resources replaces a planned node that does not.
+    /// Chooses the node on which to inject a fault. This is `planned`, unless the lab has placed the
+    /// resources differently than `crm_simulate` and left that node empty. Then a node that runs resources is
+    /// chosen.
     pub fn choose_target(&self, planned: usize) -> usize {
         let (all, busy) = (self.model.targets(), self.model.busy_nodes(&self.roles()));
         let rank = all.iter().filter(|node| !busy.contains(node)).position(|node| *node == planned);
@@ -131,7 +132,7 @@ impl<'a> Replay<'a> {
         rank.and_then(|rank| unplanned.chain(&busy).nth(rank).or(busy.first())).copied().unwrap_or(planned)
     }
 
-    /// Whether the fencing has already failed in a way that leaves nothing more to learn.
+    /// Whether a fencing race or a fencing loop has occurred, so that the run need not continue.
     pub fn is_decided(&self) -> bool {
         self.checker.all_nodes_were_off() || self.checker.goes_on()
     }
@@ -166,7 +167,7 @@ impl<'a> Replay<'a> {
             Event::Boots => service::Event::Boots(num),
             Event::Off(by) => {
                 let was_absent = self.absent.remove(&node);
-                // The watchdog of a node that hangs fires without any event on the node.
+                // A hung node cannot log its own watchdog reset, so infer the reset from the power-off.
                 if by == Some(node)
                     && self.injection.is_some_and(|fault| fault.scenario == Scenario::NodeHang)
                     && was_absent
@@ -253,7 +254,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Ends the resources that can do nothing without the shared disks. All others keep running.
+    /// Treats the node's resources that need the shared disks as stopped. All others keep running.
     fn isolate(&mut self, time: Duration, node: usize) {
         self.isolated.insert(node);
         let on_node = self.checker.active().filter(|(on, ..)| node_index(*on) == node);
@@ -297,7 +298,7 @@ impl<'a> Replay<'a> {
 }
 
 impl Fencing {
-    /// Whether this action has cut `node` off from the shared disks and left it running.
+    /// Whether this action has cut `node` off from the shared disks without powering it off.
     pub(crate) fn isolates(&self, node: usize) -> bool {
         self.target == node && matches!(self.method, FenceMethod::Device(_, FenceStep::Isolated))
     }

@@ -9,9 +9,9 @@ use super::scheduler::Parameters;
 
 /// An agent is assumed to write data if its lowercase name contains one of these strings.
 const DATA_AGENTS: &str = "filesystem lvm drbd zfs raid iscsi nfsserver sql maria galera postgres oracle db2 hana redis virtualdomain xen";
-/// The same kind of list for agents that only route clients to a node.
+/// Like `DATA_AGENTS`, but for agents that only route clients to a node.
 const ADDRESS_AGENTS: &str = "ipaddr ipv6addr vip awseip -move- azure-lb";
-/// The file systems that several nodes may mount, and those that write even when they are mounted read-only.
+/// The file systems that several nodes may mount. Those in `JOURNALING_FS` write even when mounted read-only.
 const SHAREABLE_FS: &str =
     "nfs4 nfs efs aznfs smbfs cifs none gfs2 glusterfs ceph ocfs2 overlay overlayfs tmpfs cvfs lustre";
 const JOURNALING_FS: &str = "ext4 ext4dev ext3 reiserfs reiser4 xfs jfs";
@@ -25,17 +25,15 @@ pub(crate) struct ResourceAgent<'a> {
     pub(crate) parameters: &'a Parameters,
 }
 
-/// A node attribute that an agent maintains.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentAttribute {
     pub(crate) name: String,
     /// The value while the resource is active on the node.
     pub(crate) active: String,
-    /// The value at other times. With `None`, the agent does not change the attribute then.
+    /// The value while the resource is inactive. `None` if the agent then leaves the attribute unchanged.
     pub(crate) inactive: Option<String>,
 }
 
-/// The reason why an agent refuses to start a resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Refusal {
     /// DLM needs fencing.

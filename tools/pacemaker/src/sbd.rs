@@ -12,7 +12,7 @@ use super::fencing::FenceDevice;
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 
-/// The default of `SBD_WATCHDOG_TIMEOUT`, in seconds.
+/// The default of `SBD_WATCHDOG_TIMEOUT`.
 const DEFAULT_WATCHDOG_SECS: u64 = 5;
 
 /// The conditions under which sbd resets its node. In every mode, the watchdog resets a node that hangs.
@@ -37,9 +37,9 @@ pub struct Sbd {
     pub timeout: Duration,
     /// The nodes that run sbd.
     pub nodes: Vec<usize>,
-    /// Why the lab cannot show whether a running node resets itself in time, if it cannot.
+    /// Set if the lab cannot show whether a running node resets itself in time. Holds the reason.
     pub(crate) doubt: Option<String>,
-    /// Why the real cluster may not run sbd although it relies on it, if there is a sign of that.
+    /// Set if the cluster relies on sbd, but the CIB shows that sbd was not running. Holds the message.
     pub(crate) contradiction: Option<String>,
 }
 

@@ -17,10 +17,10 @@ use super::resource_agents::AgentAttribute;
 use super::tools::{CIB_FILE, Tools};
 use super::xml_edit::Edits;
 
-/// The limit on repeated simulations for resources that depend on attributes that other resources set.
+/// The simulation is repeated up to this many times, because a started resource may set a node attribute on
+/// which the placement of another resource depends.
 const MAX_ATTRIBUTE_ROUNDS: usize = 5;
 
-/// Names and values, such as the parameters of a resource or the attributes of a node.
 pub(crate) type Parameters = BTreeMap<String, String>;
 
 /// An operation in a transition graph.
@@ -41,8 +41,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// Returns the resources that are started, with the node of each instance. With `promoted`, returns the
-    /// resources that are promoted.
+    /// Returns the resource and the node of each start, or of each promotion if `promoted` is true.
     pub(crate) fn instances(&self, promoted: bool) -> impl Iterator<Item = (&str, usize)> {
         let operation = if promoted { "promote" } else { "start" };
         self.actions
@@ -66,7 +65,6 @@ pub(crate) struct Scheduler {
     pub(crate) network: LabCorosyncConf,
     /// The transient attributes that each node has from the start.
     pub(crate) attributes: Vec<Parameters>,
-    /// The tickets that are granted to the cluster.
     pub(crate) tickets: Vec<String>,
     /// The attributes that agents maintain, by resource and node.
     pub(crate) agent_attributes: BTreeMap<(String, usize), AgentAttribute>,
@@ -196,7 +194,6 @@ impl Scheduler {
         })
     }
 
-    /// Adds a status section with these transient node attributes to a portable CIB.
     fn with_status(&self, text: &str, attributes: &[Parameters]) -> String {
         let mut status = String::new();
         for (index, (name, id)) in self.network.nodes.iter().zip(&self.network.ids).enumerate() {

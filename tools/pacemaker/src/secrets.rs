@@ -8,7 +8,6 @@ use std::collections::HashSet;
 use super::cib::{Cib, Setting};
 use super::xml_edit::Edits;
 
-/// The value that replaces a hidden one.
 const PLACEHOLDER: &str = "hidden";
 /// The cluster properties of Pacemaker 1.1 to 3.0, under their old names.
 const PROPERTIES: &str = "batch-limit cluster-delay cluster-infrastructure cluster-ipc-limit cluster-name \
@@ -84,7 +83,8 @@ impl<'a> References<'a> {
             ("node", _) => self.needs_node_attribute(name),
             _ if self.resource_attributes.contains(name) => true,
             (_, "meta_attributes") | ("op", _) => is_listed(META_ATTRIBUTES, name),
-            // The fencer reads these. Up to Pacemaker 2.1, the scheduler also reads some meta attributes here.
+            // Keep the parameters that the fencer reads. Up to Pacemaker 2.1, the scheduler also reads some
+            // meta attributes from instance attributes.
             _ => {
                 name.starts_with("pcmk_")
                     || ["action", "stonith-timeout"].contains(&name)

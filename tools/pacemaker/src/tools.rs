@@ -22,7 +22,6 @@ pub(crate) struct Workspace<'a> {
     dir: TempDir,
 }
 
-/// The name of the CIB in a [`Workspace`].
 pub(crate) const CIB_FILE: &str = "cib.xml";
 
 /// Removes the environment variables that would direct Pacemaker's tools to another cluster or to one of the
@@ -49,7 +48,6 @@ impl Tools {
         }
     }
 
-    /// Fails if a program that the check or the nodes need is not installed.
     pub(crate) fn check_installed(&self, quorum_device: bool) -> Result<(), CommandError> {
         let all = [
             ("pacemakerd", "pacemaker"),
@@ -107,7 +105,7 @@ impl Tools {
         if output.status.success() {
             return workspace.read(CIB_FILE);
         }
-        // The rest of the line may quote a statement that contains a password.
+        // Cut off the part of the message that quotes the statement, because it may contain a password.
         let error = workspace.first_error(&output);
         let why = [" parsing '", "Unknown arguments", " near <"]
             .iter()
@@ -116,7 +114,6 @@ impl Tools {
         Err(CommandError::at(source, format!("crmsh cannot convert this text: {why}; export the CIB as XML")))
     }
 
-    /// Returns the version of the installed Pacemaker, such as `2.1.5`.
     pub(crate) fn version(&self) -> Result<String, CommandError> {
         let text = self.workspace("")?.stdout("crm_simulate", &["--version"])?;
         Ok(text.split_whitespace().nth(1).unwrap_or_default().to_owned())
@@ -156,7 +153,6 @@ impl Workspace<'_> {
         output.map_err(|error| CommandError::new(format!("cannot run {program}: {error}")))
     }
 
-    /// Runs a tool and returns its standard output. Fails if the tool does.
     pub(crate) fn stdout(&self, program: &str, args: &[impl AsRef<str>]) -> Result<String, CommandError> {
         let output = self.run(program, args)?;
         match output.status.success() {

@@ -29,7 +29,6 @@ impl<'a> Edits<'a> {
         self.changes.push((element.range(), xml.to_owned() + &newlines_only(&self.text[element.range()])));
     }
 
-    /// Sets an attribute, or removes it if `value` is `None`.
     pub(crate) fn set(&mut self, element: Node<'_, '_>, name: &str, value: Option<&str>) {
         let new = value.map_or_else(String::new, |value| format!("{name}=\"{}\"", escape_xml(value)));
         match element.attributes().find(|attribute| attribute.name() == name) {
@@ -89,7 +88,6 @@ pub(crate) fn nvpair_xml(id: &str, name: &str, value: &str) -> String {
 }
 
 impl Edits<'_> {
-    /// Changes the value of an existing setting.
     pub(crate) fn change(&mut self, setting: Setting<'_>, value: &str) {
         self.set(setting.node, setting.attribute, Some(value));
     }

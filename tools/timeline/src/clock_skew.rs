@@ -72,7 +72,6 @@ mod tests {
             found[0].starts_with("The clock of node 2 is 3 s ahead of the clock of node 1. "),
             "{found:?}"
         );
-        // Logs with a different port, from a different node or without connections do not match.
         for other in [log(2, &[(4_000, 1, true, 79)]), log(3, &[(4_000, 1, true, 77)]), log(2, &[])] {
             assert_eq!(warnings(&[one(), other]), [""; 0]);
         }

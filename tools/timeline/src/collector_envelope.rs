@@ -12,7 +12,6 @@ const MAX_DEPTH: usize = 5;
 /// Docker splits longer lines into chunks of this size. Only the last chunk ends with a newline.
 const DOCKER_CHUNK_BYTES: usize = 16 * 1024;
 
-/// The content of an envelope.
 #[derive(PartialEq, Debug)]
 pub(super) enum Payload {
     /// An object that may be a line of a node's log.
@@ -38,7 +37,6 @@ impl Unwrapper {
         if found.is_empty() { vec![Payload::Line(object)] } else { found }
     }
 
-    /// Searches a JSON value recursively for log lines.
     fn search(&mut self, value: &Value, depth: usize) -> Vec<Payload> {
         match value {
             Value::Object(_) if is_uo2cb_line(value) => vec![Payload::Line(value.clone())],
@@ -62,7 +60,6 @@ impl Unwrapper {
         }
     }
 
-    /// Searches a string for log lines.
     fn read(&mut self, text: &str, depth: usize) -> Vec<Payload> {
         let Some(scanner) = self.scanners.get_mut(depth) else { return Vec::new() };
         let is_chunk = text.len() >= DOCKER_CHUNK_BYTES && !text.ends_with('\n');

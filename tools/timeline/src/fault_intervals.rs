@@ -48,13 +48,11 @@ impl Fault {
     }
 }
 
-/// Whether a journal entry records a node that the cluster itself killed.
 pub(super) fn is_fence(text: &str, details: Option<&protocol::Fault>) -> bool {
     let by_node = || text.split_once(" killed by n").is_some_and(|(_, number)| number.parse::<u8>().is_ok());
     details.map_or_else(by_node, |fault| fault.by.is_some())
 }
 
-/// The effect of a fault on the named node.
 enum Effect {
     Off(String),
     Paused(String),
@@ -107,13 +105,13 @@ pub(super) fn close_spans_of_killed_nodes(logs: &mut [History]) {
     }
 }
 
-/// Whether the fault is a clean shutdown. In that case the node logs its own exit.
+/// After a clean shutdown, the node logs its own exit.
 fn is_stop(details: Option<&protocol::Fault>) -> bool {
     details.is_some_and(|fault| fault.kind == FaultKind::Stop)
 }
 
-/// Returns two lists. The first has the faults of all logs, in chronological order. The second has the texts
-/// of the heal entries that match no fault.
+/// Returns the faults of all logs in chronological order, and the texts of the heal entries that match no
+/// fault.
 pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
     let mut events: Vec<_> = logs.iter().flat_map(|log| &log.events).collect();
     events.sort_by_key(|event| event.at);

@@ -17,7 +17,6 @@ use super::violations::Violation;
 const STYLE: &str = include_str!("html.css");
 const MAX_TABLE_ROWS: usize = 5_000;
 
-/// The one-line title of the chart, with the cluster names and the time range.
 pub(super) fn title(logs: &[History], axis: Axis) -> String {
     let mut clusters: Vec<_> = logs.iter().filter_map(|log| log.cluster.as_deref()).collect();
     clusters.sort_unstable();
@@ -48,7 +47,6 @@ pub struct Link {
     pub text: &'static str,
 }
 
-/// The contents of a timeline page.
 pub(super) struct Page<'a> {
     pub(super) title: &'a str,
     pub(super) link: Option<Link>,
@@ -139,7 +137,6 @@ impl Page<'_> {
     }
 }
 
-/// The description of an event in the table.
 fn event_text(event: &Event, subject: Subject) -> String {
     let text = &event.text;
     match &event.kind {

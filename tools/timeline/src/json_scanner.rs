@@ -14,7 +14,6 @@ const MAX_OBJECT_BYTES: usize = 4 << 20;
 /// The maximum number of bytes that are kept from the start of a line that contains no JSON object.
 const MAX_PREFIX_BYTES: usize = 256;
 
-/// An item found in a file.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Record {
     /// An object, from its opening brace to its closing brace.
@@ -23,7 +22,6 @@ pub(super) enum Record {
     Other { line: Vec<u8>, truncated: bool },
 }
 
-/// Reads the records of a file one by one.
 pub(super) struct Records<R> {
     input: R,
     scanner: Scanner,
@@ -53,12 +51,11 @@ pub(super) fn open(
 /// `F` instead of `P` in the last part.
 struct CriLineJoiner<R> {
     input: R,
-    /// The current line, or a chunk of a long line. `consumed` is the number of its bytes that have already
-    /// been returned.
+    /// The current line, or a chunk of a long line. The first `consumed` bytes have already been returned.
     line: Vec<u8>,
     consumed: usize,
-    /// `at_line_start` is set if the next chunk of input starts a new line. `is_continued` is set if the
-    /// current line is a `P` part, which the next line continues.
+    /// Whether the next chunk of input starts a new line. `is_continued` is set if the current line is a `P`
+    /// part.
     at_line_start: bool,
     is_continued: bool,
 }
@@ -104,7 +101,6 @@ fn parse_cri_prefix(line: &[u8]) -> Option<(usize, bool)> {
     is_cri.then_some((time.len() + stream.len() + kind.len() + 3, kind == b"P"))
 }
 
-/// Encodes an iterator of characters as UTF-8.
 struct Utf8Encoder<I>(I);
 
 impl<I: Iterator<Item = char>> Read for Utf8Encoder<I> {
@@ -157,12 +153,10 @@ pub(super) struct Scanner {
     ready: VecDeque<Extent>,
     /// The number of newlines scanned inside open objects.
     lines: u64,
-    /// The state at the scan position: inside a string (`quoted`), after a backslash in a string (`escaped`),
-    /// or after an opening brace (`after_brace`).
+    /// Whether the scan position is inside a string.
     quoted: bool,
     escaped: bool,
     after_brace: bool,
-    /// Whether the end of the input has been reached.
     at_eof: bool,
     /// The state of the line being consumed. `head` holds its first bytes. `has_text` is set if it has text
     /// other than array punctuation, and `has_object` if it has an object.
@@ -194,7 +188,6 @@ impl Scanner {
         self.text.extend_from_slice(text);
     }
 
-    /// Whether an object is still waiting for its closing brace.
     pub(super) fn has_open_object(&self) -> bool {
         !self.open.is_empty()
     }
@@ -309,9 +302,8 @@ impl Scanner {
 
     /// Abandons the outermost open object, and moves the complete objects inside it to `ready`.
     ///
-    /// Complete objects on the first line of the abandoned object are dropped, because that line is
-    /// considered malformed. The exception is a line that is merely too long. If the abandoned object
-    /// exceeded `MAX_OBJECT_BYTES` within its first line, the objects on that line are kept.
+    /// Objects on the first line of the abandoned object are dropped, because that line is considered
+    /// malformed. They are kept if the line is merely longer than `MAX_OBJECT_BYTES`.
     fn abandon_outermost(&mut self) {
         let Some(outer) = self.open.pop_front() else { return };
         let next = self.open.front().map_or(usize::MAX, |next| next.start);
@@ -398,7 +390,6 @@ mod tests {
         assert_eq!(scan_all(array.as_bytes()).len(), 50_000);
     }
 
-    /// If a document exceeds `MAX_OBJECT_BYTES`, the objects inside it are still found.
     #[test]
     fn objects_in_an_oversized_document_are_found() {
         for end in ["", "\n"] {
@@ -409,7 +400,6 @@ mod tests {
         }
     }
 
-    /// Pathological input must not make the scan quadratic.
     #[test]
     fn scan_time_is_linear() {
         let time = |text: &str, length: usize| {

@@ -27,7 +27,6 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// Instructions for reading the chart.
     pub(super) fn guide(self) -> &'static str {
         match self {
             Self::Nodes => {
@@ -57,7 +56,6 @@ impl Subject {
         }
     }
 
-    /// The name of a violation of `rule`.
     pub(super) fn violation(self, rule: &str) -> String {
         match self {
             Self::Nodes => stack_violation(rule),

@@ -10,17 +10,12 @@ use uo2cb_protocol::{Edge, Event, Facts, Holding, LogLine, NodeRef, Note, Time, 
 
 use super::time;
 
-/// Longer texts are truncated.
 const MAX_TEXT_CHARS: usize = 400;
 
-/// A parsed log line.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct LogEntry {
-    /// The timestamp, if the line has one.
     pub(super) at: Option<Duration>,
-    /// The node or lab that wrote the line. Details that the line does not give are `None`.
     pub(super) origin: Origin,
-    /// The human-readable message.
     pub(super) text: String,
     pub(super) kind: EntryKind,
 }
@@ -34,7 +29,6 @@ pub(super) struct Origin {
     pub(super) lab: Option<String>,
 }
 
-/// A node number, with the node's name if the line has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct NodeId {
     pub(super) num: u8,
@@ -192,7 +186,6 @@ fn normalize(value: &mut Value, raw_time: &mut Option<String>) {
     }
 }
 
-/// Converts a line of a daemon's log.
 fn from_log_line(line: LogLine) -> Option<LogEntry> {
     let LogLine { cluster, details, level, message, node, node_num, repeated, time, .. } = line;
     let what = match (details.about.as_deref(), details.facts.what.as_deref()) {

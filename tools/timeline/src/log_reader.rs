@@ -39,7 +39,8 @@ pub(super) fn read(
         }
         let lines = match &record {
             Record::Object(object) => {
-                // Decode lossily, so that characters in a legacy encoding do not lose the whole line.
+                // Decode lossily, so that a character in a legacy encoding does not make the whole line
+                // unreadable.
                 let text = String::from_utf8_lossy(object);
                 invalid_utf8 |= matches!(text, Cow::Owned(_));
                 parse_object(&text).map(|value| unwrapper.open(value)).unwrap_or_default()

@@ -19,7 +19,6 @@ const MAX_EVENTS: usize = 2_000;
 const MAX_FAULT_ENTRIES: usize = 10_000;
 const MAX_HANDSHAKES: usize = 1_000;
 const MAX_SPANS_PER_ROW: usize = 400;
-/// The maximum number of rows per log.
 const MAX_ROWS: usize = 600;
 /// If the timestamps in a log go back by more than this, the clock is assumed to have been stepped.
 const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(1);
@@ -49,7 +48,6 @@ pub(super) struct History {
     /// The instant from which the console output of a check counts seconds, and the event that defines this
     /// instant. Set only if this log is the fault journal of a check.
     pub(super) time_zero: Option<(Duration, TimeZero)>,
-    /// The timestamp of the previous entry.
     previous_time: Option<Duration>,
     /// The history is incomplete before this time, because old entries were evicted.
     pub(super) truncated_before: Option<Duration>,
@@ -67,7 +65,6 @@ pub(super) struct History {
 /// Identifies a row of the chart. Rows are drawn in the order of these variants.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum RowKey {
-    /// The daemon itself.
     Daemon,
     /// A node, by region and node number. The region is set only with the user heartbeat, where a node has
     /// one row per region.
@@ -81,11 +78,8 @@ pub(super) enum RowKey {
 /// The state of a row during a span.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum RowState {
-    /// The daemon is running.
     Running,
-    /// The node is up.
     Up,
-    /// The node is connected.
     Connected,
     /// The connection to the node carries no traffic.
     Silent,
@@ -93,7 +87,6 @@ pub(super) enum RowState {
     Held,
     /// The local node's heartbeat writes are failing or hung.
     Late,
-    /// The volume is mounted.
     Mounted,
     /// The kernel is recovering a dead node.
     Recovering,
@@ -115,7 +108,6 @@ pub(super) struct Span {
     pub(super) cause: String,
 }
 
-/// A point event in a log.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Event {
     pub(super) at: Duration,
@@ -123,7 +115,6 @@ pub(super) struct Event {
     pub(super) kind: EntryKind,
 }
 
-/// The establishment of a connection between the local node and a peer.
 #[derive(Debug)]
 pub(super) struct Handshake {
     pub(super) at: Duration,
@@ -134,8 +125,7 @@ pub(super) struct Handshake {
     pub(super) port: u16,
 }
 
-/// What the timeline of these logs shows: nodes or Pacemaker resources. All logs of one timeline have the
-/// same subject.
+/// All logs of one timeline have the same subject.
 pub(super) fn subject<'a>(logs: impl IntoIterator<Item = &'a History>) -> Subject {
     logs.into_iter().next().map(|log| log.subject).unwrap_or_default()
 }
@@ -151,7 +141,6 @@ impl History {
         Self { source: source.into(), ..Self::default() }
     }
 
-    /// Adds the next log entry.
     pub(super) fn add(&mut self, entry: LogEntry) {
         let LogEntry { at, origin, text, kind } = entry;
         self.record_origin(origin);
@@ -159,8 +148,8 @@ impl History {
         let (first, last) = self.range.unwrap_or((at, at));
         let previous = self.previous_time.unwrap_or(at);
         // Entries of these kinds may be out of order, so they do not indicate a clock jump. `uo2cb watch`
-        // receives a node event only after the consumers of higher priority have handled it, which takes 10 s
-        // if the host's kernel is one of them. A violation may be logged only at the end of a run.
+        // receives a node event only after the consumers of higher priority have handled it. That takes 10 s
+        // if the host's kernel is such a consumer. A violation may be logged only at the end of a run.
         let late = matches!(
             kind,
             EntryKind::Node { .. } | EntryKind::Violation(_) | EntryKind::TimeZero(_) | EntryKind::Ignored
@@ -188,7 +177,6 @@ impl History {
         self.store_event(Event { at, text, kind });
     }
 
-    /// Adds a notice about the log to the page. Duplicates are ignored.
     pub(super) fn add_notice(&mut self, remark: String) {
         if self.notices.len() < 10 && !self.notices.contains(&remark) {
             self.notices.push(remark);
@@ -211,7 +199,6 @@ impl History {
         }
     }
 
-    /// The display name of the log: its node, its lab, or else its file name.
     pub(super) fn title(&self) -> String {
         match self.local_node {
             Some(own) if self.has_sibling_logs => format!("{}, {}", self.name(own), self.source),
@@ -260,7 +247,6 @@ impl History {
         RowKey::Node(None, node.num)
     }
 
-    /// Opens and closes spans according to one log entry.
     fn update_spans(&mut self, at: Duration, text: &str, kind: &EntryKind) {
         match kind {
             EntryKind::DaemonStarted | EntryKind::DaemonReady => {
@@ -485,18 +471,16 @@ impl History {
         first.as_ref().filter(|_| regions.all(|region| region == first))
     }
 
-    /// Whether a row was in this state at an instant.
     pub(super) fn is_in_state(&self, row: &RowKey, state: RowState, at: Duration) -> bool {
         let covers = |span: &Span| span.state == state && span.from <= at && span.to.is_none_or(|to| to > at);
         self.rows.get(row).is_some_and(|spans| spans.iter().any(covers))
     }
 
-    /// Whether the history contains nothing to show.
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.events.is_empty() && self.faults.is_empty() && self.time_zero.is_none()
     }
 
-    /// Completes the history. Must be called after the last entry.
+    /// Must be called after the last entry.
     pub(super) fn finish(&mut self) {
         self.events.append(&mut self.faults);
         // If the log has no entry for the daemon's start, assume that the daemon was already running when the
@@ -693,7 +677,6 @@ mod tests {
         assert_eq!(history.events.len(), 6);
     }
 
-    /// However long a log is, only its latest part is kept, within the limits.
     #[test]
     fn a_long_log_loses_its_oldest_entries() {
         let mut history = History::new("log");

@@ -23,7 +23,6 @@ pub struct Timeline {
     logs: Vec<PathBuf>,
     /// The output file, or `-` for standard output. A name that ends in `.svg` selects the chart alone.
     output: PathBuf,
-    /// The name of the check run that produced the logs. It is shown in the page title.
     run: Option<String>,
     subject: Subject,
     link: Option<Link>,
@@ -72,7 +71,6 @@ impl Timeline {
         }
     }
 
-    /// Whether `path` refers to the same file as the output.
     fn is_output(&self, path: &Path) -> bool {
         let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())).ok();
         identity(path).is_some_and(|found| Some(found) == identity(&self.output))
@@ -137,7 +135,6 @@ impl Timeline {
         Ok(log.map_err(|why| format!("{}: {why}", escape_path(path))))
     }
 
-    /// Renders the HTML page, or only the chart if the output name ends in `.svg`.
     fn render(&self, logs: &[History], faults: &[Fault], mut notices: Vec<String>) -> String {
         let begin = |log: &History| Some(log.range?.0.max(log.truncated_before.unwrap_or_default()));
         let first = logs.iter().filter_map(begin).min().unwrap_or_default();

@@ -30,23 +30,18 @@ const STYLE: &str = include_str!("svg.css");
 const WIDTH: f64 = 1200.0;
 /// The left end of the time axis. Row names are drawn to the left of it.
 const LEFT: f64 = 190.0;
-/// The right end of the time axis.
 const RIGHT: f64 = 1184.0;
-/// The font size, from which text widths are estimated.
 const FONT_SIZE: f64 = 12.0;
 const LINE_HEIGHT: f64 = 16.0;
 const ROW_HEIGHT: f64 = 23.0;
-/// The indentation of row names.
 const INDENT: f64 = 18.0;
 /// Shorter bars are widened so that they remain visible.
 const MIN_BAR_WIDTH: f64 = 2.0;
 /// Marks that are closer together than this are merged.
 const MIN_MARK_DISTANCE: f64 = 14.0;
-/// The maximum number of events that the tooltip of a mark lists.
 const MAX_TOOLTIP_EVENTS: usize = 12;
 
-/// Renders the chart as an `<svg>` element, which can be embedded in a page or saved as a file. `description`
-/// becomes its `aria-label`.
+/// Renders the chart as an `<svg>` element, which can be embedded in a page or saved as a file.
 pub(super) fn render(
     logs: &[&History],
     faults: &[Fault],
@@ -69,7 +64,7 @@ pub(super) fn render(
     out + "</svg>\n"
 }
 
-/// Lays out the chart. Returns its shapes and its height.
+/// Returns the chart's shapes and its height.
 fn shapes(logs: &[&History], faults: &[Fault], violations: &[Violation], axis: Axis) -> (Vec<Shape>, f64) {
     let mut shapes = Vec::new();
     let markers = Markers::new(violations, logs, axis);
@@ -138,7 +133,6 @@ fn draw_log(
     y
 }
 
-/// The name of a row, at most `max_width` pixels wide.
 fn row_name(log: &History, key: &RowKey, max_width: f64) -> String {
     // Shorten a long region name, such as a UUID, before the rest of the row name. The rest distinguishes the
     // rows and must stay visible.
@@ -294,7 +288,6 @@ fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
         let Some(text) = mark_label(*worst) else { continue };
         let text = ellipsize(&text, 400.0);
         let label_width = width(&text);
-        // Center the label above the mark, but keep it within the axis.
         let x = (x - label_width / 2.0).clamp(LEFT, RIGHT - label_width);
         if taken.iter().all(|(from, to)| x + label_width + FONT_SIZE < *from || *to + FONT_SIZE < x) {
             taken.push((x, x + label_width));
@@ -303,7 +296,7 @@ fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
     }
 }
 
-/// The short label of a mark. Returns `None` for marks that have only a tooltip.
+/// Returns `None` for marks that have only a tooltip.
 fn mark_label((kind, event): (MarkKind, &Event)) -> Option<String> {
     match (kind, &event.kind) {
         (MarkKind::Fenced, EntryKind::Fenced(why)) => Some(match why.as_str() {
@@ -332,7 +325,6 @@ fn width(text: &str) -> f64 {
     text.chars().map(em).sum::<f64>() * FONT_SIZE
 }
 
-/// Shortens a text with an ellipsis so that it fits into `max_width` pixels.
 fn ellipsize(text: &str, max_width: f64) -> String {
     if width(text) <= max_width {
         return text.to_owned();

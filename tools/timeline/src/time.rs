@@ -23,7 +23,6 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
     Some(since + carry)
 }
 
-/// Whether a timestamp has a UTC offset.
 pub(super) fn has_offset(text: &str) -> bool {
     text.ends_with('Z') || Parts::of(text).is_some_and(|parts| !parts.offset.is_empty())
 }

@@ -17,7 +17,6 @@ use crate::artifacts::check_writable;
 pub(super) const EVENTS_FILE: &str = "events";
 pub(super) const INTACT_MARKER: &str = "intact";
 
-/// The history file of the run in `dir`.
 pub(super) struct HistoryFile<'a> {
     dir: &'a Path,
     /// The complete lines that have been read so far.

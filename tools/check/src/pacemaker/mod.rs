@@ -36,13 +36,10 @@ use crate::owned_files;
 use crate::parallel::run_parallel;
 use crate::summary::{Reporter, Summary};
 
-/// The default number of parallel labs for each CPU.
 const LABS_PER_CPU: usize = 3;
-/// The limit on re-runs that verify fixes. At most this many causes are verified, and at most this many fixes
-/// are applied for each cause.
+/// At most this many causes are verified by re-runs, and at most this many fixes are applied for each cause.
 const MAX_VERIFICATIONS: usize = 3;
 
-/// A scenario with the node on which to inject its fault.
 struct PlannedRun {
     scenario: Scenario,
     target: usize,
@@ -57,9 +54,9 @@ impl PlannedRun {
     }
 }
 
-/// Plans a run of the scenario for each of the `targets`. The first run is named after the scenario alone.
+/// The first run is named after the scenario alone. The others get a number as a suffix.
 fn plan_runs(scenario: Scenario, targets: &[usize]) -> Vec<PlannedRun> {
-    // No node runs a resource before a cold start, so that scenario isolates only the first node.
+    // No node runs a resource before a cold start, so the partitioned start isolates only the first node.
     let targets = if scenario == Scenario::PartitionedStart { &[0] } else { targets };
     let name = |index| {
         if index == 0 { scenario.name().to_owned() } else { format!("{}-{}", scenario.name(), index + 1) }
@@ -71,7 +68,7 @@ fn plan_runs(scenario: Scenario, targets: &[usize]) -> Vec<PlannedRun> {
         .collect()
 }
 
-/// Runs the scenarios on the user's cluster. `summary` receives the finished runs even after an error.
+/// `summary` receives the finished runs even after an error.
 pub(crate) fn run(
     common: &CommonConfig,
     config: PacemakerConfig,
@@ -99,7 +96,7 @@ pub(crate) fn run(
             .flat_map(|scenario| plan_runs(scenario, targets))
             .collect()
     };
-    // An earlier check may have injected faults on more nodes than this one.
+    // Clear the run directories for all nodes, because an earlier check may have had more targets.
     for earlier in plan(&(0..model.nodes().len()).collect::<Vec<_>>()) {
         let names =
             (1..=MAX_VERIFICATIONS).map(|number| earlier.rerun_name(number)).chain([earlier.name.clone()]);
@@ -124,11 +121,10 @@ pub(crate) fn run(
 struct Results {
     /// The finished runs, by their index in the plan.
     finished: BTreeMap<usize, ScenarioResult>,
-    /// The rules and causes whose fix has been chosen for verification.
+    /// The rule and the cause of each violation whose fix has been chosen for verification.
     verified: BTreeSet<(&'static str, String)>,
 }
 
-/// A Pacemaker check in progress.
 struct PacemakerCheck<'a> {
     common: &'a CommonConfig,
     cancel: &'a Cancel,
@@ -159,8 +155,8 @@ impl PacemakerCheck<'_> {
         outcome
     }
 
-    /// Performs a planned run and reports its result. If the run fails for a new reason, also verifies the fix. The
-    /// verification takes the place of the finished lab, so it obeys `--jobs` and waits for no other run.
+    /// Performs a planned run and reports its result. If the run fails for a new reason, also verifies the
+    /// fix. The verification runs on the same worker thread, so it obeys `--jobs` and waits for no other run.
     fn run_and_verify(&self, index: usize) -> Result<(), CommandError> {
         let (run, model) = (&self.runs[index], &self.model);
         let mut outcome = self.run_scenario(model, run, &run.name)?;

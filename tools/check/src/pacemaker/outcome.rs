@@ -10,7 +10,6 @@ use super::terminal_progress::ProgressLine;
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 
-/// The parameters of one run of a scenario.
 #[derive(Clone, Copy)]
 pub(super) struct ScenarioRun<'a> {
     pub(super) common: &'a CommonConfig,
@@ -26,7 +25,6 @@ pub(super) struct ScenarioRun<'a> {
     pub(super) name: &'a str,
 }
 
-/// The observations from one run of a scenario.
 #[derive(Default)]
 pub(super) struct ScenarioOutcome {
     pub(super) verdict: Verdict,

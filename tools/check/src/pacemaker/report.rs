@@ -22,9 +22,8 @@ pub(super) struct ScenarioResult {
 pub(super) struct Verification {
     /// The causes that only the re-runs revealed.
     pub(super) further_causes: Vec<String>,
-    /// The fixes that were applied in the re-runs.
     pub(super) fixes: Vec<String>,
-    /// The result of the last re-run, unless it passed.
+    /// The result of the last re-run. `None` if it passed.
     pub(super) failure: Option<String>,
 }
 
@@ -33,13 +32,11 @@ impl ScenarioResult {
         self.outcome.title(model, self.scenario)
     }
 
-    /// Returns a warning if the random fencing delays allow a fencing race.
     pub(super) fn race_warning(&self) -> Option<String> {
         let percent = self.outcome.race_percent.filter(|percent| *percent > 0.0)?.max(1.0);
         Some(format!("the random fencing delays leave a {percent:.0} % chance of a fencing race"))
     }
 
-    /// Formats the lines for the console.
     pub(super) fn text(&self, model: &ClusterModel) -> String {
         let verdict = &self.outcome.verdict;
         let summary = match verdict.injection {
@@ -125,7 +122,6 @@ impl ScenarioResult {
 }
 
 impl Verification {
-    /// The console lines for the re-runs of the scenario with this title.
     pub(super) fn text(&self, title: &str) -> String {
         let (fixes, result) = (join_with_and(&self.fixes), self.failure.as_deref().unwrap_or("PASS"));
         let causes: String =
@@ -134,14 +130,13 @@ impl Verification {
     }
 }
 
-/// Formats the result of a re-run that did not pass.
+/// Returns `None` if the re-run passed.
 pub(super) fn format_failure(verdict: &Verdict) -> Option<String> {
     let violation =
         verdict.violations.first().map(|violation| format!("FAIL, {}", format_violation(violation)));
     violation.or_else(|| verdict.doubts.first().map(|doubt| format!("INCONCLUSIVE, {doubt}")))
 }
 
-/// Formats a violation as `name [rule]: details`.
 fn format_violation(violation: &Violation) -> String {
     format!("{}: {}", pacemaker_violation(violation.rule.name()), violation.text)
 }

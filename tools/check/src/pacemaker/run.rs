@@ -13,10 +13,8 @@ use crate::artifacts::LAB_SUBDIR;
 use crate::lab_command::{run_lab_command, stop_with_timeline};
 use crate::owned_files::{FAULT_MARKERS, Layout, claim, clear};
 
-/// The maximum number of attempts for a scenario whose runs are disturbed by the host.
 const MAX_ATTEMPTS: usize = 3;
 
-/// The files that a scenario writes.
 pub(super) fn layout(model: &ClusterModel) -> Layout {
     Layout::Pacemaker { nodes: model.nodes().len() as u8 + u8::from(model.network().quorum_device) }
 }
@@ -33,8 +31,8 @@ impl ScenarioRun<'_> {
         }
     }
 
-    /// Runs the scenario once. If something other than the injected fault disturbs the cluster, the last attempt is
-    /// inconclusive, and any other returns `None`.
+    /// Runs the scenario once. Returns `None` if something other than the injected fault disturbed the
+    /// cluster. With `is_last`, a disturbed run is returned as inconclusive instead.
     fn attempt(self, is_last: bool) -> Result<Option<ScenarioOutcome>, CommandError> {
         let Self { common, cancel, model, scenario, .. } = self;
         cancel.check()?;

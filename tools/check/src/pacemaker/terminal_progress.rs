@@ -18,7 +18,6 @@ impl ProgressLine {
         Self { start_time: Instant::now(), state: Mutex::default() }
     }
 
-    /// Adds to the total number of runs.
     pub(super) fn add_runs(&self, runs: usize) {
         self.state.lock().1 += runs;
     }
@@ -27,7 +26,7 @@ impl ProgressLine {
         self.state.lock().0 += 1;
     }
 
-    /// Redraws the line with the elapsed time and the latest event. `None` keeps the previous event.
+    /// Redraws the line. `None` keeps the previous event.
     pub(super) fn show(&self, event: Option<String>) {
         let (done, total, last) = &mut *self.state.lock();
         *last = event.unwrap_or_else(|| std::mem::take(last));

@@ -28,7 +28,8 @@ use crate::lab_command::probe_lab;
 use crate::summary::{Reporter, Summary};
 use crate::{node_command, owned_files};
 
-/// Removes the results of earlier checks for the planned seeds. Fails if a run would overwrite another file.
+/// Removes the results of earlier checks for the planned seeds. Fails if a run would overwrite a file that no
+/// check created.
 pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Result<(), CommandError> {
     let (first, runs) = config.seeds();
     let (seeds, repetitions) = if config.only.is_some() { (1, runs) } else { (runs, 1) };
@@ -54,7 +55,7 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
     result
 }
 
-/// Runs the stack check. `summary` receives the finished runs even after an error.
+/// `summary` receives the finished runs even after an error.
 pub(crate) fn run(
     common: &CommonConfig,
     config: StackConfig,
@@ -69,14 +70,12 @@ pub(crate) fn run(
     result
 }
 
-/// A stack check in progress.
 struct Campaign<'a> {
     check: StackContext<'a>,
     reporter: &'a Reporter,
 }
 
 impl Campaign<'_> {
-    /// Verifies the prerequisites, performs the runs, and minimizes the first failure.
     fn run_and_report(&mut self, report: &mut Report) -> Result<(), CommandError> {
         let (first, count) = self.check.config.seeds();
         node_command::check_executable(&self.check.config.command)?;
@@ -130,7 +129,6 @@ impl Campaign<'_> {
         Ok(!violated)
     }
 
-    /// Performs `count` runs, starting with `first_seed`.
     fn run_seeds(&self, first_seed: u64, count: u64, report: &mut Report) -> Result<(), CommandError> {
         set_progress_line(&report.progress(count));
         let runs = (0..count).map(|run| self.plan_run(first_seed, run));
@@ -141,8 +139,7 @@ impl Campaign<'_> {
         })
     }
 
-    /// Adds the outcome of a run to the report. A violation is printed and saved immediately, without waiting
-    /// for the other runs.
+    /// Prints and saves a violation immediately, without waiting for the other runs.
     fn record_outcome(
         &self,
         run: &Run,
@@ -166,7 +163,7 @@ impl Campaign<'_> {
         saved.and(self.reporter.update_junit(&report.summary(), false))
     }
 
-    /// Writes the files that describe a failed run. `page` is the file name of its timeline.
+    /// `page` is the file name of the run's timeline.
     fn save_violation(&self, run: &Run, rule: &BrokenRule, page: &str) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
@@ -184,8 +181,8 @@ impl Campaign<'_> {
         )
     }
 
-    /// Tests whether nodes can have their own network namespaces, and falls back to loopback otherwise.
-    /// Network faults cannot be injected on loopback.
+    /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be
+    /// injected on loopback.
     fn choose_network(&mut self) -> Result<(), CommandError> {
         let Err(fail) = probe_lab(&self.check.common.output, "namespaces") else { return Ok(()) };
         // If a loopback lab fails as well, the problem is unrelated to network namespaces.
@@ -202,7 +199,7 @@ impl Campaign<'_> {
         )))
     }
 
-    /// Builds the run with the zero-based number `index`.
+    /// `index` is zero-based.
     fn plan_run(&self, first_seed: u64, index: u64) -> Run {
         // With `--only`, every run repeats the same faults, to measure how often they cause a violation.
         let repetition = if self.check.config.only.is_some() { index } else { 0 };
@@ -223,8 +220,8 @@ impl Campaign<'_> {
         Run { seed, faults, dir: self.check.common.output.join(dir), trial: false, keep: true }
     }
 
-    /// Fails if the stack did not start in `run` (the `start` rule) and has not started in any earlier run
-    /// either. The injected faults cannot be the cause of such a failure.
+    /// Fails if `run` violated the `start` rule and the stack has not started in an earlier run either.
+    /// Injected faults cannot be the cause of such a failure.
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
         let is_start = |first: &&Broken| first.rule == Rule::Start.to_string() && !report.started;
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };

@@ -8,7 +8,6 @@ use crate::owned_files::Layout;
 
 /// The heartbeat region whose membership is checked.
 pub(super) const REGION: &str = "R";
-/// The number of runs if `--runs` is not given.
 const DEFAULT_RUNS: u64 = 20;
 
 /// Settings of the stack check, which runs a user's cluster stack under generated faults.
@@ -46,12 +45,10 @@ impl StackConfig {
         (self.seed.unwrap_or(1), self.runs.unwrap_or(if self.seed.is_some() { 1 } else { DEFAULT_RUNS }))
     }
 
-    /// Whether the first failed run is minimized.
     pub(super) fn minimizes(&self) -> bool {
         self.minimize && !self.vm && self.only.is_none()
     }
 
-    /// The files that a run of the stack check writes.
     pub(super) fn layout(&self) -> Layout {
         Layout::Stack { nodes: self.nodes, vm: self.vm }
     }

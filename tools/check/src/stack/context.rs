@@ -17,17 +17,14 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for startup and recovery if the nodes are VMs. On a busy host, they need most of it.
 const VM_TIMEOUT: Duration = Duration::from_secs(300);
-/// The lower bound for the default reboot time of a fenced node.
 const MIN_BOOT_TIME: Duration = Duration::from_secs(4);
 /// The lower bound for the failure detection time. It also applies while that time is unknown.
 const MIN_DETECTION_TIME: Duration = Duration::from_millis(1_500);
-/// How long a stack may keep exiting without joining the region. `VM_CRASH_LOOP_LIMIT` applies instead if the
-/// nodes are VMs.
+/// How long a stack may keep exiting without joining the region.
 const CRASH_LOOP_LIMIT: Duration = Duration::from_secs(10);
 const VM_CRASH_LOOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// The settings of a stack check, together with the results of the tests and measurements made before its
-/// runs.
+/// The settings of a stack check, together with what the check has learned about the host and the stack.
 pub(super) struct StackContext<'a> {
     pub(super) common: &'a CommonConfig,
     /// The user's settings with the missing values filled in. `faults` is never empty, and `detection_time`
@@ -46,7 +43,6 @@ impl<'a> StackContext<'a> {
         Self { common, config, cancel, loopback: false }
     }
 
-    /// A new detector for crash loops.
     pub(super) fn crash_loops(&self) -> CrashLoops {
         // Allow at least twice the failure detection time, because a rebooted node may be unable to join
         // until its peers have noticed the reboot.
@@ -58,7 +54,6 @@ impl<'a> StackContext<'a> {
         CrashLoops::new(self.config.nodes, limit, self.common.within.unwrap_or_default().max(limit))
     }
 
-    /// The time limit for the stack to reach `goal`.
     pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
         self.common.within.unwrap_or(match goal {
             _ if self.config.vm => VM_TIMEOUT,
@@ -69,7 +64,6 @@ impl<'a> StackContext<'a> {
         })
     }
 
-    /// The stack's failure detection time.
     pub(super) fn detection_time(&self) -> Duration {
         self.config.detection_time.unwrap_or_default().max(MIN_DETECTION_TIME)
     }

@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::rpc::LabSnapshot;
 use uo2cb_process::plural;
 
-/// A crash loop has at least this many exits.
 const MIN_EXITS: usize = 3;
 
-/// How often the stack on a node exited by itself, and its last status.
+/// How often the stack on a node exited by itself.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Exits {
     pub(super) count: usize,
@@ -28,7 +27,6 @@ impl Exits {
     }
 }
 
-/// Formats the exits, for example `exited 17 times, last with status 1`.
 impl fmt::Display for Exits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let times =
@@ -48,13 +46,13 @@ struct Streak {
     exits: usize,
 }
 
-/// Watches all nodes while the check waits for them to join.
+/// Detects crash loops while the check waits for all nodes to join.
 pub(super) struct CrashLoops {
     nodes: u8,
-    /// How long stacks may keep exiting before that counts as a crash loop, if they exit on all nodes.
+    /// How long the stacks may keep exiting if they exit on all nodes.
     limit: Duration,
-    /// How long stacks may keep exiting before that counts as a crash loop, if they exit on only some nodes.
-    /// Those stacks may be waiting for a peer that starts slowly.
+    /// How long the stacks may keep exiting if they exit on only some nodes. Those stacks may be waiting for
+    /// a peer that starts slowly.
     limit_with_peers: Duration,
     streaks: BTreeMap<u8, Streak>,
 }
@@ -71,11 +69,10 @@ impl CrashLoops {
         streak.exits += 1;
     }
 
-    /// Whether a node is in a crash loop, given the current state of the lab.
     pub(super) fn detect(&mut self, lab: &LabSnapshot) -> bool {
         self.streaks.retain(|node, _| !lab.members.contains(node));
-        // Reset the exit counts while a node is down whose own stack has not been exiting. The stacks on the
-        // other nodes may be exiting only because that node has not rebooted yet.
+        // Start counting again if a node is down for a reason other than exits of its stack. The stacks on
+        // the other nodes may be exiting only because that node has not rebooted yet.
         if (1..=self.nodes).any(|node| !lab.running.contains_key(&node) && !self.streaks.contains_key(&node))
         {
             self.streaks.clear();

@@ -11,8 +11,7 @@ use uo2cb_protocol::{Cables, Fault, FaultKind, make};
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
 const SCHEDULE_LENGTH_FACTOR: u32 = 5;
-/// The delay before the first fault of a shortened schedule. After faults have been removed, the remaining
-/// ones are moved forward to start at this time.
+/// When the first fault starts in a schedule from which faults have been removed.
 const FIRST_FAULT_DELAY: Duration = Duration::from_millis(300);
 /// The durations of short faults, which heal before the stack can detect them.
 const SHORT_DURATIONS_MS: [u64; 2] = [50, 500];
@@ -110,14 +109,12 @@ impl FaultType {
         Self::ALL.into_iter().filter(is_supported).collect()
     }
 
-    /// Whether this fault type affects the network between the nodes.
     pub(super) fn is_network_fault(self) -> bool {
         use FaultType::{Cut, CutIn, CutOut, CutPair, Delay, Jitter, Loss};
         matches!(self, Cut | CutOut | CutIn | CutPair | Delay | Jitter | Loss)
     }
 
-    /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
-    /// and `loss_ppm` come from [`SEVERITIES`].
+    /// `other` is the peer for a fault between two nodes. `delay_ms` and `loss_ppm` come from [`SEVERITIES`].
     fn to_fault(self, node: u8, other: u8, (delay_ms, loss_ppm): (u64, u32)) -> Fault {
         let all = make!(Cables { node: Some(node) });
         let (kind, cables) = match self {
@@ -170,8 +167,7 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
     if groups.is_empty() { vec![kinds.to_vec()] } else { groups }
 }
 
-/// Generates the faults of a run, ordered by start time. `max_concurrent` limits the number of simultaneous
-/// faults, and `detection_time` is the stack's failure detection time.
+/// Generates the faults of a run, ordered by start time.
 pub(super) fn schedule(
     seed: u64,
     nodes: u8,
@@ -209,7 +205,6 @@ pub(super) fn schedule(
     }
 }
 
-/// Shifts a schedule so that its first fault starts after [`FIRST_FAULT_DELAY`].
 pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
     let first = faults.iter().map(|fault| fault.at).min().unwrap_or_default();
     faults.iter_mut().for_each(|fault| fault.at = fault.at - first + FIRST_FAULT_DELAY);

@@ -11,27 +11,23 @@ use uo2cb_timeline::RecordedFault;
 
 use super::crash_loop_detector::Exits;
 
-/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) seed: u64,
     pub(super) faults: Vec<ScheduledFault>,
-    /// The run's directory.
     pub(super) dir: PathBuf,
     /// Whether this is a trial run, which stops soon after the last fault. A trial only tests whether a
     /// violation has occurred by then.
     pub(super) trial: bool,
-    /// Whether to keep the directory, with a timeline, if the run fails. If this is false, a failed run
-    /// leaves only its logs, which the code that started the run must [`clear`](crate::owned_files::clear).
+    /// Whether to keep the directory, with a timeline, if the run fails. Otherwise a failed run leaves only
+    /// its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
 }
 
-/// The observations from one run.
 #[derive(Default)]
 pub(super) struct RunOutcome {
     /// The start of the run, as Unix time.
     pub(super) start_time: Duration,
-    /// The duration of the run.
     pub(super) duration: Duration,
     /// Whether the stack started on all nodes.
     pub(super) started: bool,
@@ -39,7 +35,6 @@ pub(super) struct RunOutcome {
     pub(super) faults: Vec<(Duration, ScheduledFault)>,
     /// The faults as the timeline shows them. Empty if the run's directory was removed.
     pub(super) recorded: Vec<RecordedFault>,
-    /// The violations that the checker found.
     pub(super) violations: Vec<Broken>,
     /// Whether the run reached the phase in which one node is killed permanently.
     pub(super) killed_permanently: bool,
@@ -52,8 +47,7 @@ pub(super) struct RunOutcome {
     /// The measured failure detection time, from a node's death until all peers had removed their symlinks
     /// for that node.
     pub(super) detection_time: Option<Duration>,
-    /// The number of symlinks that the stack created. The following fields count the symlinks removed, the
-    /// nodes fenced, and the calls delayed by a slow file system.
+    /// The number of symlinks that the stack created. `unlinks` counts those that it removed.
     pub(super) links: usize,
     pub(super) unlinks: usize,
     pub(super) fences: usize,

@@ -8,10 +8,9 @@ use super::runner::execute_run;
 use crate::admission::AdmissionControl;
 use crate::parallel::run_parallel;
 
-/// The default number of parallel labs per CPU. It is high because a run spends most of its time waiting.
+/// The default is high because a run spends most of its time waiting.
 const LABS_PER_CPU: usize = 8;
 
-/// Executes `runs` in parallel and calls `on_result` for each run that finishes.
 pub(super) fn execute_runs(
     check: &StackContext<'_>,
     runs: impl Iterator<Item = Run> + Send,

@@ -21,12 +21,10 @@ use crate::summary::Summary;
 /// The maximum number of preceding faults that are listed with a violation.
 const MAX_LISTED_FAULTS: usize = 5;
 
-/// The accumulated results of the runs that have finished.
 pub(super) struct Report {
     start_time: Instant,
     faults: usize,
-    /// The stack's failure detection time, if known. The field `long_faults` counts the faults that lasted
-    /// longer than this time.
+    /// The stack's failure detection time, if known. `long_faults` counts the faults that lasted longer.
     pub(super) detection_time: Option<Duration>,
     long_faults: usize,
     /// Counters of stack activity: symlinks created, symlinks removed, nodes fenced, and calls delayed by a
@@ -103,7 +101,6 @@ impl Report {
         violation
     }
 
-    /// Attaches the result of minimization to the violation of the run with this seed.
     pub(super) fn set_reproducer(&mut self, seed: u64, enough: Enough) {
         let broken = self.runs.iter_mut().filter_map(|(.., broken)| broken.as_mut());
         if let Some(broken) = broken.into_iter().find(|broken| broken.seed == seed) {
@@ -115,12 +112,10 @@ impl Report {
         self.runs.iter().filter(|(.., broken)| broken.is_some()).count()
     }
 
-    /// Formats the progress, for example `3 of 20 runs done, 1 failed`.
     pub(super) fn progress(&self, total: u64) -> String {
         format!("{} of {total} runs done, {} failed", self.runs.len(), self.failed_runs())
     }
 
-    /// Formats the totals, for example `20 runs (215 faults, 3 min 2 s)`.
     fn totals(&self) -> String {
         let time = format_elapsed(self.start_time);
         format!("{} ({}, {time})", plural(self.runs.len(), "run"), plural(self.faults, "fault"))
@@ -155,7 +150,6 @@ impl Report {
         Some(format!("warning: {} (seed {}, at {at}{more})\n", first.text, first.seed))
     }
 
-    /// The result in the form that `--json` prints.
     fn json(&self) -> Checked {
         make!(Checked {
             broken: self.runs.iter().filter_map(|(.., broken)| broken.clone()).collect(),
@@ -194,7 +188,7 @@ pub(super) fn faults_before(outcome: &RunOutcome, at: Duration) -> impl Iterator
     outcome.recorded.iter().filter(move |fault| fault.from <= at && !fault.is_fence())
 }
 
-/// The console line for a fault. It repeats the label of the fault's bar in the timeline.
+/// Uses the same text as the label of the fault's bar in the timeline.
 pub(super) fn fault_line(fault: &RecordedFault, run_start: Duration) -> String {
     format!("{INDENT}fault: {}\n", fault.label(run_start))
 }
@@ -211,8 +205,7 @@ fn causes(violation: &Broken, run: &Run, outcome: &RunOutcome) -> Vec<String> {
         .collect()
 }
 
-/// Finds the first node in `nodes` whose stack has printed anything, and quotes the last error in that
-/// output.
+/// Quotes the last error of the first node in `nodes` whose stack has printed anything.
 fn last_output(run: &Run, nodes: impl IntoIterator<Item = u8>) -> String {
     let line = nodes
         .into_iter()
@@ -221,7 +214,7 @@ fn last_output(run: &Run, nodes: impl IntoIterator<Item = u8>) -> String {
     line.map_or_else(|| "the stack printed nothing".into(), |line| format!("stack output: {line}"))
 }
 
-/// Explains in one line why the cluster did not form. `nodes` is the number of nodes in the run.
+/// Explains in one line why the cluster did not form.
 pub(super) fn startup_failure(violation: &Broken, run: &Run, outcome: &RunOutcome, nodes: u8) -> String {
     let headline = headline(&violation.rule, &violation.text);
     // Report the node whose stack exited most often. The other nodes are probably just waiting for it.
@@ -233,7 +226,6 @@ pub(super) fn startup_failure(violation: &Broken, run: &Run, outcome: &RunOutcom
     }
 }
 
-/// The console line for a run without a violation.
 pub(super) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
     format!(
         "PASS  seed {} ({}, {} s)\n",
@@ -253,10 +245,8 @@ fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str)
     let own = &own[own.len().saturating_sub(MAX_LISTED_FAULTS)..];
     let others = &others[others.len().saturating_sub(MAX_LISTED_FAULTS - own.len())..];
     let last = own.iter().chain(others).map(|fault| fault_line(fault, outcome.start_time));
-    // Data loss that followed the first violation.
     let lost = outcome.violations.iter().skip(1).filter(|violation| violation.rule == DATA_RULE);
     let lost = lost.map(|lost| format!("{INDENT}{}\n", headline(DATA_RULE, &lost.text)));
-    // Stack exits that may explain the violation.
     let exits = causes(violation, run, outcome).into_iter().map(|cause| format!("{INDENT}cause: {cause}\n"));
     let (headline, at) = (
         headline(&violation.rule, &violation.text),

@@ -15,8 +15,7 @@ use uo2cb_sys::escape::shell_quote;
 use super::config::REGION;
 use super::runner::RESTART_DELAY;
 
-/// Returns the text of the script. `title` becomes its first comment, and `boot` is the reboot time of a
-/// fenced node.
+/// `boot` is the reboot time of a fenced node.
 pub(super) fn script(
     title: &str,
     nodes: u8,

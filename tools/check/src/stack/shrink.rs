@@ -21,7 +21,6 @@ use crate::owned_files::clear;
 const ATTEMPTS_PER_SET: usize = 2;
 /// How often the minimal set is re-run at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
-/// The time limit for the search for a smaller set.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Re-runs `run` with fewer and fewer faults. `run` has the faults that started before the violation.
@@ -109,7 +108,6 @@ fn candidate_subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
     sets
 }
 
-/// Repeats `run` once with each set of faults, and calls `on_result` for each repetition.
 fn run_trials(
     check: &StackContext<'_>,
     run: &Run,
@@ -138,9 +136,8 @@ fn run_trials(
     })
 }
 
-/// If the stack did not come up in a trial run, returns the resulting violation. Such a trial injected no
-/// faults, so it says nothing about them. Returns `None` if that violation is of `rule`, the rule being
-/// reproduced.
+/// Returns the violation of a trial in which the stack did not start, unless it violates `rule`, the rule
+/// being reproduced. Such a trial injected no faults, so it is no evidence for or against them.
 fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &str) -> Option<&'a Broken> {
     let is_startup = |found: &str| [Rule::Start, Rule::Ended].iter().any(|rule| rule.to_string() == found);
     outcome

@@ -59,7 +59,6 @@ impl Sample {
 }
 
 impl Reproducer {
-    /// Formats the title, for example `minimal reproducer for seed 2: 1 of 5 faults, failed in 5 of 5 runs`.
     pub(super) fn title(&self, original: &Run) -> String {
         let Enough { breaks, of, .. } = self.enough;
         let faults = match self.faults.len() {
@@ -69,7 +68,6 @@ impl Reproducer {
         format!("minimal reproducer for seed {}: {faults}, failed in {breaks} of {of} runs", original.seed)
     }
 
-    /// The whole report for the console.
     pub(super) fn text(&self, original: &Run, detection_time: Option<Duration>) -> String {
         let numbers: Vec<_> = self.enough.faults.iter().map(usize::to_string).collect();
         let rerun = match numbers.is_empty() {
@@ -81,7 +79,6 @@ impl Reproducer {
     }
 }
 
-/// The console line that gives the options for repeating a run.
 pub(super) fn rerun_line(seed: u64, only: Option<&str>, detection_time: Option<Duration>) -> String {
     let only = only.map(|only| format!(" --only {only}")).unwrap_or_default();
     let detection_time =

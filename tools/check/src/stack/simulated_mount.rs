@@ -16,19 +16,17 @@ use uo2cb_sys::error::CommandError;
 
 use super::config::REGION;
 
-/// How often a slow consumer checks whether it may acknowledge the event.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct Consumer {
     thread: JoinHandle<()>,
-    /// The consumer's connection to the node.
     stream: UnixStream,
     slow: Arc<AtomicBool>,
 }
 
 impl Consumer {
-    /// Starts a consumer on `node`, whose control socket is `socket`. `delayed_calls` counts how often a slow
-    /// acknowledgement by this consumer delays a call that the stack makes.
+    /// `socket` is the node's control socket. `delayed_calls` counts how often a slow acknowledgement by this
+    /// consumer delays a call that the stack makes.
     pub(super) fn start(
         node: u8,
         socket: &Path,
@@ -51,13 +49,11 @@ impl Consumer {
         self.thread.is_finished()
     }
 
-    /// Waits for the thread, and fails if it has panicked.
     pub(super) fn join(self) -> Result<(), CommandError> {
         let why = "internal error: the simulated file system panicked; please report this as a bug";
         self.thread.join().map_err(|_| CommandError::new(why))
     }
 
-    /// Sets whether the consumer withholds its acknowledgements of events.
     pub(super) fn set_slow(&self, slow: bool) {
         self.slow.store(slow, Ordering::Relaxed);
     }

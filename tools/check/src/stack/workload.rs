@@ -13,7 +13,6 @@ use uo2cb_sys::error::CommandError;
 use crate::artifacts::{output_path, volume_path, write_log_path};
 use crate::node_command::StackLauncher;
 
-/// The name of the rule that forbids data loss.
 pub(super) const DATA_RULE: &str = "data";
 
 /// A shell script that writes numbered files, starting at `$1`, and prints each number once the file is
@@ -28,13 +27,11 @@ if mountpoint -q $0 || mount -t ocfs2 /dev/vda $0; then
 fi
 sleep 1";
 
-/// The content that `WRITER_SCRIPT` writes to a file.
 fn expected_content(node: u8, number: u64) -> String {
     (number..number + 1_000).map(|line| format!("n{node} {line}\n")).collect()
 }
 
 pub(super) struct Workload {
-    /// The run's output directory.
     dir: PathBuf,
     writers: BTreeMap<u8, Child>,
 }
@@ -44,7 +41,6 @@ impl Workload {
         Self { dir: dir.into(), writers: BTreeMap::new() }
     }
 
-    /// Starts a writer on `node` unless one is already running.
     pub(super) fn ensure_writer(&mut self, node: u8, launcher: &StackLauncher) -> io::Result<()> {
         if self.writers.get_mut(&node).is_some_and(|writer| matches!(writer.try_wait(), Ok(None))) {
             return Ok(());
@@ -60,7 +56,6 @@ impl Workload {
         Ok(())
     }
 
-    /// The number of files that `node` has synced to the volume.
     pub(super) fn synced_count(&self, node: u8) -> u64 {
         self.read_synced_count(node).unwrap_or_default()
     }

@@ -88,7 +88,6 @@ impl ClusterModel {
     }
 }
 
-/// Searches the configuration for the cause of one violation.
 struct Diagnoser<'a> {
     model: &'a ClusterModel,
     files: &'a ClusterFiles,
@@ -118,12 +117,11 @@ impl<'a> Diagnoser<'a> {
         self.violation.roles.iter().map(|role| &self.model.resources[role.resource])
     }
 
-    /// Locates the setting from which a device gets a parameter on the node `on`.
+    /// Locates the setting that defines the device's parameter `name` on the node `on`.
     fn device_setting(&self, device: &FenceDevice, on: usize, name: &str) -> Option<Setting<'a>> {
         self.cib.parameter(&device.name, name, device.parameter(on, name))
     }
 
-    /// Builds a diagnosis whose fix applies `change` to the CIB.
     fn fix_in_cib(
         &self,
         cause: String,
@@ -138,14 +136,13 @@ impl<'a> Diagnoser<'a> {
         })
     }
 
-    /// Builds a diagnosis whose fix changes `setting` to `value`.
     fn fix_by_changing(&self, effect: &str, setting: Setting<'_>, value: &str) -> Option<Diagnosis> {
         let (why, remedy) =
             (format!("{effect}: {}", self.files.quote(setting)), format!("with {}={value}", setting.name));
         self.fix_in_cib(why, remedy, |edits| edits.change(setting, value))
     }
 
-    /// Builds a diagnosis whose fix removes `key` from corosync.conf.
+    /// The fix removes `key` from corosync.conf.
     fn fix_by_removing(&self, effect: &str, key: &str, (value, line): (&str, usize)) -> Option<Diagnosis> {
         let mut files = self.files.clone();
         files.conf.remove_matching(&|name| name == key);
@@ -153,9 +150,8 @@ impl<'a> Diagnoser<'a> {
         Some(Diagnosis { cause: why, fix: Some(Fix { text: format!("without `{key}: {value}`"), files }) })
     }
 
-    /// Builds a diagnosis whose fix enables fencing and adds a power switch for each node that has no fence device.
-    /// In a two-node cluster, a new device for the first node gets a delay to avoid a fencing race. `extra_edits`
-    /// makes any further changes.
+    /// The fix enables fencing and adds a power switch for each node that has no fence device. In a two-node
+    /// cluster, a new device for the first node gets a delay to avoid a fencing race.
     fn fix_by_fencing(&self, why: String, extra_edits: impl FnOnce(&mut Edits<'_>)) -> Option<Diagnosis> {
         let device = |(index, node): (usize, &String)| {
             let mut params = vec![("pcmk_host_list", node.clone())];
@@ -339,7 +335,8 @@ impl<'a> Diagnoser<'a> {
             stray.flat_map(|device| lists.map(|list| self.device_setting(device, 0, list))).flatten().next();
         let stray = stray.map(|list| format!(": {} matches no cluster node", self.files.quote(list)));
         let cause = format!("no fence device can fence {node}{}", stray.unwrap_or_default());
-        // A new device would not be used, because it is in no fencing level.
+        // Suggest no new device if there are fencing levels. The device would be in no level, and so never be
+        // used.
         if self.cib.elements("fencing-level").next().is_some() {
             without_fix(cause)
         } else {
@@ -375,8 +372,9 @@ impl<'a> Diagnoser<'a> {
         self.fix_in_cib(cause, text, |edits| obstacle.undo(self.cib, edits))
     }
 
-    /// Finds the obstacle that keeps Pacemaker from a placement that satisfies `is_good`. Obstacles are undone in
-    /// the order of `kinds`, and a binary search finds the one that makes the difference.
+    /// Finds the obstacle that keeps Pacemaker from a placement that satisfies `is_good`. Obstacles are
+    /// undone cumulatively in the order of `kinds`. A binary search finds the first obstacle after which the
+    /// placement is good.
     fn decisive_obstacle(
         &self,
         kinds: &[Relaxation],
@@ -398,8 +396,9 @@ impl<'a> Diagnoser<'a> {
         (1..=obstacles.len()).contains(&needed).then(|| obstacles.swap_remove(needed - 1))
     }
 
-    /// Detects a constraint or a setting that leaves a resource without a node. Only a constraint that a tool has
-    /// left behind, or standby mode, is suggested for removal. The others may be needed.
+    /// Detects a constraint or a setting that leaves a resource without a node. A fix is suggested only for
+    /// standby mode and for `cli-*` constraints, which `pcs resource move` leaves behind. Other settings may
+    /// be intended.
     fn placement(&self) -> Option<Diagnosis> {
         let down = if self.violation.rule == Rule::NoStart { &BTreeSet::new() } else { &self.verdict.down };
         let role = *self.violation.roles.first()?;

@@ -153,7 +153,7 @@ fn diagnoses_missing_failover() {
     for (parent, xml, expected) in [
         ("constraints", ban("ban", "shop", "nord"), ""),
         ("constraints", ban("ban", "power-nord", "nord"), ""),
-        // Only a constraint that a tool has left behind is suggested for removal.
+        // Only a `cli-*` constraint is suggested for removal.
         (
             "constraints",
             ban("ban", "shop", "sued"),

@@ -29,7 +29,7 @@ const FLAPPING_STARTS: usize = 3;
 pub enum Rule {
     /// A resource was active or promoted on too many nodes.
     SplitBrain,
-    /// A fence device was used for a node that it cannot tell from another.
+    /// A fence device was used that may switch off another node instead of its target.
     WrongNode,
     /// A node that had a cluster file system mounted was lost and not fenced.
     UnfencedFileSystem,
@@ -79,7 +79,6 @@ pub struct Violation {
     pub roles: Vec<Role>,
     /// The indices of the nodes involved.
     pub nodes: Vec<usize>,
-    /// The index of the fence device involved, if any.
     pub(crate) device: Option<usize>,
 }
 
@@ -98,7 +97,7 @@ pub struct Verdict {
     pub downtime: Duration,
     /// The number of times that a node was fenced or reset itself.
     pub fences: usize,
-    /// The nodes that the cluster had to do without.
+    /// The nodes that were unavailable during the fault.
     pub(crate) down: BTreeSet<usize>,
 }
 
@@ -129,8 +128,7 @@ impl ClusterModel {
         doubts
     }
 
-    /// Fails if no resource would run, and the configuration is not at fault for that. A scenario would then test
-    /// nothing.
+    /// Fails if every resource has an excuse for not running, because a scenario would then test nothing.
     pub fn check_testable(&self) -> Result<(), CommandError> {
         if self.all_roles().any(|role| !role.promoted && !self.excuses.contains_key(&role)) {
             return Ok(());
@@ -181,7 +179,7 @@ impl Replay<'_> {
             if !lost.is_empty() {
                 match excuse_lost(&lost, &verdict.down, others_survived) {
                     Ok(mut excuses) => {
-                        // A local resource must run again once its node is back.
+                        // A node-local resource must run again once its node is back.
                         let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
                         excuses.retain(|_, excuse| *excuse != Excuse::NodeLocal || back || !must_be_back);
                         story.extend(self.model.describe_excuses(&excuses, true, "stopped"));
@@ -212,12 +210,14 @@ impl Replay<'_> {
         Violation { rule, text, time, duration: None, roles: Vec::new(), nodes: Vec::new(), device: None }
     }
 
-    /// The actions that powered off, reset or isolated a node. The actions of two power supplies count separately.
+    /// The actions that powered off, reset or isolated a node. A node with two power supplies has one for
+    /// each.
     pub(crate) fn effective_fencings(&self) -> Vec<&Fencing> {
         self.fencings.iter().filter(|fencing| fencing.is_effective()).collect()
     }
 
-    /// The nodes that the cluster had to do without. The target of a partition is not among them if it won.
+    /// The fenced nodes and the target of the fault. A target that has fenced a node counts only if it was
+    /// fenced too.
     fn down_nodes(&self) -> BTreeSet<usize> {
         let fenced: BTreeSet<_> = self.effective_fencings().iter().map(|fencing| fencing.target).collect();
         let has_won = |target: &usize| self.effective_fencings().iter().any(|fencing| fencing.by == *target);
@@ -351,7 +351,6 @@ impl Replay<'_> {
         }
     }
 
-    /// Converts a violation that the checker has found.
     fn convert(&self, violation: service::Violation) -> Option<Violation> {
         let (model, time) = (self.model, violation.at().map_or(self.end, Instant::since_start));
         let name = |node| &model.nodes()[node_index(node)];
@@ -426,7 +425,7 @@ impl Replay<'_> {
         })
     }
 
-    /// Returns the first thing that a pass requires and that the history does not show.
+    /// Describes the first requirement for a pass that the history does not prove.
     fn missing_evidence(&self) -> Option<String> {
         let timeout = |when| {
             Some(format!("the cluster did not stabilize {when} within the time limit; try a larger --within"))
@@ -479,7 +478,8 @@ impl Replay<'_> {
                 ))
             }
         };
-        // A watchdog resets a node that has crashed or hangs, whatever sbd thinks of the quorum.
+        // The doubt about sbd does not apply to a crash or a hang, because the watchdog then resets the node
+        // regardless of the quorum.
         let needs_sbd = self
             .injection
             .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));

@@ -59,12 +59,10 @@ fn result(model: &ClusterModel, text: &str) -> String {
     }
 }
 
-/// Removes the lines that contain one of these strings.
 fn without(history: &str, words: &[&str]) -> String {
     history.split_inclusive('\n').filter(|line| !words.iter().any(|word| line.contains(word))).collect()
 }
 
-/// Replaces the `index`th `stable` with `timeout`.
 fn with_timeout(history: &str, index: usize) -> String {
     let (at, word) = history.match_indices("stable").nth(index).unwrap();
     format!("{}timeout{}", &history[..at], &history[at + word.len()..])
@@ -91,7 +89,7 @@ fn missing_evidence_is_named() {
         (with_timeout(NODE_CRASH, 0), "did not stabilize before the fault"),
         (with_timeout(NODE_CRASH, 1), "did not stabilize during the fault"),
         (with_timeout(NODE_CRASH, 2), "did not stabilize after the fault"),
-        // A failover that was too slow for the time limit is not a failed one.
+        // A failover that exceeds the time limit is inconclusive, and not a violation.
         (with_timeout(&without(NODE_CRASH, &["n2 up"]), 1), "did not stabilize during the fault"),
         (without(NODE_CRASH, &["fence", "noticed"]), "the fault had no visible effect"),
         (format!("11.0 n1 failure\n{NODE_CRASH}"), "an action of a mock agent failed"),

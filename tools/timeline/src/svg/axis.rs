@@ -9,8 +9,7 @@ use super::{LEFT, LINE_HEIGHT, RIGHT, Shape, WIDTH, width};
 
 /// The maximum number of ticks that leaves room for UTC labels.
 const MAX_UTC_TICKS: u64 = 9;
-/// The maximum number of ticks on the axis of a check. Its labels are in seconds, and so are shorter than UTC
-/// labels.
+/// Higher than `MAX_UTC_TICKS`, because a check's labels in seconds are shorter than UTC labels.
 const MAX_CHECK_TICKS: u64 = 13;
 const SECS_PER_DAY: u64 = 86_400;
 /// The possible distances between ticks, in seconds.
@@ -52,12 +51,10 @@ impl Axis {
         LEFT + part.min(1.0) * (RIGHT - LEFT)
     }
 
-    /// Whether the axis crosses midnight UTC.
     pub(crate) fn has_midnight(&self) -> bool {
         self.from.as_secs() / SECS_PER_DAY != self.to.as_secs() / SECS_PER_DAY
     }
 
-    /// The heading for elapsed times.
     pub(crate) fn heading(&self) -> &'static str {
         match self.zero {
             Some((_, TimeZero::Run)) => "time since start of run",
@@ -66,7 +63,6 @@ impl Axis {
         }
     }
 
-    /// An instant as elapsed time.
     pub(crate) fn elapsed(&self, at: Duration) -> String {
         match self.zero {
             Some((zero, _)) => seconds_since(zero, at),
@@ -135,8 +131,7 @@ impl Axis {
         (0..=seconds / step).map(|number| tick(number * step)).collect()
     }
 
-    /// Draws the tick labels, starting at the y coordinate `top`. Returns the y coordinate of the next free
-    /// line.
+    /// Draws the tick labels. Returns the y coordinate of the next free line.
     pub(super) fn draw(&self, top: f64, shapes: &mut Vec<Shape>) -> f64 {
         let headings = if self.zero.is_some() { &[self.heading()][..] } else { &["UTC", self.heading()] };
         let baseline = |line: usize| top + LINE_HEIGHT * (line + 1) as f64 - 4.0;

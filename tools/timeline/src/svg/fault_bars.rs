@@ -5,7 +5,6 @@ use super::{Axis, LEFT, MIN_BAR_WIDTH, RIGHT, Shape, ellipsize, lanes, width};
 
 const LANE_HEIGHT: f64 = 21.0;
 const BAR_HEIGHT: f64 = 17.0;
-/// The distance between a label and the edge of its bar.
 const PADDING: f64 = 5.0;
 const MAX_LABEL_WIDTH: f64 = 480.0;
 /// If there are at most this many faults, each has a lane of its own. Otherwise, faults that do not overlap
@@ -20,7 +19,6 @@ const BOLT_RADIUS: f64 = 5.0;
 /// The arrowhead at the end of a fault that was never healed.
 const ARROW: &str = "M0-8.5L9 0L0 8.5z";
 
-/// The horizontal geometry of a fault.
 struct Bar<'a> {
     fault: &'a Fault,
     left: f64,
@@ -86,8 +84,7 @@ impl<'a> Bar<'a> {
     }
 }
 
-/// Draws the injected faults, starting at the y coordinate `top`, and the fences below them. Returns the y
-/// coordinate of the next free line.
+/// Draws the injected faults, and the fences below them. Returns the y coordinate of the next free line.
 pub(super) fn draw(faults: &[Fault], axis: Axis, top: f64, shapes: &mut Vec<Shape>) -> f64 {
     // Skip faults that ended before the axis begins. They exist if the beginning of a long log is not shown.
     let visible = faults.iter().filter(|fault| fault.to.is_none_or(|to| to >= axis.from));

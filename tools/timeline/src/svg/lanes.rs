@@ -26,7 +26,6 @@ pub(super) fn assign(extents: &[(f64, f64)]) -> Vec<usize> {
     lanes
 }
 
-/// The number of lanes in a result of [`assign`].
 pub(super) fn count(lanes: &[usize]) -> usize {
     lanes.iter().max().map_or(0, |last| last + 1)
 }

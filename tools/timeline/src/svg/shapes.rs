@@ -38,7 +38,6 @@ impl Shape {
         Self::Text { x, y, class, text: text.into(), title: String::new() }
     }
 
-    /// The CSS class of a bar or symbol.
     pub(super) fn class(&self) -> Option<&str> {
         match self {
             Self::Bar { class, .. } => Some(class),

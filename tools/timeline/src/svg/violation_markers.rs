@@ -19,7 +19,6 @@ const MAX_LABEL_WIDTH: f64 = 400.0;
 /// only a marker.
 const MAX_LABEL_LANES: usize = 4;
 
-/// The violations of a chart, grouped by row.
 pub(super) struct Markers<'a> {
     axis: Axis,
     /// The violations of each row. A key consists of a log's index and a row of that log. The key `None`
@@ -45,7 +44,6 @@ impl<'a> Markers<'a> {
         self.rows.get(&row.map(|(log, key)| (log, key.clone()))).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a marker on this row overlaps the range from `left` to `right`.
     pub(super) fn covers(&self, log: usize, key: &RowKey, left: f64, right: f64) -> bool {
         let on_row = self.on(Some((log, key)));
         let next = on_row.partition_point(|violation| self.axis.x(violation.at) + RADIUS < left);
@@ -126,7 +124,6 @@ pub(super) fn guide_line(violations: &[Violation], axis: Axis, top: f64, bottom:
     Some(Shape::Bar { x, y: top, width: 1.5, height: bottom - top, class, title })
 }
 
-/// The legend entry for the marker, drawn at the origin.
 pub(super) fn legend() -> (Shape, &'static str) {
     (Shape::Symbol { x: RADIUS, y: 8.0, class: "violation", path: MARKER, title: String::new() }, "violation")
 }

@@ -1,7 +1,8 @@
 //! Drives one scenario in its lab: boots the cluster, injects the fault, waits for the cluster to stabilize,
 //! heals the fault, and waits for recovery.
 //!
-//! The driver appends its own actions and observations to the history. The verdict depends on nothing else.
+//! The driver appends its own actions and observations to the history. The verdict depends only on the
+//! history.
 
 mod nemesis;
 mod node_inspection;
@@ -27,11 +28,8 @@ use crate::journal_writer::record_scenario;
 use crate::lab_command::check_logs;
 use crate::node_command::{StackLauncher, StackProcess};
 
-/// The interval at which the lab and the history are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long the lab supervisor may take to report its state.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The lower bound for the default reboot time of a node.
 const MIN_BOOT_TIME: Duration = Duration::from_secs(8);
 /// The check uses no heartbeat region, but the lab's interfaces need a name for one.
 const NO_REGION: &str = "none";
@@ -39,7 +37,6 @@ const NO_REGION: &str = "none";
 /// A set of nodes, given by their indices in the model.
 type Group = BTreeSet<usize>;
 
-/// The lab's number for the node with this index.
 fn lab_number(node: usize) -> u8 {
     node as u8 + 1
 }
@@ -53,7 +50,7 @@ pub(super) struct Driver<'a> {
     stacks: BTreeMap<usize, StackProcess>,
     /// For each node that is off, when it was first seen to be off and how long its reboot takes.
     off_since: BTreeMap<usize, (Instant, Duration)>,
-    /// The groups that the nodes have been told to wait for.
+    /// The last result of `groups`. Each node reads the size of its group from the file `peers.nN`.
     announced_groups: Vec<Group>,
     history: HistoryFile<'a>,
     /// The state of the cluster according to `history`.
@@ -66,7 +63,7 @@ pub(super) struct Driver<'a> {
     expects_race: bool,
     /// The number of CPU stalls that Corosync had reported when the fault was injected.
     earlier_stalls: usize,
-    /// How the load of the host has made the result unreliable, if it has.
+    /// Set if the load on the host has made the result unreliable. Describes the symptom.
     pub(super) disturbance: Option<&'static str>,
     outcome: ScenarioOutcome,
 }
@@ -120,12 +117,13 @@ impl<'a> Driver<'a> {
         let (model, clock) = (self.params.model, Instant::now());
         let executed = self.execute();
         let verdict = Replay::new(model, &self.history.history).verdict();
-        // An error may mean that the history has lost the line that ends an overlap.
+        // Read the history once more. If it is incomplete, a violation may be false, because the lost line
+        // may be the stop of a resource that now seems to be active on two nodes.
         let executed = executed.and_then(|()| self.update().map(drop));
         if executed.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
             return executed.map(|()| ScenarioOutcome::default());
         }
-        // Host load cannot cause these violations, unless it delays the mock sbd.
+        // Host load cannot cause the most severe violations, unless the load delays the mock sbd.
         let is_certain = model.sbd.is_none()
             && verdict.violations.first().is_some_and(|worst| worst.rule <= Rule::UnfencedFileSystem);
         if !verdict.passed() && !is_certain && self.count_stalls() > self.earlier_stalls {
@@ -152,7 +150,6 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Performs the steps of the scenario, and records them in the history.
     fn execute(&mut self) -> Result<(), CommandError> {
         let ScenarioRun { model, scenario, .. } = self.params;
         if scenario == Scenario::PartitionedStart {
@@ -194,7 +191,8 @@ impl<'a> Driver<'a> {
                 fault.time,
             )?;
         }
-        // A ticket manager would grant the tickets once the cluster has formed.
+        // A ticket manager would grant the tickets when the cluster forms. In this scenario, the cluster
+        // forms only after the partition has been healed.
         if !is_decided
             && self.stabilize()?
             && scenario == Scenario::PartitionedStart
@@ -260,7 +258,6 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Appends an event on the target node to the history.
     fn record(&mut self, event: &str) -> Result<(), CommandError> {
         self.history.append(now(), self.outcome.target, event)?;
         self.update().map(drop)
@@ -268,7 +265,8 @@ impl<'a> Driver<'a> {
 
     /// Reads the state of the lab and the history. Returns whether either has changed.
     fn update(&mut self) -> Result<bool, CommandError> {
-        // A lasting subscription would receive a snapshot for every start and stop of a resource.
+        // Subscribe anew for each poll. A lasting subscription would receive a snapshot for every start and
+        // stop of a resource.
         let snapshot = Subscription::open(&self.lab_dir, NO_REGION, None)?.next(SNAPSHOT_TIMEOUT)?;
         let snapshot = snapshot.ok_or_else(|| CommandError::new("the lab supervisor is not responding"))?;
         for fence in snapshot.fences.iter().skip(self.snapshot.fences.len()) {
@@ -338,8 +336,7 @@ impl<'a> Driver<'a> {
                 .any(|why| self.dir.join(format!("{why}.n{}", lab_number(node))).exists())
     }
 
-    /// Builds the lab journal's entry for a violation. The timeline positions the violation's marker by the entry's
-    /// time, nodes and resource.
+    /// The timeline positions the violation's marker by the entry's time, nodes and resource.
     fn journal_entry(&self, violation: &Violation) -> Broken {
         let model = self.params.model;
         make!(Broken {

@@ -15,13 +15,13 @@ use super::{Driver, lab_number};
 use crate::owned_files::fault_markers;
 
 impl Driver<'_> {
-    /// Chooses the random fencing delays in advance, and writes them to files for the mock fence agent. Also notes
-    /// whether the delays make a fencing race certain.
+    /// Chooses the random fencing delays in advance, and writes them to files for the mock fence agent. Also
+    /// sets `expects_race`.
     fn choose_fence_delays(&mut self) -> Result<(), CommandError> {
         let model = self.params.model;
         let Some(race) = model.race else { return Ok(()) };
-        // Ask the scheduler whether it would apply `priority-fencing-delay` if it lost a node. It never does before
-        // the first boot, when no resource is running.
+        // Ask the scheduler whether it would apply `priority-fencing-delay` if it lost a node. Before the
+        // first boot, no resource is running, so the delay does not apply.
         let priority_delay = |node: usize| match self.is_up {
             true => self
                 .transition_graph(&self.all_nodes(), &["--node-fail", &model.nodes()[node]])
@@ -53,7 +53,6 @@ impl Driver<'_> {
         .map(drop)
     }
 
-    /// Injects the fault on the target node.
     pub(super) fn inject(&mut self) -> Result<(), CommandError> {
         let (scenario, target) = (self.params.scenario, self.outcome.target);
         let (number, fault) = (lab_number(target), format!("fault {}", scenario.name()));
@@ -112,13 +111,12 @@ impl Driver<'_> {
         let instance = format!("{name}:{}", started.unwrap_or(0));
         let script = "[ -e \"/run/resource.$2\" ] || set -- \"$1\" \"$1\" \"$3\"; : >\"/run/broken.$1\" && crm_resource --fail -r \"$2\" -N \"$3\"";
         self.record(&format!("{fault} {name}"))?;
-        // This command fails if the monitor action detected the failure first and the node has already been fenced.
-        // The verdict requires evidence that the fault took effect.
+        // Ignore the result. The command fails if the monitor action detected the failure first and the node
+        // has already been fenced. The verdict checks separately that the fault took effect.
         self.run_on_node(target, &["sh", "-c", script, "fail", name, &instance, &model.nodes()[target]]);
         Ok(())
     }
 
-    /// Heals the fault and lets powered-off nodes boot again.
     pub(super) fn heal(&mut self) -> Result<(), CommandError> {
         self.record("healed").and_then(|()| self.write_marker("healed", ""))?;
         let powered_off =
@@ -142,7 +140,6 @@ impl Driver<'_> {
         send_request(&self.lab_dir, LabRequest::Heal(Cables::default())).map(drop)
     }
 
-    /// Writes a marker file for the nodes and the mock agents.
     pub(super) fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {
         fs::write(self.dir.join(name), text).map_err(|error| CommandError::at(&self.dir.join(name), error))
     }

@@ -31,7 +31,7 @@ impl Driver<'_> {
         group.iter().copied().min_by_key(|node| *node == self.outcome.target)
     }
 
-    /// Queries Pacemaker's status in a group. Returns `None` if the group is not yet stable.
+    /// Returns `None` if the group is not yet stable.
     pub(super) fn stable_state(&self, group: &Group) -> Option<StableState> {
         let status = self.run_on_node(self.observer(group)?, &["crm_mon", "-1", "--output-as=xml"])?;
         status_parser::parse_stable_state(&status, self.params.model.nodes(), group)
@@ -54,7 +54,6 @@ impl Driver<'_> {
         self.run_on_node(self.observer(group)?, &[&["sh", "-c", script, "simulate"], options].concat())
     }
 
-    /// The logs of Corosync and Pacemaker on a node.
     fn log(&self, node: usize) -> String {
         String::from_utf8_lossy(&fs::read(output_path(self.dir, lab_number(node))).unwrap_or_default())
             .into_owned()
@@ -94,8 +93,8 @@ impl Driver<'_> {
         )))
     }
 
-    /// Builds the error for a cluster that did not start. Usually Corosync or Pacemaker has rejected a
-    /// setting.
+    /// Quotes the first logged error, because the usual cause is a setting that Corosync or Pacemaker has
+    /// rejected.
     pub(super) fn startup_error(&self) -> CommandError {
         let logged_error = |node| status_parser::first_error(&self.log(node)).map(str::to_owned);
         let why = self

@@ -15,12 +15,12 @@ use super::{Driver, Group};
 
 /// How long the history must remain unchanged before Pacemaker is queried, and the interval between queries.
 const QUERY_INTERVAL: Duration = Duration::from_millis(750);
-/// How long the controller must stay idle in spite of pending work, in addition to any `transition-delay`.
+/// Pacemaker is assumed to have given up if the controller stays idle for this long in spite of pending work.
+/// Any `transition-delay` is added.
 const GIVE_UP_PERIOD: Duration = Duration::from_secs(6);
 /// How long the quorum device may need to connect and vote after a boot.
 const FIRST_VOTE_PERIOD: Duration = Duration::from_secs(8);
-/// How long the cluster may take to stabilize. Its configured delays are added to this limit, and so is
-/// `TIME_PER_INSTANCE` for each resource on each node.
+/// The base of the time limit for the cluster to stabilize. `time_limit` adds to it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(150);
 const TIME_PER_INSTANCE: Duration = Duration::from_millis(500);
 /// The maximum factor by which CPU starvation extends a time limit.
@@ -49,7 +49,8 @@ impl Driver<'_> {
         )
     }
 
-    /// How long a state must last to rule out that a timer outside Pacemaker changes it.
+    /// How long a state must last to count as stable, because the sbd watchdog or a vote of the quorum device
+    /// could still change it.
     fn hold_time(&self) -> Duration {
         let model = self.params.model;
         let watchdog = model
@@ -62,8 +63,8 @@ impl Driver<'_> {
         watchdog.max(vote).filter(|_| self.replay.is_fault_active()).unwrap_or_default()
     }
 
-    /// Waits until the cluster is stable, and records the outcome in the history. Returns false on a timeout, or if
-    /// the run needs no more evidence.
+    /// Waits until the cluster is stable, and records the outcome in the history. Returns false on a timeout,
+    /// or if the verdict is already decided.
     pub(super) fn stabilize(&mut self) -> Result<bool, CommandError> {
         let Some(states) = self.wait_until_stable()? else {
             return if self.replay.is_decided() { Ok(false) } else { self.record("timeout").map(|()| false) };
@@ -76,11 +77,13 @@ impl Driver<'_> {
             self.record("failure")?;
         }
         if self.replay.is_fault_active() {
-            // In the other scenarios, a state is stable only if Pacemaker has seen the target leave.
+            // A stop failure counts as noticed only if Pacemaker reports a failed action. In the other
+            // scenarios, a stable state implies that Pacemaker has seen the target leave.
             if self.params.scenario != Scenario::StopFailure || has_failure {
                 self.record("noticed")?;
             }
-            // A fenced node that has rebooted into a partition regards all others as unclean, which means nothing.
+            // Do not record `unclean` after a fence. A fenced node that reboots into a partition regards all
+            // other nodes as unclean, so its view is no evidence.
             if states.last().is_some_and(|state| state.unclean.contains(&self.outcome.target))
                 && !self.replay.has_fenced()
             {

@@ -17,7 +17,6 @@ use crate::stack::simulated_mount::Consumer;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Runner<'_> {
-    /// Whether a fault of this kind is currently active on node `num`.
     pub(super) fn has_active_fault(&self, num: u8, kind: &FaultKind) -> bool {
         let is_active = |planned: &ScheduledFault| {
             planned.fault.kind == *kind
@@ -52,7 +51,6 @@ impl Runner<'_> {
 
     pub(super) fn heal(&mut self, fault: &Fault) {
         let Some(num) = fault.cables.node else { return };
-        // Another fault of the same kind may still be active on this node.
         let still_active = self.has_active_fault(num, &fault.kind);
         let Some(node) = self.nodes.get_mut(&num).filter(|_| !still_active) else { return };
         match fault.kind {

@@ -39,20 +39,17 @@ use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::node_command::{StackLauncher, StackProcess};
 use crate::owned_files::{claim, clear};
 
-/// The longest time between two polls of the stacks and the lab state.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The delay before a stack that has exited is restarted.
 pub(super) const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// How long a run continues after a violation, so that the logs show its consequences.
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
-/// How long a run on VMs continues after a violation. Their file systems need more time to react.
+/// Longer than `POST_VIOLATION_TIME`, because the file systems in the VMs need more time to react.
 const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
 /// The minimum time after a fault during which a fence is still attributed to that fault. The period must be
 /// long enough for the stack to detect the failure, wait for the node to reboot, and detect its return.
 const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a trial run continues after its last fault is healed.
 const TRIAL_TAIL_TIME: Duration = Duration::from_secs(2);
-/// The downtime of a node that is killed permanently.
 const PERMANENT_DOWNTIME: Duration = Duration::from_secs(u32::MAX as u64);
 
 #[derive(Default)]
@@ -69,8 +66,8 @@ struct Node {
     /// The incarnation of the node that the supervisor was asked to stop.
     stopped_incarnation: Option<u32>,
     consumer: Option<Consumer>,
-    /// The stack's last exit status. An exit is recorded here only once it is clear that it was not caused by
-    /// the node going down.
+    /// The stack's last exit status. It is moved to `outcome.exits` only once it is clear that the stack did
+    /// not exit because its node went down.
     exit: Option<ExitStatus>,
 }
 
@@ -111,7 +108,6 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
     }
 }
 
-/// Stops the lab of a run, and keeps or removes the run's files.
 fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Result<(), CommandError> {
     let (lab, failed) = (run.dir.join(LAB_SUBDIR), !outcome.violations.is_empty());
     if run.keep && (check.common.keep || failed || outcome.error.is_some()) {
@@ -151,17 +147,15 @@ struct Runner<'a> {
     lab_dir: LabDir,
     launcher: StackLauncher,
     start_time: Instant,
-    /// The subscription that delivers snapshots of the lab state. The field `subscription_socket` is a
-    /// duplicate of its socket, for use with poll(2).
+    /// Delivers snapshots of the lab state. `subscription_socket` is a duplicate of its socket, for poll(2).
     subscription: Subscription,
     subscription_socket: UnixStream,
     snapshot: LabSnapshot,
     nodes: BTreeMap<u8, Node>,
-    /// The file-writing workload. Present only if the nodes are VMs.
     workload: Option<Workload>,
     delayed_calls: Arc<AtomicUsize>,
-    /// The liveness goal that the check is waiting for, and a detector for crash loops that would prevent
-    /// reaching it. Set only while the check waits for all nodes to join.
+    /// The liveness goal that the check is waiting for, with its crash loop detector. Set only while the
+    /// check waits for all nodes to join.
     crash_loops: Option<(Goal, CrashLoops)>,
     /// Why a `clock` fault could not be injected.
     clock_error: Arc<OnceLock<String>>,
@@ -207,7 +201,6 @@ impl<'a> Runner<'a> {
         })
     }
 
-    /// Performs the run. Then checks the volume for data loss, and checks that the logs could be written.
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
         self.run().or_else(|fail| fail.map_or(Ok(()), Err))?;
         let verified = self.verify_volume();
@@ -218,7 +211,7 @@ impl<'a> Runner<'a> {
         check_logs(&self.lab_dir).and(check_writable(&self.run.dir))
     }
 
-    /// Goes through all phases of the run. Returns `Err(None)` if a violation ended the run early.
+    /// Returns `Err(None)` if a violation ended the run early.
     fn run(&mut self) -> Result<(), Option<CommandError>> {
         let Run { seed, faults, trial, .. } = self.run;
         self.create_sandboxes()?;
@@ -251,7 +244,7 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Survivors(target))
     }
 
-    /// Returns the outcome and the node handles. The caller must keep the handles until the lab is down.
+    /// The caller must keep the returned nodes until the lab is down.
     fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
         for (num, node) in &self.nodes {
             if let Some(status) =
@@ -305,7 +298,6 @@ impl<'a> Runner<'a> {
         ))))
     }
 
-    /// The number of files that each member of the region has synced.
     fn synced_counts(&self) -> Vec<(u8, u64)> {
         let counts = |workload: &Workload| {
             self.snapshot.members.iter().map(|node| (*node, workload.synced_count(*node))).collect()
@@ -367,8 +359,6 @@ impl<'a> Runner<'a> {
             .map(drop)
     }
 
-    /// Waits for a new lab snapshot, the exit of a stack, or the next deadline, but at most for
-    /// `POLL_INTERVAL`.
     fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
         let nodes = self.nodes.values();
         let due = nodes
@@ -399,8 +389,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Stores a new snapshot from the supervisor, and injects or heals the faults that the supervisor leaves
-    /// to the check.
+    /// Also injects or heals the faults that the supervisor delegates to the check.
     fn apply_snapshot(&mut self, snapshot: LabSnapshot) {
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
         let is_enforced = |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.rule);

@@ -18,8 +18,8 @@ use crate::stack::simulated_mount::Consumer;
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 
 impl Runner<'_> {
-    /// Creates one sandbox per node, which all commands on that node share. Errors are not retried. They
-    /// cannot be caused by a fence, because no stack is running yet.
+    /// Creates one sandbox per node, which all commands on that node share. An error is final: no stack is
+    /// running yet, so a fence cannot have caused it.
     pub(super) fn create_sandboxes(&mut self) -> Result<(), CommandError> {
         while self.snapshot.running.len() < self.nodes.len() {
             self.check.cancel.check()?;
@@ -32,8 +32,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Starts the stack on each node that has booted and restarts stacks that have exited, like a service
-    /// manager.
+    /// Starts the stack on each node that has booted, and restarts stacks that have exited.
     pub(super) fn supervise_stacks(&mut self) -> Result<(), CommandError> {
         let now = Instant::now();
         self.ensure_consumers()?;
