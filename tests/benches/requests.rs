@@ -7,11 +7,10 @@
 //!
 //! The servers alternate in short rounds, so that background load affects both equally. The result of a trial
 //! is the lower quartile of its rounds. Interruptions only add time, so the fastest rounds are the
-//! undisturbed ones, but the minimum could be an outlier. The ratio is computed for each trial, and the
-//! output shows its median and range.
+//! undisturbed ones, but the minimum could be an outlier.
 //!
-//! The null file system uses `default_permissions`, as file systems with modes normally do. The daemon uses
-//! that option only if users other than root may access the mount. That is not the case here, so the kernel
+//! The null file system is mounted with `default_permissions`, as is usual for FUSE. The daemon uses that
+//! option only if users other than root may access the mount. In this benchmark they may not, so the kernel
 //! sends the daemon fewer requests.
 //!
 //! Request counts are exact, so the benchmark fails if the daemon receives more requests than the baseline.
@@ -39,7 +38,7 @@ use self::servers::{Server, Usage};
 
 /// The highest acceptable ratio of the daemon's time to the null file system's.
 const MAX_RATIO: f64 = 1.05;
-/// The number of trials per operation. In each trial, every mount runs `ROUNDS` rounds of `CALLS` calls.
+/// For each operation, every mount runs `TRIALS` trials of `ROUNDS` rounds of `CALLS` calls.
 const TRIALS: usize = 9;
 const ROUNDS: usize = 40;
 const CALLS: u32 = 50;
@@ -93,9 +92,8 @@ fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
     Ok(passed)
 }
 
-/// Returns the operations whose names contain one of the arguments. Returns all operations if there is no
-/// argument, or if an argument is `requests`, the name of this benchmark. Arguments that begin with `--` are
-/// meant for test harnesses and are ignored.
+/// Treats the arguments as name filters. `requests`, the name of this benchmark, matches every operation.
+/// Arguments that begin with `--` are meant for test harnesses.
 fn select_operations(arguments: impl Iterator<Item = OsString>) -> Vec<Operation> {
     let filters: Vec<_> = arguments.map(|filter| filter.to_string_lossy().into_owned()).collect();
     let filters: Vec<_> = filters.iter().filter(|filter| !filter.starts_with("--")).collect();
@@ -105,7 +103,7 @@ fn select_operations(arguments: impl Iterator<Item = OsString>) -> Vec<Operation
     Operation::ALL.into_iter().filter(|operation| filters.is_empty() || is_selected(operation)).collect()
 }
 
-/// The cost of one operation on each of the two servers.
+/// The cost of one operation. Index 0 is the daemon, and index 1 is the null file system.
 struct Measurement {
     /// The time per call in each trial, in microseconds.
     times: [Vec<f64>; 2],
@@ -127,8 +125,7 @@ impl Measurement {
         for _ in 0..TRIALS {
             let mut rounds = [const { Vec::new() }; 2];
             for round in 0..ROUNDS {
-                // Rotate the order of the servers in every round, because the server that runs later benefits
-                // from warm caches.
+                // Alternate the order of the servers, because the second one benefits from warm caches.
                 for mount in (0..servers.len()).map(|mount| (mount + round) % servers.len()) {
                     let before = servers[mount].usage()?;
                     rounds[mount].push(run(mount)?);
@@ -167,8 +164,7 @@ impl Measurement {
     }
 }
 
-/// Measures the cost of reading the clock, in nanoseconds. In some VMs it takes microseconds, which slows
-/// down every request that needs the time.
+/// In some VMs, reading the clock takes microseconds, which slows down every request that needs the time.
 fn clock_read_nanos() -> f64 {
     const READS: u32 = 1000;
     let start = Instant::now();

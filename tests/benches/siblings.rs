@@ -1,8 +1,7 @@
-//! Measures the cost of system calls in very large directories, in microseconds. Each row has ten times as
-//! many entries as the previous one.
+//! Measures the cost of system calls in very large directories.
 //!
-//! As in the `requests` benchmark, the daemon runs as it does for users. The cost of an operation must not
-//! grow with the number of siblings, except for readdir, which grows linearly.
+//! The cost of an operation must not grow with the number of entries, except for readdir, which grows
+//! linearly. As in the `requests` benchmark, the daemon is a release build with logging enabled.
 
 #[path = "support/listing.rs"]
 mod listing;
@@ -17,9 +16,7 @@ use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::host_programs;
 
-/// The directory sizes to measure. Each is used for both nodes and regions.
 const SIBLINGS: [usize; 3] = [1_000, 10_000, 100_000];
-/// The number of samples per operation.
 const SAMPLES: usize = 200;
 
 fn main() -> Result<(), Error> {

@@ -1,5 +1,6 @@
-//! Measures the latency from symlink(2) in the tree until a consumer that holds the region receives the
-//! event. Run it with `cargo bench -p uo2cb --bench events`. It prints the times and has no pass criterion.
+//! Measures the latency from linking a node into a heartbeat region, or unlinking it, until a client of the
+//! control socket receives the event. Run it with `cargo bench -p uo2cb --bench events`. It has no pass
+//! criterion.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::fs;

@@ -26,7 +26,7 @@ use crate::common::{TestEnv, User, for_each_user, has_file, has_terminated, is_r
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::create_executable;
 
-/// Whether `user` can mount and create namespaces. Reports a skip if not.
+/// Reports a skip if `user` cannot mount or cannot create namespaces.
 fn can_run(user: User) -> bool {
     user.can_mount() && can_unshare(user)
 }
@@ -46,7 +46,6 @@ fn create_disk(env: &TestEnv, user: User, bytes: u64) {
 }
 
 impl User {
-    /// Builds `uo2cb run` with `arguments`, in a new test environment.
     fn command(self, arguments: &[&str]) -> (TestEnv, Command) {
         let env = if self == Self::Current { TestEnv::new() } else { TestEnv::owned_by_nobody() };
         let mut command = env.command("run");
@@ -109,7 +108,7 @@ uo2cb status --json | grep -c heartbeat_mode; test -d /sys/class -a -d /sys/devi
 hostname => n1
 "#;
 
-/// Like [`KERNEL_PATHS`], for the programs of procps.
+/// `SCRIPT => OUTPUT` rows for sysctl(8) and ps(1).
 const PROCPS: &str = r#"
 sysctl -n fs.ocfs2.nm.hb_ctl_path; echo /x >/proc/sys/fs/ocfs2/nm/hb_ctl_path; sysctl -n fs.ocfs2.nm.hb_ctl_path => /sbin/ocfs2_hb_ctl /x
 sysctl -n fs.file-max | grep -c [0-9]; sysctl -a 2>/dev/null | grep -c ^fs.inotify.max_user_watches => 1 1
@@ -218,7 +217,7 @@ fn rejected_devices_are_not_modified(user: User) {
 }
 for_each_user!(rejected_devices_are_not_modified);
 
-/// The sandbox has its own /run, but a log file below /run is written to the host's /run.
+/// The sandbox has its own /run, which must not hide the log file.
 #[test]
 #[ignore = "host tier: needs root, to write to /run"]
 fn a_log_below_run_is_written_on_the_host() {
@@ -234,7 +233,7 @@ fn a_log_below_run_is_written_on_the_host() {
     assert!(logged.contains("hello") && logged.ends_with("stopped\n"), "{logged}");
 }
 
-/// The binary may be upgraded or rebuilt while a lab or a check is running.
+/// The uo2cb binary may be upgraded or rebuilt while a lab is running.
 #[test]
 fn deleted_binary_is_available_in_the_sandbox() {
     if !can_run(User::Current) {
@@ -275,7 +274,7 @@ fn trace_logs_each_operation_of_a_tool(user: User) {
 }
 for_each_user!(trace_logs_each_operation_of_a_tool);
 
-/// Every way of listing disks must show the name given with `--device`, and not the loop device.
+/// Tools that list disks must show the `--device` name, not the name of the loop device.
 fn disk_appears_under_its_given_name(user: User) {
     if !can_run(user) {
         return;
@@ -321,7 +320,6 @@ fn a_missing_interpreter_is_named(user: User) {
 }
 for_each_user!(a_missing_interpreter_is_named);
 
-/// Simulates a host without /usr/sbin, /etc/mtab and /sys.
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn works_without_standard_directories() {
@@ -466,7 +464,7 @@ fn sandbox_exits_with_its_parent(user: User) {
     job.kill().unwrap();
     job.wait().unwrap();
     until("the process has exited", || has_terminated(run));
-    // No process is left that could write to the pipe.
+    // EOF shows that every process of the sandbox has exited.
     assert_eq!(lines.next(), None, "{user:?}");
 }
 for_each_user!(sandbox_exits_with_its_parent);
@@ -535,8 +533,8 @@ fn warns_if_yama_prevents_statfs_emulation() {
     assert!(err.contains(why) && err.lines().count() == 1, "{err}");
 }
 
-/// In a chroot, / need not be a mount point. No mount of the sandbox may propagate to the host. Only new
-/// mounts are checked, because other tests may unmount in the meantime.
+/// In a chroot, / need not be a mount point. No mount of the sandbox may propagate to the host. The test
+/// ignores mounts that disappear, because other tests may unmount theirs in the meantime.
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn works_in_a_chroot() {
@@ -592,8 +590,7 @@ fn sandboxes_can_share_a_network(user: User) {
     assert!(one.starts_with("net:[") && one == two && one != other, "{user:?}: {one} {two} {other}");
     assert_ne!(one.trim(), own.to_str().unwrap());
     assert_eq!(network("host").trim(), own.to_str().unwrap());
-    // `--net PID` must reject a process that is not a sandbox, such as a timeout(1) wrapper around one. The
-    // test passes its own PID as an example.
+    // `--net PID` must reject a process outside any sandbox, such as a timeout(1) wrapper or this test.
     let output = user.run(&["--net", &std::process::id().to_string(), "--", "true"]);
     let stderr = text(&output.stderr);
     // The user `nobody` gets a different error, because it may not open the namespaces of the test process.

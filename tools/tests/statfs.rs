@@ -23,8 +23,7 @@ const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/statfs/ask");
 /// A mounted node whose trees get an emulated statfs(2). Its directory contains a copy of [`PROBE`].
 struct Fixture {
     env: TestEnv,
-    /// The trees, as `uo2cb run` declares them. They are looked up only once, because the lookup can block on
-    /// the daemon.
+    /// Looked up only once, because the lookup can block if a test has stopped the daemon.
     trees: Vec<TypedTree>,
 }
 
@@ -58,7 +57,6 @@ impl Fixture {
         text(&output.stdout) + &text(&output.stderr)
     }
 
-    /// Like `sh`, but without the filter.
     fn sh_unfiltered(&self, line: &str) -> String {
         let output = self.env.shell(line).output().unwrap();
         text(&output.stdout) + &text(&output.stderr)

@@ -8,7 +8,6 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags};
 
 use crate::listing;
 
-/// An operation to measure, consisting of one to three system calls.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
     Link,
@@ -35,7 +34,6 @@ impl Operation {
     }
 }
 
-/// The paths that the operations use within one mount.
 pub(crate) struct MountPaths {
     cluster: String,
     target: String,
@@ -57,7 +55,7 @@ impl MountPaths {
         }
     }
 
-    /// Runs the operation `count` times and returns the mean time in microseconds.
+    /// Returns the mean time per call in microseconds.
     pub(crate) fn run(&self, operation: Operation, count: u32) -> rustix::io::Result<f64> {
         let start = Instant::now();
         for _ in 0..count {

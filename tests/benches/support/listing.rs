@@ -1,4 +1,4 @@
-//! Reading a whole directory.
+//! Reads a whole directory.
 
 use std::mem::MaybeUninit;
 

@@ -28,7 +28,7 @@ const TREE: [(u64, &str, u64); 10] = [
     (4, "n1", 5),
     (6, "R", 7),
 ];
-/// The first inode number for new entries; as in the daemon, numbers are never reused.
+/// As in the daemon, inode numbers are never reused.
 const FIRST_NEW_INODE: u64 = 256;
 
 struct NullFs {
@@ -78,7 +78,6 @@ fn kind(ino: u64) -> FileType {
     if (8..12).contains(&ino) { FileType::RegularFile } else { FileType::Directory }
 }
 
-/// The default implementations in `Filesystem` suffice for all other requests.
 impl Filesystem for NullFs {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);

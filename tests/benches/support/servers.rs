@@ -8,7 +8,6 @@ use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::host_programs;
 
-/// A running FUSE server and its mount.
 pub(crate) struct Server(Mount);
 
 /// The resources that a server has used since it started.
@@ -16,14 +15,13 @@ pub(crate) struct Server(Mount);
 pub(crate) struct Usage {
     /// CPU time of all threads, in nanoseconds.
     pub(crate) nanos: u64,
-    /// The number of read(2) calls, which equals the number of FUSE requests including FORGET. Other reads do
-    /// not distort the count, because a server thread reads other descriptors only when it is idle.
+    /// The number of read(2) calls, which equals the number of FUSE requests including FORGET. A server reads
+    /// descriptors other than /dev/fuse only while it is idle, so those reads do not distort the count.
     pub(crate) reads: u64,
 }
 
 impl Server {
-    /// Starts the release build of the daemon, logging to `log`, and creates the same tree that the null file
-    /// system has.
+    /// Starts the daemon and creates the same tree that the null file system has.
     pub(crate) fn uo2cb(log: &Path) -> Result<Self, Error> {
         let mut daemon = Command::new(host_programs::release_uo2cb()?);
         daemon.arg("mount");
@@ -36,7 +34,6 @@ impl Server {
         Ok(Self(mount))
     }
 
-    /// Starts `program`, which serves the null file system.
     pub(crate) fn null_fs(program: Command) -> Result<Self, Error> {
         Ok(Self(Mount::start(program, &[])?))
     }

@@ -13,7 +13,6 @@ use io_uring::{IoUring, opcode, types};
 
 pub(crate) const SLOT: usize = 512;
 
-/// Creates `count` files of 256 slots each and syncs them to disk.
 pub(crate) fn create_disks(dir: &Path, count: usize) -> Vec<PathBuf> {
     let paths: Vec<PathBuf> = (0..count).map(|number| dir.join(number.to_string())).collect();
     for path in &paths {
@@ -38,7 +37,6 @@ pub(crate) fn cpu_time() -> Duration {
     time(usage.ru_utime) + time(usage.ru_stime)
 }
 
-/// Sleeps until tick `number` after `start`.
 pub(crate) fn sleep_until(start: Instant, period: Duration, number: usize) {
     thread::sleep((start + period * number as u32).saturating_duration_since(Instant::now()));
 }
@@ -70,7 +68,7 @@ impl AlignedBuffer {
     }
 }
 
-/// A minimal heartbeat loop on io_uring, without liveness checks, names or timeouts.
+/// A minimal heartbeat loop on io_uring. It only reads, checksums and writes slots.
 pub(crate) struct BareLoop {
     ring: IoUring,
     files: Vec<File>,
@@ -133,11 +131,10 @@ impl BareLoop {
     }
 }
 
-/// How the threads of [`thread_per_disk`] are timed relative to each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phases {
-    /// Each thread has its own phase, like the kernel's threads, whose periods begin when their region
-    /// starts.
+    /// The threads are spread over the period, like the kernel's o2hb threads, each of which starts with its
+    /// region.
     Staggered,
     /// All threads run at the same moment. This understates the real cost, because the threads find warm
     /// caches and an active disk.
@@ -161,7 +158,7 @@ pub(crate) fn thread_per_disk(
             scope.spawn(move || {
                 let file = open_direct(path);
                 let mut buffer = AlignedBuffer::new(256 * SLOT);
-                // Do one warm-up round that is not measured, as the other benchmark variants do.
+                // One unmeasured warm-up round, as in the other variants.
                 file.read_exact_at(buffer.slice(slots * SLOT), 0).unwrap();
                 checksum_slots(buffer.slice(slots * SLOT));
                 start.wait();

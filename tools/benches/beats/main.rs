@@ -28,18 +28,15 @@ use std::time::Duration;
 use self::baselines::Phases;
 use self::write_times::WriteTimes;
 
-/// The heartbeat period.
 const PERIOD: Duration = Duration::from_secs(2);
-/// The number of heartbeats per disk in one trial of the cost benchmark. The benchmark prints the median of
-/// `TRIALS` trials, because single trials vary by 50 % on a shared host.
+/// Heartbeats per disk in one trial of the cost benchmark. The median of `TRIALS` trials is printed, because
+/// single trials vary by 50 % on a shared host.
 const BEATS: usize = 10;
 const TRIALS: usize = 3;
-/// The duration of the lateness benchmark, and its number of nodes per priority.
 const LATENESS_DURATION: Duration = Duration::from_secs(80);
 const LATENESS_NODES: usize = 8;
-/// A directory on tmpfs.
 const TMPFS_DIR: &str = "/dev/shm";
-/// Environment variables that give a child process its role and its directory.
+/// These variables tell a child process which variant to run, and in which directory.
 const ROLE_VAR: &str = "BEATS_ROLE";
 const DIR_VAR: &str = "BEATS_FOLDER";
 
@@ -47,7 +44,6 @@ fn main() {
     if let Ok(role) = std::env::var(ROLE_VAR) {
         return run_role(&role, Path::new(&std::env::var(DIR_VAR).unwrap()));
     }
-    // As with any benchmark, the arguments are name filters.
     let filters: Vec<String> = std::env::args().skip(1).filter(|filter| !filter.starts_with("--")).collect();
     let wanted =
         |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter.as_str()));
@@ -107,7 +103,7 @@ fn line(child: &mut Child) -> String {
     line
 }
 
-/// The rows of the cost table: label, kind of role, number of disks and number of slots.
+/// The rows of the cost table: label, `KIND` for `run_role`, number of disks and number of slots.
 const ROWS: [(&str, &str, usize, usize); 6] = [
     ("bare io_uring loop", "bare", 200, 255),
     ("thread per disk", "threads", 200, 255),

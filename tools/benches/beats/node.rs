@@ -11,7 +11,7 @@ use uo2cb::setup::Cluster;
 use super::write_times::WriteTimes;
 use super::{BEATS, PERIOD, baselines, report};
 
-/// Starts a node as the first member of a cluster of `nodes` nodes.
+/// Starts node 0 of a cluster of `nodes` nodes.
 fn start_node(nodes: usize) -> Node {
     let node = Node::builder().start().unwrap();
     let port = uo2cb_test_support::port::reserve();
@@ -30,7 +30,7 @@ fn start_regions(node: &Node, paths: &[PathBuf]) {
             for (file, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "255")] {
                 node.write(format!("{region}/{file}"), value).unwrap();
             }
-            // Use small stacks, because the node locks all memory once it has opened a disk.
+            // Use small stacks, because the node calls mlockall(2) once it has opened a disk.
             let start = move || node.start_region(region, path).unwrap();
             thread::Builder::new().stack_size(256 << 10).spawn_scoped(scope, start).unwrap();
         }
@@ -43,8 +43,8 @@ pub(crate) fn measure_one(paths: &[PathBuf], nodes: usize) {
     start_regions(&node, paths);
     // Watch only a few files, because inotify adds to the cost.
     let mut watch = WriteTimes::new(&paths[..4]);
-    // Wait until the heartbeats of all regions are aligned. Each region shortens one period to align with the
-    // others.
+    // Skip the first periods. Each region shortens one period there, so that all regions heartbeat at the
+    // same time.
     watch.run(PERIOD * 2);
     watch.clear();
     let before = baselines::cpu_time();
@@ -73,7 +73,6 @@ pub(crate) fn run_many(dir: &Path, count: usize) {
     let _ = std::io::stdin().read_line(&mut String::new());
 }
 
-/// Whether the heartbeat threads of this process have real-time priority.
 fn has_realtime_priority() -> bool {
     let tasks = fs::read_dir("/proc/self/task").unwrap();
     tasks.flatten().any(|task| {

@@ -11,14 +11,14 @@ use rustix::fs::inotify::{CreateFlags, Reader, WatchFlags, add_watch, init};
 
 use super::PERIOD;
 
-/// The modification times of a set of files.
 pub(crate) struct WriteTimes {
     inotify: OwnedFd,
     /// The write times per file. Watch descriptors are numbered from 1, in the order of the files.
     beats: Vec<Vec<Instant>>,
 }
 
-/// Raises this thread's priority above the nodes' priority, if permitted, so that the observer adds no delay.
+/// Raises this thread's priority above the nodes' priority, if permitted, so that it timestamps writes
+/// without delay.
 pub(crate) fn raise_priority() {
     let parameter = libc::sched_param { sched_priority: 2 };
     // SAFETY: `parameter` is valid for the duration of the call. PID 0 selects only the calling thread.
@@ -55,7 +55,6 @@ impl WriteTimes {
         }
     }
 
-    /// Discards the times recorded so far.
     pub(crate) fn clear(&mut self) {
         self.beats.iter_mut().for_each(Vec::clear);
     }

@@ -10,9 +10,7 @@ use uo2cb::setup::Cluster;
 use super::median;
 
 const NODES: usize = 32;
-/// The duration of one measurement.
 const IDLE_DURATION: Duration = Duration::from_secs(30);
-/// Trials per variant.
 const TRIALS: usize = 3;
 
 pub(super) fn measure() {
@@ -59,8 +57,8 @@ fn run_trial(connected: bool) -> f64 {
     spent.as_secs_f64() * 100.0 / IDLE_DURATION.as_secs_f64() / NODES as f64
 }
 
-/// Starts node `own` with all cluster members configured. If `connected` is false, the peers are configured
-/// with a port on which no process listens, and the node tries to connect only once.
+/// If `connected` is false, the peers are configured with a port on which no process listens, and the node
+/// tries to connect only once.
 fn start_node(own: usize, port: u16, connected: bool) -> Node {
     let node = Node::builder().start().unwrap();
     let member = |num: usize| {

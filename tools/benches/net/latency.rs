@@ -12,12 +12,10 @@ use uo2cb::setup::Cluster;
 
 use super::median;
 
-/// Round trips per trial.
 const ROUND_TRIPS: usize = 2_000;
 const TRIALS: usize = 15;
-/// The magic of a keepalive request (`O2NET_MSG_KEEP_REQ_MAGIC`).
+/// `O2NET_MSG_KEEP_REQ_MAGIC`.
 const KEEPALIVE: u16 = 0xfa57;
-/// A trial is short, so a read that takes this long indicates a bug.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn measure() {
@@ -46,7 +44,7 @@ pub(super) fn measure() {
     drop(node);
 }
 
-/// Runs one trial and returns the mean round-trip time in microseconds.
+/// Returns the mean round-trip time in microseconds.
 fn run_trial(stream: &mut TcpStream, message: &[u8; HEADER_BYTES]) -> f64 {
     let mut answer = [0; HEADER_BYTES];
     let begin = Instant::now();

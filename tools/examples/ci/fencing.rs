@@ -45,7 +45,7 @@ pub fn a_node_with_a_hung_disk_is_fenced_and_declared_dead() -> Result<(), Box<d
 
     let start = clock.now();
     nodes[2].set_faults("hang".parse()?)?;
-    // When the first node declares n3 dead, n3 must already have fenced itself.
+    // n3 must have fenced itself before either peer declares it dead.
     assert!(clock.wait_until(TIMEOUT, || nodes[..2].iter().any(|node| members(node) == ["n1", "n2"])));
     assert!(nodes[2].fenced().is_some_and(|reason| reason.contains("heartbeat write timeout")));
 

@@ -11,16 +11,16 @@ use rustix::time::{ClockId, clock_gettime};
 /// The identity of one boot of a node. A node counts as booted when its process starts.
 #[derive(Debug)]
 pub struct BootIdentity {
-    /// The node's DMI product UUID, if the node must appear to be a different host.
+    /// `None` outside a lab, where the host's DMI product UUID is used.
     product_uuid: Option<u128>,
     boot_id: u128,
-    /// The start time of the process, in seconds since the host booted.
+    /// In seconds since the host booted.
     start_time_secs: i64,
 }
 
 impl BootIdentity {
     /// Derives the boot ID and boot time from the node's `process`. For a lab node, `tree` is the mount point
-    /// of its configfs tree. That path is unique to the node, so the product UUID is derived from it.
+    /// of its configfs tree. That path is unique to the node, so the DMI product UUID is derived from it.
     pub fn of(process: u32, tree: Option<&Path>) -> Self {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
         // `starttime` is field 22. Count from the end of field 2, the process name, which may contain spaces.
@@ -37,7 +37,7 @@ impl BootIdentity {
     /// Creates a time namespace for this process's future children, in which the monotonic and boot clocks
     /// count from the node's boot. If the kernel lacks time namespaces, the children see the host's clocks.
     pub(super) fn unshare_time_namespace(&self) {
-        // SAFETY: the descriptor table is not unshared.
+        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
         if unsafe { unshare_unsafe(UnshareFlags::NEWTIME) }.is_ok() {
             let offset = |clock| self.start_time_secs.min(clock_gettime(clock).tv_sec);
             let (monotonic, boot) = (offset(ClockId::Monotonic), offset(ClockId::Boottime));
@@ -48,7 +48,7 @@ impl BootIdentity {
         }
     }
 
-    /// The node's DMI product UUID, which stays the same across reboots.
+    /// Stays the same across reboots of the node.
     pub(super) fn product_uuid(&self) -> Option<String> {
         self.product_uuid.map(uuid)
     }
@@ -65,7 +65,6 @@ pub fn machine_id(tree: &Path) -> String {
     uuid(hash128((host_boot_id, tree))).replace('-', "") + "\n"
 }
 
-/// Hashes a value to 128 bits.
 fn hash128(value: impl Hash) -> u128 {
     let half = |number: u8| {
         let mut hasher = DefaultHasher::new();

@@ -28,13 +28,13 @@ pub struct Sandbox {
     pub nodes: Vec<(String, Ipv4Addr)>,
     /// The address of the local node, if the command line defines a cluster.
     pub local_address: Option<Ipv4Addr>,
-    /// The canonical paths of the files that are named on the command line. These files stay shared with the
+    /// The canonical paths of the files that are named on the command line. Changes to these files reach the
     /// host.
     pub shared_paths: Vec<PathBuf>,
     /// The node's log. It also receives the messages that programs write to /dev/log.
     pub log: Log,
-    /// A directory that preserves /etc/ocfs2 and /etc/default/o2cb for later sandboxes. With `None`, changes
-    /// to them are discarded.
+    /// A host directory that preserves /etc/ocfs2 and /etc/default/o2cb for later sandboxes. Only lab nodes
+    /// have one. With `None`, changes to these files are discarded.
     pub persistent_etc: Option<PathBuf>,
     /// Additional environment variables for the command.
     pub environment: Environment,
@@ -43,7 +43,7 @@ pub struct Sandbox {
 /// Environment variables as pairs of name and value.
 pub type Environment = Vec<(&'static str, OsString)>;
 
-/// Where the trees of a sandbox come from.
+/// Where the sandbox gets its trees, the FUSE mounts that emulate o2cb's configfs, sysfs and debugfs files.
 #[derive(Debug)]
 pub enum TreeSource {
     /// The sandbox starts its own daemon. If the daemon exits, the command is killed.
@@ -67,7 +67,8 @@ pub enum TreeSource {
         /// Whether this process is already in the node's IPC namespace. If so, the sandbox does not create a
         /// new one.
         ipc: bool,
-        /// A detached mount of the node's /dev/shm. `None` if an older supervisor runs the lab.
+        /// A detached mount of the node's /dev/shm. `None` if the lab was started by an older version of
+        /// uo2cb.
         shm: Option<OwnedFd>,
         /// The node's data directory on the host, and its path in the sandbox.
         data: (PathBuf, PathBuf),
@@ -76,7 +77,6 @@ pub enum TreeSource {
     Joined,
 }
 
-/// The error for a failed step of setting up or running the sandbox.
 pub(crate) fn sandbox_error(what: &str, why: impl std::fmt::Display) -> CommandError {
     CommandError::new(format!("run: {what}: {why}"))
 }

@@ -14,7 +14,7 @@ use super::host_configfs;
 use super::paths::{CONFIG, DEBUGFS, RUNTIME_DIR, RUNTIME_DIR_ENV, SYSFS};
 use crate::config::sandbox_error;
 
-/// Starts the daemon with the additional `options`. Returns once its trees are mounted.
+/// Returns once the daemon has mounted its trees.
 pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<Pid, CommandError> {
     let mount_identities = [CONFIG, SYSFS, DEBUGFS].iter().map(|dir| mountpoint::identity(Path::new(dir)));
     let mount_identities = mount_identities.collect::<Result<Vec<_>, _>>()?.join(",");
@@ -29,8 +29,8 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     let mut log_option = OsString::from("--log=");
     log_option.push(log);
     command.arg(log_option).args(options).envs([RUNTIME_DIR_ENV]);
-    // Make this process the daemon's owner, so that the daemon exits with it. An owner inherited from the
-    // caller cannot be used, because that process is in another PID namespace and has no PID here.
+    // Make the daemon exit with this process. The daemon cannot watch a process named in the caller's
+    // environment, because that process has no PID in the sandbox's PID namespace.
     let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
         .map_err(|fail| CommandError { code: 125, ..fail })?;
     host_configfs::bind_subsystems(&others)
@@ -38,7 +38,6 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     Ok(Pid::from_child(&child))
 }
 
-/// The error for a daemon that has exited, which shuts down the sandbox.
 pub(super) fn exit_error(pid: Pid, status: WaitStatus) -> CommandError {
     if status.exit_status() == Some(CRASH_STATUS) {
         let records = Fenced::all(Path::new(RUNTIME_DIR));

@@ -17,7 +17,7 @@ use uo2cb_sys::loop_device;
 
 use super::mount_helpers::with_path;
 
-/// A file, and its name below /dev.
+/// A `--device` option: a host file, and its name in the sandbox's /dev.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Device {
     /// The file on the host.
@@ -53,7 +53,6 @@ impl Device {
     }
 }
 
-/// Rejects duplicate disk names, and names that /dev already uses for something other than a disk.
 pub(super) fn check(devices: &[Device]) -> Result<(), CommandError> {
     for (index, Device { name, .. }) in devices.iter().enumerate() {
         let found = fs::metadata(Path::new("/dev").join(name));
@@ -71,16 +70,15 @@ pub(super) fn check(devices: &[Device]) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A disk of the sandbox.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) name: String,
-    /// The file or device that is mounted under that name.
+    /// The file or device that appears at /dev/`name`.
     pub(super) source: PathBuf,
     backing: Backing,
     _loop_device: Option<File>,
-    /// The image file, if it has no loop device and had no partition table at startup. It is checked again on
-    /// drop, to warn if a table has been created.
+    /// The image file, if it has no loop device and had no partition table at startup. Partitions do not work
+    /// without a loop device, so `drop` warns if the command has created a table.
     unpartitioned: Option<File>,
 }
 
@@ -92,7 +90,6 @@ impl Drop for Disk {
     }
 }
 
-/// How the host's kernel knows a disk.
 #[derive(Debug)]
 enum Backing {
     /// A block device that keeps its own name in /sys and /proc.
@@ -103,7 +100,7 @@ enum Backing {
     File(u64),
 }
 
-/// The major number reported for regular files that are presented as disks. The kernel assigns it to no disk.
+/// The major number reported for `Backing::File` disks. The kernel assigns it to no disk.
 const FAKE_MAJOR: u32 = 511;
 
 impl Disk {
@@ -115,18 +112,17 @@ impl Disk {
         ));
     }
 
-    /// The kernel's name for the disk, if it is a loop device whose name the sandbox hides.
+    /// For a loop device, the kernel's name (such as `loop3`), which the sandbox replaces with `name`.
     pub(super) fn hidden_name(&self) -> Option<&str> {
         let Backing::Loop(dir) = &self.backing else { return None };
         dir.file_name()?.to_str()
     }
 
-    /// The disk's name in the sandbox, followed by its hidden name if it has one.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         [Some(self.name.as_str()), self.hidden_name()].into_iter().flatten()
     }
 
-    /// Adds the disk to the sandbox's /sys under its own name. `number` is the disk's index.
+    /// `number` is the disk's index, which serves as the minor number of a `Backing::File` disk.
     pub(super) fn add_to_sysfs(&self, number: u32, sys: &mut SysctlOverlay) {
         let name = Path::new(&self.name);
         match &self.backing {
@@ -197,7 +193,7 @@ pub(super) fn unlisted(disks: &[Disk]) -> String {
     disks.iter().zip(0..).map(line).collect()
 }
 
-/// Sets up the disks. Their loop devices exist until the returned values are dropped.
+/// The disks' loop devices exist until the returned values are dropped.
 pub(super) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
     devices.iter().map(|device| open_disk(device).map_err(with_path(&device.path))).collect()
 }
@@ -221,7 +217,7 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
     let image = File::options().read(true).write(true).open(&disk.source)?;
     match attach(&image) {
         Ok((source, held)) => {
-            // Without /sys, there is no entry to rename.
+            // If the host has no /sys, the loop device has no sysfs entry to rename.
             let dir =
                 source.file_name().and_then(|name| fs::canonicalize(Path::new("/sys/block").join(name)).ok());
             let dir = dir.and_then(|dir| dir.strip_prefix("/sys").ok().map(Path::to_owned));
@@ -241,7 +237,6 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
     Ok(disk)
 }
 
-/// Attaches the image to a free loop device. Returns the device's path and an open descriptor.
 fn attach(image: &File) -> io::Result<(PathBuf, File)> {
     let options = loop_device::Options { block_size: 0, scan_partitions: true };
     loop_device::attach(&loop_device::open_control()?, image, options).map_err(|failure| failure.error)

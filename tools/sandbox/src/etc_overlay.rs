@@ -11,10 +11,10 @@ use rustix::mount::mount_bind;
 use super::mount_helpers::{copy_tree, make_private, with_path};
 use super::paths::{INTERNAL_DIR, PERSISTENT_ETC};
 
-/// The directories that control what the host does later or at its next boot:
+/// The directories that control what the host runs later or at its next boot:
 ///
 /// - all of /etc, because services are enabled there (`rc?.d`, `runlevels`, `systemd`);
-/// - the state in which Debian's and SUSE's package scripts remember those choices;
+/// - the directories in which Debian's and SUSE's package scripts record which services are enabled;
 /// - the jobs of cron(8) and at(1).
 pub(super) const PRIVATE_DIRS: [&str; 5] =
     ["/etc", "/var/lib/systemd", "/var/cache/debconf", "/var/spool/cron", "/var/spool/at"];
@@ -57,9 +57,9 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
             let new = tempfile::Builder::new().prefix(".etc-").tempdir_in(store)?;
             copy_tree(&target, new.path(), true)?;
             if persistent && new.path().join("o2cb").exists() {
-                // A lab node stores its settings in default/o2cb, as on Debian. The init script reads only
-                // the first settings file that exists, which may be the `o2cb` file in this directory. Copy
-                // the node's settings over that file too.
+                // A lab node stores its settings in default/o2cb, as on Debian. This directory has an `o2cb`
+                // file too, and the init script reads only the first such file that it finds. Copy the node's
+                // settings over this file as well.
                 fs::copy(store.join("default/o2cb"), new.path().join("o2cb"))?;
             }
             match fs::rename(new.path(), &stored) {
@@ -72,8 +72,7 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// The name of the hosts file in /etc. The files hosts, hostname and machine-id identify a node. The node's
-/// persistent directory stores them under the same names.
+/// The name of the hosts file, both in /etc and in a lab node's persistent directory.
 pub const HOSTS: &str = "hosts";
 /// The name of the host name file in /etc.
 pub const HOSTNAME: &str = "hostname";

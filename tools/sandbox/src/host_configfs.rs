@@ -9,11 +9,10 @@ use uo2cb_sys::mountinfo::Mounts;
 use super::mount_helpers;
 use super::paths::{CONFIG, in_root};
 
-/// The mount point of the host's configfs in the sandbox.
 const HOST_CONFIGFS: &str = "/run/world/configfs";
 
-/// Whether the host has a real configfs mounted. A uo2cb tree does not count, and is not accessed because it
-/// may be unresponsive.
+/// Whether the host has the kernel's configfs mounted, as opposed to a uo2cb tree. Only the mount table is
+/// read, because a uo2cb tree may be unresponsive.
 pub(super) fn is_mounted() -> io::Result<bool> {
     Ok(Mounts::read()?.top(Path::new(CONFIG)).is_some_and(|mount| !mount.ours))
 }
@@ -30,7 +29,6 @@ pub(super) fn bind_into_root(root: &Path, named: &[PathBuf]) -> io::Result<()> {
     Ok(())
 }
 
-/// The names of the host's subsystems, except for o2cb's.
 pub(super) fn names() -> Vec<String> {
     let all = fs::read_dir(HOST_CONFIGFS).into_iter().flatten().flatten();
     let directories = all.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

@@ -1,8 +1,8 @@
 //! The files in /etc that identify the sandbox as a host: hosts, hostname and machine-id.
 //!
 //! They are regular files in the sandbox's private /etc, not mount points, so that editors and configuration
-//! tools can replace them by rename(2). A lab node keeps a master copy of each in [`PERSISTENT_ETC`]. [`synchronize`]
-//! carries changes from one command's sandbox to the master copy, and from there to the node's other sandboxes.
+//! tools can replace them by rename(2). Each command on a lab node has its own sandbox, so the node keeps a
+//! master copy of each file in [`PERSISTENT_ETC`], and [`synchronize`] propagates changes through it.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -22,9 +22,7 @@ use super::paths::{INTERNAL_DIR, PERSISTENT_ETC};
 use super::{Net, Sandbox, etc_hosts, network};
 
 const NAMES: [&str; 3] = [HOSTS, HOSTNAME, MACHINE_ID];
-/// How often a running command's changes are exchanged with the node's other commands.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// A larger file is not synchronized.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Debian's address for a host name that has no network interface.
 const FALLBACK_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
@@ -34,11 +32,11 @@ fn baseline() -> PathBuf {
     Path::new(INTERNAL_DIR).join("identity")
 }
 
-/// Writes the identity files to /etc. Must be called in the new root, after /etc has been made private.
+/// Must be called in the new root, after /etc has been made private.
 pub(super) fn install(sandbox: &Sandbox) -> io::Result<()> {
     let etc = Path::new("/etc");
-    // Replace each symlink that leads to a directory shared with the host by a copy of its target. For
-    // example, resolv.conf is such a symlink under WSL.
+    // A write through a symlink could reach a directory that is shared with the host, so replace such
+    // symlinks with copies. For example, resolv.conf is such a symlink under WSL.
     for path in NAMES.iter().chain(&["resolv.conf"]).map(|name| etc.join(name)) {
         let is_shared =
             |target: PathBuf| target.is_file() && !is_system(&target) && !target.starts_with("/run");
@@ -89,12 +87,11 @@ fn add_hosts(sandbox: &Sandbox) -> io::Result<()> {
     }
 }
 
-/// Synchronizes the identity files of a lab node. A file that has changed in this sandbox is copied to the
-/// node's master copy. A file whose master copy has changed is copied into this sandbox. Does nothing outside
-/// a lab.
+/// Copies a file that has changed in this sandbox to the node's master copy, and a changed master copy into
+/// this sandbox. Does nothing outside a lab.
 pub(super) fn synchronize() -> io::Result<()> {
     let Ok(lock) = File::open(baseline()) else { return Ok(()) };
-    // Take the lock, because with `--join` several processes synchronize the files of the same sandbox.
+    // With `--join`, several processes synchronize the files of the same sandbox.
     rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
     for name in NAMES {
         let (etc, master_dir) = (Path::new("/etc"), Path::new(PERSISTENT_ETC));
@@ -112,7 +109,6 @@ pub(super) fn synchronize() -> io::Result<()> {
     Ok(())
 }
 
-/// Calls [`synchronize`] until the process exits.
 pub(super) fn synchronize_periodically() {
     loop {
         thread::sleep(SYNC_INTERVAL);
@@ -121,8 +117,8 @@ pub(super) fn synchronize_periodically() {
     }
 }
 
-/// Reads a regular file. Returns `None` if the file is too large, or if the command has replaced it with a
-/// symlink or a mount point.
+/// Returns `None` if the file is too large, or if the command has replaced it with a symlink or a mount
+/// point.
 fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
     let (flags, resolve) =
         (OFlags::NONBLOCK | OFlags::CLOEXEC, ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS);
@@ -132,13 +128,14 @@ fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
     file.take(MAX_FILE_BYTES).read_to_end(&mut content).ok().map(|_| content)
 }
 
-/// Like [`replace`], for a file that may be a mount point because it was too large to copy.
+/// Like [`replace`], but first unmounts the file. It is a bind mount if the host's file was a mount point and
+/// was too large to copy.
 fn replace_mounted(path: &Path, content: &[u8]) -> io::Result<()> {
     let _ = unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     replace(path, content)
 }
 
-/// Replaces a file atomically by one that all users can read.
+/// Replaces a file atomically. The new file is world-readable.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let write = || {
         let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;

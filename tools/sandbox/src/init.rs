@@ -30,7 +30,8 @@ use super::{
 };
 use crate::config::sandbox_error;
 
-/// How long the daemon may take to leave its regions. After that, all remaining processes are killed.
+/// How long the daemon may take to leave its heartbeat regions. After that, all remaining processes are
+/// killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A message from init to the parent process, sent as one line of JSON.
@@ -42,14 +43,11 @@ pub(super) enum Message {
     Ended(ExitReason),
 }
 
-/// Why a sandbox terminated.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ExitReason {
-    /// The command exited with this status.
     Exited(i32),
-    /// The command was killed by this signal.
     Killed(i32),
-    /// The sandbox itself failed, with this exit status and message.
+    /// The sandbox itself failed. Holds the exit status and the error message.
     Failed(u8, String),
 }
 
@@ -62,15 +60,13 @@ impl ExitReason {
     }
 }
 
-/// Sends a message to the parent process. Fails if the parent has exited.
 fn send(mut parent: &UnixStream, message: &Message) -> Result<(), CommandError> {
     parent
         .write_all(json_line(message).as_bytes())
         .map_err(|error| sandbox_error("cannot communicate with the sandbox's parent process", error))
 }
 
-/// Runs the sandbox's init process. When PID 1 exits, the kernel kills all other processes in the PID
-/// namespace.
+/// When this process exits as PID 1, the kernel kills all other processes in the PID namespace.
 pub(super) fn run(sandbox: Sandbox, net: Option<File>, parent: UnixStream, command: &[OsString]) -> ! {
     if let Err(fail) = supervise(sandbox, net, &parent, command).map_err(CommandError::for_wrapper) {
         let _ = send(&parent, &Message::Ended(ExitReason::Failed(fail.code, fail.message)));
@@ -96,8 +92,8 @@ fn supervise(
     let Resources { disks, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
-    // A lab node uses the host's network by default, so the command must not change that network. With `run
-    // --net host`, the user has explicitly asked for the host's network, so the command may change it.
+    // A lab node uses the host's network by default, so its commands must not reconfigure the network. With
+    // `run --net host`, the user has explicitly asked for the host's network, and may reconfigure it.
     let protect_network = sandbox.net == Net::Host && !matches!(sandbox.trees, TreeSource::Start { .. });
     let synchronize = || {
         host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
@@ -116,8 +112,7 @@ fn supervise(
     if sandbox.persistent_etc.is_some() {
         spawn("etc", host_identity::synchronize_periodically)?;
     }
-    // Leave the parent's process group, in which the command stays. The terminal's signals then reach the
-    // command but not this process.
+    // Only the command stays in the parent's process group, so terminal signals do not reach this process.
     let _ = setpgid(None, None);
     let mut signals = parent
         .try_clone()
@@ -170,8 +165,8 @@ fn supervise(
         return Ok(());
     }
     match daemon.and_then(|daemon| Some((daemon, stop(daemon)?))) {
-        // The daemon has self-fenced, which removes the trees. Report the fence as the cause of the command's
-        // exit.
+        // The daemon has self-fenced and its trees are gone, which probably made the command fail. Report the
+        // fence instead of the command's status.
         Some((pid, status)) if status.exit_status() == Some(CRASH_STATUS) => {
             Err(daemon_process::exit_error(pid, status))
         }
@@ -182,7 +177,6 @@ fn supervise(
     }
 }
 
-/// What init holds for a sandbox that it has created.
 #[derive(Default)]
 struct Resources {
     disks: Vec<Disk>,
@@ -191,11 +185,10 @@ struct Resources {
     proxies: Option<HeartbeatProxies>,
 }
 
-/// Creates the sandbox and its disks, and starts its daemon if it needs one.
 fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, CommandError> {
     let ipc = !matches!(sandbox.trees, TreeSource::Mounted { ipc: true, .. });
     namespaces::enter(sandbox, net, ipc).map_err(|error| namespaces::creation_error(&error))?;
-    // Fail early without permission to mount, which all further steps need.
+    // Fail early if mounting is not permitted, because all further steps need it.
     mountpoint::may_mount(true)?;
     let program =
         std::env::current_exe().map_err(|error| sandbox_error("cannot find the uo2cb executable", error))?;

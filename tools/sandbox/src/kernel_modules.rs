@@ -38,7 +38,7 @@ const MODULES: &[Module] = &[
     Module { name: "configfs", description: "configfs file system", depends: &[] },
 ];
 
-/// The path of a marker file that exists while the module `ocfs2` is unloaded.
+/// A file that exists while the module `ocfs2` is unloaded.
 fn removed_marker() -> PathBuf {
     Path::new(STATE).join("ocfs2.removed")
 }
@@ -52,7 +52,6 @@ impl Module {
         self.name != OCFS2 || !removed_marker().exists()
     }
 
-    /// Loads a removed module, or removes a loaded one.
     pub(super) fn set_loaded(&self, loaded: bool) -> Result<(), CommandError> {
         if self.name != OCFS2 {
             return Err(CommandError::new(format!(
@@ -105,7 +104,6 @@ pub(super) fn mount_dlmfs(root: &Path, online: bool) -> io::Result<()> {
     if online { Ok(mount_bind(source, target)?) } else { Ok(()) }
 }
 
-/// Adds the modules to /sys/module.
 pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {
     let directory = |name: &str| Path::new("module").join(name);
     for module in MODULES {

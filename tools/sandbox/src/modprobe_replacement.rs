@@ -43,7 +43,7 @@ fn split(arguments: &[String]) -> (Vec<String>, Vec<&str>) {
     (options, operands)
 }
 
-/// Runs the host's program with these arguments, and returns its exit status.
+/// Returns the program's exit status.
 fn run_on_host(program: &str, arguments: impl Iterator<Item = impl AsRef<str>>) -> Result<u8, CommandError> {
     let mut command = host_program(program)?;
     let status = command.args(arguments.map(|word| word.as_ref().to_owned())).status();
@@ -116,8 +116,7 @@ pub(super) fn rmmod(arguments: &[String]) -> Result<u8, CommandError> {
     change_on_host("rmmod", options.iter().map(String::as_str).chain(others))
 }
 
-/// Lists the emulated modules and the host's modules. Also works if /proc/modules is missing, as on a kernel
-/// without module support.
+/// Also works if /proc/modules is missing, as on a kernel without module support.
 pub(super) fn lsmod(arguments: &[String]) -> Result<u8, CommandError> {
     if !arguments.is_empty() {
         return Err(CommandError::new("takes no arguments"));

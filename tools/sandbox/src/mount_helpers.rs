@@ -33,7 +33,6 @@ pub(super) fn bind_read_only(from: &Path, to: &Path, directory: bool) -> io::Res
     restrict(to, MountAttrFlags::MOUNT_ATTR_RDONLY)
 }
 
-/// Creates a directory or an empty file, with its parents, unless it exists.
 pub(super) fn create_mount_point(path: &Path, directory: bool) -> io::Result<()> {
     if directory {
         return fs::create_dir_all(path);
@@ -65,7 +64,7 @@ pub(super) fn restrict(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
     }
 }
 
-/// The fallback for [`restrict`] on Linux 5.11, which lacks mount_setattr(2). Remounts each mount separately.
+/// The fallback for [`restrict`] on Linux 5.11, which lacks mount_setattr(2).
 fn remount_all(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
     // The MS_ and MOUNT_ATTR_ constants for read-only and nodev have the same values.
     let flags = MountFlags::BIND | MountFlags::from_bits_retain(flags.bits());
@@ -82,7 +81,7 @@ fn remount_all(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
     for inner in
         points.map(|inner| Path::new(OsStr::from_bytes(inner))).filter(|inner| inner.starts_with(point))
     {
-        // Ignore errors, because a hidden or inaccessible mount cannot be remounted.
+        // A hidden or inaccessible mount cannot be remounted.
         let _ = remount(inner);
     }
     remount(point).map_err(with_path(point))
@@ -112,7 +111,7 @@ pub(super) fn bind_entries(from: &Path, to: &Path, excluded: &[&OsStr]) -> io::R
     Ok(())
 }
 
-/// Mounts an empty tmpfs. Creates the mount point.
+/// Also creates the mount point.
 pub(super) fn mount_tmpfs(path: &Path, mode: &str) -> io::Result<()> {
     fs::create_dir_all(path).map_err(with_path(path))?;
     let data = CString::new(format!("mode={mode}"))?;
@@ -140,7 +139,6 @@ pub(super) fn copy_tree(from: &Path, to: &Path, follow: bool) -> io::Result<()> 
     copy_owner_and_mode(from, to)
 }
 
-/// Copies a regular file with its owner and mode.
 pub(super) fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     fs::copy(from, to)?;
     copy_owner_and_mode(from, to)
@@ -153,8 +151,8 @@ pub(super) fn copy_owner_and_mode(from: &Path, to: &Path) -> io::Result<()> {
     fs::set_permissions(to, found.permissions())
 }
 
-/// Makes a directory private to the sandbox. Unless it is already copy-on-write, it is replaced by a copy in
-/// `scratch`, which is discarded with the sandbox.
+/// Bind-mounts a copy of `dir`, stored in `scratch`, over `dir`. Does nothing if `dir` is already
+/// copy-on-write.
 pub(super) fn make_private(dir: &Path, scratch: &Path) -> io::Result<()> {
     if !is_copy_on_write(dir) {
         let copied = scratch.join("copy");
@@ -164,8 +162,7 @@ pub(super) fn make_private(dir: &Path, scratch: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a directory copy-on-write with an overlay. Writes go to `scratch`, which is discarded with the
-/// sandbox.
+/// Mounts an overlay on `dir`, with its upper layer in `scratch`.
 pub(super) fn make_copy_on_write(dir: &Path, scratch: &Path) -> io::Result<()> {
     // Reuse an existing overlay. The kernel allows only two nested overlays, and the command may need the
     // second level.
@@ -190,7 +187,6 @@ fn is_copy_on_write(dir: &Path) -> bool {
         && access(dir, Access::WRITE_OK).is_ok()
 }
 
-/// Mounts an overlay of `lower` at `target`, with its upper layer in `scratch`.
 pub(super) fn mount_overlay(lower: &Path, target: &Path, scratch: &Path) -> io::Result<()> {
     let (upper, work) = (scratch.join("upper"), scratch.join("work"));
     fs::create_dir_all(&upper)?;
@@ -212,15 +208,13 @@ pub(super) fn mount_overlay(lower: &Path, target: &Path, scratch: &Path) -> io::
 fn mounted_below(dir: &Path) -> io::Result<BTreeMap<PathBuf, OwnedFd>> {
     let mounts = Mounts::read()?;
     let is_below = |mount: &&Mount| mount.point != dir && mount.point.starts_with(dir);
-    // Open only the outermost mounts. A recursive bind mount of each includes the mounts that are nested in
-    // it.
+    // Open only the outermost mounts, because a recursive bind mount includes the nested ones.
     let inner: BTreeSet<_> = mounts.iter().filter(is_below).map(|mount| mount.id).collect();
     let outer = mounts.iter().filter(is_below).filter(|mount| !inner.contains(&mount.parent));
     let open = |mount: &Mount| Ok((mount.point.clone(), open(CWD, &mount.point, OFlags::NOFOLLOW)?));
     outer.map(open).collect()
 }
 
-/// Adds the path to an error.
 pub(super) fn with_path<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> io::Error {
     move |error| {
         let error = error.into();

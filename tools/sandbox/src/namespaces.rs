@@ -17,8 +17,8 @@ use super::{Net, Sandbox, network};
 /// How long to wait for another sandbox that is still creating its namespaces.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether root started this program. The result is cached, because the UID is unmapped in a user namespace
-/// whose setup failed halfway.
+/// The result is cached, because geteuid(2) is useless after a failed user namespace setup, which leaves the
+/// UID unmapped.
 fn started_by_root() -> bool {
     static ROOT: OnceLock<bool> = OnceLock::new();
     *ROOT.get_or_init(|| geteuid().is_root())
@@ -29,7 +29,7 @@ fn started_by_root() -> bool {
 pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     started_by_root();
-    // SAFETY: the descriptor table is not unshared.
+    // SAFETY: only `CLONE_FILES` makes this call unsafe, and `others` holds only namespace flags.
     unsafe { unshare_unsafe(UnshareFlags::NEWUSER | others) }?;
     fs::write("/proc/self/setgroups", "deny")?;
     fs::write("/proc/self/uid_map", format!("0 {user} 1"))?;
@@ -40,7 +40,7 @@ pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
 pub fn create_ipc() -> io::Result<File> {
     // Use a temporary thread, so that the calling thread keeps its namespace.
     let create = || {
-        // SAFETY: the descriptor table is not unshared.
+        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
         unsafe { unshare_unsafe(UnshareFlags::NEWIPC) }?;
         File::open("/proc/thread-self/ns/ipc")
     };
@@ -55,7 +55,7 @@ pub(super) fn prepare(net: &Net, boot: &BootIdentity) -> Result<Option<File>, Co
         Net::OfProcess(pid) => Some(open_namespaces(*pid)?),
         Net::Private | Net::Host | Net::Entered => None,
     };
-    // SAFETY: the descriptor table is not unshared.
+    // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
     let result = match unsafe { unshare_unsafe(UnshareFlags::NEWPID) } {
         Err(Errno::PERM) => match &other {
             // A network namespace can be joined only from the user namespace that owns it.
@@ -113,21 +113,21 @@ fn find_init(parent: u32) -> u32 {
     parent
 }
 
-/// Creates or joins the remaining namespaces. Called in the sandbox's init process.
+/// Creates or joins the network, mount, UTS and IPC namespaces. Called in the sandbox's init process.
 pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Result<()> {
-    // Set up the network before creating the mount namespace. Another sandbox that joins this network waits
-    // for the new mount namespace, and then assumes that the network is ready.
+    // Set up the network before creating the mount namespace, because `find_init` in another sandbox takes
+    // the new mount namespace as the sign that this network is ready.
     if let Some(net) = net {
         move_into_link_name_space(net.as_fd(), Some(LinkNameSpaceType::Network))?;
     }
     if sandbox.net == Net::Private {
-        // SAFETY: the descriptor table is not unshared.
+        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
         network::configure(network::address(sandbox))?;
     }
     let mut flags = UnshareFlags::NEWNS | UnshareFlags::NEWUTS;
     flags.set(UnshareFlags::NEWIPC, ipc);
-    // SAFETY: the descriptor table is not unshared.
+    // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
     unsafe { unshare_unsafe(flags) }?;
     if let Some(name) = &sandbox.hostname {
         rustix::system::sethostname(name.as_bytes())?;
@@ -135,8 +135,8 @@ pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Res
     Ok(())
 }
 
-/// The sysctls that can forbid user namespaces. Each entry has the sysctl's path, the value that forbids user
-/// namespaces, and the command that allows them again.
+/// Each entry has the path of a sysctl, the value that forbids user namespaces, and the command that allows
+/// them again.
 const USERNS_SYSCTLS: [(&str, &str, &str); 3] = [
     ("/proc/sys/user/max_user_namespaces", "0", "sysctl user.max_user_namespaces=10000"),
     ("/proc/sys/kernel/unprivileged_userns_clone", "0", "sysctl kernel.unprivileged_userns_clone=1"),
@@ -147,7 +147,6 @@ const USERNS_SYSCTLS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// The error for a failure to create the sandbox's namespaces.
 pub(super) fn creation_error(error: &io::Error) -> CommandError {
     CommandError::new(format!("run: {}", explain_error(error)))
 }

@@ -7,7 +7,8 @@ use uo2cb_lan::{isolated, netns};
 
 use super::Sandbox;
 
-/// The address of `eth0`: the local node's address if an interface can have it, and otherwise a default.
+/// The address of `eth0`: the local node's address if it is a unicast address outside 127.0.0.0/8, and
+/// otherwise a default.
 pub(super) fn address(sandbox: &Sandbox) -> Ipv4Addr {
     let usable = |address: &Ipv4Addr| matches!(address.octets()[0], 1..=126 | 128..=223);
     sandbox.local_address.filter(usable).unwrap_or(isolated::DEFAULT_ADDRESS)

@@ -25,22 +25,20 @@ pub fn forwarded_signals() -> impl Iterator<Item = libc::c_int> {
     requests.into_iter().chain(limits).filter(|signal| !is_ignored(*signal))
 }
 
-/// How long the command may keep running after the SIGTERM that it gets when the caller exits.
+/// When the caller exits, the command gets SIGTERM. It is killed after this period.
 const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The state that the parent process needs while it waits for the sandbox to exit.
 pub(super) struct Parent {
     init_socket: UnixStream,
     signals: OwnedFd,
     saved_mask: libc::sigset_t,
-    /// A pidfd of the caller, whose exit terminates the sandbox.
+    /// A pidfd of the process that started uo2cb. When that process exits, the sandbox terminates.
     caller: Option<OwnedFd>,
     /// The terminal, if this process group was in its foreground at startup.
     terminal: Option<BorrowedFd<'static>>,
 }
 
 impl Parent {
-    /// Blocks the signals that are meant for the command, and opens a signalfd to receive them.
     pub(super) fn new(init_socket: UnixStream) -> io::Result<Self> {
         let set = signals::set(forwarded_signals());
         let mut saved_mask = signals::set([]);
@@ -71,8 +69,7 @@ impl Parent {
         Ok(Self { init_socket, signals, saved_mask, caller, terminal })
     }
 
-    /// Restores the original signal mask and closes the parent's descriptors. Called in the child after
-    /// fork(2).
+    /// Also closes the parent's descriptors, by dropping `self`.
     pub(super) fn restore_in_child(self) {
         // SAFETY: the set was filled in by sigprocmask(2).
         unsafe { libc::sigprocmask(libc::SIG_SETMASK, &self.saved_mask, std::ptr::null_mut()) };
@@ -147,8 +144,8 @@ impl Parent {
             }
             if let Some((signal, from_terminal)) = ready[1].then(|| self.read_signal()).flatten() {
                 if status.exited_at.is_some_and(|ended| ended.elapsed() < COALESCE_WINDOW) {
-                    // Ignore a signal that arrives just after the command has exited. It is the signal that
-                    // terminated the command, delivered to this process as well.
+                    // Ignore a signal that arrives just after the command has exited. It was probably sent to
+                    // the whole process group, and is the one that terminated the command.
                 } else if !status.started || status.exit_reason.is_some() {
                     // The command is not running, so the signal terminates the sandbox.
                     status.exit_reason.get_or_insert(ExitReason::Killed(signal));
@@ -165,8 +162,7 @@ impl Parent {
         }
     }
 
-    /// Reads the next signal. Returns its number and whether the kernel sent it. The kernel is the sender of
-    /// terminal signals.
+    /// Returns the signal's number and whether the kernel sent it, as it does for terminal signals.
     fn read_signal(&self) -> Option<(libc::c_int, bool)> {
         // `struct signalfd_siginfo` starts with `ssi_signo`, `ssi_errno` and `ssi_code`.
         let mut info = [0; 128];
@@ -192,14 +188,12 @@ fn is_abandoned(terminal: &BorrowedFd<'_>) -> bool {
     }
 }
 
-/// The state that init has reported so far.
 #[derive(Default)]
 struct InitStatus {
     bytes: Vec<u8>,
     /// Whether the command has been started. It then receives terminal signals directly.
     started: bool,
     exit_reason: Option<ExitReason>,
-    /// When init first reported an exit.
     exited_at: Option<Instant>,
 }
 
@@ -208,8 +202,8 @@ impl InitStatus {
         self.bytes.extend_from_slice(bytes);
         while let Some(end) = self.bytes.iter().position(|byte| *byte == b'\n') {
             let line: Vec<_> = self.bytes.drain(..=end).collect();
-            // A later message replaces the exit reason of an earlier one. Init may first report the command's
-            // exit status, and then the cause of that exit.
+            // A later exit reason replaces an earlier one. For example, init may report the command's exit
+            // status, and then find that the node has self-fenced.
             self.exit_reason = Some(match serde_json::from_slice(&line) {
                 Ok(Message::Starting) => {
                     self.started = true;

@@ -54,8 +54,8 @@ pub(super) fn handler(disks: &[Disk]) -> IoctlHandler {
         let path = format!("/proc/{thread}/fd/{}", fd as i32);
         let device = block_device(Path::new(&path))?;
         let (name, _) = disks.0.iter().find(|(_, number)| **number == Some(device))?;
-        // Prefer the descriptor of the thread that issued the ioctl. That descriptor may hold the exclusive
-        // claim on the disk, which BLKRRPART needs.
+        // Prefer the caller's own descriptor. If the caller has opened the disk with `O_EXCL`, BLKRRPART
+        // works only on that descriptor.
         let file = duplicate(thread, fd as i32).or_else(|| File::open(&path).ok().map(OwnedFd::from))?;
         let _serial = serial.lock();
         let result = match request as u32 {
@@ -111,8 +111,7 @@ impl Disks {
         let mut partx = which::command("partx");
         partx.args(["--add", "-", &path]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         match partx.spawn() {
-            // Ignore a failed wait. It fails if init's main thread has reaped partx first, and in that case
-            // partx has also exited.
+            // The wait fails if init's main thread has reaped partx first. In that case partx has exited too.
             Ok(mut child) => drop(child.wait()),
             Err(error) => warn_verbatim(&format!(
                 "the kernel cannot read the partition table of {path}, and partx cannot be run ({error}); \
@@ -121,8 +120,8 @@ impl Disks {
         }
     }
 
-    /// Makes the device nodes in /dev match the kernel's partitions of `disk`. If a host disk has the same
-    /// name, the device nodes of its partitions are removed.
+    /// Makes the device nodes in /dev match the kernel's partitions of `disk`. This also removes the
+    /// partition nodes of a host disk that has the same name.
     fn update(&self, disk: &str) -> io::Result<()> {
         let mut missing = self.partitions(disk);
         missing.retain(|name, _| !self.0.contains_key(name));
@@ -136,7 +135,7 @@ impl Disks {
             if device.is_some() && missing.get(&*name) == device.as_ref() {
                 missing.remove(&*name);
             } else if device.is_some() || missing.contains_key(&*name) {
-                // Ignore the error that occurs if the entry is not a mount point.
+                // This fails if the entry is not a mount point.
                 let _ = unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
                 fs::remove_file(&path).map_err(with_path(&path))?;
             }
@@ -150,7 +149,6 @@ impl Disks {
     }
 }
 
-/// The device number, if the path refers to a block device.
 fn block_device(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
 }

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-/// The mount points of the configfs and debugfs trees.
 pub(super) const CONFIG: &str = "/sys/kernel/config";
 pub(super) const DEBUGFS: &str = "/sys/kernel/debug";
 /// The mount point of the tree with o2cb's sysfs files. Symlinks at the kernel's paths in /sys point into it.
@@ -11,9 +10,8 @@ pub(super) const SYSFS: &str = "/run/world/sysfs";
 pub const CLUSTER_CONF: &str = "/etc/ocfs2/cluster.conf";
 /// The mount point of `ocfs2_dlmfs` while a cluster is online.
 pub(super) const DLM: &str = "/dlm";
-/// The directory for the sandbox's internal files.
 pub(super) const INTERNAL_DIR: &str = "/run/world";
-/// The kernel's sysfs, under a copy-on-write overlay.
+/// The kernel's sysfs, with a FUSE overlay on top that keeps writes from reaching the kernel.
 pub(super) const KERNEL_SYSFS: &str = "/run/world/kernel";
 /// The mount point of the /etc settings that outlive the sandbox. It exists only on a lab node.
 pub(super) const PERSISTENT_ETC: &str = "/run/world/kept";

@@ -15,7 +15,6 @@ use super::kernel_modules;
 use super::mount_helpers::bind;
 use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR};
 
-/// Mounts the emulated files over their originals in /proc.
 pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
     let names: Vec<_> =
         disks.iter().filter_map(|disk| Some((disk.hidden_name()?.to_owned(), disk.name.clone()))).collect();
@@ -61,9 +60,8 @@ pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the prefixes by which the lines of extra uo2cb mounts are recognized in /proc/mounts. A mount is
-/// extra if it is not at one of the kernel's paths. It then belongs to another node, or duplicates one of
-/// this node's trees.
+/// Returns the /proc/mounts line prefixes (source and mount point) of the uo2cb mounts that are not at the
+/// kernel's paths. Such a mount belongs to another node, or duplicates one of this node's trees.
 fn extra_tree_prefixes(mounts: &[u8]) -> Vec<Vec<u8>> {
     let lines =
         mounts.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' ').collect::<Vec<_>>());
@@ -79,7 +77,8 @@ fn extra_tree_prefixes(mounts: &[u8]) -> Vec<Vec<u8>> {
     lines.filter_map(other).collect()
 }
 
-/// Substrings that identify the sandbox's internal mounts, which are hidden.
+/// /proc/mounts lines with these substrings are the sandbox's internal mounts, and are hidden. `fuse.apart`
+/// is the type of a `SysctlOverlay` mount.
 const INTERNAL_MOUNTS: [&[u8]; 3] = [b" /proc/", b" /run/world/", b" fuse.apart "];
 
 /// Generates /proc/mounts for the reading thread. The uo2cb trees appear with the types of the kernel's file
@@ -98,7 +97,8 @@ fn mounts(thread: u32, hidden_prefixes: &[Vec<u8>]) -> Vec<u8> {
         .collect()
 }
 
-/// Rewrites one `source mountpoint type options 0 0` line for the reader. Names need not be UTF-8.
+/// Rewrites one `source mountpoint type options 0 0` line. It works on bytes, because paths need not be
+/// UTF-8.
 fn rewrite_line(line: &[u8]) -> Vec<u8> {
     let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
     match fields[..] {

@@ -106,8 +106,8 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
     Ok(())
 }
 
-/// The directory in which a lab node stores changes to `tree`. All commands on the node share these changes
-/// until the node reboots. Returns `None` outside a lab.
+/// The directory in which a lab node stores the state named `tree`, such as the values written to /sys. All
+/// commands on the node share this state until the node reboots. Returns `None` outside a lab.
 pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
     sandbox
         .persistent_etc
@@ -115,7 +115,6 @@ pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
         .map(|_| Path::new(PERSISTENT_ETC).join("kernel").join(sandbox.boot.boot_id()).join(tree))
 }
 
-/// Remounts the mount at `path` read-only.
 fn remount_read_only(path: &Path) -> io::Result<()> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount_remount(path, MountFlags::BIND | MountFlags::RDONLY | flags, c"").map_err(with_path(path))

@@ -28,8 +28,7 @@ const EXECUTABLE: &str = "/run/world/uo2cb";
 /// The first argument of a helper call. The helper's name, the script's `$0` and the script's arguments follow.
 const HELPER_FLAG: &str = "--sandbox-helper";
 
-/// The function that implements a replaced program. It takes the program's arguments and returns its exit
-/// status.
+/// Implements a replaced program, and returns its exit status.
 type Helper = fn(&[String], SystemctlParser) -> Result<u8, CommandError>;
 
 const HELPERS: [(&str, Helper); 7] = [
@@ -49,8 +48,8 @@ const MOUNT_SCRIPT: &str = r#"#!/bin/sh
 exec mount --bind KEPT "$2"
 "#;
 
-/// The mount helper for `ocfs2_dlmfs`. It empties the emulated file system unless that is already mounted
-/// somewhere.
+/// The mount helper for `ocfs2_dlmfs`. The first mount of the kernel's file system is empty, so the script
+/// empties the emulated one unless it is already mounted somewhere.
 const MOUNT_DLMFS_SCRIPT: &str = r#"#!/bin/sh
 grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf KEPT/*
 exec mount --bind KEPT "$2"

@@ -1,5 +1,4 @@
-//! Shared code for the sandbox's replacements of host programs. It covers their state directory, their
-//! output, and calls to the host's original programs.
+//! Shared code for the sandbox's replacements of host programs.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -14,7 +13,7 @@ pub(super) const STATE: &str = "/run/world/state";
 
 pub(super) const HOST_PROGRAMS: &str = "/run/world/host";
 
-/// A command for the host's version of a replaced program.
+/// A command for the host's original of a replaced program.
 pub(super) fn host_program(name: &str) -> Result<Command, CommandError> {
     let path = PathBuf::from_iter([HOST_PROGRAMS, name]);
     if !path.exists() {
@@ -25,7 +24,7 @@ pub(super) fn host_program(name: &str) -> Result<Command, CommandError> {
     Ok(Command::new(path))
 }
 
-/// Replaces this process with the command. Returns only on an error.
+/// Returns only on an error.
 pub(super) fn exec(command: &mut Command) -> Result<u8, CommandError> {
     let error = command.exec();
     Err(CommandError::at(Path::new(command.get_program()), error))

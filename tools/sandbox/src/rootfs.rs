@@ -43,7 +43,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         .cloned()
         .collect();
     let mut shared = shared_paths::paths(&named);
-    // The host's disk of the same name must not replace a --device or one of its partitions.
+    // Do not share a host disk that has the name of a `--device` or of one of its partitions, because the
+    // host disk would cover it.
     shared.retain(|path| {
         let name = path.strip_prefix("/dev").unwrap_or(path).to_string_lossy();
         !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
@@ -115,8 +116,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    // Call `set_up_proc` before `proc_files::install`. `set_up_proc` stats the entries of /proc, so they must
-    // not yet include the emulated files that this process serves.
+    // `set_up_proc` stats the entries of /proc, so it must run before `proc_files::install` covers some of
+    // them with FUSE files that this process serves.
     proc_sys::set_up_proc(sandbox)
         .and_then(|()| proc_files::install(disks))
         .map_err(with_path(Path::new("/proc")))?;
@@ -128,7 +129,6 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     )?)
 }
 
-/// Mounts a procfs for the new PID namespace.
 fn mount_proc(path: &Path) -> io::Result<()> {
     fs::create_dir(path)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
@@ -139,7 +139,7 @@ fn mount_proc(path: &Path) -> io::Result<()> {
     })
 }
 
-/// Whether `suffix` can follow a disk's name in the name of that disk or of one of its partitions.
+/// Whether a disk's name followed by `suffix` names that disk or one of its partitions: "", "1" or "p1".
 fn is_partition_suffix(suffix: &str) -> bool {
     suffix.trim_start_matches('p').bytes().all(|byte| byte.is_ascii_digit())
 }

@@ -48,7 +48,6 @@ const SOCKET_PATH: &str = "/dev/log";
 /// Longer messages are truncated, as syslogd does.
 const MAX_MESSAGE_BYTES: usize = 8192;
 
-/// Copies the messages that programs send to /dev/log to the node's log.
 pub(super) struct Forwarder {
     /// The log, if it is a stream such as a pipe or terminal. `None` for a regular file, on which poll(2) is
     /// useless and can block.
@@ -58,7 +57,6 @@ pub(super) struct Forwarder {
     thread: JoinHandle<Option<(u64, io::Error)>>,
 }
 
-/// Creates /dev/log and starts forwarding.
 pub(super) fn start(log: File, json: bool) -> io::Result<Forwarder> {
     let socket = UnixDatagram::bind(SOCKET_PATH)?;
     std::fs::set_permissions(SOCKET_PATH, std::fs::Permissions::from_mode(0o666))?;
@@ -75,7 +73,7 @@ impl Forwarder {
         Ok(Self { stream, socket, thread })
     }
 
-    /// Whether the log is a pipe or terminal whose reader is behind.
+    /// Whether the log is a pipe or terminal that is full because its reader is slow.
     pub(super) fn is_log_blocked(&self) -> bool {
         let Some(stream) = &self.stream else { return false };
         poll(&mut [PollFd::new(stream, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0)
@@ -107,7 +105,8 @@ fn forward(socket: &UnixDatagram, log: &File, json: bool) -> Option<(u64, io::Er
     loop {
         let mut events = [PollFd::new(socket, PollFlags::IN | PollFlags::RDHUP)];
         let is_shut_down = poll(&mut events, None).is_ok() && events[0].revents().contains(PollFlags::RDHUP);
-        // A blocking recv(2) would return 0 both for an empty message and after the shutdown.
+        // Do not block, because a blocking recv(2) would return 0 both for an empty message and after the
+        // shutdown.
         let length = match recv(socket, &mut buffer, RecvFlags::DONTWAIT) {
             Ok((length, _)) => length,
             Err(_) if is_shut_down => return lost,

@@ -17,8 +17,7 @@ use super::isolation::syscall_filter;
 use super::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
 use super::statfs::{self, IoctlHandler, Magic, TypedTree};
 
-/// Makes the kernel kill the command when its parent, this process, exits (`PR_SET_PDEATHSIG`). This is
-/// needed when the command joins an existing sandbox. In a new sandbox, the command dies with the PID
+/// Needed only when the command joins an existing sandbox. In a new sandbox, the command dies with the PID
 /// namespace anyway.
 fn die_with_parent(command: &mut Command) {
     let parent = getpid();

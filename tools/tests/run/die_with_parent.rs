@@ -8,7 +8,8 @@ use std::process::Stdio;
 use super::can_run;
 use crate::common::{TestEnv, User, for_each_user, has_file, has_terminated, text, until};
 
-/// Runs `line`, which starts a node, and checks that the node belongs to the shell and exits with it.
+/// Runs `line`, which starts a node, and checks that the node takes the shell as its parent and exits with
+/// it.
 fn exits_with_the_shell(env: &TestEnv, line: &str) {
     let mut shell = env.shell(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines().map(Result::unwrap);

@@ -1,4 +1,4 @@
-//! Tests the heartbeat task, whose PID is in a region's configfs attribute `pid`.
+//! Tests the task that represents a region's o2hb kernel thread. Its PID is in the region's attribute `pid`.
 
 use std::fs;
 

@@ -1,6 +1,7 @@
-//! The rule of docs/sandbox-isolation.md: a sandbox shares only the user's data with the host.
+//! Tests that a sandbox shares only the user's data with the host (docs/sandbox-isolation.md).
 //!
-//! Throw-away namespaces, mounts and loop devices act as the host, so a failure of the isolation does no harm.
+//! Throw-away namespaces, mounts and loop devices act as the host, so a failure of the isolation does no
+//! harm.
 
 mod disks;
 mod files;
@@ -23,8 +24,8 @@ fn on_host(script: &str, command: &Command) -> Command {
     host
 }
 
-/// Runs the `SCRIPT => OUTPUT` rows of `table` one after the other on the host that `setup` prepares, and compares
-/// the output, ignoring white space. The shell function `uo` runs `command`.
+/// Like `check_table`, but runs the rows on a simulated host that the script `setup` prepares. The rows can
+/// call the shell function `uo`, which runs `command`.
 #[track_caller]
 fn check_on_host(setup: &str, command: &Command, table: &str) {
     let rows: Vec<_> = table.lines().filter_map(|row| row.split_once(" => ")).collect();

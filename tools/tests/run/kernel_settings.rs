@@ -6,8 +6,7 @@ use super::{can_run, run_scripts};
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};
 
-/// Kernel settings that the tests change, each as a path and a harmless value. The host's values are restored
-/// if a change does reach the host.
+/// Each entry is a path and a harmless value. The host's values are restored if a change does reach the host.
 const FILES: [(&str, &str); 4] = [
     ("/proc/sys/kernel/panic", "30"),
     ("/proc/sys/vm/swappiness", "17"),
@@ -15,7 +14,6 @@ const FILES: [(&str, &str); 4] = [
     ("/sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs", "10001"),
 ];
 
-/// A snapshot of the host's settings.
 struct HostSettings(Vec<(&'static str, String)>);
 
 impl HostSettings {
@@ -37,7 +35,7 @@ impl HostSettings {
     }
 }
 
-/// Typical steps from setup guides, as `SCRIPT => OUTPUT` rows. White space is ignored.
+/// Typical steps from setup guides, as `SCRIPT => OUTPUT` rows.
 const STEPS: &str = r#"
 sysctl kernel.panic=30 kernel.panic_on_oops=1 && sysctl -n kernel.panic && cat /proc/sys/kernel/panic => kernel.panic = 30 kernel.panic_on_oops = 1 30 30
 sysctl -q -w vm.swappiness=17 && cat /proc/sys/vm/swappiness => 17
@@ -73,8 +71,7 @@ fn kernel_settings_are_private_to_the_sandbox(user: User) {
 }
 for_each_user!(kernel_settings_are_private_to_the_sandbox, ignore = "host tier: needs procps");
 
-/// These interfaces have no namespace, so even root is denied access. The probes would be harmless if access
-/// were allowed.
+/// The probes would be harmless if access were allowed.
 fn interfaces_without_a_namespace_are_denied(user: User) {
     if !can_run(user) {
         return;
@@ -160,9 +157,8 @@ fn node_has_its_own_machine_id_and_boot_id(user: User) {
     labs.ok("lab kill 1");
     labs.ok("lab start 1");
     let next = identity("1");
-    // Do not compare the last line, which is the uptime. In a user namespace, also ignore the line before it,
-    // which counts the uo2cb mounts. That count includes the hidden mounts of other labs, which may disappear
-    // at any time.
+    // The last line is the uptime, which changes. The line before it counts the uo2cb mounts. Without root,
+    // that count includes the mounts of other labs, which may disappear at any time.
     let same = first.len() - if private { 2 } else { 1 };
     assert_eq!(first[..same], again[..same], "private: {private}");
     assert!(joined.starts_with(&first[..4].join("\n")), "{joined} {first:?}");

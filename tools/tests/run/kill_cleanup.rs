@@ -11,7 +11,7 @@ use crate::common::{User, for_each_user, until};
 
 /// The number of kills per user. `UO2CB_TEST_KILLS` overrides it.
 const KILLS: usize = 6;
-/// The longest delay before a kill. The sandbox has normally started long before that.
+/// The longest delay before a kill, which is well above a sandbox's normal startup time.
 const MAX_DELAY_MS: u64 = 500;
 /// The processes of a sandbox: parent, init, daemon and command.
 const SANDBOX_PROCESSES: usize = 4;
@@ -32,7 +32,7 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         let mut run = started.spawn(&mut command);
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         if round % SANDBOX_PROCESSES > 1 {
-            // The daemon and the command start later than the other processes.
+            // This round kills the daemon or the command, so wait until they exist.
             until("everything runs", || started.all().len() >= SANDBOX_PROCESSES);
         }
         started.kill(round, SANDBOX_PROCESSES);

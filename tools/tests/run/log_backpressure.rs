@@ -14,7 +14,6 @@ use crate::common::{Daemon, TestEnv, User, assert_contains_all, can_mount, text,
 /// Enough log lines to fill a [`small_pipe`] several times.
 const CALLS: usize = 200;
 
-/// Creates a pipe with a capacity of one page. Returns its read end and its write end.
 fn small_pipe() -> (File, OwnedFd) {
     let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).unwrap();
     fcntl_setpipe_size(&writer, 4096).unwrap();
@@ -74,7 +73,7 @@ fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
     let count =
         |line: &str| line.split_once(" messages were dropped")?.0.rsplit(' ').next()?.parse::<usize>().ok();
     let dropped: usize = log.lines().filter_map(count).sum();
-    // The log message `stopping` is also dropped, which explains the `+ 1`.
+    // The `+ 1` is the log message `stopping`, which is also dropped.
     assert_eq!(log.matches("mkdir refused-").count() + dropped, CALLS + 1, "{log}");
     assert!(log.ends_with(" stopped\n"), "{log}");
 }

@@ -3,7 +3,7 @@
 use super::{can_run, create_disk, root_can_run, run_scripts, text};
 use crate::common::{User, for_each_user, has_file, ok};
 
-/// The expected result of a command: success or failure, and a text that its output must contain.
+/// Whether a command must succeed, and a text that its output must contain.
 #[derive(Clone, Copy)]
 enum Outcome {
     Works(&'static str),
@@ -12,7 +12,6 @@ enum Outcome {
 
 use Outcome::{Fails, Works};
 
-/// A command and its expected result.
 type Row = (&'static str, Outcome);
 
 /// The commands whose result differs for an ordinary user.
@@ -24,7 +23,7 @@ const UNPRIVILEGED_OVERRIDES: [Row; 3] = [
     ("/etc/init.d/o2cb status # global", Works("Checking O2CB cluster \"c\": Offline")),
 ];
 
-/// The value of `$MKFS` in each command. It formats a volume for the cluster `c`.
+/// The value of `$MKFS` in the commands below.
 const MKFS: &str =
     "mkfs.ocfs2 -q -x -F -J size=4M -b 4096 -C 4096 -N 4 --cluster-stack=o2cb --cluster-name=c";
 
@@ -175,9 +174,8 @@ fn a_volume_is_checked_by_one_command(user: User) {
 }
 for_each_user!(a_volume_is_checked_by_one_command, ignore = "host tier: needs root and ocfs2-tools");
 
-/// The disk fails from the seventh write on. o2hbmonitor logs a warning, and then the node self-fences. The
-/// script in the sandbox then exits with 3, but `uo2cb run` must return the exit status of a self-fence
-/// instead.
+/// The disk fails from the seventh write on. After the self-fence, the script exits with 3, but `uo2cb run`
+/// must return 86, the exit status of a self-fence.
 #[test]
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn failing_disk_causes_a_warning_and_then_a_fence() {

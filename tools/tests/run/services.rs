@@ -4,7 +4,7 @@ use super::{can_run, check_table};
 use crate::common::labs::Labs;
 use crate::common::{User, for_each_user, has_file};
 
-/// Installs mock init scripts. Like the real script, `o2cb` exits with 0 whatever happens.
+/// Installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
 const MOCK_SCRIPTS: &str = r#"
 mkdir -p /etc/init.d; rm -f /etc/init.d/o2cb /etc/init.d/ocfs2 /etc/rc?.d/???o2cb /etc/sysconfig/o2cb; : >/etc/fstab
 cat >/etc/init.d/o2cb <<'END'

@@ -24,7 +24,7 @@ const MOCK_HOST: &str = r#"unshare --mount sh -ec '
     list >after; diff before after >&2 || code=99
     exit $code' sh "$@""#;
 
-/// Everything that ocfs2-tools and their package scripts write, or an equivalent change.
+/// Commands that change every file that ocfs2-tools and its package scripts write, or an equivalent file.
 const CHANGES: [&str; 16] = [
     "grep OUTSIDE /etc/default/o2cb /etc/sysconfig/o2cb /etc/conf.d/ocfs2 /etc/ocfs2/cluster.conf",
     "echo O2CB_ENABLED=true >/etc/default/o2cb && grep true /etc/default/o2cb",
@@ -67,7 +67,6 @@ fn host_configuration_is_not_modified(user: User) {
 }
 for_each_user!(host_configuration_is_not_modified, ignore = "host tier: needs root and systemd");
 
-/// Runs Debian's scripts for enabling services and for configuring o2cb.
 fn package_scripts_do_not_modify_the_host(user: User) {
     if !root_can_run() || !can_run(user) {
         return;

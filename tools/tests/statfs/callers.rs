@@ -51,7 +51,6 @@ fn eight_threads_call_concurrently() {
     );
 }
 
-/// The limits on symlink depth, path length and name length match the kernel's.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn path_limits_match_the_kernel() {

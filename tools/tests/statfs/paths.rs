@@ -5,7 +5,6 @@ use std::os::unix::fs::symlink;
 
 use super::{CONFIGFS, Fixture};
 
-/// Each command must print the configfs magic and nothing else.
 #[test]
 fn every_path_into_the_tree_is_emulated() {
     let Some(fixture) = Fixture::without_python() else { return };
@@ -45,7 +44,6 @@ fn every_path_into_the_tree_is_emulated() {
     }
 }
 
-/// All other paths get the kernel's result, as without the filter.
 #[test]
 fn other_paths_are_not_affected() {
     let Some(fixture) = Fixture::without_python() else { return };
@@ -72,8 +70,7 @@ fn other_paths_are_not_affected() {
     }
 }
 
-/// Like `every_path_into_the_tree_is_emulated` and `other_paths_are_not_affected`, but for fstatfs(2) and for
-/// calls that stat(1) cannot make.
+/// Covers fstatfs(2), and the statfs(2) calls that stat(1) cannot make.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn direct_calls_find_only_the_tree() {

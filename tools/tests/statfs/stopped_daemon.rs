@@ -22,7 +22,6 @@ impl Drop for Stopped {
     }
 }
 
-/// Checks the output of each shell line while the daemon is stopped.
 fn check_while_stopped(fixture: &Fixture, rows: &[(&str, &str)]) {
     let _stopped = Stopped::new(fixture);
     for &(line, expected) in rows {

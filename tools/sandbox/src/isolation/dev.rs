@@ -39,8 +39,7 @@ const CHARACTER_DEVICES: [&str; 14] = [
 /// The entries that are not copied from the host, even if they are links or directories.
 const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
 
-/// Creates /dev in the new root. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the host's
-/// mount table.
+/// `shm` is the mount of the lab node's /dev/shm, and `mounts` is the host's mount table.
 pub(in super::super) fn populate(
     root: &Path,
     disks: &[Disk],
@@ -115,8 +114,8 @@ impl Builder<'_> {
             fs::create_dir(target)?;
             self.copy_directory(path)
         } else if kind.is_block_device() && self.disks_in_use.contains(&metadata.rdev()) {
-            // Create the device node, so that tools can list the disk. The `nodev` flag makes opening it fail
-            // with EACCES.
+            // Tools can still list a disk that the host uses, but the `nodev` flag makes open(2) fail with
+            // EACCES.
             mount_helpers::bind(path, &target, false)?;
             mount_helpers::restrict(
                 &target,
@@ -132,7 +131,7 @@ impl Builder<'_> {
     }
 }
 
-/// Gives access to a device, but not to the host's inode, so that chmod(2) and chown(2) do not reach the host.
+/// Creates a separate inode for the device, so that chmod(2) and chown(2) do not affect the host's inode.
 fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> {
     match mknodat(CWD, target, FileType::from_raw_mode(metadata.mode()), Mode::empty(), metadata.rdev()) {
         Ok(()) => mount_helpers::copy_owner_and_mode(path, target),
@@ -146,8 +145,8 @@ fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> 
 pub(super) fn add_free_loop_device(index: u32) -> io::Result<()> {
     let (name, sysfs) = (format!("loop{index}"), Path::new(KERNEL_SYSFS).join("class/block"));
     let path = Path::new("/dev").join(&name);
-    // Without sysfs or `CAP_MKNOD`, no device node can be created, so only the existing device nodes can be
-    // used.
+    // Creating a device node needs sysfs and `CAP_MKNOD`. Without them, the command can use only the loop
+    // devices that already have a node.
     let Some(number) = device_number(&sysfs.join(&name)) else { return Ok(()) };
     let new = Path::new("/dev").join(format!(".{name}.{}", rustix::thread::gettid().as_raw_nonzero()));
     if File::open(&path).is_ok()
@@ -174,8 +173,7 @@ fn device_number(dir: &Path) -> Option<u64> {
 fn disks_in_use(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
     let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let block = host.join("sys/class/block");
-    // Read the disk names in /sys/fs too. Unlike the mount table, /sys/fs also lists disks that are mounted
-    // in other mount namespaces.
+    // Unlike the mount table, /sys/fs also lists disks that are mounted in other mount namespaces.
     let btrfs = list(host.join("sys/fs/btrfs")).flat_map(|volume| list(volume.join("devices")));
     let others =
         ["ext4", "f2fs", "ocfs2", "xfs"].into_iter().flat_map(|kind| list(host.join("sys/fs").join(kind)));

@@ -1,5 +1,8 @@
 //! Ties the loop devices that the command attaches to the lifetime of the sandbox, and protects the host's
 //! loop devices from the command.
+//!
+//! Init attaches each device on the command's behalf with `LO_FLAGS_AUTOCLEAR`, and keeps it open in a
+//! thread. The kernel therefore detaches the device at the latest when the sandbox exits.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -24,17 +27,15 @@ use super::super::statfs::{Call, Outcome};
 use super::dev;
 use super::syscall_errno::errno;
 
-/// The ioctl requests that [`LoopDevices::ioctl`] handles.
 pub(super) const REQUESTS: [u32; 5] =
     [LOOP_CTL_GET_FREE, LOOP_CONFIGURE, LOOP_SET_FD, LOOP_SET_STATUS64, LOOP_CLR_FD];
-/// The ioctl requests that losetup(8) does not need.
+/// These requests could change the host's loop devices, and losetup(8) does not need them.
 pub(super) const REFUSED_REQUESTS: [u32; 3] = [LOOP_CTL_REMOVE, LOOP_CHANGE_FD, LOOP_SET_STATUS];
 
 const LOOP_MAJOR: u32 = 7;
 /// The device number of /dev/loop-control.
 const CONTROL: (u32, u32) = (10, 237);
 
-/// The threads that keep the attached devices open.
 #[derive(Default)]
 pub(super) struct LoopDevices(Mutex<Vec<JoinHandle<()>>>);
 
@@ -49,8 +50,8 @@ impl LoopDevices {
         match request {
             LOOP_CTL_GET_FREE if number == CONTROL => {
                 let index = ioctl(&device, request, &mut [])?;
-                // The sandbox may lack a usable device node for this loop device. The device may have been
-                // created after the sandbox's /dev, or the host may have been using it at that time.
+                // The sandbox's /dev may lack a usable node for this device. The device may not have existed
+                // when /dev was built, or the host may have been using it then.
                 dev::add_free_loop_device(index).map_err(errno)?;
                 Ok(Outcome::Returns(index.into()))
             }
@@ -110,20 +111,20 @@ impl LoopDevices {
         Ok(())
     }
 
-    /// Waits until later commands have detached all devices that this process holds.
+    /// Waits until all devices that this process holds have been released.
     pub(super) fn wait_until_detached(&self) {
         let holders = std::mem::take(&mut *self.0.lock());
-        // Ignore the results of the joins, because these threads return nothing and cannot panic.
+        // These threads return nothing and cannot panic.
         holders.into_iter().for_each(|holder| drop(holder.join()));
     }
 }
 
-/// The socket on which the thread that holds a device listens.
+/// The socket of the thread that holds a device. Connecting to it makes that thread close the device.
 fn socket(minor: u32) -> PathBuf {
     Path::new(INTERNAL_DIR).join(format!("loop{minor}"))
 }
 
-/// Makes the thread that holds a device close it, if there is such a thread.
+/// Makes the thread that holds the device close it, if there is such a thread, and waits until it has.
 fn release(minor: u32) {
     if let Ok(mut holder) = UnixStream::connect(socket(minor)) {
         let _ = holder.read(&mut [0]);
@@ -137,7 +138,6 @@ fn set_autoclear(status: &mut [u8]) -> bool {
     std::mem::replace(flags, *flags | autoclear) & autoclear != 0
 }
 
-/// Duplicates one of the caller's descriptors.
 fn copy_descriptor(call: &Call, descriptor: i32) -> Result<OwnedFd, Errno> {
     let status = fs::read_to_string(format!("/proc/{}/status", call.thread)).map_err(errno)?;
     let process =

@@ -34,12 +34,13 @@ pub(super) const SUPERBLOCK_REQUESTS: [u32; 7] = [
     0x5000_9403, // BTRFS_IOC_RESIZE
 ];
 
-/// The file system types whose mounts hold only files: in memory, on a disk or on a server.
+/// The file system types that may be mounted, because they hold only files and expose no kernel state.
 const MOUNTABLE_TYPES: &str = "tmpfs ramfs overlay devpts mqueue hugetlbfs fuse fuseblk \
     ext2 ext3 ext4 xfs btrfs f2fs vfat msdos exfat ntfs ntfs3 iso9660 udf squashfs erofs \
     nfs nfs4 cifs smb3 ceph 9p virtiofs";
 
-/// The file in [`INTERNAL_DIR`] that lists the sandbox's mounts of host file systems, for `lab run --join`.
+/// The file in [`INTERNAL_DIR`] that lists the sandbox's mounts of host file systems. It is a file because
+/// processes that join the sandbox later need the list too.
 const HOST_MOUNTS: &str = "host-mounts";
 
 const CAP_SYS_ADMIN: u32 = 21;
@@ -60,14 +61,13 @@ fn describe(mount: &Mount) -> String {
     format!("{} {:?}", mount.device, mount.point)
 }
 
-/// Allows or denies the system calls that mount a file system or change an entire file system.
 pub(super) struct MountGuard {
     host_mounts: BTreeSet<String>,
 }
 
 impl MountGuard {
     pub(super) fn new() -> Self {
-        // A shared sandbox that an older uo2cb created has no such file.
+        // The file is missing if this process has joined a sandbox that an older uo2cb created.
         let list = fs::read_to_string(Path::new(INTERNAL_DIR).join(HOST_MOUNTS)).unwrap_or_default();
         Self { host_mounts: list.lines().map(str::to_owned).collect() }
     }
@@ -86,12 +86,12 @@ impl MountGuard {
                     return new_mount(call);
                 }
             }
-            // Fail fsopen(2) with ENOSYS for all other file system types. libmount then falls back to
-            // mount(2), which is checked above.
+            // For any other file system type, ENOSYS makes libmount fall back to mount(2), which is checked
+            // above.
             libc::SYS_fsopen if is_mountable(&call.path(0)?) => return Ok(Outcome::Continue),
             libc::SYS_fsopen => return Err(Errno::NOSYS),
             libc::SYS_fspick => resolve(call, descriptor, 1),
-            // Only calls with `MNT_FORCE` are intercepted. That flag aborts the requests of all users of an
+            // umount2(2) is intercepted only with `MNT_FORCE`, which aborts the requests of all users of an
             // NFS or FUSE file system.
             libc::SYS_umount2 => resolve(call, libc::AT_FDCWD, 0),
             _ => open_proc(call, &format!("fd/{descriptor}")),
@@ -104,8 +104,8 @@ impl MountGuard {
     }
 
     fn belongs_to_host(&self, call: &Call, target: &OwnedFd) -> io::Result<bool> {
-        // Take the device number from the mount table. stat(2) cannot be used, because Btrfs reports a
-        // different device number for each subvolume.
+        // Take the device number from the mount table, because stat(2) reports a different one for each Btrfs
+        // subvolume.
         let (id, mounts) = (Id::of(target)?, Mounts::of_process(call.thread)?);
         let Some(target) = mounts.get(id) else { return Ok(true) };
         let is_host =
@@ -165,7 +165,7 @@ fn mount_read_only(call: &Call, kind: &CString) -> Result<Outcome, Errno> {
     unsafe { run_in_child::run(job) }.map(|()| Outcome::Done)
 }
 
-/// The string that an argument points to, unless the pointer is null.
+/// Reads a string argument of the system call. Returns `None` for a null pointer.
 fn string(call: &Call, argument: usize) -> Result<Option<CString>, Errno> {
     let read = || CString::new(call.path(argument)?).map_err(|_| Errno::INVAL);
     (call.arguments[argument] != 0).then(read).transpose()
@@ -183,7 +183,6 @@ fn resolve(call: &Call, dir: i32, argument: usize) -> Result<OwnedFd, Errno> {
     if path.is_empty() { Ok(start) } else { statx::open(start, path, OFlags::empty()) }
 }
 
-/// Opens an entry of the caller's directory in /proc with `O_PATH`.
 fn open_proc(call: &Call, entry: &str) -> Result<OwnedFd, Errno> {
     statx::open(CWD, format!("/proc/{}/{entry}", call.thread), OFlags::empty())
 }

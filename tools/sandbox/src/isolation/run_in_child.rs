@@ -10,7 +10,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_fusefs::receive_descriptor;
 
-/// Runs `job` in a child process and waits for the child to exit.
+/// Waits until the child has exited.
 ///
 /// # Safety
 /// The caller may have other threads, so `job` must only make system calls. It must not allocate or lock.

@@ -11,7 +11,7 @@ use super::super::mount_helpers::{self, with_path};
 use super::super::paths::{INTERNAL_DIR, in_root};
 use super::system_dir_overlay::ignore_missing;
 
-/// How many levels are searched: /run/user/UID/DAEMON/SOCKET.
+/// Deep enough for /run/user/UID/DAEMON/SOCKET.
 const MAX_DEPTH: usize = 3;
 
 /// Shares the files in /run/user, and covers each socket outside the `shared` paths with an empty file.
@@ -33,7 +33,8 @@ pub(in super::super) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[P
             if kind.is_socket() {
                 ignore_missing(mount_bind(&cover, in_root(root, &path)).map_err(with_path(&path)))?;
             } else if kind.is_dir() && depth < MAX_DEPTH {
-                // A desktop session has FUSE mounts here, which may hang.
+                // Descend only into tmpfs mounts, because a desktop session has FUSE mounts here that may
+                // hang.
                 if mounts.top(&path).is_none_or(|mount| mount.kind == "tmpfs") {
                     pending.push((path, depth + 1));
                 }

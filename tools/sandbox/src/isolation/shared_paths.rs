@@ -1,5 +1,5 @@
-//! Keeps selected host paths writable although they lie in a directory that is private to the sandbox. These
-//! are the user's data, for example below /var or /usr, and the paths named in command-line options.
+//! Shares selected paths with the host although they lie in a directory that is private to the sandbox. These
+//! paths are the user's data, for example below /var or /usr, and the paths named in command-line options.
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -18,9 +18,8 @@ use super::super::mount_helpers::{create_mount_point, stop_mount_propagation, wi
 use super::super::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR};
 use super::{run_in_child, system_dir_overlay};
 
-/// The names of standard system directories. A path that consists only of these names, such as /var/lib or
-/// /usr/local/bin, belongs to the operating system. This holds even if the path is the working directory or
-/// an account's home.
+/// A path that consists only of these names, optionally after /var, belongs to the operating system. Examples
+/// are /var/lib and /usr/local/bin. Such a path stays private even if it is the working or home directory.
 const STANDARD_NAMES: [&str; 18] = [
     "bin", "cache", "dev", "etc", "include", "lib", "lib32", "lib64", "libexec", "local", "lock", "log",
     "opt", "run", "sbin", "share", "spool", "usr",
@@ -28,7 +27,8 @@ const STANDARD_NAMES: [&str; 18] = [
 
 const VAR_TMP: &str = "/var/tmp";
 
-/// Canonicalizes the paths given with `--share`. Fails for a path that does not exist, or that would hide the emulated system.
+/// Canonicalizes the paths given with `--share`. Fails for a path that does not exist, or that would hide
+/// files that the sandbox emulates.
 pub fn resolve(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
     let sbin = fs::canonicalize("/sbin").unwrap_or_else(|_| "/sbin".into());
     let resolve = |argument: &PathBuf| {
@@ -86,8 +86,7 @@ fn can_be_data(path: &Path) -> bool {
         .chain(&etc_overlay::PRIVATE_DIRS)
         .any(|dir| path.starts_with(dir));
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
-    // Do not treat /run/user/UID as data. Its regular files are shared anyway, and its sockets must stay
-    // hidden.
+    // /run/user/UID is not data, because its sockets must stay hidden. Its regular files are shared anyway.
     let is_session = path.ancestors().take(2).any(|dir| dir == Path::new("/run/user"));
     !(is_standard
         || path.iter().count() <= 2
@@ -118,12 +117,11 @@ impl HostMounts {
         Self::open_with(&paths, |path| {
             let path = CString::new(path.as_os_str().as_bytes())?;
             let job = || {
-                // SAFETY: the descriptor table is not unshared.
+                // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
                 let unshare = |flags| unsafe { unshare_unsafe(flags) };
                 unshare(UnshareFlags::NEWNS)
                     .or_else(|_| unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS))?;
-                // Stop mount propagation before copying the mount. Otherwise the copy could propagate the
-                // sandbox's mounts to the host.
+                // Otherwise the copy could propagate the sandbox's mounts back to the host.
                 stop_mount_propagation()?;
                 open_tree(CWD, path.as_c_str(), CLONE_TREE)
             };

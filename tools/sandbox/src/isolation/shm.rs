@@ -24,7 +24,7 @@ pub fn create() -> io::Result<OwnedFd> {
     let [uid_map, gid_map] = [geteuid().as_raw(), getegid().as_raw()].map(|id| format!("0 {id} 1"));
     let set = |file: &CStr, text: &str| write(open(file, OFlags::WRONLY, Mode::empty())?, text.as_bytes());
     let job = || {
-        // SAFETY: the descriptor table is not unshared.
+        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
         let unshare = |flags| unsafe { unshare_unsafe(flags) };
         if unshare(UnshareFlags::NEWNS).is_err() {
             unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
@@ -33,8 +33,8 @@ pub fn create() -> io::Result<OwnedFd> {
             set(c"/proc/self/gid_map", &gid_map)?;
         }
         let namespace = open(c"/proc/self/ns/mnt", OFlags::RDONLY, Mode::empty())?;
-        // Re-enter the mount namespace, which moves this process to the namespace's real root. In a chroot, /
-        // might not be a mount point.
+        // In a chroot, / might not be a mount point. Re-entering the mount namespace moves this process out
+        // of the chroot, to the namespace's real root.
         move_into_link_name_space(namespace.as_fd(), None)?;
         mount_change(c"/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         mount(c"shm", c"/dev", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=1777")?;

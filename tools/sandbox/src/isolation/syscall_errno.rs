@@ -4,7 +4,6 @@ use std::io;
 
 use rustix::io::Errno;
 
-/// The errno of an I/O error.
 pub(super) fn errno(error: io::Error) -> Errno {
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

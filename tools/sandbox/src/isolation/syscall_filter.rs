@@ -33,7 +33,6 @@ const REFUSED_CALLS: [libc::c_long; 12] = [
 /// `BLKRRPART` and `BLKPG`, which change the partitions of a disk.
 const PARTITION_REQUESTS: [u32; 2] = [0x125f, 0x1269];
 
-/// The rules of the seccomp filter.
 pub(in super::super) fn rules() -> Vec<Rule> {
     let refuse = Action::Fail(Errno::PERM);
     let ioctl = |request: &u32, action| Rule::new(libc::SYS_ioctl, action).when(1, *request);
@@ -48,7 +47,7 @@ pub(in super::super) fn rules() -> Vec<Rule> {
         [libc::SYS_mount, libc::SYS_fsopen, libc::SYS_fspick].map(|call| Rule::new(call, Action::Notify)),
     );
     rules.push(Rule::new(libc::SYS_umount2, Action::Notify).when_set(1, libc::MNT_FORCE as u32));
-    // PAM, sudo and useradd take this error to mean that the kernel has no audit support, and carry on.
+    // PAM, sudo and useradd take EPROTONOSUPPORT to mean that the kernel has no audit support, and continue.
     let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
     rules.push(no_audit.when(0, libc::AF_NETLINK as u32).when(2, libc::NETLINK_AUDIT as u32));
     rules

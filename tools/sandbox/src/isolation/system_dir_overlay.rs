@@ -15,10 +15,9 @@ const SYSTEM_DIRECTORIES: [&str; 15] = [
     "usr", "var",
 ];
 
-/// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only instead.
+/// A file that is a mount point is copied up to this size. A larger file is bind-mounted read-only.
 const MAX_COPY_BYTES: u64 = 4 << 20;
 
-/// Whether the absolute `path` is in a directory of the operating system.
 pub(in super::super) fn is_system(path: &Path) -> bool {
     path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
 }
@@ -46,7 +45,8 @@ pub(in super::super) fn populate(
         } else if is_system(&path) {
             fs::create_dir(&target).and_then(|()| builder.directory(&path, true))
         } else if path == Path::new("/root") && access(&path, Access::EXEC_OK).is_err() {
-            // An ordinary user is root in the sandbox, and programs such as Ansible write to root's home directory.
+            // The user is root in the sandbox but cannot enter the host's /root. Programs such as Ansible
+            // need to write there.
             mount_helpers::mount_tmpfs(&target, "0700")
         } else {
             mount_helpers::bind(&path, &target, true)
@@ -76,9 +76,9 @@ impl Builder<'_> {
         let target = in_root(self.root, path);
         self.overlays += 1;
         let scratch = in_root(self.root, INTERNAL_DIR).join("layers").join(self.overlays.to_string());
-        // Try an overlay only if this user may write to the directory. An overlay would not let an ordinary
-        // user change root's files anyway. If the overlay mount fails, bind the directory read-only. It fails
-        // if overlays are nested too deeply, or if the file system cannot be a lower layer.
+        // An overlay is useless if this user may not write to the directory, because the overlay keeps the
+        // permissions. Mounting the overlay fails if overlays are nested too deeply, or if the file system
+        // cannot be a lower layer. In all these cases, bind the directory read-only.
         let writable = try_overlay && access(path, Access::WRITE_OK).is_ok();
         if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
             return mount_helpers::bind_read_only(path, &target, true);
@@ -112,19 +112,17 @@ impl Builder<'_> {
     }
 }
 
-/// Whether the mount is a local file system, on which an overlay can be mounted quickly. Other mounts get no
-/// overlay. A network or FUSE file system may hang, and a container host has hundreds of virtual mounts below
-/// /var.
+/// Only local file systems get an overlay. A network or FUSE file system may hang, and a container host has
+/// hundreds of virtual mounts below /var, which would slow down startup.
 fn is_local(mount: &Mount) -> bool {
     mount.device.major != 0 && !mount.kind.starts_with("fuse")
         || ["btrfs", "tmpfs", "zfs"].contains(&mount.kind.as_str())
 }
 
-/// The outermost mounts below `dir`, that is, those not nested in another mount below `dir`. If several
-/// mounts are stacked on one mount point, only the topmost is returned.
+/// The mounts below `dir` that are not nested in another mount below `dir`. If several mounts are stacked on
+/// one mount point, only the topmost is returned.
 fn outermost_below<'a>(mounts: &'a Mounts, dir: &Path) -> Vec<&'a Mount> {
-    // Skip hidden mounts. A mount is hidden if another mount was later placed over `dir` or one of its
-    // ancestors.
+    // Skip mounts that are hidden by a later mount on `dir` or on one of its ancestors.
     let covering = dir.ancestors().find_map(|point| mounts.top(point));
     let is_visible = |mount: &&Mount| covering.is_none_or(|covering| mount.parent == covering.id);
     let inside = mounts.iter().filter(|mount| mount.point != dir && mount.point.starts_with(dir));

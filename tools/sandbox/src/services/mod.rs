@@ -25,7 +25,7 @@ pub(super) use systemctl::systemctl;
 pub use systemctl::{SystemctlOptions, SystemctlParser};
 pub(super) use sysv::{invoke_rc_d, service};
 
-/// Prepares a new sandbox for service management. Call this after /etc is private.
+/// Call this after /etc has been made private.
 pub(super) fn set_up() -> io::Result<()> {
     // Ansible selects its service backend according to /proc/1/comm.
     let name = Path::new(INTERNAL_DIR).join("init-name");

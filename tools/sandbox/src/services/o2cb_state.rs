@@ -7,7 +7,7 @@ use super::super::paths::{CLUSTER_CONF, CONFIG};
 
 pub(super) const O2CB: &str = "o2cb.service";
 pub(super) const OCFS2: &str = "ocfs2.service";
-/// Both services, in the order in which they start.
+/// In start order.
 pub(super) const SERVICES: [&str; 2] = [O2CB, OCFS2];
 
 fn subdirectories(path: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -20,7 +20,7 @@ pub(super) fn cluster() -> Option<PathBuf> {
     subdirectories(&Path::new(CONFIG).join("cluster")).next()
 }
 
-/// Checks that the cluster is online. The error says what is missing.
+/// The error says what is missing.
 pub(super) fn check_online() -> Result<(), String> {
     let contains =
         |path: PathBuf, value: &str| fs::read_to_string(path).is_ok_and(|text| text.trim() == value);

@@ -44,7 +44,6 @@ pub(super) struct Service {
     pub(super) unit: Unit,
     /// Further arguments for the init script, as in `service o2cb start CLUSTER`.
     pub(super) script_arguments: Vec<String>,
-    /// The output of the commands that have run.
     pub(super) output: String,
 }
 
@@ -57,7 +56,6 @@ impl Service {
         Unit::load(name).map(Self::new)
     }
 
-    /// Whether this is `o2cb` or `ocfs2`.
     pub(super) fn is_stack(&self) -> bool {
         SERVICES.contains(&self.unit.name.as_str())
     }
@@ -156,7 +154,7 @@ impl Service {
         ["Requires", "BindsTo"].iter().any(|key| self.unit.words(key).contains(&other))
     }
 
-    /// Performs an action on another service, and collects its output.
+    /// Performs an action on `other`, and appends its output to this service's output.
     fn delegate(&mut self, other: &mut Self, action: &str) -> Result<(), CommandError> {
         let result = other.perform(action).unwrap_or(Ok(()));
         self.output += &std::mem::take(&mut other.output);
@@ -164,20 +162,19 @@ impl Service {
     }
 
     fn start(&mut self) -> Result<(), CommandError> {
-        // Start this unit's dependencies first. Only `o2cb` and `ocfs2` count as dependencies. To avoid
-        // cycles, each of these two can depend only on a service that precedes it in `SERVICES`.
+        // Start the dependencies first. Only dependencies on `o2cb` and `ocfs2` are honored. To rule out
+        // cycles, `o2cb` has no dependencies, and `ocfs2` can depend only on `o2cb`.
         let name = self.unit.name.clone();
         for other in SERVICES.into_iter().take_while(|other| *other != name) {
             if self.requires(other) {
                 self.delegate(&mut Self::load(other)?, "start")?;
             } else if self.unit.words("Wants").contains(&other) {
-                // Ignore the failure of a service that is only wanted. The failure is recorded in that
-                // service's state.
+                // A failed `Wants=` dependency does not fail this unit.
                 let _ = self.delegate(&mut Self::load(other)?, "start");
             }
         }
-        // Record the state `Failed` before running any command, so that a user who may not write the state
-        // file gets an error here. A successful start overwrites this state.
+        // Record `Failed` first, so that a user who may not write the state file gets an error before any
+        // command runs. A successful start overwrites this state.
         self.record(State::Failed)?;
         let result = self.run_commands("start", &["ExecStartPre", "ExecStart", "ExecStartPost"]);
         let result = result.and_then(|()| match name.as_str() {
@@ -294,7 +291,6 @@ impl Service {
 
 /// Runs a command of a service, detached from the caller. Returns whether it succeeded, and its output.
 fn run(command: &mut Command, environment: &[String]) -> io::Result<(bool, String)> {
-    /// Limits how much of the output is kept in memory.
     const MAX_OUTPUT: u64 = 1 << 20;
     // Collect the output in a memfd. Reading a pipe would block until every daemon that the command leaves
     // running has exited.

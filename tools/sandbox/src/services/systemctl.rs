@@ -98,7 +98,6 @@ impl SystemctlOptions {
         if self.quiet { Ok(0) } else { write_output(&format!("{line}\n")) }
     }
 
-    /// Applies the command to one unit.
     fn apply(&self, service: Service) -> Result<u8, CommandError> {
         let (unit, command) = (&service.unit, self.command.as_str());
         match command {
@@ -146,7 +145,7 @@ impl SystemctlOptions {
                 unit_enablement::set_masked(unit, command == "mask").map(|()| 0)
             }
             // Leave units other than `o2cb` and `ocfs2` to the host's systemctl. They may use aliases and
-            // templates, which `install::set_enabled` does not handle.
+            // templates, which `unit_enablement::set_enabled` does not handle.
             Ok(mut host) if !service.is_stack() && (unit.file.is_some() || unit.script.is_none()) => {
                 let status =
                     host.args(self.quiet.then_some("--quiet")).args([command, "--", &unit.name]).status();
@@ -190,7 +189,6 @@ impl SystemctlOptions {
         write_output(&selected.map(line).collect::<String>())
     }
 
-    /// Prints the table of `list-units` or `list-unit-files`.
     fn list(&self) -> Result<u8, CommandError> {
         let files = self.command == "list-unit-files";
         let states: Vec<_> =

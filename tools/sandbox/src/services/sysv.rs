@@ -29,8 +29,8 @@ pub(in super::super) fn service(arguments: &[String]) -> Result<u8, CommandError
     }
 }
 
-/// Emulates invoke-rc.d(8). The host's program is not usable here: without a runlevel it starts nothing, but
-/// still exits with 0.
+/// The host's invoke-rc.d(8) is not usable here: without a runlevel it starts nothing, but still exits with
+/// 0.
 ///
 /// policy-rc.d is ignored. Container images use it to deny every action, but the sandbox emulates a booted
 /// host.

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
 
-/// The administrator's unit directory.
 pub(super) const LOCAL_UNITS: &str = "/etc/systemd/system";
 /// All unit directories, in order of precedence.
 const UNIT_DIRECTORIES: [&str; 4] =
@@ -50,7 +49,7 @@ fn has_type(name: &str) -> bool {
 }
 
 impl Unit {
-    /// Loads a unit. The name may omit `.service`. A unit that does not exist is not an error.
+    /// The name may omit `.service`. A unit that does not exist is not an error.
     pub(super) fn load(name: &str) -> Result<Self, CommandError> {
         let valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.@\\".contains(&byte);
         if name.is_empty() || !name.bytes().all(valid) {
@@ -94,17 +93,15 @@ impl Unit {
         self.file.is_some() || self.script.is_some()
     }
 
-    /// The name without `.service`.
     pub(super) fn base_name(&self) -> &str {
         self.name.strip_suffix(".service").unwrap_or(&self.name)
     }
 
-    /// The keys that are set in a section.
     pub(super) fn keys(&self, section: &str) -> impl Iterator<Item = &str> {
         self.settings.iter().filter(move |[name, ..]| name == section).map(|[_, key, _]| key.as_str())
     }
 
-    /// The values of a key. An empty assignment discards the values before it.
+    /// As in systemd, an empty assignment discards the values before it.
     pub(super) fn values(&self, key: &str) -> Vec<&str> {
         let all = self.settings.iter().filter(|[_, name, _]| name == key).map(|[.., value]| value.as_str());
         let mut values: Vec<_> = all.rev().take_while(|value| !value.is_empty()).collect();
@@ -112,18 +109,15 @@ impl Unit {
         values
     }
 
-    /// The last value of a key.
     pub(super) fn value(&self, key: &str) -> Option<&str> {
         self.values(key).pop()
     }
 
-    /// The words in all values of a key.
     pub(super) fn words(&self, key: &str) -> Vec<&str> {
         self.values(key).into_iter().flat_map(str::split_whitespace).collect()
     }
 }
 
-/// Parses a unit file into sections, keys and values.
 fn parse(text: &str) -> Vec<[String; 3]> {
     let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])).collect();
     let (mut section, mut settings) = ("", Vec::new());

@@ -26,8 +26,8 @@ pub(super) fn state(unit: &Unit) -> &'static str {
     if enabled { "enabled" } else { "disabled" }
 }
 
-/// The file in which a lab node stores a setting of the service `o2cb` or `ocfs2`. The symlinks that enable a
-/// service cannot store the setting, because each command on a node has its own /etc.
+/// The file in which a lab node records whether `o2cb` or `ocfs2` is enabled or masked. The usual symlinks in
+/// /etc would not persist, because each command on a node has its own /etc.
 fn stored_setting(name: &str, setting: &str) -> PathBuf {
     Path::new(PERSISTENT_ETC).join(format!("{name}.{setting}"))
 }
@@ -52,8 +52,8 @@ pub(super) fn restore() -> Result<(), CommandError> {
                 set_masked(&Unit::load(name)?, false)?;
             }
             let unit = Unit::load(name)?;
-            // The unit may not exist here, because an earlier command may have created it in that command's
-            // private /etc.
+            // The unit may be missing, because an earlier command may have created it in its own private
+            // /etc.
             if unit.exists() && !unit.masked {
                 set_enabled(&unit, enabled)?;
             }
@@ -65,8 +65,7 @@ pub(super) fn restore() -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The symlinks to `unit` in the `.wants` and `.requires` directories. Each symlink makes another unit start
-/// `unit`.
+/// The symlinks to `unit` in the `.wants` and `.requires` directories of other units.
 fn unit_links(unit: &Unit) -> Vec<PathBuf> {
     let directories =
         file_names(LOCAL_UNITS).filter(|name| LINK_KINDS.iter().any(|(_, kind)| name.ends_with(kind)));

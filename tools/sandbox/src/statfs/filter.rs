@@ -25,14 +25,12 @@ const ARCH: Option<u32> = Some(0xc000_00b7);
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const ARCH: Option<u32> = None;
 
-/// The offsets of the system call number and the architecture in `struct seccomp_data`.
 const NR_OFFSET: u32 = 0;
 const ARCH_OFFSET: u32 = 4;
 /// The offset of the 64-bit arguments in `struct seccomp_data`. x86_64 and aarch64 are little-endian, so the
 /// low half of an argument comes first.
 const ARGS_OFFSET: u32 = 16;
 
-/// What the filter does with a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     /// Passes the call to the supervisor.
@@ -111,7 +109,6 @@ fn install(program: &[sock_filter]) -> Result<OwnedFd, Errno> {
     if supports_continue(&listener) { Ok(listener) } else { Err(Errno::NOSYS) }
 }
 
-/// Explains an error of [`install`].
 pub(crate) fn explain_error(errno: Errno) -> String {
     match errno {
         Errno::BUSY => {
@@ -165,7 +162,7 @@ const fn ret(action: u32) -> sock_filter {
     code(libc::BPF_RET | libc::BPF_K, action, 0, 0)
 }
 
-/// The socket on which the parent receives the command's listener descriptor.
+/// The socket on which the parent receives the command's seccomp listener descriptor.
 pub struct ListenerReceiver(UnixStream);
 
 /// Makes `command` install the filter when it is spawned. If the installation fails, so does the spawn. All

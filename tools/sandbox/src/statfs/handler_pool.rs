@@ -21,8 +21,8 @@ use super::{Handler, TypedTree};
 /// A statfs call that takes longer than this is passed on to the kernel, where the caller may continue to
 /// wait.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of worker threads. If all of them are hung, further statfs calls are passed on to the
-/// kernel, and other calls fail with EAGAIN.
+/// If all workers are hung, further statfs calls are passed on to the kernel, and other calls fail with
+/// EAGAIN.
 const MAX_THREADS: usize = 64;
 const MAX_IDLE_THREADS: usize = 4;
 
@@ -81,7 +81,6 @@ impl Supervisor {
         Ok(())
     }
 
-    /// The main loop of a worker thread.
     fn work(self: Arc<Self>) {
         loop {
             let guard = self.receive_lock.lock();
@@ -108,8 +107,8 @@ impl Supervisor {
             }
             drop(guard);
             let outcome = if is_statfs { self.handle_statfs(&call) } else { Some((self.handler)(&call)) };
-            // Mark this thread as idle before answering. Otherwise the caller's next call could arrive while
-            // this thread still counts as busy.
+            // Become idle before answering. Otherwise the caller's next call could arrive while this thread
+            // still counts as busy, and start an unnecessary worker.
             let needed = self.try_become_idle();
             if let Some(outcome) = outcome {
                 self.listener.answer(call.id, outcome);
@@ -134,8 +133,8 @@ impl Supervisor {
         pending.values().min().map(|deadline| *deadline - now)
     }
 
-    /// Marks this thread as busy. If it is the last idle thread, first starts another worker to receive
-    /// calls. Returns `false` if that worker cannot be started.
+    /// If this is the last idle thread, first starts another worker to receive calls. Returns `false` if that
+    /// worker cannot be started.
     fn try_become_busy(self: &Arc<Self>) -> bool {
         let (last, full) = {
             let threads = self.threads.lock();
@@ -150,8 +149,7 @@ impl Supervisor {
         true
     }
 
-    /// Marks this thread as idle after a call. Returns `false` if enough threads are idle and this thread
-    /// should exit.
+    /// Returns `false` if enough threads are idle and this thread should exit.
     fn try_become_idle(&self) -> bool {
         let mut threads = self.threads.lock();
         let needed = threads.idle < MAX_IDLE_THREADS;
@@ -163,7 +161,7 @@ impl Supervisor {
         needed
     }
 
-    /// Handles a statfs or fstatfs call. Returns `None` if the caller is no longer waiting for the response.
+    /// Returns `None` if the caller is no longer waiting for the response.
     fn handle_statfs(&self, call: &Call) -> Option<Outcome> {
         let statfs = match self.resolve(call) {
             Ok(Target::Tree(tree)) => Ok(Some(Statfs::of_tree(&tree))),

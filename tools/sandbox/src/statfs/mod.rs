@@ -1,13 +1,13 @@
 //! Makes statfs(2) report the uo2cb trees as the kernel file systems that they emulate.
 //!
 //! statfs(2) reports every FUSE mount as `fuse`, but programs linked with libo2cb accept only `configfs`.
-//! Commands therefore run under a seccomp filter that passes their statfs and fstatfs calls to a supervisor.
-//! The supervisor answers calls on the trees without contacting the daemon, so a paused daemon blocks no
-//! caller. It leaves all other calls to the kernel.
+//! Commands therefore run under a seccomp filter that passes their statfs and fstatfs calls to a supervisor,
+//! which is the sandbox's init process. The supervisor answers calls on the trees without contacting the
+//! daemon, so a paused daemon blocks no caller. It leaves all other calls to the kernel.
 //!
-//! [`on_spawn`] makes the child install the filter just before exec and pass the listener to its parent. The
-//! supervisor then calls [`serve`] in the child's mount and PID namespaces. Neither the supervisor nor the
-//! daemon may run under the filter.
+//! [`on_spawn`] makes the child install the filter just before exec and pass the seccomp listener to its
+//! parent. The supervisor then calls [`serve`] in the child's mount and PID namespaces. Neither the
+//! supervisor nor the daemon may run under the filter.
 //!
 //! A process can have only one filter with a listener, so this filter also applies the [`Rule`]s that protect
 //! the host.

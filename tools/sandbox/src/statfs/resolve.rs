@@ -16,10 +16,8 @@ use uo2cb_sys::statx::{self, FileId, Kind, Link};
 
 use super::TypedTree;
 
-/// The maximum length of a path component.
 const NAME_MAX: usize = 255;
 
-/// The result of resolving a path or descriptor.
 #[derive(Debug)]
 pub(super) enum Target {
     Tree(TypedTree),
@@ -29,14 +27,12 @@ pub(super) enum Target {
     ThroughTree(Arc<OwnedFd>),
 }
 
-/// Resolves paths and descriptors on behalf of calling threads.
 #[derive(Debug)]
 pub(super) struct Resolver {
     trees: Vec<TypedTree>,
     proc: OwnedFd,
-    /// The root directory of this process.
+    /// The root directory of this process, which may differ from the caller's.
     root: Arc<OwnedFd>,
-    /// The effective UID of this process.
     uid: u32,
     dumpable: bool,
 }
@@ -56,8 +52,8 @@ impl Resolver {
         if user.st_uid == self.uid {
             return walk.follow(path);
         }
-        // Resolve another user's path with that user's credentials. Do so in a temporary thread, because the
-        // thread's original credentials are never restored.
+        // Resolve another user's path with that user's credentials. Use a temporary thread, because the
+        // change of credentials is never undone.
         let caller = Caller { pid: thread, uid: user.st_uid, gid: user.st_gid };
         let follow = || {
             take_on_rights(&self.proc, caller, self.dumpable);
@@ -69,7 +65,6 @@ impl Resolver {
         })
     }
 
-    /// Resolves the descriptor `fd` of `thread`.
     pub(super) fn descriptor(&self, thread: u32, fd: u32) -> io::Result<Target> {
         let ident = FileId::at(&self.proc, format!("{thread}/fd/{fd}"))?;
         Ok(self.tree(&ident).map_or(Target::Elsewhere, Target::Tree))
@@ -89,18 +84,15 @@ impl Resolver {
     }
 }
 
-/// The state of one path resolution.
 struct Walk<'a> {
     resolver: &'a Resolver,
     thread: u32,
     /// The caller's root.
     root: (FileId, Arc<OwnedFd>),
     start: Arc<OwnedFd>,
-    /// Whether the path has passed through a tree.
     crossed_tree: bool,
 }
 
-/// The current position of a walk.
 #[derive(Clone, Debug)]
 enum Position {
     Outside(Arc<OwnedFd>),
@@ -118,8 +110,6 @@ enum Entrance {
 }
 
 impl Walk<'_> {
-    /// Resolves `path`. An error is the errno that the kernel would return. Returns [`Target::Elsewhere`] if
-    /// the call can be left to the kernel.
     fn follow(mut self, path: &[u8]) -> io::Result<Target> {
         let start = self.position_of(Arc::clone(&self.start));
         match start.and_then(|start| follow(&mut self, start, path)) {
@@ -140,8 +130,8 @@ impl Walk<'_> {
         }
         let object = match Link::of(&dir, name, fd)? {
             Link::Text(body) => return Ok(Met::Link(Position::Outside(dir), body)),
-            // Following a link such as /proc/self here would lead to the supervisor's own directory. Open the
-            // calling thread's directory in /proc instead.
+            // /proc/self and /proc/thread-self would lead to the supervisor's own directory. Open the calling
+            // thread's directory instead.
             Link::Reader => statx::open(&self.resolver.proc, self.thread.to_string(), OFlags::empty())?,
             Link::Object => statx::open(&dir, name, OFlags::empty())?,
         };
@@ -180,8 +170,8 @@ impl Walk<'_> {
                     format!("thread-self/fd/{}", fd.as_raw_fd()),
                     Vec::new(),
                 )?;
-                // Resolve the object's path from the supervisor's root directory. If the mount is not visible
-                // from there, use the root directory of the calling thread.
+                // Find the tree's mount point by walking `path` from the supervisor's root directory. If the
+                // mount is not visible from there, walk from the caller's root directory.
                 let entrance = |root| self.entrance(root, path.to_bytes());
                 let Some((dir, depth)) = entrance(&self.resolver.root).or_else(|| entrance(&self.root.1))
                 else {
@@ -194,7 +184,7 @@ impl Walk<'_> {
     }
 
     /// Given the `path` of an object in a tree, returns the directory that contains the tree's mount point,
-    /// and the object's depth in the tree. The kernel knows that path without contacting the daemon.
+    /// and the object's depth in the tree. The walk stops at the mount point, so the daemon is not contacted.
     fn entrance(&self, root: &Arc<OwnedFd>, path: &[u8]) -> Option<(Arc<OwnedFd>, usize)> {
         let mut names = Names::new(path);
         let mut dir = Arc::clone(root);

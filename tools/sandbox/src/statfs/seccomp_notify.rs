@@ -23,7 +23,6 @@ const PATH_MAX: usize = 4096;
 /// An intercepted system call.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
-    /// The unique ID of the notification.
     pub(super) id: u64,
     /// The ID of the calling thread, or 0 if it is not visible in this PID namespace.
     pub thread: u32,
@@ -32,7 +31,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// The path to which an argument points.
+    /// Reads the NUL-terminated string to which a system call argument points.
     pub(crate) fn path(&self, argument: usize) -> Result<Vec<u8>, Errno> {
         let mut path = Vec::with_capacity(PATH_MAX);
         while path.len() < PATH_MAX {
@@ -51,7 +50,6 @@ impl Call {
         Err(Errno::NAMETOOLONG)
     }
 
-    /// Fills `buffer` from the memory that an argument points to.
     pub(crate) fn read(&self, argument: usize, buffer: &mut [u8]) -> Result<(), Errno> {
         self.read_at(self.arguments[argument], buffer)
     }
@@ -87,10 +85,8 @@ fn check_complete(done: isize, length: usize) -> Result<(), Errno> {
     }
 }
 
-/// The result of waiting for a notification.
 pub(super) enum Next {
     Call(Call),
-    /// The timeout expired.
     TimedOut,
     /// All processes that use the filter have exited.
     Closed,
@@ -109,7 +105,6 @@ pub enum Outcome {
     Fails(Errno),
 }
 
-/// The listener of a filter.
 pub(super) struct Listener(OwnedFd);
 
 impl Listener {
@@ -122,7 +117,6 @@ impl Listener {
         Self(listener)
     }
 
-    /// Waits for the next call. Without a `timeout`, waits indefinitely.
     pub(super) fn next(&self, timeout: Option<Duration>) -> Next {
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         loop {
@@ -155,9 +149,8 @@ impl Listener {
     }
 }
 
-/// Returns whether the kernel supports `SECCOMP_USER_NOTIF_FLAG_CONTINUE` (Linux 5.5). The test sends a
-/// response with that flag and a dummy notification ID. Older kernels reject the flag with EINVAL, regardless
-/// of the ID.
+/// Probes for `SECCOMP_USER_NOTIF_FLAG_CONTINUE` (Linux 5.5) by sending a response with that flag and a dummy
+/// notification ID. Older kernels reject the flag with EINVAL, regardless of the ID.
 pub(super) fn supports_continue(listener: &OwnedFd) -> bool {
     request::<SEND, _>(listener, &mut response(0, Outcome::Continue)) != Err(Errno::INVAL)
 }

@@ -6,9 +6,9 @@ use super::super::{can_run, check_table};
 use super::on_host;
 use crate::common::{User, for_each_user, text};
 
-/// A script that simulates a container whose system directories contain writable bind mounts. The sources of
-/// these mounts are below the directory `host`. The script runs the tested command, and then lists the files
-/// that changed below `host` in the file `changed`.
+/// A script that simulates a container with writable bind mounts in its system directories. The sources of
+/// these mounts are below `./host`. After running the tested command, the script writes the names of the
+/// modified files below `./host` to `./changed`.
 const HOST: &str = r#"
 chmod 755 .
 mkdir -p host/boot/efi host/games/app host/backups/home host/backups/named host/backups/other host/shm \

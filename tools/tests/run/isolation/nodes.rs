@@ -40,7 +40,6 @@ fn a_node_changes_only_its_own_state(user: User) {
 }
 for_each_user!(a_node_changes_only_its_own_state);
 
-/// Checks `--net host`, `--share` and `--hostname`, and that a running command sees an edit of /etc/hosts.
 #[test]
 #[ignore = "host tier: too slow for the default tier"]
 fn options_and_running_commands() {
