@@ -9,7 +9,6 @@ use std::process::Command;
 const ARCHIVE_COMMIT: &str = "$Format:%H$";
 
 fn main() {
-    // Packagers can set the commit explicitly.
     println!("cargo::rerun-if-env-changed=UO2CB_COMMIT");
     let from_env = std::env::var("UO2CB_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = from_env.or_else(commit_from_archive).or_else(commit_from_package).or_else(commit_from_git);

@@ -181,12 +181,10 @@ impl From<Error> for CommandError {
     }
 }
 
-/// The errno of an I/O error, or EIO if it has none.
 pub(crate) fn errno(error: &io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno)
 }
 
-/// The human-readable name of a tree.
 pub(crate) fn view_name(view: View) -> &'static str {
     match view {
         View::Config => "config",

@@ -23,7 +23,7 @@ thread_local! {
     static LAST_FAILURES: RefCell<Vec<FailedCall>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Records the call if it failed, and returns `result` unchanged.
+/// Returns `result` unchanged.
 pub(crate) fn record<T>(call: &str, path: &Path, result: Result<T, Refusal>) -> Result<T, Refusal> {
     result.inspect_err(|refusal| {
         let text = format!("{call} {}", escape_bytes(path.as_os_str().as_bytes()));

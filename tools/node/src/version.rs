@@ -1,7 +1,6 @@
 //! The version and git commit of this build.
 
-/// The commit of this build, with a `-dirty` suffix if there were uncommitted changes. Returns `None` if it
-/// is unknown.
+/// Has a `-dirty` suffix if there were uncommitted changes. Returns `None` if the commit is unknown.
 pub(crate) fn commit() -> Option<&'static str> {
     Some(env!("UO2CB_COMMIT")).filter(|commit| !commit.is_empty())
 }

@@ -377,7 +377,7 @@ tables! {
         errno: String,
     }
 
-    /// Another node's dead threshold.
+    /// Another node whose dead time differs from this node's.
     OtherDeadTime {
         num: u8,
         dead_ms: u32,
@@ -631,8 +631,8 @@ tables! {
         why: Option<Vec<String>> | missing,
     }
 
-    /// A subset of a run's faults that is sufficient to violate a rule. The field `of` counts the runs with
-    /// this subset, and `breaks` counts the runs that reproduced the violation.
+    /// A subset of a run's faults that is sufficient to violate a rule. `of` is the number of runs with this
+    /// subset, and `breaks` is the number of those runs that reproduced the violation.
     Enough {
         breaks: usize,
         faults: Vec<usize>,
@@ -699,7 +699,6 @@ tables! {
     }
 }
 
-/// Formats the event as its human-readable text.
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)

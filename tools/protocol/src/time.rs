@@ -11,7 +11,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Time(u64);
 
-/// The length of a formatted timestamp.
 const TEXT_LEN: usize = 24;
 const SECS_PER_DAY: u64 = 86_400;
 

@@ -8,7 +8,6 @@
 pub const STACK_RULES: [&str; 10] =
     ["alive", "data", "dead", "ended", "former life", "kernel", "rest", "start", "survivors", "unknown"];
 
-/// Pairs of rule name and display name, one for each rule of the Pacemaker check.
 const PACEMAKER: [(&str, &str); 9] = [
     ("all-dead", "fencing race"),
     ("loop", "fencing loop"),

@@ -40,14 +40,11 @@ static ARMED: AtomicU32 = AtomicU32::new(0);
 /// Untouched address space that is released when a fence begins. The fence may have been caused by a failed
 /// allocation, but it needs memory itself, for example to read the mount table.
 static RESERVE: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
-/// The size of `RESERVE`. It allows the heap to grow a few times, in steps of a little over 1 MiB.
+/// Large enough for the heap to grow a few times, in steps of a little over 1 MiB.
 const RESERVE_BYTES: usize = 4 << 20;
 
 /// Starts the threads and reserves the memory that a self-fence needs. Does nothing if that has already been
 /// done.
-///
-/// # Errors
-/// Fails if a thread cannot be started, or with `ENOMEM`.
 pub(crate) fn prepare(spawn: SpawnFn) -> io::Result<()> {
     static STARTED: Mutex<bool> = Mutex::new(false);
     let mut started = STARTED.lock();
@@ -83,12 +80,12 @@ pub(crate) trait FenceHook: Send + Sync {
     fn finish(&self) {}
 }
 
-/// All hooks of this process. The lock is held only briefly, during registration and during a fence.
+/// The lock is held only briefly, during registration and during a fence.
 static HOOKS: Mutex<Vec<Weak<dyn FenceHook>>> = Mutex::new(Vec::new());
 /// How long a fence waits for the lock on [`HOOKS`] while another thread is registering a hook.
 const HOOKS_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Registers a hook, which a self-fence calls as long as the hook exists.
+/// The hook is held by a weak reference, so dropping it unregisters it.
 pub(crate) fn register<T: FenceHook + 'static>(hook: &Arc<T>) {
     let hook: Weak<T> = Arc::downgrade(hook);
     let mut all = HOOKS.lock();
@@ -163,14 +160,12 @@ pub(crate) fn arm_deadline() {
 
 fn enforce_deadline() {
     while ARMED.load(Ordering::SeqCst) == 0 {
-        // The wait may return spuriously, so the loop checks the value again.
         let _ = futex::wait(&ARMED, futex::Flags::PRIVATE, 0, None);
     }
     thread::sleep(FENCE_DEADLINE);
     exit()
 }
 
-/// The function that a self-fence calls immediately before exiting.
 static EXIT_HOOK: OnceLock<fn()> = OnceLock::new();
 
 /// Sets a function that is called immediately before a self-fence exits, by the fencing thread or by the
@@ -180,7 +175,7 @@ pub(crate) fn set_exit_hook(hook: fn()) {
     let _ = EXIT_HOOK.set(hook);
 }
 
-/// Calls the function set by [`set_exit_hook`], then exits without running destructors or exit handlers.
+/// Exits without running destructors or exit handlers.
 pub(crate) fn exit() -> ! {
     if let Some(hook) = EXIT_HOOK.get() {
         hook();

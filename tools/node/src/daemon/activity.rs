@@ -18,7 +18,7 @@ use uo2cb_sys::fast_clock::{FastClock, Flow, Participant};
 /// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
 pub(crate) const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);
 
-/// A node's membership of a fast clock. The lock in it may be taken while any other lock is held.
+/// Reports to the fast clock whether the node is busy. Its lock may be taken while any other lock is held.
 #[derive(Debug)]
 pub(crate) struct Activity {
     participant: Participant,
@@ -32,7 +32,7 @@ struct State {
     /// The engine's next deadline, as time since boot.
     deadline: Option<Duration>,
     disks: BTreeMap<ItemId, DiskWork>,
-    /// The number of disks that have been opened.
+    /// The number of disks opened so far, which is the source of `DiskWork::generation`.
     opens: u64,
     /// The number of jobs that the network thread has not finished.
     net_jobs: usize,
@@ -40,11 +40,13 @@ struct State {
     net_busy: Option<bool>,
     /// The consumers that have not acknowledged an event.
     consumers: BTreeSet<ConsumerId>,
-    /// The calls that wait for the engine. The flag is set for calls through a mount that still skip time.
+    /// The calls that wait for the engine. The flag marks a call through a mount for which
+    /// `skip_for_blocked_calls` has yet to skip time.
     blocked_calls: BTreeMap<RequestId, bool>,
-    /// The engine's number of up and down events.
+    /// The number of up and down events that the engine has emitted.
     events: u64,
-    /// Whether something has happened that a waiter may be waiting for.
+    /// Whether something has happened that may end a wait on the fast clock. `after_input` announces the
+    /// change.
     changed: bool,
     /// Whether the engine is handling the result of a disk request.
     in_input: bool,
@@ -52,16 +54,16 @@ struct State {
     has_left: bool,
 }
 
-/// The requests for one disk.
 #[derive(Debug, Default)]
 struct DiskWork {
     /// Distinguishes this disk from an earlier disk of the same region.
     generation: u64,
     /// The requests whose results have not reached the engine.
     pending: usize,
-    /// How many of those the fault injection has begun. The others are queued behind them.
+    /// How many of the pending requests have entered the fault injection layer. The others are queued behind
+    /// them.
     started: usize,
-    /// Whether an injected fault blocks the request that was begun last.
+    /// Whether an injected fault blocks the most recently started request.
     blocked: bool,
     /// The end of an injected delay, as time since boot.
     blocked_until: Option<Duration>,
@@ -83,7 +85,6 @@ impl Activity {
         self.participant.clock()
     }
 
-    /// Changes the state and publishes the result.
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
@@ -99,7 +100,6 @@ impl Activity {
         result
     }
 
-    /// Records an action before the monitor executes it.
     pub(crate) fn before_action(&self, action: &Action) {
         match action {
             Action::Reply { request, .. } => {
@@ -115,7 +115,7 @@ impl Activity {
         }
     }
 
-    /// Records the engine's state after it has handled an input, and all resulting actions have been executed.
+    /// Call this after the engine has handled an input and all resulting actions have been executed.
     pub(crate) fn after_input(&self, deadline: Option<Duration>, events: u64) {
         self.update(|state| {
             (state.deadline, state.in_input) = (deadline, false);
@@ -167,7 +167,6 @@ impl Activity {
         });
     }
 
-    /// Returns the clock for the fault injection of a disk that is being opened.
     pub(crate) fn fault_clock(self: &Arc<Self>, disk: ItemId) -> Box<dyn FaultClock> {
         let generation = self.state.lock().disks.get(&disk).map_or(0, |work| work.generation);
         Box::new(DiskClock { activity: Arc::clone(self), disk, generation })
@@ -177,7 +176,6 @@ impl Activity {
         self.update(|state| state.net_jobs += 1);
     }
 
-    /// Records that the network thread is starting or has been woken.
     pub(crate) fn net_busy(&self) {
         self.update(|state| state.net_busy = Some(true));
     }
@@ -193,8 +191,8 @@ impl Activity {
         self.participant.run_timer(on_due);
     }
 
-    /// Main function of the thread that skips time while calls through a mount are blocked. This is how unmodified
-    /// tools wait, for example in a write to the attribute `dev`.
+    /// Main function of the thread that skips time while calls through a mount are blocked. Unmodified tools
+    /// know nothing of the fast clock and wait by blocking, for example in a write to the attribute `dev`.
     pub(crate) fn skip_for_blocked_calls(&self) {
         loop {
             let mut state = self.state.lock();
@@ -216,7 +214,7 @@ impl Activity {
         }
     }
 
-    /// Leaves the clock, and ends the threads that run [`run_timer`](Self::run_timer) and
+    /// Also ends the threads that run [`run_timer`](Self::run_timer) and
     /// [`skip_for_blocked_calls`](Self::skip_for_blocked_calls).
     pub(crate) fn leave(&self) {
         self.state.lock().has_left = true;

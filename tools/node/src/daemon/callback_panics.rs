@@ -49,8 +49,8 @@ impl Panics {
         }
     }
 
-    /// Waits for a stop request. If a callback panics meanwhile, rethrows that panic. Returns `None` on
-    /// timeout.
+    /// Waits for a stop request and returns its reason, or `None` on timeout. Rethrows the panic of a
+    /// callback that panics meanwhile.
     pub(crate) fn wait(&self, stop_requests: &Receiver<String>, timeout: Option<Duration>) -> Option<String> {
         let expired = timeout.map_or_else(never, after);
         loop {

@@ -12,24 +12,21 @@ use uo2cb_sys::procfs::{field, is_gone, proc_is_own, set};
 
 use super::failpoint;
 
-/// Interval between two polls of all callers. Polling one caller takes about 10 microseconds.
+/// Polling one caller takes about 10 microseconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before rechecking a caller whose process has a pending signal that another of its threads may
 /// handle.
 const RECHECK_DELAY: Duration = Duration::from_millis(20);
 
-/// The bit for SIGKILL in the signal masks in /proc.
 const SIGKILL_BIT: u64 = 1 << (libc::SIGKILL - 1);
 /// Signals that do nothing unless they are caught.
 const IGNORED_BY_DEFAULT: u64 =
     1 << (libc::SIGCHLD - 1) | 1 << (libc::SIGCONT - 1) | 1 << (libc::SIGURG - 1) | 1 << (libc::SIGWINCH - 1);
 
-/// The condition that interrupts a blocked call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum InterruptOn {
     /// Any signal. The kernel's o2cb behaves this way during a write to the configfs attribute `dev`.
     AnySignal,
-    /// Only the caller's death.
     Death,
 }
 
@@ -111,14 +108,11 @@ impl Callers {
     }
 }
 
-/// The result of polling a caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum CallerState {
-    /// The caller has no relevant signal and keeps waiting.
     Waiting,
     /// The process has a pending signal, but another of its threads may be about to handle it.
     MaybeInterrupted,
-    /// The call must be cancelled.
     Interrupted,
 }
 
@@ -126,8 +120,7 @@ impl Caller {
     fn poll(&self) -> CallerState {
         let Some(status) = self.status() else {
             // An unreadable status file does not prove that the thread has died. The thread may be hidden
-            // from this process, or descriptors may have run out. So cancel the call only if the thread is
-            // really gone.
+            // from this process, or this process may have run out of file descriptors.
             return if is_gone(self.thread) { CallerState::Interrupted } else { CallerState::Waiting };
         };
         let Some(signals) = Signals::parse(&status) else { return CallerState::Interrupted };
@@ -141,11 +134,10 @@ impl Caller {
         }
     }
 
-    /// The contents of the blocked thread's `/proc/TID/status`, if it is readable. The signal masks can be
-    /// far into the file, because the list of supplementary groups precedes them.
+    /// Reads all of `/proc/TID/status`. The signal masks can be far into the file, because the list of
+    /// supplementary groups precedes them.
     fn status(&self) -> Option<String> {
-        // If /proc belongs to another PID namespace, `self.thread` would name an unrelated thread there, so
-        // read nothing.
+        // If /proc belongs to another PID namespace, `self.thread` would name an unrelated thread there.
         static PROC_IS_OWN: OnceLock<bool> = OnceLock::new();
         if !PROC_IS_OWN.get_or_init(proc_is_own) {
             return None;
@@ -161,7 +153,6 @@ impl Caller {
 struct Signals {
     of_thread: u64,
     of_process: u64,
-    /// Whether the thread is the only one of its process.
     single_threaded: bool,
 }
 
@@ -249,7 +240,6 @@ mod tests {
         child.wait().unwrap();
     }
 
-    /// Runs in the child process that the next test starts.
     #[test]
     #[ignore = "subprocess: run by who_cannot_be_looked_at_is_not_dead"]
     fn look_without_descriptors_when_asked() {

@@ -16,7 +16,6 @@ use rustix::time::{
 use uo2cb_core::{Instant, Now};
 use uo2cb_sys::fast_clock::{FastClock, since_boot, unix_now};
 
-/// Reads the time since boot, including time in suspend, and the wall clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     /// When the node started, as time since boot.
@@ -25,23 +24,21 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Starts the clock of a node, which runs in real time if `fast` is `None`.
+    /// The clock runs in real time if `fast` is `None`.
     pub(crate) fn start(fast: Option<FastClock>) -> Self {
         Self { start: since_boot(fast.as_ref()), fast }
     }
 
-    /// The current time. If the result is passed to the engine, call this method while holding the monitor's
-    /// lock, because the engine's time must never go backwards.
+    /// If the result is passed to the engine, call this under the monitor's lock, because the engine's time
+    /// must never go backwards.
     pub(crate) fn now(&self) -> Now {
         Now { mono: self.mono(), unix: unix_now(self.fast.as_ref()) }
     }
 
-    /// The current monotonic time, without reading the wall clock.
     pub(crate) fn mono(&self) -> Instant {
         Instant::at(since_boot(self.fast.as_ref()).saturating_sub(self.start))
     }
 
-    /// Converts a time of the engine to the time since boot.
     pub(crate) fn to_boot_time(&self, at: Instant) -> Duration {
         self.start.saturating_add(at.since_start())
     }
@@ -64,8 +61,6 @@ struct TimerState {
 }
 
 impl Timer {
-    /// # Errors
-    /// EMFILE, ENFILE, ENOMEM.
     pub(crate) fn new(clock: Clock) -> io::Result<Self> {
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
         Ok(Self { clock, state: Mutex::default(), timer })
@@ -122,7 +117,6 @@ impl Timer {
     }
 }
 
-/// The earliest time for which the timer can be armed.
 const EARLIEST_EXPIRY: Duration = Duration::from_nanos(1);
 
 #[cfg(test)]
@@ -142,8 +136,7 @@ mod tests {
             timer.set(Some(due.after(Duration::from_secs(3600))));
             timer.set(Some(due));
             assert!(called.recv_timeout(Duration::from_secs(10)).is_ok_and(|at| at >= due));
-            // The timer fires again if the same deadline is set a second time, although that deadline has
-            // passed.
+            // Setting the same deadline again makes the timer fire again, although the deadline has passed.
             timer.set(Some(due));
             assert!(called.recv_timeout(Duration::from_secs(10)).is_ok());
             timer.set(Some(clock.now().mono.after(Duration::from_secs(3600))));

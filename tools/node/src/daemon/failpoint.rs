@@ -2,7 +2,6 @@
 
 use std::sync::OnceLock;
 
-/// The name of the failpoint that is enabled.
 static ENABLED: OnceLock<String> = OnceLock::new();
 
 /// Makes the named failpoint panic when it is reached. The valid names are the arguments of the calls to
@@ -12,7 +11,6 @@ pub fn panic_at(name: &str) {
     let _ = ENABLED.set(name.to_owned());
 }
 
-/// Panics if `name` was passed to [`panic_at`].
 #[inline]
 pub(crate) fn hit(name: &str) {
     if let Some(enabled) = ENABLED.get() {

@@ -33,12 +33,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 const SYNC_TIMEOUT: Duration = Duration::from_millis(400);
 /// Bytes that are preallocated in the file, so that writing the record takes a single disk access.
 const PREALLOCATED_BYTES: usize = 4096;
-/// Size limit for reading a record. No record is longer.
+/// No record is longer than this.
 const MAX_RECORD_BYTES: u64 = 64 * 1024;
-/// Maximum number of attempts, one per millisecond, to open a file that another daemon is about to remove.
+/// The limit for opening a file that another daemon is about to remove. The attempts are 1 ms apart.
 const MAX_OPEN_ATTEMPTS: u32 = 1000;
 
-/// The fence record file for one mount point or socket.
 #[derive(Debug)]
 pub(crate) struct FenceRecordFile {
     path: PathBuf,
@@ -48,18 +47,14 @@ pub(crate) struct FenceRecordFile {
     lock: File,
     previous: Option<Fenced>,
     durable: bool,
-    /// The source of the time in the record, if it is not real time.
+    /// The source of the time in the record, or `None` for real time.
     clock: Option<FastClock>,
     fencing: AtomicBool,
     writer: Worker,
 }
 
 impl FenceRecordFile {
-    /// Opens the record in `dir` for the node whose mount point or socket is `node_path`. If `durable` is
-    /// true, the record survives a reboot.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be opened or the thread cannot be started.
+    /// `node_path` is the node's mount point or socket. If `durable` is true, the record survives a reboot.
     pub(crate) fn open(
         dir: &Path,
         node_path: &Path,
@@ -144,7 +139,7 @@ impl FenceRecordFile {
     }
 }
 
-/// Opens and locks the file. Retries if another daemon removes the file concurrently.
+/// Retries if another daemon removes the file concurrently.
 fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
     for attempt in 0.. {
         let file = options.open(path)?;
@@ -182,7 +177,6 @@ fn state_dir() -> PathBuf {
     )
 }
 
-/// Reads the record from the file, if it belongs to `node_path`.
 fn read(file: &File, node_path: &str) -> Option<Fenced> {
     let mut bytes = Vec::new();
     file.take(MAX_RECORD_BYTES).read_to_end(&mut bytes).ok()?;
@@ -240,7 +234,6 @@ mod tests {
         let earlier = third.previous().unwrap();
         assert_eq!(earlier.why, "a long reason, which the next one does not have: \u{e4}\n\"quoted\"");
         assert_eq!(earlier.pid, u64::from(std::process::id()));
-        // The record stays available to later daemons until the next fence overwrites it.
         third.close();
         fenced(&open("/a"), "short");
         assert_eq!(open("/a").previous().map(|fenced| fenced.why.clone()), Some("short".into()));

@@ -71,14 +71,13 @@ impl Drop for Subscription {
 /// The monitor's end of the channel to a callback's thread. The thread exits when this sender is dropped.
 impl Consumer for Sender<Event> {
     fn deliver(&self, event: Event) {
-        // The thread receives until this sender is dropped.
+        // Cannot fail, because the thread receives until this sender is dropped.
         let _ = self.send(event);
     }
 
     fn close(self: Box<Self>, _: CloseReason) {}
 }
 
-/// Registers a callback.
 pub(crate) fn register(
     monitor: &Arc<Monitor>,
     interest: SubscriptionOptions<'_>,
@@ -113,8 +112,8 @@ fn run(monitor: &Monitor, consumer: ConsumerId, events: &Receiver<Event>, mut ca
             // The callback may not have handled the event. Unregister the callback, so that the operation
             // that caused the event does not wait for an acknowledgement.
             monitor.log.warn(&format!("a callback panicked on event {} and was unregistered", event.number));
-            // Store the panic before unsubscribing. Unsubscribing unblocks the program's call that caused the
-            // event. The program may then stop the node immediately, and the panic must be stored by then.
+            // Store the panic first. Unsubscribing unblocks the program's call that caused the event, and the
+            // program may then stop the node and check for panics immediately.
             monitor.panics.store(consumer, payload);
             monitor.unsubscribe(consumer);
             return;

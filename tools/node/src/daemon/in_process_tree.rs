@@ -123,8 +123,8 @@ impl<'a> Tree<'a> {
     ) -> Result<Receiver<Result<Answer, Refusal>>, Refusal> {
         let (item, attribute) = self.attribute(path.as_ref())?;
         self.call(Op::Open { item, attribute, read: false, write: true })?;
-        // `close` runs under the monitor's lock when the reply is sent. It closes the file in another thread,
-        // because close(2) can block on a hung disk.
+        // `close` runs under the monitor's lock, and close(2) can block on a hung disk, so another thread
+        // closes the file.
         let close = move || {
             if let Some(keep_open) = keep_open {
                 let _ = threads::spawn("close", ThreadKind::Ordinary, move || drop(keep_open));
@@ -233,7 +233,7 @@ impl<'a> Tree<'a> {
     }
 }
 
-/// Waits for the reply to a call. On a fast clock, the wait skips time.
+/// On a fast clock, the wait skips time.
 pub(super) fn wait_for_reply(
     clock: Option<&FastClock>,
     receiver: &Receiver<Result<Answer, Refusal>>,
@@ -254,7 +254,6 @@ fn step(items: &Items, dir: ItemId, name: &[u8]) -> Result<Object, Refusal> {
     }
 }
 
-/// The path without leading and trailing slashes.
 fn trimmed(path: &Path) -> &[u8] {
     let mut path = path.as_os_str().as_bytes();
     while let Some(rest) = path.strip_prefix(b"/") {
@@ -266,7 +265,6 @@ fn trimmed(path: &Path) -> &[u8] {
     path
 }
 
-/// The identity of the calling thread.
 fn caller() -> Caller {
     Caller {
         pid: rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs(),

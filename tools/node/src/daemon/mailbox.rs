@@ -37,14 +37,13 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Queues a job. The next [`flush`](Self::flush) notifies the owner. A halted mailbox drops the job.
+    /// Does not wake the owner; see [`flush`](Self::flush). A halted mailbox drops the job.
     pub(crate) fn push(&self, job: T) {
         if !self.is_halted() {
             self.inner.lock().jobs.push(job);
         }
     }
 
-    /// Wakes the owner if there are jobs and it is not awake yet.
     pub(crate) fn flush(&self) {
         let mut inner = self.inner.lock();
         if !inner.jobs.is_empty() && !inner.awake {
@@ -55,8 +54,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Called by the owner to set its waker. The owner's first [`take`](Self::take) also returns jobs that
-    /// were queued earlier.
+    /// Called by the owner. Its first [`take`](Self::take) also returns jobs that were queued before this
+    /// call.
     pub(crate) fn attach(&self, waker: Waker) {
         self.inner.lock().waker = Some(waker);
     }
@@ -72,18 +71,17 @@ impl<T> Mailbox<T> {
         !self.is_halted()
     }
 
-    /// Marks the owner as awake. The owner calls this after another event has woken it. Jobs that the owner
-    /// then queues itself cause no needless wakeup.
+    /// The owner calls this after another event has woken it. Jobs that the owner then queues itself cause no
+    /// needless wakeup.
     pub(crate) fn mark_awake(&self) {
         self.inner.lock().awake = true;
     }
 
-    /// Halts the mailbox, so that new jobs are dropped and the owner exits. Takes no lock.
+    /// New jobs are then dropped, and the owner exits when it next calls `take`. Takes no lock.
     pub(crate) fn halt(&self) {
         self.halted.store(true, Ordering::SeqCst);
     }
 
-    /// Whether the mailbox is halted.
     pub(crate) fn is_halted(&self) -> bool {
         self.halted.load(Ordering::SeqCst)
     }

@@ -38,9 +38,7 @@ use crate::error_context;
 use crate::mountpoint::Prepared;
 use crate::setup::Cluster;
 
-/// How long shutdown waits for the last log lines to be written.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a deferred stop checks whether the volumes have been unmounted.
 const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running node. Dropping it performs a clean stop, which answers pending calls and then removes the mounts
@@ -165,8 +163,7 @@ impl Node {
         let (id, device, point) = (mounted.id(), mounted.device(), mounted.path().to_owned());
         self.stop.add_mount(id);
         self.monitor.add_view(view, mounted);
-        // Verify that `dir` now resolves to the new mount. It does not if the path was replaced during
-        // mounting.
+        // `dir` does not resolve to the new mount if the path was replaced during mounting.
         if !prepared.confirms(dir, id) {
             return Err(Error::Replaced(dir.to_owned()));
         }
@@ -339,11 +336,11 @@ impl Node {
         &self.monitor
     }
 
-    /// Replaces the simulated faults of all disks, as in `node.set_faults("hang".parse()?)`. The default value
-    /// repairs the disks.
+    /// Replaces the simulated faults of all disks, as in `node.set_faults("hang".parse()?)`.
+    /// `Script::default()` removes all faults.
     ///
     /// # Errors
-    /// The node was started without [`Builder::changeable_faults`].
+    /// Fails if the node was started without [`Builder::changeable_faults`].
     pub fn set_faults(&self, faults: Script) -> Result<(), Error> {
         let text = if faults == Script::default() { "none".to_owned() } else { faults.to_string() };
         let why = "disk faults can be changed only on a node that was started with changeable_faults(true)";

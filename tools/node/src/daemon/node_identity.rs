@@ -32,7 +32,7 @@ pub(crate) struct Names {
 impl RefUnwindSafe for NodeIdentity {}
 
 impl NodeIdentity {
-    /// Copies the engine's current values. Called under the monitor's lock.
+    /// Called under the monitor's lock.
     pub(crate) fn update(&self, own: OwnNode<'_>) {
         self.up.store(own.up, Ordering::Relaxed);
         self.panic.store(own.fence_method == FenceMethod::Panic, Ordering::Relaxed);
@@ -45,7 +45,6 @@ impl NodeIdentity {
         }
     }
 
-    /// Whether the node is up in any region.
     pub(super) fn up(&self) -> bool {
         self.up.load(Ordering::Relaxed)
     }

@@ -39,9 +39,9 @@ pub(crate) fn tune_allocator() {
 /// its disk may hang later.
 pub(crate) fn lock() -> Result<(), String> {
     // Lock memory only if the process is exempt from `RLIMIT_MEMLOCK`, because later allocations could
-    // otherwise fail at the limit. For a process that is already larger than the limit, mlockall(2) itself
-    // fails without the exemption. For a smaller process, mlockall(2) succeeds either way, so the exemption
-    // needs an explicit test.
+    // otherwise fail at the limit. If the process is already larger than the limit, mlockall(2) succeeds only
+    // with the exemption. For a smaller process it succeeds either way, so `is_exempt` must test for the
+    // exemption.
     if let Some(limit) = getrlimit(Resource::Memlock).current {
         if address_space_size().is_none_or(|size| size <= limit) && !is_exempt() {
             return Err(format!("RLIMIT_MEMLOCK is {} KiB", limit / 1024));

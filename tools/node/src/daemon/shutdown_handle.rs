@@ -70,12 +70,10 @@ impl ShutdownHandle {
         }
     }
 
-    /// Sets the log that `reopen_log` acts on.
     pub(super) fn set_log(&self, log: &Log) {
         let _ = self.log.set(log.downgrade());
     }
 
-    /// Adds a mount of the node.
     pub(super) fn add_mount(&self, id: Id) {
         self.mounts.lock().push(id);
     }

@@ -24,13 +24,11 @@ use super::prefault;
 const STACK_BYTES: usize = 256 * 1024;
 /// Bytes of stack that are prefaulted in threads that must not wait for a page fault later.
 const PREFAULT_BYTES: usize = 64 * 1024;
-/// Stack size of threads that run the embedding program's callbacks.
 const CALLBACK_STACK_BYTES: usize = 2 * 1024 * 1024;
 
 /// The role of a thread, which determines its priority, stack size and panic handling.
 #[derive(Debug)]
 pub(crate) enum ThreadKind {
-    /// A thread with ordinary priority.
     Ordinary,
     /// A thread that takes the monitor's lock, and therefore gets the node's priority.
     Monitor,
@@ -52,10 +50,6 @@ thread_local! {
     static IN_MONITOR: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Starts a thread of the given kind.
-///
-/// # Errors
-/// Fails if the system is out of threads or memory.
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     kind: ThreadKind,
@@ -80,12 +74,11 @@ pub(crate) fn spawn<T: Send + 'static>(
     })
 }
 
-/// Starts a detached thread of the kind [`ThreadKind::Urgent`].
 pub(crate) fn spawn_urgent(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
     spawn(name, ThreadKind::Urgent, body).map(drop)
 }
 
-/// Waits up to `timeout` for a thread that may be stuck to exit.
+/// Unlike `join`, this gives up after `timeout`, so it can be used on a thread that may be stuck.
 pub(crate) fn wait_for_exit(handle: &JoinHandle<()>, timeout: Duration) {
     let deadline = Instant::now() + timeout;
     while !handle.is_finished() && Instant::now() < deadline {
@@ -111,9 +104,8 @@ fn init_thread(kind: &ThreadKind) {
     }
 }
 
-/// Blocks all signals except the fatal ones in the calling thread. The blocked signals are left to the
-/// embedding program's threads. A signal must not interrupt a heartbeat, or stop a thread that writes to a
-/// terminal.
+/// Blocks all signals except the fatal ones, which leaves them to the embedding program's threads. A signal
+/// must not interrupt a heartbeat, and SIGTTOU must not stop the process when a thread writes to a terminal.
 fn block_signals() {
     // SAFETY: all zeros is a valid `sigset_t`, and the pointers refer to a local variable.
     unsafe {
@@ -135,12 +127,11 @@ pub(crate) fn mark_node_thread() {
     raise_priority_if_needed();
 }
 
-/// Records that the calling thread is entering a monitor. Returns false if it is already in one.
+/// Returns false if the calling thread is already in a monitor.
 pub(crate) fn enter_monitor() -> bool {
     !IN_MONITOR.replace(true)
 }
 
-/// Records that the calling thread has left the monitor.
 pub(crate) fn leave_monitor() {
     IN_MONITOR.set(false);
 }
@@ -165,13 +156,11 @@ pub fn dedicate_process() {
     prefault::tune_allocator();
 }
 
-/// Whether [`dedicate_process`] was called.
 pub(super) fn is_dedicated() -> bool {
     IS_DEDICATED.load(Ordering::SeqCst)
 }
 
-/// Installs the panic hook. When a node thread panics, the hook self-fences before the thread unwinds or
-/// prints a message.
+/// When a node thread panics, the hook self-fences before the thread unwinds or prints a message.
 pub(crate) fn install_panic_hook() {
     static PREPARED: Once = Once::new();
     PREPARED.call_once(|| {
@@ -197,7 +186,6 @@ fn fence_after_panic(panic: &PanicHookInfo<'_>) -> ! {
     abort::self_fence(format_args!("internal error: thread {thread} panicked: {message}{location}"))
 }
 
-/// Whether the threads of nodes get real-time priority.
 static REALTIME: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, PartialEq, Eq)]

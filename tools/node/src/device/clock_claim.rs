@@ -1,9 +1,10 @@
-//! Keeps nodes that run on different clocks off the same disk. A node on a fast clock would declare a live node on
-//! another clock dead within a second.
+//! Keeps nodes that run on different clocks off the same disk. A node on a fast clock would declare a live
+//! node on another clock dead within a second.
 //!
-//! Heartbeat blocks do not say which clock wrote them. A user of a fast clock therefore holds a shared lock on a
-//! byte far beyond the end of the file, whose offset identifies the clock. Nodes in real time take no lock. They
-//! are detected by their heartbeats, or by the lock of the sandbox that provides their loop device.
+//! Heartbeat blocks do not say which clock wrote them. A node on a fast clock therefore holds a shared lock
+//! on one byte far beyond the end of the file. The offset of this *lock byte* identifies the clock. Nodes in
+//! real time take no lock. They are detected by their heartbeats, or by the lock of the sandbox that provides
+//! their loop device.
 
 use std::fs::File;
 use std::ops::Range;
@@ -32,8 +33,8 @@ pub(super) const FAST_BYTES: Range<u64> = REAL_TIME_BYTE + 1..REAL_TIME_BYTE + (
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Claims a disk for `clock` until `file` is closed. For `None`, which is real time, only checks that no fast clock
-/// has claimed it.
+/// Claims a disk for `clock` until `file` is closed. If `clock` is `None` (real time), only checks that no
+/// fast clock has claimed the disk.
 pub(crate) fn claim(file: impl AsFd, clock: Option<&FastClock>) -> Result<(), Refusal> {
     let Range { start, end } = FAST_BYTES;
     let own = clock.map(|clock| start + clock.id() % (end - start));
@@ -55,12 +56,14 @@ pub(crate) fn claim(file: impl AsFd, clock: Option<&FastClock>) -> Result<(), Re
 
 /// Whether a clock has locked one of `bytes` through another open file.
 pub(super) fn is_claimed(file: impl AsFd, bytes: Range<u64>) -> bool {
-    // A lock that starts before all lock bytes belongs to some other program, which locks the whole file.
+    // A lock that starts below `REAL_TIME_BYTE` is no claim. It belongs to another program that locks the
+    // whole file.
     matches!(range_lock::find(file, bytes), Ok(Some(start)) if start >= REAL_TIME_BYTE)
 }
 
-/// Claims a disk image that nodes will use through a loop device, which hides the file from them. The claim
-/// lasts until the result is dropped. A file that cannot be opened is left to its user, which reports the error.
+/// Claims a disk image on behalf of nodes that will use it through a loop device, and so cannot lock the file
+/// themselves. The claim lasts until the result is dropped. Returns `None` if the file cannot be opened, and
+/// leaves it to the code that uses the image to report that error.
 pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File>, CommandError> {
     let Ok(file) = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path) else {
         return Ok(None);
@@ -69,7 +72,8 @@ pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File
         return Err(CommandError::at(path, Refusal::FastClockDevice));
     }
     if clock.is_none() {
-        // Without this lock, a fast node still detects the heartbeats.
+        // A failure is harmless, because a node on a fast clock still detects the real-time nodes by their
+        // heartbeats.
         let _ = range_lock::try_lock_shared(&file, REAL_TIME_BYTE);
     }
     claim(&file, clock).map_err(|refusal| CommandError::at(path, refusal))?;

@@ -21,7 +21,8 @@ impl ExclusiveDevice {
     /// Locks a disk for exclusive use.
     ///
     /// # Errors
-    /// The path is not a writable disk, or the disk is in use. The message names the user of the disk.
+    /// Fails if the path is not a writable disk, or if the disk is in use. The message names the user of the
+    /// disk.
     pub fn acquire(disk: &Path) -> Result<Self, CommandError> {
         let path = std::path::absolute(disk).unwrap_or_else(|_| disk.to_owned());
         if path.is_dir() {
@@ -87,7 +88,6 @@ fn dir_entries(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Returns the sysfs directories of a disk's partitions.
 fn partitions(block: &Path) -> Vec<PathBuf> {
     dir_entries(block).into_iter().filter(|part| part.join("partition").exists()).collect()
 }

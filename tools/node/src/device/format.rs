@@ -13,7 +13,6 @@ use super::slot_layout;
 /// The first block of the region. Both uo2cb and the kernel reject block 0.
 pub const START_BLOCK: u64 = 1;
 
-/// The smallest slot size.
 const MIN_BLOCK_BYTES: u32 = 512;
 
 /// Creates the file, which must not exist yet. Returns the slot size.

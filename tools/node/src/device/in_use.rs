@@ -28,7 +28,6 @@ use crate::control::{Client, open_clock, sockets, sockets_in};
 /// The time within which a live node writes a heartbeat. It is slightly longer than the heartbeat period,
 /// because a busy node may be late.
 pub const LIVENESS_WINDOW: Duration = PERIOD.saturating_add(Duration::from_millis(500));
-/// The interval between reads of the slots during that window.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The byte that QEMU locks in an image that it has open for writing. A lab locks it too, to keep other
@@ -115,9 +114,8 @@ impl Slots<'_> {
         Ok(slots)
     }
 
-    /// Polls the slots that match `filter` and compares them with their earlier contents, `before`. A change
-    /// shows that the slot's node is alive. Returns a description of the first such node and its last
-    /// heartbeat.
+    /// Polls the slots that match `filter`. A slot that differs from its contents in `before` has a live
+    /// node. Returns a description of the first such node.
     fn find_live_node(
         self,
         mut before: Vec<(usize, Found)>,

@@ -17,13 +17,10 @@ pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
     })
 }
 
-/// The maximum number of slots in a region.
 const MAX_SLOTS: u32 = 255;
 
-/// The valid slot sizes in bytes.
 const SLOT_SIZES: [u32; 4] = [512, 1024, 2048, 4096];
 
-/// The error for a device on which the slots cannot be located.
 const UNKNOWN_LAYOUT_ERROR: &str = "not an ocfs2 volume or a file created by `uo2cb format`";
 
 /// The error for a whole disk where a partition is expected.
@@ -202,8 +199,7 @@ impl SlotHints {
     }
 }
 
-/// Returns the slot size that yields the most valid slots in a volume's heartbeat area, or `None` if no slot
-/// is valid.
+/// Returns `None` if the volume's heartbeat area has no valid slot of any size.
 fn detect_volume_slot_size(device: &DirectFile, area: &Area) -> Option<u32> {
     let mut bytes = vec![0; MAX_SLOTS as usize * 4096];
     let count = read_any(device, area.offset, &mut bytes).ok()?;

@@ -21,7 +21,7 @@ use uo2cb_sys::statx::open;
 use super::run_with_timeout;
 use crate::error::Error;
 
-/// Timeout for resolving a path, in case a file system on it hangs.
+/// A file system on the path may hang.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A symlink that changed more recently than this may be about to change again.
 const RECENT_CHANGE_AGE: Duration = Duration::from_secs(3);
@@ -84,10 +84,8 @@ pub struct Place {
     watcher: LinkWatcher,
 }
 
-/// How far a path is resolved.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Follow {
-    /// Resolve the whole path.
     All,
     /// Stop as soon as the path enters a uo2cb tree, because the tree's daemon may be unresponsive. As an
     /// exception, continue if the rest of the path could lead out of the tree again.
@@ -103,7 +101,6 @@ impl Place {
         found.ok_or_else(|| Error::Hangs(path.to_owned()))?
     }
 
-    /// The mount that the directory is in.
     pub(crate) fn mount<'a>(&self, mounts: &'a Mounts) -> Option<&'a Mount> {
         mounts.get(self.id)
     }
@@ -114,8 +111,8 @@ impl Place {
         self.links == later.links && !self.watcher.changed(&self.names)
     }
 
-    /// Whether the symlinks are unchanged since this handle was opened. If one changed recently, first waits
-    /// for [`SETTLED`].
+    /// Whether the symlinks are unchanged since this handle was opened. If a symlink has a recent ctime,
+    /// first waits for [`SETTLED`].
     pub(crate) fn links_are_stable(&self) -> bool {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let is_recent = |link: &Link| {
@@ -211,13 +208,11 @@ fn dot_after_trailing_slash(mut path: Vec<u8>) -> Vec<u8> {
     path
 }
 
-/// The path of an open file, as shown in `/proc/self/fd`.
 fn path_of(fd: &OwnedFd) -> Result<PathBuf, Errno> {
     let path = readlinkat(CWD, format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new())?;
     Ok(OsString::from_vec(path.into_bytes()).into())
 }
 
-/// The state of one path resolution.
 struct Resolver<'a> {
     path: &'a Path,
     how: Follow,
@@ -308,8 +303,8 @@ fn is_other_user(uid: u32) -> bool {
 
 /// Whether the descriptor is in a uo2cb tree that contains no further mounts.
 fn in_tree(fd: &OwnedFd) -> bool {
-    // FUSE mounts have major number 0, so any other number rules out a uo2cb tree. This shortcut avoids
-    // reading the mount table, which can be slow, for each path component.
+    // FUSE mounts have major number 0. Checking that first avoids reading the mount table, which can be slow,
+    // for each path component.
     if cached_statx(fd).is_ok_and(|found| found.stx_dev_major != 0) {
         return false;
     }

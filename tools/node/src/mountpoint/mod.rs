@@ -24,7 +24,6 @@ pub use dir_handle::{Place, SETTLED};
 
 /// How long to wait for another uo2cb process that is mounting on the same directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of stacked stale mounts that are removed from one directory.
 const MAX_STACKED_MOUNTS: usize = 16;
 /// Timeout for checking whether a mount still has its daemon.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

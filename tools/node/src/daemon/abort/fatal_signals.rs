@@ -22,18 +22,14 @@ const FATAL_SIGNALS: [(libc::c_int, &str); 7] = [
     (libc::SIGTRAP, "SIGTRAP"),
 ];
 
-/// The number of the signal that was received, or 0.
+/// 0 until a signal is received.
 static RECEIVED_SIGNAL: AtomicU32 = AtomicU32::new(0);
 
 pub(crate) fn signals() -> impl Iterator<Item = libc::c_int> {
     FATAL_SIGNALS.iter().map(|(signal, _)| *signal)
 }
 
-/// Installs handlers that make the fatal signals trigger a self-fence. Intended for a process that only runs
-/// a node.
-///
-/// # Errors
-/// Fails if the thread cannot be started.
+/// Intended for a process that does nothing but run a node.
 pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
     static STARTED: Mutex<bool> = Mutex::new(false);
     let mut started = STARTED.lock();

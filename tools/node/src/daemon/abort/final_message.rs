@@ -14,15 +14,10 @@ use uo2cb_core::escape_control_chars;
 
 use super::worker::{SpawnFn, Worker};
 
-/// How long a fence waits for the writer thread.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(150);
 
 static WRITER: OnceLock<Worker> = OnceLock::new();
 
-/// Starts the writer thread.
-///
-/// # Errors
-/// Fails if the thread cannot be started.
 pub(super) fn start(spawn: SpawnFn) -> io::Result<()> {
     let _ = WRITER.set(Worker::start("last-line", spawn, |line| {
         write_stderr(&line);
@@ -31,7 +26,6 @@ pub(super) fn start(spawn: SpawnFn) -> io::Result<()> {
     Ok(())
 }
 
-/// The final message, held until it has been written or passed to the writer thread.
 pub(super) struct FinalMessage {
     pending: Option<String>,
     submitted: bool,
@@ -60,7 +54,6 @@ impl FinalMessage {
         }
     }
 
-    /// Waits briefly for the writer thread. If the line is still pending, tries to write it directly.
     pub(super) fn finish(&mut self) {
         if self.submitted {
             if let Some(writer) = WRITER.get() {
@@ -77,9 +70,8 @@ impl FinalMessage {
     }
 }
 
-/// Whether standard error is a regular file, a block device, or of unknown type. This uses statx(2) instead
-/// of lseek(2), because lseek(2) waits for the lock on the file position, and a blocked write holds that
-/// lock.
+/// Whether standard error is a regular file, a block device, or of unknown type. This uses statx(2), because
+/// lseek(2) waits for the lock on the file position, which a blocked write holds.
 fn is_file() -> bool {
     let found = statx(stderr_fd(), c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
     let kind = found.map(|found| FileType::from_raw_mode(found.stx_mode.into()));

@@ -18,9 +18,6 @@ pub(crate) struct Worker {
 
 impl Worker {
     /// Starts the thread, which calls `work` for each submitted message. `work` returns whether it succeeded.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot be started.
     pub(crate) fn start(
         name: &str,
         spawn: SpawnFn,
@@ -39,10 +36,7 @@ impl Worker {
         Ok(Self { messages, done })
     }
 
-    /// Passes a message to the thread without blocking.
-    ///
-    /// # Errors
-    /// Returns the message if an earlier message is still queued.
+    /// Never blocks. Returns the message if an earlier message is still queued.
     pub(crate) fn submit(&self, text: String) -> Result<(), String> {
         self.messages.try_send(text).map_err(TrySendError::into_inner)
     }

@@ -18,12 +18,10 @@ use crate::control::peer_pid;
 use crate::daemon::in_process_tree::Tree;
 use crate::daemon::monitor::Monitor;
 
-/// Maximum number of ephemeral links per client. A cluster stack needs one for each region.
+/// The limit per client. A cluster stack needs one link for each region.
 const MAX_LINKS: usize = 1024;
-/// The valid range of a client's keepalive timeout, in milliseconds.
 const KEEPALIVE_RANGE_MS: std::ops::RangeInclusive<u64> = 1..=86_400_000;
 
-/// The ephemeral links and the keepalive timeout of one client.
 #[derive(Debug, Default)]
 pub(super) struct EphemeralLinks {
     /// The paths of the links, relative to the root of the tree.
@@ -36,7 +34,6 @@ pub(super) struct EphemeralLinks {
 }
 
 impl EphemeralLinks {
-    /// Whether the client has neither links nor a keepalive timeout.
     pub(super) fn is_empty(&self) -> bool {
         self.links.is_empty() && self.keepalive_timeout.is_none()
     }
@@ -45,7 +42,6 @@ impl EphemeralLinks {
         self.keepalive_timeout
     }
 
-    /// Records the client's PID and opens a pidfd for it, if that has not been done yet.
     pub(super) fn identify_client(&mut self, client: &UnixStream) -> &mut Self {
         if self.pid == 0 {
             self.pid = peer_pid(client).unwrap_or_default();
@@ -56,7 +52,6 @@ impl EphemeralLinks {
         self
     }
 
-    /// Handles the `expect` request, which sets the keepalive timeout.
     pub(super) fn expect(&mut self, within_ms: Option<u64>) -> Value {
         if within_ms.is_some_and(|ms| !KEEPALIVE_RANGE_MS.contains(&ms)) {
             return protocol_conversion::error(&Self::expect_usage());
@@ -65,19 +60,17 @@ impl EphemeralLinks {
         json!({"expected": {"within_ms": within_ms}})
     }
 
-    /// The error message for an invalid `expect` request.
     pub(super) fn expect_usage() -> String {
         let (min, max) = KEEPALIVE_RANGE_MS.into_inner();
         format!("expect requires within_ms, from {min} to {max}, or null for no limit")
     }
 
-    /// Handles the `untie` request. An unknown link is not an error, so that cleanup is idempotent.
+    /// An unknown link is not an error, so that cleanup is idempotent.
     pub(super) fn untie(&mut self, link: &str) -> Value {
         let tied = self.links.remove(&normalize(link));
         if tied { json!({"untied": link}) } else { json!({"untied": link, "tied": false}) }
     }
 
-    /// Handles the `tie` request, which makes a link ephemeral.
     pub(super) fn tie(&mut self, link: &str, monitor: &Monitor) -> Value {
         let path = normalize(link);
         let exists = match monitor.read(|engine| link_exists(engine, &path)) {
@@ -91,7 +84,6 @@ impl EphemeralLinks {
         if exists { json!({"tied": link}) } else { json!({"tied": link, "linked": false}) }
     }
 
-    /// Kills a hung client with SIGKILL.
     pub(super) fn kill(&mut self, monitor: &Monitor) {
         let timeout_ms = self.keepalive_timeout.take().unwrap_or_default().as_millis();
         let killed =
@@ -101,11 +93,9 @@ impl EphemeralLinks {
         monitor.log.warn(&text);
     }
 
-    /// Removes the ephemeral links of a client that has disconnected.
     pub(super) fn remove_all(&mut self, monitor: &Monitor) {
         for link in std::mem::take(&mut self.links) {
             match Tree::new(monitor, View::Config).begin_unlink(&link, self.pid) {
-                // The link may already have been removed.
                 Ok(()) | Err(Refusal::NoSuchEntry | Refusal::Gone) => {}
                 Err(refusal) => {
                     let text = format!(
@@ -119,7 +109,6 @@ impl EphemeralLinks {
     }
 }
 
-/// Normalizes a path in the tree by removing empty and `.` components.
 fn normalize(path: &str) -> String {
     let names: Vec<_> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
     names.join("/")

@@ -10,10 +10,8 @@ use rustix::event::PollFlags;
 use super::protocol_conversion;
 use super::session::{Backend, MAX_PERSISTENT_CLIENTS, Session};
 
-/// The number of connections that are reserved for short requests.
 const RESERVED_CONNECTIONS: usize = 8;
 
-/// The sessions of all connected clients.
 #[derive(Default)]
 pub(super) struct Sessions {
     next: u64,
@@ -21,8 +19,7 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// Adds a client. If the table is full, disconnects the client that has been idle longest among those
-    /// without a watch, a hold or ephemeral links.
+    /// If the table is full, first disconnects the non-persistent client that has been idle longest.
     pub(super) fn add(&mut self, session: Session, node: &Backend) {
         if self.sessions.len() >= MAX_PERSISTENT_CLIENTS + RESERVED_CONNECTIONS {
             let idle = self.sessions.iter().filter(|(_, session)| !session.is_persistent());
@@ -39,12 +36,10 @@ impl Sessions {
         self.next += 1;
     }
 
-    /// The poll events to wait for on each client's connection.
     pub(super) fn poll_events(&self) -> impl Iterator<Item = (u64, &Session, PollFlags)> {
         self.sessions.iter().filter_map(|(number, session)| Some((*number, session, session.poll_events()?)))
     }
 
-    /// Handles the events of a client.
     pub(super) fn serve(&mut self, number: u64, event: PollFlags, node: &Backend) {
         let has_room = self.has_room();
         if let Some(session) = self.sessions.get_mut(&number) {
@@ -75,7 +70,6 @@ impl Sessions {
         }
     }
 
-    /// Whether there is room for another persistent client (see `Session::is_persistent`).
     fn has_room(&self) -> bool {
         self.sessions.values().filter(|session| session.is_persistent()).count() < MAX_PERSISTENT_CLIENTS
     }
@@ -84,7 +78,6 @@ impl Sessions {
         self.sessions.values_mut().for_each(work);
     }
 
-    /// Removes the sessions whose connections are closed.
     pub(super) fn remove_closed(&mut self, node: &Backend) {
         self.sessions.retain(|_, session| {
             let closed = session.is_closed();

@@ -36,7 +36,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to stop accepting after a failure, such as too many open files.
 const ERROR_BACKOFF: Duration = Duration::from_millis(20);
 
-/// A control socket. Dropping it closes it and all its connections.
+/// Dropping the server closes the socket and all its connections.
 #[derive(Debug)]
 pub(crate) struct Server {
     path: PathBuf,
@@ -44,7 +44,6 @@ pub(crate) struct Server {
     thread: Option<JoinHandle<()>>,
 }
 
-/// The state through which other threads control the server thread.
 #[derive(Debug)]
 struct State {
     waker: Waker,
@@ -102,7 +101,6 @@ impl Drop for Server {
     }
 }
 
-/// Main function of the server thread. Reads requests and writes replies without blocking on any client.
 fn serve(listener: UnixListener, node: &Backend, state: &State) {
     let mut listener = Some(listener);
     let mut sessions = Sessions::default();
@@ -142,7 +140,6 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
                 [drain_deadline, pause, sessions.next_deadline()].into_iter().flatten().min().map(remaining);
             let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
             match poll(&mut fds, timeout.as_ref()) {
-                // EINTR only causes an early wakeup.
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(errno) => {
                     let why = io::Error::from(errno);
@@ -164,7 +161,6 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
     }
 }
 
-/// Accepts all pending connections.
 fn accept(listener: &UnixListener, sessions: &mut Sessions, node: &Backend, waker: &Waker) -> io::Result<()> {
     loop {
         let stream: UnixStream = match listener.accept() {

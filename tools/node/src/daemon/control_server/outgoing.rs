@@ -10,10 +10,9 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use uo2cb_blockio::Waker;
 
-/// Maximum number of lines that may be queued for a client.
 const MAX_QUEUED_LINES: usize = 64;
 
-/// The outgoing lines of one client. No method blocks, so it can be used under the monitor's lock.
+/// No method blocks, so all of them can be called under the monitor's lock.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) stream: UnixStream,
@@ -63,13 +62,13 @@ impl Outgoing {
         Self { stream, queue: Mutex::default(), waker }
     }
 
-    /// Sends a line. If [`MAX_QUEUED_LINES`] lines are already queued, the connection is dropped.
+    /// Drops the connection if [`MAX_QUEUED_LINES`] lines are already queued.
     pub(super) fn send(&self, line: &Value) {
         self.send_raw(format!("{line}\n").into_bytes());
     }
 
-    /// Sends a line, or drops it if the client has fallen far behind. The closure `line` builds the line. Its
-    /// argument is the number of lines that were dropped before this one.
+    /// Sends a line, or drops it if the client has fallen far behind. The argument of `line` is the number of
+    /// lines that were dropped before this one.
     pub(super) fn send_droppable(&self, line: impl FnOnce(u64) -> Value) {
         let mut queue = self.queue.lock();
         if queue.lines.len() >= MAX_QUEUED_LINES / 2 {
@@ -81,7 +80,7 @@ impl Outgoing {
         self.send(&line(0));
     }
 
-    /// Like [`send`](Self::send), for an already serialized line that ends with a newline.
+    /// `line` must end with a newline.
     pub(super) fn send_raw(&self, line: Vec<u8>) {
         let mut queue = self.queue.lock();
         if queue.lines.len() >= MAX_QUEUED_LINES {
@@ -96,22 +95,19 @@ impl Outgoing {
         }
     }
 
-    /// Writes as many queued lines as the socket accepts.
     pub(super) fn flush(&self) {
         self.queue.lock().write(&self.stream);
     }
 
-    /// Whether lines are queued.
     pub(super) fn has_pending(&self) -> bool {
         !self.queue.lock().lines.is_empty()
     }
 
-    /// Whether nothing can be sent any more.
     pub(super) fn is_broken(&self) -> bool {
         self.queue.lock().broken
     }
 
-    /// Shuts down the reading side of the connection. Queued lines are still sent.
+    /// Queued lines are still sent.
     pub(super) fn stop_reading(&self) {
         let _ = self.stream.shutdown(Shutdown::Read);
         self.waker.wake();

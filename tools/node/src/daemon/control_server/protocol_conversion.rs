@@ -33,8 +33,7 @@ pub(crate) fn event(event: &Event) -> protocol::Event {
     })
 }
 
-/// The message for an engine log record. `left_out` is the number of earlier records that were dropped
-/// because the client did not read them.
+/// `left_out` is the number of earlier records that were dropped because the client did not read them.
 pub(super) fn engine_record(topic: Topic, note: &Note, left_out: u64, clock: Option<&FastClock>) -> Value {
     let note = make!(protocol::Note {
         about: topic.word().to_owned(),
@@ -46,7 +45,6 @@ pub(super) fn engine_record(topic: Topic, note: &Note, left_out: u64, clock: Opt
     value(make!(Line { note: Some(note) }))
 }
 
-/// The message for a log record from the daemon itself.
 pub(super) fn daemon_record(record: &protocol::Note, left_out: u64) -> Value {
     let mut record = record.clone();
     record.left_out = left_out;
@@ -57,7 +55,7 @@ fn node(node: &NodeName) -> NodeRef {
     make!(NodeRef { name: node.name.to_string(), num: node.num.get() })
 }
 
-/// The reply to `watch`: the nodes that are up, the cluster and the local node.
+/// The reply to `watch`.
 pub(super) fn watching(state: &InitialState, clock: Option<&FastClock>) -> Value {
     let InitialState { up, cluster, local } = state;
     let watching = make!(Watching {
@@ -69,14 +67,13 @@ pub(super) fn watching(state: &InitialState, clock: Option<&FastClock>) -> Value
     value(make!(Line { watching: Some(watching) }))
 }
 
-/// The nodes that are up in the region that a client holds.
+/// The reply to `hold`.
 pub(super) fn holding(region: String, up: &[UpIn]) -> Value {
     let up = self::up(up, Some(&region));
     value(make!(Line { holding: Some(make!(protocol::Holding { region, up })) }))
 }
 
-/// Converts the list of live nodes to protocol types. An entry without a region means that the node is up
-/// across all regions. For such an entry, the argument `held` supplies the region name.
+/// With the disk heartbeat, the entries of `up` have no region. They then get the region name `held`.
 pub(crate) fn up(up: &[UpIn], held: Option<&str>) -> Vec<Up> {
     let one = |up: &UpIn| {
         make!(Up {

@@ -26,17 +26,14 @@ use crate::daemon::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::{failpoint, status};
 
-/// The node on which clients' requests operate.
 #[derive(Debug)]
 pub(super) struct Backend {
     pub(super) monitor: Arc<Monitor>,
     pub(super) info: NodeInfo,
     pub(super) stop: ShutdownHandle,
-    /// How long a client may take to acknowledge an event.
     pub(super) ack_timeout: Duration,
 }
 
-/// Maximum number of clients that watch, hold or have ephemeral links.
 pub(super) const MAX_PERSISTENT_CLIENTS: usize = 64;
 /// Extra time for a client that has missed its keepalive deadline, counted from when the miss is detected.
 /// The daemon may have been paused together with the client, in which case the client is not hung.
@@ -60,12 +57,10 @@ impl Subscription {
     }
 }
 
-/// The connection and state of one client.
 #[derive(Debug)]
 pub(super) struct Session {
     out: Arc<Outgoing>,
     waker: Waker,
-    /// Received bytes that have not been processed yet.
     input: Vec<u8>,
     subscription: Option<Subscription>,
     links: EphemeralLinks,
@@ -96,23 +91,19 @@ impl Session {
         }
     }
 
-    /// Whether the client has a `watch` or `hold` request that is pending or registered.
     fn subscribed(&self) -> bool {
         self.subscription.as_ref().is_some_and(|subscription| !subscription.is(REFUSED))
     }
 
-    /// Whether the client has a watch, a hold, ephemeral links or a keepalive deadline. Such a client is
-    /// never disconnected to make room for others.
+    /// A persistent client is never disconnected to make room for others.
     pub(super) fn is_persistent(&self) -> bool {
         self.subscribed() || !self.links.is_empty()
     }
 
-    /// Whether a registration of the client is under way.
     fn is_pending(&self) -> bool {
         self.subscription.as_ref().is_some_and(|subscription| subscription.is(PENDING))
     }
 
-    /// When the client last sent something.
     pub(super) fn last_input(&self) -> Instant {
         self.last_input
     }
@@ -121,7 +112,7 @@ impl Session {
         self.out.send(line);
     }
 
-    /// The poll events to wait for, or `None` while a registration is pending.
+    /// Returns `None` while a registration is pending.
     pub(super) fn poll_events(&self) -> Option<PollFlags> {
         if self.is_pending() {
             return None;
@@ -130,7 +121,7 @@ impl Session {
         Some(if self.out.has_pending() { PollFlags::OUT } else { PollFlags::IN })
     }
 
-    /// Handles poll events of the connection. `has_room` is true if another client may become persistent.
+    /// `has_room` is true if the limit on persistent clients has not been reached.
     pub(super) fn serve(&mut self, event: PollFlags, node: &Backend, has_room: bool) {
         if event.contains(PollFlags::OUT) {
             self.out.flush();
@@ -140,7 +131,7 @@ impl Session {
             (self.last_input, self.overdue_since) = (Instant::now(), None);
             self.read(node, has_room);
         } else if gone {
-            // The client is gone. If lines still wait for it, writing them fails, which ends the session.
+            // If lines are still queued, writing them fails, which ends the session.
             self.finish(node);
             self.out.flush();
         }
@@ -166,13 +157,11 @@ impl Session {
         }
     }
 
-    /// Whether the next request may be processed. Requests wait while a registration is pending or replies
-    /// are queued.
+    /// Whether the next request may be processed.
     fn is_ready(&self) -> bool {
         !self.finished && !self.out.has_pending() && !self.is_pending()
     }
 
-    /// Processes the buffered request lines as long as the session is ready.
     pub(super) fn process_input(&mut self, node: &Backend, has_room: bool) {
         while self.is_ready() {
             let end =
@@ -322,8 +311,7 @@ impl Session {
             .map_or_else(|| self.last_input.checked_add(timeout), |late| Some(late + GRACE_PERIOD))
     }
 
-    /// Kills the client and releases its resources if it has missed its keepalive deadline and the grace
-    /// period.
+    /// Kills the client if it has missed its keepalive deadline and the grace period has passed as well.
     pub(super) fn kill_if_hung(&mut self, now: Instant, node: &Backend) {
         if self.keepalive_deadline().is_none_or(|at| now < at) {
             return;
@@ -336,18 +324,15 @@ impl Session {
         self.finish(node);
     }
 
-    /// Forgets the ephemeral links without removing them, because the node is stopping and its whole tree
-    /// disappears.
+    /// Does not remove the links, because the node is stopping and its whole tree disappears.
     pub(super) fn forget_links(&mut self) {
         self.links = EphemeralLinks::default();
     }
 
-    /// Whether the session is over and can be removed.
     pub(super) fn is_closed(&self) -> bool {
         self.out.is_broken() || self.finished && !self.out.has_pending()
     }
 
-    /// Removes the client's ephemeral links and cancels its watch or hold.
     pub(super) fn clean_up(&mut self, node: &Backend) {
         self.links.remove_all(&node.monitor);
         self.release(node);
@@ -378,7 +363,6 @@ fn usage(request: Option<&Value>) -> String {
     }
 }
 
-/// Handles the `faults` request, which replaces the simulated faults of the node's disks.
 fn change_faults(faults: &str, node: &Backend) -> Value {
     let script = match faults {
         "none" => Script::default(),
@@ -393,12 +377,11 @@ fn change_faults(faults: &str, node: &Backend) -> Value {
     json!({"faults": faults})
 }
 
-/// The consumer that represents a control client in the monitor.
 struct ClientConsumer {
     out: Arc<Outgoing>,
     /// True for a watch, which covers all regions and also gets log records. False for a hold on one region.
     watches: bool,
-    /// The source of the timestamps, if it is not real time.
+    /// The source of the timestamps, or `None` for real time.
     clock: Option<FastClock>,
     ack_timeout: Duration,
     /// Extends the timeout while the client is starved of CPU. It is `None` if the client's PID is unknown.
@@ -447,7 +430,6 @@ impl Consumer for ClientConsumer {
             what: Some(what.to_owned())
         })));
         if why == CloseReason::Evicted {
-            // Stop reading requests. The queued lines are still written if the client reads them.
             self.out.stop_reading();
         }
     }

@@ -16,14 +16,13 @@ use super::super::threads::{self, ThreadKind};
 pub(super) struct Closer(Sender<Arc<dyn Device>>);
 
 impl Closer {
-    /// Starts the thread, which exits when the `Closer` and all wrapped devices have been dropped.
+    /// The thread exits when the `Closer` and all wrapped devices have been dropped.
     pub(super) fn start() -> io::Result<Self> {
         let (closer, devices) = unbounded();
         threads::spawn("close", ThreadKind::Ordinary, move || close(&devices))?;
         Ok(Self(closer))
     }
 
-    /// Wraps a device so that dropping it does not block on close(2).
     pub(super) fn wrap(&self, device: Arc<dyn Device>) -> Arc<dyn Device> {
         Arc::new(DeferredClose { device: Some(device), closer: self.0.clone() })
     }
@@ -131,8 +130,8 @@ mod tests {
         }
     }
 
-    /// Tests the heartbeat's I/O queue with both kinds of device. The queue uses threads for a device without
-    /// a descriptor. For a device with a descriptor, it uses io_uring if that is permitted.
+    /// The heartbeat's I/O queue uses threads for a device without a descriptor. For a device with a
+    /// descriptor, it uses io_uring if that is permitted. This test covers both kinds of device.
     #[test]
     fn a_queue_does_not_wait_for_a_device_to_be_closed() {
         for file in [false, true] {

@@ -7,7 +7,6 @@ use uo2cb_blockio::{Device, FaultClock, Faulty, Script};
 
 use super::DiskConfig;
 
-/// The faults of all disks of a node.
 #[derive(Debug)]
 pub(super) struct DiskFaults {
     changeable: bool,
@@ -17,7 +16,6 @@ pub(super) struct DiskFaults {
 #[derive(Debug)]
 struct FaultState {
     script: Option<Script>,
-    /// The open disks that have fault injection.
     disks: Vec<Weak<Faulty>>,
 }
 
@@ -32,8 +30,8 @@ impl DiskFaults {
         self.state.lock().script.clone().filter(|script| *script != Script::default())
     }
 
-    /// Wraps a device with fault injection. Returns the device unchanged if this node can never have faults.
-    /// The faults follow `clock`, or real time for `None`.
+    /// Returns the device unchanged if this node can never have faults. Injected delays are measured on
+    /// `clock`, or in real time if it is `None`.
     pub(super) fn wrap(
         &self,
         device: Arc<dyn Device>,
@@ -53,13 +51,11 @@ impl DiskFaults {
         faulty
     }
 
-    /// Calls `action` for each open disk that has fault injection.
     pub(super) fn for_each(&self, action: impl Fn(&Faulty)) {
         self.state.lock().disks.iter().filter_map(Weak::upgrade).for_each(|disk| action(&disk));
     }
 
-    /// Replaces the fault script of all open and future disks. Returns false if the node was not started with
-    /// changeable faults.
+    /// Returns false if the node was not started with changeable faults.
     pub(super) fn change(&self, script: Script) -> bool {
         if self.changeable {
             let mut state = self.state.lock();

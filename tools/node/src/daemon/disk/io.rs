@@ -16,22 +16,18 @@ use super::super::log::Log;
 use super::super::{failpoint, threads};
 use super::{DiskEvents, DiskJob, DiskJobs, to_core_errno};
 
-/// The maximum size of a slot, in bytes.
 const MAX_SLOT_BYTES: usize = 4096;
-/// Number of jobs for which memory is allocated in advance.
 const BATCH_CAPACITY: usize = 64;
-/// Delay before retrying after waiting on the I/O queue has failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The I/O thread's state for the open disks.
 struct OpenDisks {
     queue: Box<dyn Queue>,
     disks: BTreeMap<ItemId, (Result<DiskKey, Errno>, Extent)>,
     /// Maps each disk's key in `queue` to the disk's region and its slot size in bytes.
     regions: BTreeMap<DiskKey, (ItemId, usize)>,
     block: Box<[u8; MAX_SLOT_BYTES]>,
-    /// For each region, the ID of the thread that its `pid` attribute names, and that thread's I/O priority
-    /// when the region last wrote a heartbeat.
+    /// For each region, the thread ID of its task (the thread that the `pid` attribute names), and the I/O
+    /// priority that the task had at the region's last heartbeat write.
     tasks: BTreeMap<ItemId, (u32, IoPriority)>,
     /// The I/O priority of this thread.
     priority: IoPriority,
@@ -40,8 +36,8 @@ struct OpenDisks {
     priorities_changed: bool,
 }
 
-/// Main function of the I/O thread. Reports the result of its setup through `ready`, then runs until the
-/// mailbox is halted.
+/// Main function of the I/O thread. Reports the result of its setup through `ready`, then runs until `jobs`
+/// is halted.
 pub(super) fn run(
     jobs: &DiskJobs,
     events: &Weak<dyn DiskEvents>,
@@ -116,7 +112,6 @@ fn deliver_result(events: &Weak<dyn DiskEvents>, disk: ItemId, result: DiskResul
 
 fn to_disk_result<'a>(completion: &Completion<'a>, slot_bytes: usize) -> DiskResult<'a> {
     let result = completion.result.map_err(to_core_errno).and_then(|count| match completion.op {
-        // A short write counts as a failure.
         Op::Write if count != slot_bytes => Err(Errno::EIO),
         Op::Write | Op::Read => Ok(completion.bytes),
     });
@@ -143,8 +138,7 @@ impl OpenDisks {
         }
     }
 
-    /// Submits a job to the queue. If the queue rejects a read or write, returns the ID of that operation and
-    /// the errno.
+    /// If the queue rejects a read or write, returns the ID of that operation and the errno.
     fn start(&mut self, disk: ItemId, job: DiskJob) -> Result<(), (OpId, Errno)> {
         match job {
             DiskJob::Add(extent, device, task) => {

@@ -40,16 +40,14 @@ use slot_ranges::{Claim, Claims};
 /// How long shutdown waits for the I/O thread, which may be stuck in a system call on a hung disk.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Which devices are accepted, and which simulated faults they get.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskConfig {
     /// Accept only block devices, as the kernel does.
     pub(crate) strict: bool,
-    /// Simulated faults of every disk.
     pub(crate) faults: Option<Script>,
-    /// Whether the faults may be changed while the node runs.
     pub(crate) changeable: bool,
-    /// Whether a node on a fast clock accepts loop devices, because its sandbox has claimed their files.
+    /// Whether a node on a fast clock accepts loop devices. This is set if the node's sandbox has claimed
+    /// their backing files for that clock.
     pub(crate) private_loop_devices: bool,
     /// The directory of the control socket, in which lab sandboxes offer [proxies](pid_namespace_proxy).
     pub(crate) runtime_dir: Option<PathBuf>,
@@ -72,16 +70,13 @@ enum DiskJob {
     Close,
 }
 
-/// Jobs for the heartbeat thread, each for the disk of a region.
 type DiskJobs = Mailbox<(ItemId, DiskJob)>;
 
-/// Receives the results of disk requests, on the disk threads. In a node, the monitor implements this trait.
+/// Called on the disk threads when a request has completed. In a node, the monitor implements this trait.
 pub(crate) trait DiskEvents: Send + Sync {
-    /// Called when a disk request has completed.
     fn disk_event(&self, disk: ItemId, result: DiskResult<'_>);
 }
 
-/// The disks of a node.
 pub(crate) struct Disks {
     config: DiskConfig,
     disk_faults: DiskFaults,
@@ -89,10 +84,9 @@ pub(crate) struct Disks {
     activity: Option<Arc<Activity>>,
     events: Weak<dyn DiskEvents>,
     jobs: Arc<DiskJobs>,
-    /// The device of each region that has one. No thread blocks while it holds this lock.
+    /// No thread blocks while it holds this lock.
     devices: Mutex<BTreeMap<ItemId, RegionDisk>>,
     claims: Claims,
-    /// Guards the setup that runs when the first device is opened.
     first_open: Once,
     /// Locked by threads that open a device, and never under the monitor's lock.
     running: Mutex<Option<DiskThreads>>,
@@ -135,7 +129,7 @@ impl Disks {
         }
     }
 
-    /// Starts a disk request from the engine. Only an open request can fail synchronously.
+    /// Only an open request can fail synchronously.
     pub(crate) fn request(self: &Arc<Self>, disk: ItemId, request: DiskRequest) -> Result<(), Refusal> {
         let track =
             |record: fn(&Activity, ItemId)| self.activity.iter().for_each(|activity| record(activity, disk));
@@ -158,7 +152,7 @@ impl Disks {
     }
 
     /// Opens a device on a new thread, because open(2) may block indefinitely. The thread then becomes the
-    /// region's task.
+    /// region's task (see `region_pid`).
     fn open(self: &Arc<Self>, disk: ItemId, request: OpenRequest) -> Result<(), Refusal> {
         let disks = Arc::clone(self);
         let work = move || {
@@ -208,7 +202,7 @@ impl Disks {
         Ok(info)
     }
 
-    /// Fails if nodes on another clock use the device or could use it unnoticed.
+    /// Fails if nodes on a different clock use the device, or could start to use it without being detected.
     fn claim_for_clock(&self, device: &dyn Device, extent: &Extent, generation: u64) -> Result<(), Refusal> {
         let Some(file) = device.descriptor() else { return Ok(()) };
         let Some(activity) = &self.activity else { return clock_claim::claim(file, None) };
@@ -249,8 +243,8 @@ impl Disks {
         Ok(DiskThreads { thread, closer })
     }
 
-    /// Replaces the simulated faults of all disks, and logs the change with `text` as their description. Returns
-    /// false if the node was not started with changeable faults.
+    /// `text` describes the faults in the log. Returns false if the node was not started with changeable
+    /// faults.
     pub(crate) fn change_faults(&self, script: Script, text: &str) -> bool {
         let changed = self.disk_faults.change(script);
         if changed {
@@ -264,21 +258,20 @@ impl Disks {
         self.disk_faults.for_each(Faulty::clock_jumped);
     }
 
-    /// Stops all further I/O for a fence that leaves the process running, including requests that an injected
-    /// fault has blocked. Does not wait.
+    /// Stops all further I/O, including requests that an injected fault has blocked. Used by a fence that
+    /// leaves the process running. Does not wait.
     pub(crate) fn cut_off(&self) {
         self.jobs.close();
         self.disk_faults.for_each(Faulty::disconnect);
     }
 
-    /// The current path of a region's device; see [`Device::place`].
+    /// See [`Device::place`].
     pub(crate) fn device_path(&self, disk: ItemId) -> Option<PathBuf> {
         let device = self.devices.lock().get(&disk)?.device.upgrade();
         // Even if this is the last reference, dropping it does not block on close(2); see `Closer`.
         device?.place()
     }
 
-    /// Whether the region has a device, and therefore a task.
     pub(crate) fn has_task(&self, region: ItemId) -> bool {
         self.devices.lock().contains_key(&region)
     }
@@ -298,7 +291,7 @@ impl Disks {
         self.jobs.flush();
     }
 
-    /// Stops the I/O thread. No further I/O reaches a disk, except for requests that are already in flight.
+    /// No further I/O reaches a disk, except for requests that are already in flight.
     pub(crate) fn stop(&self) {
         self.jobs.close();
         if let Some(running) = self.running.lock().take() {

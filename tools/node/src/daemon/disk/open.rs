@@ -14,7 +14,7 @@ use uo2cb_sys::procfs::proc_is_own;
 use super::super::log::Log;
 use super::to_core_errno;
 
-/// Limit on opens in progress. Each open occupies a thread, and a hung device may never respond.
+/// Each open occupies a thread, and a hung device may never respond.
 const MAX_CONCURRENT_OPENS: usize = 64;
 
 static OPENS_IN_PROGRESS: AtomicUsize = AtomicUsize::new(0);
@@ -103,7 +103,7 @@ pub(super) fn check_volume_uuid(device: &dyn Device, region: &Name) -> Result<()
     }
 }
 
-/// What the engine needs to know about a device. `pid` is the thread ID of the region's task.
+/// `pid` is the thread ID of the region's task.
 pub(super) fn info(device: &Info, generation: u64, pid: u32) -> DiskInfo {
     DiskInfo {
         name: name(device),
@@ -114,7 +114,7 @@ pub(super) fn info(device: &Info, generation: u64, pid: u32) -> DiskInfo {
     }
 }
 
-/// A random generation, which is never 0.
+/// Never returns 0.
 pub(super) fn generation() -> Result<u64, Refusal> {
     loop {
         let mut bytes = [0; 8];

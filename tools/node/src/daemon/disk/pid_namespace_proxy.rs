@@ -69,7 +69,7 @@ impl Connection {
         Ok(Self { stream, thread, priority })
     }
 
-    /// Makes the calling thread the proxy that the other end requests.
+    /// Turns the calling thread into a proxy, with the name and priority that the region's task sends.
     fn accept(mut stream: UnixStream) -> io::Result<Self> {
         rename_thread(&read_array(&stream)?);
         let (priority, thread) = (adopt(IoPriority(u16::from_ne_bytes(read_array(&stream)?))), thread_id());
@@ -89,7 +89,6 @@ impl Connection {
         }
     }
 
-    /// Sends the calling thread's priority, unless the other end already has it.
     pub(super) fn send_if_changed(&mut self) -> io::Result<()> {
         let current = IoPriority::current();
         if std::mem::replace(&mut self.priority, current) == current {
@@ -104,9 +103,9 @@ fn read_array<const BYTES: usize>(mut stream: &UnixStream) -> io::Result<[u8; BY
     stream.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// Applies `priority` to the calling proxy thread, and returns the priority that the thread really has
-/// afterwards. The result can differ from `priority`, because an unprivileged sandbox cannot use the
-/// real-time class. The proxy must not report that difference to the region's task as a priority change.
+/// Applies `priority` to the calling proxy thread, and returns the priority that the thread really has. The
+/// two can differ, because an unprivileged sandbox cannot use the real-time class. The proxy must not report
+/// that difference to the region's task as a priority change.
 fn adopt(priority: IoPriority) -> IoPriority {
     priority.apply().map_or_else(|_| IoPriority::current(), |()| priority)
 }
@@ -145,13 +144,13 @@ impl HeartbeatProxies {
     /// Fails if the socket or the thread cannot be created.
     pub fn serve(runtime_dir: &Path) -> io::Result<Self> {
         let socket = socket_path(runtime_dir, pid_namespace("self")?);
-        // Remove any old socket, which was left by a dead namespace with the same inode number. If the
-        // removal fails, bind(2) reports the error.
+        // An existing socket was left by a dead namespace with the same inode number. If the removal fails,
+        // bind(2) reports the error.
         let _ = fs::remove_file(&socket);
         let listener = with_short_path(&socket, |path| UnixListener::bind(path))?;
         let server = Self { socket, proxies: Arc::default() };
-        // Set mode 0666, so that the daemon can connect regardless of this process's umask. This is safe,
-        // because other users cannot enter the directory.
+        // The daemon must be able to connect regardless of this process's umask. Mode 0666 is safe, because
+        // other users cannot enter the directory.
         fs::set_permissions(&server.socket, fs::Permissions::from_mode(0o666))?;
         let proxies = Arc::clone(&server.proxies);
         thread::Builder::new().name("proxies".into()).spawn(move || {

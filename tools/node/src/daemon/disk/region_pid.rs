@@ -1,11 +1,12 @@
-//! The task that a region's `pid` attribute names.
+//! Implements a region's task, which is the thread that the region's `pid` attribute names.
 //!
-//! The kernel runs one thread per region, called `o2hb-REGION`, and `ocfs2_hb_ctl -P` sets that thread's I/O priority.
-//! In uo2cb, a single thread does the I/O of all regions. Each region therefore has a task of its own, whose priority
-//! the I/O thread adopts.
+//! The kernel runs one thread per region, called `o2hb-REGION`, and `ocfs2_hb_ctl -P` sets that thread's I/O
+//! priority. In uo2cb, a single thread does the I/O of all regions. To give the tool a target, each region
+//! also has a task, whose priority the I/O thread adopts.
 //!
-//! Commands on a lab node run in PID namespaces that do not contain the daemon. When such a command reads `pid`, the
-//! region's task requests a [proxy](super::pid_namespace_proxy) in that namespace and returns the proxy's thread ID.
+//! Commands on a lab node run in PID namespaces that do not contain the daemon. When such a command reads
+//! `pid`, the region's task requests a [proxy](super::pid_namespace_proxy) in that namespace and returns the
+//! proxy's thread ID.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,8 +21,7 @@ use uo2cb_sys::escape::strip_errno;
 use super::pid_namespace_proxy::{Connection, NAME_BYTES, SYNC_INTERVAL, pid_namespace, socket_path};
 use crate::daemon::log::Log;
 
-/// The maximum number of reads of the configfs attribute `pid` that may wait for the task. Further reads fail
-/// with EBUSY.
+/// Further reads of the `pid` attribute fail with EBUSY.
 const MAX_PENDING_READS: usize = 256;
 
 /// A read of `pid` by the thread `reader`.
@@ -30,7 +30,6 @@ pub(super) struct PidRead {
     pub(super) respond: Respond,
 }
 
-/// The state of a region's task.
 pub(super) struct Task {
     name: [u8; NAME_BYTES],
     reads: Receiver<PidRead>,
@@ -42,7 +41,7 @@ pub(super) struct Task {
 }
 
 impl Task {
-    /// Returns the task and its queue. The task ends when the queue is dropped.
+    /// The task ends when the returned sender is dropped.
     pub(super) fn new(region: &Name, runtime_dir: Option<PathBuf>, log: Log) -> (Self, Sender<PidRead>) {
         let mut name = [0; NAME_BYTES];
         let bytes = b"o2hb-".iter().chain(region.as_bytes()).take(NAME_BYTES - 1);
@@ -51,12 +50,10 @@ impl Task {
         (Self { name, reads, runtime_dir, proxies: HashMap::new(), log }, queue)
     }
 
-    /// Names the calling thread after the region.
     pub(super) fn rename_thread(&self) {
         super::pid_namespace_proxy::rename_thread(&self.name);
     }
 
-    /// Answers reads until the region stops.
     pub(super) fn run(mut self) {
         loop {
             let read = match self.proxies.is_empty() {
@@ -104,7 +101,7 @@ impl Task {
         }
         match Connection::request(&socket_path(dir, namespace), &self.name) {
             Ok(proxy) => Ok(Some(self.proxies.entry(namespace).or_insert(proxy).thread)),
-            // No sandbox is listening, so `reader` is not in a sandbox. The connection is refused if a killed
+            // No sandbox is listening, so `reader` is not in a sandbox. ECONNREFUSED means that a killed
             // sandbox with the same namespace number has left its socket file behind.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>

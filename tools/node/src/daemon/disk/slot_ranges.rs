@@ -12,7 +12,7 @@ use uo2cb_core::{ItemId, Refusal};
 
 use super::to_core_errno;
 
-/// The minimum slot size. Every slot starts at a multiple of it.
+/// Every slot starts at a multiple of this size.
 const MIN_SLOT_BYTES: u64 = 512;
 
 /// Reserves the slots of one region until it is dropped.
@@ -29,9 +29,9 @@ pub(super) struct Claim {
 /// Identifies a disk independently of the path by which it was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum DiskId {
-    /// A block device, identified by its device number.
+    /// The device number.
     Block(u64),
-    /// A regular file, identified by its file system's device number and its inode number.
+    /// The device number of the file system, and the inode number.
     File(u64, u64),
 }
 
@@ -88,13 +88,11 @@ impl Claim {
     }
 }
 
-/// The claims of a node's regions.
 #[derive(Debug, Default)]
 pub(super) struct Claims(Mutex<Vec<Weak<Claim>>>);
 
 impl Claims {
-    /// Reserves a region's slots on the device that was opened for it. `generation` is the heartbeat
-    /// generation with which the region starts.
+    /// `generation` is the heartbeat generation with which the region starts.
     pub(super) fn claim(
         &self,
         region: ItemId,

@@ -41,8 +41,8 @@ pub enum FenceAction {
 }
 
 impl FenceAction {
-    /// Why a node with this action cannot run on a fast clock, if it cannot. `kernel_mirror` is true if the node is
-    /// mirrored into the kernel.
+    /// Returns an error message if a node with this action cannot run on a fast clock. `kernel_mirror` is
+    /// true if the node is mirrored into the kernel.
     #[doc(hidden)]
     pub fn fast_clock_conflict(&self, kernel_mirror: bool) -> Option<&'static str> {
         match self {
@@ -101,12 +101,11 @@ pub(crate) struct PreparedAction {
 }
 
 impl PreparedAction {
-    /// Opens the files and starts the threads that the action needs. `kernel_mirror` is true if the node is
-    /// mirrored into the kernel. A watchdog fence then also reboots the host immediately, because volumes may
-    /// be mounted.
+    /// Opens the files and starts the threads that the action needs. Fails if the action could never be
+    /// performed.
     ///
-    /// # Errors
-    /// Fails if the action could never be performed.
+    /// `kernel_mirror` is true if the node is mirrored into the kernel. A watchdog fence then also reboots
+    /// the host immediately, because volumes may be mounted.
     pub(crate) fn new(action: &FenceAction, kernel_mirror: bool, log: &Log) -> Result<Self, Error> {
         let identity = Arc::default();
         let (mut watchdog, mut exec, mut reboot) = (None, None, None);
@@ -129,10 +128,7 @@ impl PreparedAction {
         Ok(Self { action: action.clone(), identity, reboots, watchdog, exec, reboot })
     }
 
-    /// Attaches the action to the node's monitor once the node is running.
-    ///
-    /// # Errors
-    /// Fails if a thread cannot be started.
+    /// Call this once the node is running.
     pub(crate) fn attach(&self, monitor: &Arc<Monitor>) -> Result<(), Error> {
         if self.action != FenceAction::Exit {
             monitor.log.info(&format!("fence action: {}", self.action));

@@ -28,7 +28,6 @@ use crate::daemon::threads;
 use crate::error::Error;
 use crate::mountpoint;
 
-/// Timeout for finding and opening the program at node startup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a fence waits until the program has been started.
 const START_TIMEOUT: Duration = Duration::from_millis(150);
@@ -39,21 +38,14 @@ const PROGRAM_FD: c_int = 3;
 /// lower numbers do not overwrite them.
 const MIN_SOURCE_FD: c_int = 10;
 const STACK_BYTES: usize = 64 * 1024;
-/// Prefix of the environment variables that describe the fence to the program.
 const VARIABLE_PREFIX: &[u8] = b"UO2CB_FENCE_";
 
-/// The prepared fence program. A self-fence starts it by passing the reason to the worker thread.
 #[derive(Debug)]
 pub(crate) struct Exec {
     worker: Worker,
 }
 
 impl Exec {
-    /// Finds and opens the program, and starts the worker thread.
-    ///
-    /// # Errors
-    /// Fails if the program does not exist, is not executable or has an unknown format, or if the thread
-    /// cannot be started.
     pub(crate) fn prepare(
         program: &Path,
         identity: &Arc<NodeIdentity>,
@@ -98,7 +90,6 @@ fn find(program: &Path) -> io::Result<OwnedFd> {
     open(&which::find(program).ok_or_else(|| io::Error::other("not found in PATH"))?)
 }
 
-/// Opens a program and checks that it can be executed.
 fn open(program: &Path) -> io::Result<OwnedFd> {
     // Use `O_PATH`, because the user may have execute permission without read permission.
     let file = openat(CWD, program, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
@@ -118,7 +109,6 @@ fn open(program: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::io::fcntl_dupfd_cloexec(&file, MIN_SOURCE_FD)?)
 }
 
-/// A program that is ready to be started.
 struct Launcher {
     program: OwnedFd,
     null: OwnedFd,
@@ -145,7 +135,7 @@ impl Launcher {
         })
     }
 
-    /// Starts the program and returns once it has been executed.
+    /// Returns once the child has called exec, without waiting for the program to exit.
     fn start(&mut self, identity: &NodeIdentity, why: &str) -> io::Result<()> {
         let names = identity.names();
         let num = names.num.map(|num| num.to_string()).unwrap_or_default();
@@ -190,7 +180,8 @@ struct ChildContext {
 }
 
 impl ChildContext {
-    /// Starts the child in the same way as posix_spawn(3), which cannot execute a file by descriptor.
+    /// Starts the child as posix_spawn(3) would. That function is of no use here, because it cannot execute a
+    /// file by descriptor.
     fn run(&mut self, stack: &mut [u8]) -> io::Result<()> {
         let top = stack.as_mut_ptr_range().end;
         let top = top.wrapping_sub(top.addr() % 16).cast::<c_void>();

@@ -15,8 +15,8 @@ use crate::error::Error;
 
 const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
 
-/// /proc/sysrq-trigger, kept open for the lifetime of the process. Contains `None` if the file cannot be
-/// opened, in which case only reboot(2) is used.
+/// Stays open for the lifetime of the process. Contains `None` if the file cannot be opened, in which case
+/// only reboot(2) is used.
 static SYSRQ_FILE: OnceLock<Option<File>> = OnceLock::new();
 /// The command to write to /proc/sysrq-trigger on exit: `b` (reboot), `c` (panic), or 0 for none.
 static SYSRQ_COMMAND: AtomicU8 = AtomicU8::new(0);
@@ -24,16 +24,12 @@ static SYSRQ_COMMAND: AtomicU8 = AtomicU8::new(0);
 /// fence deadline expires before `cut_off` has run. That can happen on a host that was paused.
 static FIRST_NODE: OnceLock<Arc<NodeIdentity>> = OnceLock::new();
 
-/// The fence hook that reboots the host or panics its kernel.
 #[derive(Debug)]
 pub(crate) struct Reboot {
     identity: Arc<NodeIdentity>,
 }
 
 impl Reboot {
-    /// Opens /proc/sysrq-trigger, or else verifies that reboot(2) will work.
-    ///
-    /// # Errors
     /// Fails for non-root users, and where even root cannot reboot the host, as in a container.
     pub(crate) fn prepare(identity: &Arc<NodeIdentity>) -> Result<Arc<Self>, Error> {
         if !rustix::process::geteuid().is_root() {

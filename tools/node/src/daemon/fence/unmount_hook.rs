@@ -18,7 +18,6 @@ use uo2cb_sys::statx::{self, FileId};
 use crate::daemon::abort::{FenceHook, block_if_fencing, register};
 use crate::mountpoint;
 
-/// How long a fence waits for fusermount3.
 const FUSERMOUNT_TIMEOUT: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -28,13 +27,12 @@ pub(crate) struct MountGuard {
     dir: PathBuf,
     /// Set once the tree is mounted.
     connection: OnceLock<Connection>,
-    /// Path of fusermount3, which an ordinary user needs to detach the mount.
+    /// An unprivileged user needs fusermount3 to detach the mount.
     fusermount: Option<PathBuf>,
     /// Used only by the thread that carries out the fence.
     removal: Mutex<Removal>,
 }
 
-/// The progress of a fence in detaching the mount.
 #[derive(Debug)]
 enum Removal {
     NotStarted,
@@ -46,7 +44,7 @@ enum Removal {
 
 #[derive(Debug)]
 struct Connection {
-    /// Id of the mount. It stays the same when a directory above the mount point is renamed.
+    /// Stays the same when a directory above the mount point is renamed.
     id: Id,
     device: Device,
     /// The connection's `abort` file in fusectl, or `None` if it cannot be opened.
@@ -54,9 +52,9 @@ struct Connection {
 }
 
 impl MountGuard {
-    /// Returns a guard for the tree that is about to be mounted on `dir`. While the guard exists, a
-    /// self-fence detaches that tree. Call this before mounting, at a time when no other daemon can mount on
-    /// `dir`. This ensures that a fence detaches only this node's tree.
+    /// While the guard exists, a self-fence detaches the tree that is about to be mounted on `dir`. Call this
+    /// before mounting, at a time when no other daemon can mount on `dir`, so that a fence detaches only this
+    /// node's tree.
     ///
     /// Does not return if a fence has begun, because that fence would not remove the new mount.
     pub(crate) fn guard(dir: &Path) -> Arc<Self> {
@@ -68,7 +66,7 @@ impl MountGuard {
         mount
     }
 
-    /// Called as soon as the mount exists, with the mount's id and device number.
+    /// Call this as soon as the mount exists.
     pub(crate) fn mounted(&self, id: Id, device: Device) {
         let file = format!("/sys/fs/fuse/connections/{}/abort", device.minor);
         let abort = OpenOptions::new().write(true).open(file).ok();
@@ -129,13 +127,12 @@ impl FenceHook for MountGuard {
         }
     }
 
-    /// Detaches the mount, so that the directory is free again.
     fn clean_up(&self) {
         *self.removal.lock() = self.detach().unwrap_or(Removal::NotStarted);
     }
 
-    /// Detaches the mount if another thread was still creating it during `clean_up`. Also waits briefly for
-    /// fusermount3, which could otherwise outlive this process.
+    /// Tries again to detach the mount, because another thread may still have been creating it during
+    /// `clean_up`.
     fn finish(&self) {
         let mut removal = self.removal.lock();
         // If the mount never appears, the fence's deadline ends this loop.
@@ -147,8 +144,8 @@ impl FenceHook for MountGuard {
                 None => thread::sleep(POLL_INTERVAL),
             }
         }
-        // Wait for fusermount3. It unmounts by path, so if it ran after this process has exited, it could
-        // unmount the tree of a new daemon.
+        // fusermount3 unmounts by path. If it ran after this process has exited, it could unmount the tree of
+        // a new daemon.
         if let Removal::Delegated(child) = &mut *removal {
             let deadline = Instant::now() + FUSERMOUNT_TIMEOUT;
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {

@@ -25,16 +25,11 @@ const CLUSTER_STACK_FILE: &str = "/sys/fs/ocfs2/cluster_stack";
 const REGIONS_DIR: &str = "heartbeat";
 /// The debugfs file that shows whether a region has users.
 const PINNED_FILE: &str = "pinned";
-/// The configfs attribute for the dead threshold. `DEFAULT_THRESHOLD` is the kernel's default for it.
 const THRESHOLD_FILE: &str = "heartbeat/dead_threshold";
 const DEFAULT_THRESHOLD: &str = "31";
-/// The configfs attribute for the heartbeat mode (`local` or `global`). `DEFAULT_MODE` is the kernel's
-/// default for it.
 const MODE_FILE: &str = "heartbeat/mode";
 const DEFAULT_MODE: &str = "local";
-/// Timeout for connecting to the o2net port of another node's kernel.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The `f_type` that statfs(2) reports for configfs.
 const CONFIGFS_MAGIC: i64 = 0x6265_6570;
 
 /// The kernel's configfs and debugfs directories. They are kept open, because the uo2cb tree may later be
@@ -51,16 +46,12 @@ pub(super) struct KernelStack {
 #[derive(Debug)]
 pub(super) struct ExistingCluster {
     pub(super) cluster: Cluster,
-    /// The local node.
     pub(super) local: Member,
-    /// The regions, each with its device, if it has one.
+    /// The name and the `dev` attribute of each region. `dev` is empty if the region has no device.
     pub(super) regions: Vec<(String, String)>,
 }
 
 impl KernelStack {
-    /// Opens the kernel's cluster stack.
-    ///
-    /// # Errors
     /// Fails if the kernel has no o2cb stack, or if another stack is in use.
     pub(super) fn find() -> io::Result<Self> {
         let fail = |message: String| Err(io::Error::other(message));
@@ -101,10 +92,8 @@ impl KernelStack {
         Ok(Self { config, debug, saved_threshold: OnceLock::new() })
     }
 
-    /// The cluster that an earlier daemon left in the kernel because file systems were using it.
-    ///
-    /// # Errors
-    /// Fails if the kernel has a cluster that was not created by a uo2cb daemon.
+    /// The cluster that an earlier daemon left in the kernel because file systems were using it. Fails if the
+    /// kernel has a cluster that was not created by a uo2cb daemon.
     pub(super) fn existing_cluster(&self) -> io::Result<Option<ExistingCluster>> {
         let Ok(dir) = self.cluster() else { return Ok(None) };
         let mut regions = Vec::new();
@@ -166,7 +155,6 @@ impl KernelStack {
         Ok(())
     }
 
-    /// Removes the bind mount created by `cover`.
     pub(super) fn uncover(&self) -> io::Result<()> {
         if statfs(KERNEL_CLUSTER_DIR).is_ok_and(|stat| stat.f_type != CONFIGFS_MAGIC) {
             unmount(KERNEL_CLUSTER_DIR, UnmountFlags::DETACH)?;
@@ -178,7 +166,7 @@ impl KernelStack {
         Path::new("/proc/self/fd").join(self.config.as_raw_fd().to_string()).join(path)
     }
 
-    /// The directory of the kernel's cluster. The kernel supports at most one.
+    /// The kernel supports at most one cluster.
     fn cluster(&self) -> io::Result<PathBuf> {
         directories(&self.path(""))?.pop().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -198,7 +186,7 @@ impl KernelStack {
         self.add_nodes(cluster)
     }
 
-    /// Adds the nodes that are missing in the kernel. Does nothing if the kernel does not have the cluster.
+    /// Does nothing if the kernel does not have the cluster.
     pub(super) fn add_nodes(&self, cluster: &ClusterStatus) -> io::Result<()> {
         let dir = self.path(&cluster.name.to_string()).join("node");
         if !dir.exists() {
@@ -218,15 +206,15 @@ impl KernelStack {
                 ];
                 set.extend(local.then(|| ("local", "1".into())));
                 let set = set.iter().try_for_each(|(file, value)| write(&dir, file, value));
-                // If a write failed, remove the partly configured node. A later call would treat the node as
-                // already added and never complete it.
+                // Remove a partly configured node. A later call would treat the node as already added and
+                // never complete it.
                 set.inspect_err(|_| drop(fs::remove_dir(&dir)))?;
             }
         }
         Ok(())
     }
 
-    /// Creates and configures a region without starting its heartbeat.
+    /// Does not start the region's heartbeat.
     pub(super) fn create_region(&self, name: &str) -> io::Result<()> {
         let dir = self.region(name)?;
         ensure_dir(&dir)?;
@@ -235,7 +223,7 @@ impl KernelStack {
         write(&dir, "blocks", &SLOT_COUNT.to_string())
     }
 
-    /// Starts the region's heartbeat on `device`. Blocks until the region is steady.
+    /// Blocks until the region is steady.
     pub(super) fn start_region(&self, name: &str, device: &File) -> io::Result<()> {
         write(&self.region(name)?, "dev", &device.as_raw_fd().to_string())
     }
@@ -249,10 +237,7 @@ impl KernelStack {
         )
     }
 
-    /// Removes a region, if it is there.
-    ///
-    /// # Errors
-    /// EBUSY while a volume of this name is mounted.
+    /// Succeeds if the region does not exist. Fails with EBUSY while the region's volume is mounted.
     pub(super) fn remove_region(&self, name: &str) -> io::Result<()> {
         let removed = self.region(name).and_then(fs::remove_dir);
         removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
@@ -262,7 +247,6 @@ impl KernelStack {
         Ok(self.cluster()?.join(REGIONS_DIR).join(name))
     }
 
-    /// The nodes that are live in a region.
     pub(super) fn live(&self, region: &str) -> io::Result<NodeSet> {
         let text = self.debug(region, "livenodes")?;
         Ok(text.split_whitespace().filter_map(|num| NodeNum::new(num.parse().ok()?)).collect())
@@ -296,13 +280,12 @@ impl KernelStack {
     }
 }
 
-/// The o2net port of a node's kernel. It is the port after the one configured in the tree, because the daemon
-/// itself uses the configured port.
+/// The kernel's o2net listens on the configured port plus one, because the daemon itself uses the configured
+/// port.
 fn kernel_port(port: u16) -> u16 {
     port.checked_add(1).unwrap_or(1)
 }
 
-/// Whether a node's kernel accepts connections on its o2net port.
 pub(super) fn is_kernel_listening(cluster: &ClusterStatus, node: NodeNum) -> bool {
     let node = cluster.nodes.iter().find(|known| known.num == Some(node));
     let Some(&NodeStatus { address: Some(address), port: Some(port), .. }) = node else { return false };
@@ -338,7 +321,7 @@ fn open(path: &str) -> io::Result<OwnedFd> {
     Ok(openat(CWD, path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Creates a directory. Returns false if it already exists.
+/// Returns false if the directory already exists.
 fn ensure_dir(dir: &Path) -> io::Result<bool> {
     match fs::create_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
@@ -355,7 +338,7 @@ fn write(dir: &Path, file: &str, value: &str) -> io::Result<()> {
     })
 }
 
-/// The last three components of a path, which are enough for an error message.
+/// Three components are enough for an error message.
 fn short_path(path: &Path) -> String {
     let names: Vec<_> = path.iter().rev().take(3).collect();
     names.into_iter().rev().collect::<PathBuf>().display().to_string()

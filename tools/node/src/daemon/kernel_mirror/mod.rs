@@ -54,7 +54,6 @@ use volume_presence::Presence;
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(30);
 /// Maximum number of new regions that are examined in one step.
 const REGION_BATCH_SIZE: usize = 100;
-/// The sysctl that makes the kernel panic after an oops.
 const PANIC_ON_OOPS: &str = "/proc/sys/kernel/panic_on_oops";
 /// The mirror's consumer priority. The mirror gets each event before all other consumers, because they may
 /// rely on the kernel's file systems having seen it.
@@ -68,7 +67,6 @@ pub(crate) struct KernelMirror {
     poll_thread: Option<JoinHandle<()>>,
 }
 
-/// The state shared by the mirror's threads.
 struct Shared {
     monitor: Arc<Monitor>,
     stack: KernelStack,
@@ -88,7 +86,8 @@ struct State {
     up: BTreeMap<String, NodeSet>,
     /// The regions that also exist in the kernel.
     mirrored: BTreeMap<String, Region>,
-    /// The newest region in the tree that this daemon has protected, so that ocfs2-tools cannot remove it.
+    /// The newest region of the tree that `pin_mounted_regions` has examined. That function protects new
+    /// regions from removal by ocfs2-tools.
     newest: Option<ItemId>,
     stopping: bool,
 }
@@ -110,12 +109,11 @@ impl State {
     }
 }
 
-/// A region that is mirrored into the kernel.
 struct Region {
     disk: Disk,
     synthetic: SyntheticHeartbeat,
-    /// Reboots the host if the daemon is killed while the volume is mounted. Set only if the other nodes rely
-    /// on the daemon's heartbeats.
+    /// Reboots the host if the daemon is killed while the volume is mounted. Set only with the disk
+    /// heartbeat, where the other nodes declare this node dead once the daemon stops writing heartbeats.
     _guard: Option<RebootGuard>,
     /// The marker on the volume that shows that this node may be using it. Set only with the user heartbeat.
     presence: Option<Presence>,
@@ -128,14 +126,10 @@ struct Region {
 }
 
 impl KernelMirror {
-    /// Starts mirroring the node into the kernel.
-    ///
     /// If a previous daemon left a cluster in the kernel, `apply` is called with that cluster and the name of
     /// its local node. `apply` must create the cluster in the node's configfs tree, `config`.
     ///
-    /// # Errors
-    /// Fails if the kernel has no o2cb stack or another cluster is using it. The message says how to fix
-    /// that.
+    /// Fails if the kernel has no o2cb stack or another cluster is using it.
     pub(crate) fn start(
         monitor: &Arc<Monitor>,
         config: &Tree<'_>,
@@ -270,7 +264,7 @@ impl Drop for KernelMirror {
 }
 
 impl Shared {
-    /// Handles an up or down event, and blocks until the kernel has seen it.
+    /// Blocks until the kernel has seen the event.
     fn on_event(&self, event: &Event) {
         let Some(region) = &event.region else { return };
         let region = region.name.to_string();
@@ -337,8 +331,7 @@ impl Shared {
         let result = self.start_mirroring(cluster, local_node, name, &mut presence);
         result.inspect_err(|_| {
             let region = self.state.lock().mirrored.remove(name);
-            // Roll back by removing the region from the kernel. This succeeds even if the region was never
-            // created.
+            // `remove_region` succeeds even if the region was never created.
             if let Err(error) = self.stack.remove_region(name) {
                 self.log()
                     .warn(&format!("cannot remove region {name} from the kernel: {}", strip_errno(&error)));
@@ -377,8 +370,7 @@ impl Shared {
         self.stack.start_region(name, &device)
     }
 
-    /// Cleans up after a region has been removed from the kernel. Withdraws the local node's `presence` from
-    /// the volume, and removes the cluster if no regions remain.
+    /// Call this after a region has been removed from the kernel.
     fn clean_up_region(&self, presence: Option<Presence>) {
         if let Some(presence) = presence {
             presence.leave();
@@ -391,8 +383,7 @@ impl Shared {
         }
     }
 
-    /// Removes a region from the kernel after the local node has gone down in it. Self-fences if the volume
-    /// is still mounted.
+    /// Self-fences if the region's volume is still mounted.
     fn on_local_node_down(&self, name: &str) -> io::Result<()> {
         if !self.state.lock().mirrored.contains_key(name) {
             return Ok(());
@@ -411,7 +402,6 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits until the kernel's live nodes in the region match the tree.
     fn wait_for_kernel(&self, name: &str) {
         let mut state = self.state.lock();
         // Stop waiting if the heartbeats have stopped or failed, because the kernel's state then never
@@ -434,7 +424,6 @@ impl Shared {
         }
     }
 
-    /// Main function of the thread that writes the synthetic heartbeats.
     fn write_heartbeats(&self) {
         let mut state = self.state.lock();
         while !state.stopping {
@@ -467,7 +456,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Stops the synthetic heartbeats and releases all threads that are waiting for the kernel.
+    /// Also wakes all threads that are waiting for the kernel.
     fn stop(&self) {
         self.state.lock().stopping = true;
         self.stepped.notify_all();
@@ -492,8 +481,8 @@ impl Shared {
             }
         });
         if state.mirrored.is_empty() {
-            // Remove the bind mount over the kernel's configfs tree only if the kernel has no regions left.
-            // Otherwise, ocfs2-tools would see those regions and remove them.
+            // Keep the bind mount over the kernel's configfs tree while the kernel has regions. Otherwise,
+            // ocfs2-tools would see those regions and remove them.
             if let Err(error) = self.stack.uncover() {
                 self.log().warn(&format!(
                     "cannot unmount {KERNEL_CLUSTER_DIR}: {}; run `umount {KERNEL_CLUSTER_DIR}`",

@@ -25,9 +25,8 @@ use super::Shared;
 use crate::daemon::monitor::{KernelState, Recovery};
 
 const KMSG_PATH: &str = "/dev/kmsg";
-/// Maximum size of a kernel log record.
 const MAX_RECORD_BYTES: usize = 8192;
-/// Maximum number of log records read per poll, so that a flood of messages cannot stall polling.
+/// Keeps a flood of kernel messages from stalling a poll.
 const MAX_RECORDS_PER_POLL: usize = 10_000;
 /// The poll interval during a recovery, and the minimum interval at all other times.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -41,7 +40,6 @@ const RECOVERY_THREAD_GRACE_PERIOD: Duration = Duration::from_millis(500);
 const COMMIT_THREAD: &str = "ocfs2cmt";
 const RECOVERY_THREAD: &str = "ocfs2rec";
 
-/// The observed state of all regions, and the changes that have not been reported yet.
 #[derive(Default)]
 pub(super) struct Observations {
     pub(super) regions: BTreeMap<String, KernelState>,
@@ -71,8 +69,8 @@ impl RecoveryNotice {
     /// Parses a `/dev/kmsg` record, such as `5,386,57643554,-;o2cb: o2dlm has evicted node 1 from domain R`.
     fn parse(line: &str) -> Option<Self> {
         let (header, text) = line.lines().next()?.split_once(';')?;
-        // Records from the kernel have facility 0 and thus a priority below 8. Ignore records written by user
-        // space.
+        // Ignore records written by user space. The priority field is `facility * 8 + level`, and the
+        // kernel's facility is 0, so its records start with a single digit.
         header.strip_prefix(|level: char| level.is_ascii_digit())?.strip_prefix(',')?;
         let (num, region) = match text.strip_prefix("o2cb: o2dlm has evicted node ") {
             Some(rest) => rest.split_once(" from domain ").map(|(num, region)| (num, Some(region)))?,
@@ -95,7 +93,6 @@ impl KmsgReader {
         Self(log.and_then(|mut log| log.seek(SeekFrom::End(0)).map(|_| log)).ok())
     }
 
-    /// Reads the new records and returns the recoveries that they announce.
     fn read(&mut self) -> Vec<RecoveryNotice> {
         let (mut all, mut line) = (Vec::new(), [0; MAX_RECORD_BYTES]);
         let Some(log) = &mut self.0 else { return all };
@@ -110,7 +107,6 @@ impl KmsgReader {
         all
     }
 
-    /// Waits for new records, for at most `time`.
     fn wait(&self, time: Duration) {
         let mut log: Vec<_> = self.0.iter().map(|log| PollFd::new(log, PollFlags::IN)).collect();
         let _ = poll(&mut log, Timespec::try_from(time).ok().as_ref());
@@ -198,7 +194,6 @@ impl KernelState {
 }
 
 impl Shared {
-    /// Main function of the thread that polls the kernel's state.
     pub(super) fn poll_loop(&self) {
         let mut log = KmsgReader::open();
         while !self.state.lock().stopping {
@@ -213,7 +208,7 @@ impl Shared {
         }
     }
 
-    /// Polls all mirrored regions. Returns whether a recovery is in progress.
+    /// Returns whether a recovery is in progress.
     pub(super) fn poll_regions(&self, dead: &[RecoveryNotice]) -> bool {
         let names: Vec<_> = self.state.lock().mirrored.keys().cloned().collect();
         let Observations { regions, unreported: untold } = &mut *self.observations.lock();
@@ -239,7 +234,6 @@ impl Shared {
         recovering
     }
 
-    /// Reports the pending changes to the log and to watching clients.
     fn report_changes(&self) {
         let unreported = std::mem::take(&mut self.observations.lock().unreported);
         if unreported.is_empty() {
@@ -395,7 +389,7 @@ mod tests {
     fn a_mount_may_fail_or_begin_with_a_recovery() {
         let mut fixture = Fixture { used: true, ..Fixture::default() };
         let replays = [RecoveryNotice { node: node(1), region: None }];
-        // Another volume replays a journal.
+        // The notice comes from another volume, because this volume has no recovery thread.
         assert_eq!(fixture.poll(&[], &replays), []);
         fixture.used = false;
         assert_eq!(fixture.poll(&[], &[]), []);

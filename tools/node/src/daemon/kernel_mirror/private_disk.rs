@@ -14,12 +14,10 @@ use uo2cb_sys::loop_device::{self, AttachError, LOOP_CONTROL};
 pub(super) const SLOT_BYTES: usize = 512;
 /// The block number of the first slot. The kernel rejects a region that starts at block 0.
 pub(super) const START_BLOCK: u64 = 1;
-/// How many slots a region has: one for each possible node.
 pub(super) const SLOT_COUNT: usize = NodeNum::LIMIT as usize;
 /// Prefix of the memfd's name, by which a later daemon recognizes the disk.
 const MEMFD_PREFIX: &str = "uo2cb ";
-/// A tag in the memfd's name, after `MEMFD_PREFIX`, that marks a region with the disk heartbeat. In such a
-/// region, the node stays alive only as long as the daemon heartbeats.
+/// Follows `MEMFD_PREFIX` in the memfd's name if the region uses the disk heartbeat.
 const DISK_HEARTBEAT_TAG: &str = "beating ";
 
 /// A buffer that is aligned for direct I/O.
@@ -35,8 +33,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Creates an empty disk. `disk_heartbeat` is true if the other nodes declare this node dead when the
-    /// daemon stops heartbeating.
+    /// Creates an empty disk. `disk_heartbeat` is recorded in the memfd's name for `used_disk_heartbeat`.
     pub(super) fn new(region: &str, local_node: NodeNum, disk_heartbeat: bool) -> io::Result<Self> {
         let disk_heartbeat = if disk_heartbeat { DISK_HEARTBEAT_TAG } else { "" };
         let memory =
@@ -72,14 +69,12 @@ impl Disk {
         Ok(Block::decode(&slot.0).block.seq)
     }
 
-    /// Reads all slots.
     pub(super) fn slots(&self) -> io::Result<Vec<Found>> {
         let mut slots = Box::new(Aligned([0; SLOT_BYTES * SLOT_COUNT]));
         self.file.read_at(offset(0), &mut slots.0)?;
         Ok(slots.0.chunks(SLOT_BYTES).map(Block::decode).collect())
     }
 
-    /// Writes a block into the slot of its node.
     pub(super) fn write(&self, block: &Block) -> io::Result<()> {
         let mut slot = Aligned([0; SLOT_BYTES]);
         block.encode(&mut slot.0);
@@ -88,7 +83,7 @@ impl Disk {
     }
 }
 
-/// Whether the block device `name` was created by an earlier daemon.
+/// `name` is the name of a block device, such as `loop0`.
 pub(super) fn is_from_earlier_daemon(name: &str) -> bool {
     backing_file(name).starts_with(&format!("/memfd:{MEMFD_PREFIX}"))
 }
@@ -107,10 +102,6 @@ fn offset(slot: u8) -> u64 {
     (START_BLOCK + u64::from(slot)) * SLOT_BYTES as u64
 }
 
-/// Opens `/dev/loop-control`.
-///
-/// # Errors
-/// Fails if the kernel has no loop device support.
 pub(super) fn open_loop_control() -> io::Result<File> {
     let control = loop_device::open_control();
     control.map_err(|error| {

@@ -12,7 +12,7 @@ use crc32fast::hash;
 const SEMAPHORE_COUNT: i32 = 2;
 const USER_COUNT_INDEX: u16 = 1;
 
-/// Takes a reference on a region. `SEM_UNDO` releases it when this process exits.
+/// `SEM_UNDO` releases the reference when this process exits.
 pub(super) fn add_reference(region: &str) -> io::Result<()> {
     let key = hash(region.as_bytes()) as i32;
     // SAFETY: the call takes no pointer.

@@ -26,15 +26,13 @@ use crate::daemon::threads::{self, ThreadKind};
 
 /// A node whose slot has not changed for this long has stopped.
 const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
-/// How often to read the slots while waiting for them to change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Timeout for writing the final block, in case the disk hangs.
+/// The write of the final block may never return if the disk hangs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The dead time in milliseconds that each block announces. Kernels warn if it differs from their own.
 const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
 const MAX_SECTOR_BYTES: usize = 4096;
 
-/// The slots in a heartbeat area.
 struct Slots {
     device: DirectFile,
     offset: u64,
@@ -93,7 +91,7 @@ impl Slots {
         if written == slot.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 
-    /// Writes the block that marks a node as gone, and logs a failure.
+    /// Writes the block that marks a node as gone.
     fn write_last(&self, block: &Block, log: &Log) {
         if let Err(error) = self.write(&final_block(block)) {
             log.warn(&format!(
@@ -121,10 +119,8 @@ enum Command {
 }
 
 impl Presence {
-    /// Checks the volume for unknown users, and starts marking the local node as present.
-    ///
-    /// # Errors
-    /// Fails if no disk has the volume, or if a node that is not in `known` is using it.
+    /// Starts marking the local node as present. Fails if no disk has the volume, or if a node outside
+    /// `known` is using it.
     pub(super) fn begin(
         volume: Uuid,
         local_node: NodeNum,
@@ -207,12 +203,10 @@ impl Presence {
         Ok(Self { commands, log })
     }
 
-    /// Marks another node, which has stopped, as gone on the volume.
     pub(super) fn mark_stopped(&self, node: NodeNum) {
         let _ = self.commands.send(Command::Stopped(node));
     }
 
-    /// Marks the local node as gone on the volume.
     pub(super) fn leave(self) {
         let (done_sender, done) = bounded(0);
         let _ = self.commands.send(Command::Leave(done_sender));
@@ -228,8 +222,7 @@ fn refuse<T>(why: String) -> io::Result<T> {
     Err(io::Error::other(why))
 }
 
-/// A template block with a new generation. It is not written itself; `next_block` derives the first real
-/// block from it.
+/// A template with a new generation, from which `next_block` derives the first block that is written.
 fn block(node: NodeNum) -> Block {
     Block { seq: 0, node: node.get(), generation: unix_now(None).as_secs(), dead_ms: DEAD_MS }
 }

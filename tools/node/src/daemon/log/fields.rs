@@ -10,8 +10,8 @@ use uo2cb_core::quorum::QuorumNote;
 use uo2cb_core::{FenceReason, NodeNum, Note, Topic, escape_bytes};
 use uo2cb_protocol::{self as protocol, Details, Facts, make};
 
-/// The structured fields of a record: the event type in `what`, and its details. `peer` and `peer_num`
-/// identify the node that the record is about, which may be the local node.
+/// `what` holds the event type. `peer` and `peer_num` identify the node that the record is about, which may
+/// be the local node.
 pub(crate) fn fields(record: &Note) -> Facts {
     match record {
         Note::Event(happened) => event(happened),
@@ -39,12 +39,10 @@ fn fields_for(word: &str) -> Facts {
     make!(Facts { what: Some(word.into()) })
 }
 
-/// The fields for an event about a node of which only the number is known.
 fn fields_for_node(word: &str, node: NodeNum) -> Facts {
     make!(Facts { peer_num: Some(node.get()), what: Some(word.into()) })
 }
 
-/// Converts the direction of an event (up or down) to its protocol value.
 pub(crate) fn edge(edge: Edge) -> protocol::Edge {
     match edge {
         Edge::Up => protocol::Edge::Up,
@@ -52,7 +50,6 @@ pub(crate) fn edge(edge: Edge) -> protocol::Edge {
     }
 }
 
-/// Converts the cause of an event to its protocol value.
 pub(crate) fn cause(cause: Cause) -> protocol::Cause {
     match cause {
         Cause::Linked(_) => protocol::Cause::Linked,
@@ -150,7 +147,6 @@ fn disk(record: &DiskNote) -> Facts {
     }
 }
 
-/// All structured data of a log line for an engine record.
 pub(super) fn details(record: &Note) -> Details {
     let (mut details, caller) = match record {
         Note::Refused { call, path, value, refusal, detail, caller, .. } => {
@@ -197,7 +193,6 @@ pub(super) fn details(record: &Note) -> Details {
     details
 }
 
-/// The structured data of a log line for an event in the daemon itself.
 pub(super) fn daemon_event_details(about: &str, word: &str) -> Details {
     make!(Details { about: Some(about.to_owned()), facts: fields_for(word) })
 }

@@ -11,7 +11,7 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fcntl_setfl, openat2};
 use rustix::io::Errno;
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 
-/// The mode of a new log file. The log may contain information that other users must not see.
+/// The log may contain information that other users must not see.
 const MODE: u32 = 0o600;
 
 pub(super) fn open(path: &Path) -> io::Result<File> {

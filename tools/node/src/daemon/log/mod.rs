@@ -40,7 +40,6 @@ use super::threads::{self, ThreadKind};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
-/// Maximum number of lines in a writer thread's queue.
 const QUEUE_CAPACITY: usize = 65_536;
 /// How long a self-fence waits for its message to reach the log, unless the fence deadline expires first.
 const FENCE_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
@@ -75,7 +74,6 @@ impl LogTarget {
     }
 }
 
-/// The log of one node.
 #[derive(Clone)]
 pub(crate) struct Log {
     /// `None` if the log has no destination.
@@ -94,14 +92,12 @@ enum LogSink {
     File(Arc<Mutex<Arc<File>>>),
 }
 
-/// The queues for the log and for the embedding program's loggers.
 struct Queues {
     /// The first queue belongs to `sink`.
     all: Vec<Queue>,
     sink: LogSink,
 }
 
-/// The queue of one writer thread.
 struct Queue {
     jobs: Sender<Job>,
     format: LogFormat,
@@ -126,8 +122,8 @@ impl Log {
         Self::open_with(target, format, Vec::new(), None)
     }
 
-    /// Opens the log, and also passes each line to the embedding program's `callbacks`. Timestamps come
-    /// from `clock`, or are real for `None`. Fails only if a thread cannot be started.
+    /// Each line is also passed to the embedding program's `callbacks`. Timestamps come from `clock`, or from
+    /// the real clock if it is `None`. Fails only if a thread cannot be started.
     pub(crate) fn open_with(
         target: LogTarget,
         format: LogFormat,
@@ -159,19 +155,17 @@ impl Log {
                 sink = LogSink::Program;
             }
         }
-        // If the log has no destination, store `None`, so that no time is spent on formatting lines or waking
-        // threads.
+        // With `None`, no time is spent on formatting lines or waking threads.
         let queues = (!queues.is_empty()).then(|| Arc::new(Queues { all: queues, sink }));
         queues.iter().for_each(abort::register);
         Ok(Self { queues, recent_errors: Arc::default(), clock })
     }
 
-    /// The fast clock from which the timestamps come, if the node has one.
     pub(crate) fn clock(&self) -> Option<&FastClock> {
         self.clock.as_ref()
     }
 
-    /// Logs a record from the engine. `own` is the current state of the local node.
+    /// `own` is the current state of the local node.
     pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
@@ -185,7 +179,6 @@ impl Log {
         }
     }
 
-    /// Logs a traced call.
     pub(crate) fn traced_call(&self, record: &Note) {
         self.line(record.level(), &record.to_string(), || details(record));
     }
@@ -205,22 +198,19 @@ impl Log {
         }
     }
 
-    /// A handle that does not keep the log open.
     pub(super) fn downgrade(&self) -> WeakLog {
         WeakLog(self.queues.as_ref().map(Arc::downgrade).unwrap_or_default())
     }
 
-    /// The most recent failed calls, oldest first, and the total number of failed calls.
     pub(crate) fn recent_errors(&self) -> (Vec<uo2cb_protocol::Refusal>, u64) {
         self.recent_errors.all()
     }
 
-    /// Logs an informational message from the daemon.
     pub(crate) fn info(&self, line: &str) {
         self.line(Level::Info, line, Details::default);
     }
 
-    /// Logs a daemon event with the structured fields `about` and `what`.
+    /// `about` and `what` become structured fields of the same names.
     pub(crate) fn event(&self, about: &str, what: &str, line: &str) {
         self.line(Level::Info, line, || daemon_event_details(about, what));
     }
@@ -230,13 +220,11 @@ impl Log {
         self.line(Level::Warning, why, || daemon_event_details("daemon", "ended"));
     }
 
-    /// Logs a structured record from the daemon.
     pub(crate) fn daemon_record(&self, record: &protocol::Note) {
         let details = || make!(Details { about: Some(record.about.clone()), facts: record.facts.clone() });
         self.line(Level::Info, &record.text, details);
     }
 
-    /// Logs a warning from the daemon.
     pub(crate) fn warn(&self, line: &str) {
         self.line(Level::Warning, line, Details::default);
     }
@@ -247,7 +235,6 @@ impl Log {
         }
     }
 
-    /// Waits until all queued lines have been written, for at most `timeout`.
     pub(crate) fn flush(&self, timeout: Duration) {
         if let Some(queues) = &self.queues {
             queues.flush(timeout);
@@ -323,11 +310,12 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Queues a line without blocking. If the queue is full, the line is dropped and counted.
+    /// Never blocks. If the queue is full, the line is dropped and counted.
     ///
     /// Lines with the same `tag` count as repetitions. If `tag` is empty, the message is compared instead.
     fn line(&self, level: Level, tag: &str, message: String, details: impl FnOnce() -> Details) {
-        // Lines with skipped time between them do not count as repetitions, so that each keeps its timestamp.
+        // If the fast clock has jumped between two identical lines, both are written, so that each keeps its
+        // timestamp.
         let skipped = self.state.clock.as_ref().map(FastClock::skipped);
         let key = self.hasher.hash_one((level as u8, skipped, if tag.is_empty() { &message } else { tag }));
         let mut line = make!(LogLine { message });
@@ -344,14 +332,14 @@ impl Queue {
         }
     }
 
-    /// Queues a flush request. The returned channel gets a message when all earlier lines have been written.
-    /// Returns `None` if the queue stays full until `deadline`.
+    /// The returned channel gets a message when all earlier lines have been written. Returns `None` if the
+    /// queue stays full until `deadline`.
     fn request_flush(&self, deadline: Instant) -> Option<Receiver<()>> {
         let (done, flushed) = bounded(1);
         self.jobs.send_deadline(Job::Flush(done), deadline).ok().map(|()| flushed)
     }
 
-    /// Waits until all lines so far are written. False if the writer makes no progress for `stall`.
+    /// Returns false if the writer makes no progress for the duration `stall`.
     fn flush_unless_stalled(&self, stall: Duration) -> bool {
         let progress = || self.state.progress.load(Ordering::Relaxed);
         let (mut flushed, mut last, mut stalled) = (None, progress(), Duration::ZERO);
@@ -371,7 +359,7 @@ impl Queue {
 }
 
 impl Queues {
-    /// Waits until all queued lines have been written, for at most `timeout` in total.
+    /// `timeout` applies to all queues together. Returns whether all lines were written.
     fn flush(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         let requests: Vec<_> = self.all.iter().map(|queue| queue.request_flush(deadline)).collect();

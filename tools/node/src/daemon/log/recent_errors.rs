@@ -20,7 +20,6 @@ struct History {
     /// The failed calls, oldest first. The `Refusal` is what the status shows. The `Note` is the log record
     /// with its caller cleared, so that repetitions of a call compare equal.
     last: VecDeque<(Note, Refusal)>,
-    /// The total number of failed calls.
     count: u64,
 }
 

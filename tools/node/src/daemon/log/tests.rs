@@ -58,8 +58,7 @@ fn a_message_is_one_line_whatever_it_quotes() {
     assert_eq!(&io::read_to_string(file).unwrap()[24..], " WARN  open on /a\\nforged\n");
 }
 
-/// Repetitions must be collapsed even if their PIDs differ, because a shell loop starts a new process for
-/// each call.
+/// A shell loop starts a new process for each call, so the PIDs of repeated calls differ.
 #[test]
 fn repeated_lines_are_collapsed_regardless_of_pid() {
     for (format, marker) in [

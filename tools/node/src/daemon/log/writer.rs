@@ -39,21 +39,17 @@ pub enum LogFormat {
     Json,
 }
 
-/// A job for the writer thread.
 pub(super) enum Job {
     Line(Line),
     /// The previous line was repeated this many times.
     Count(Level, u64),
     Flush(Sender<()>),
-    /// Switch to the file at this path.
     Reopen(PathBuf),
 }
 
-/// The output of a writer thread.
 pub(super) enum Output {
     Stream(Box<dyn Write + Send>),
-    /// A log file. It is shared behind a lock, because the writer thread may replace it while other threads
-    /// inspect it.
+    /// The lock is needed because the writer thread may replace the file while other threads inspect it.
     File(Arc<Mutex<Arc<File>>>),
 }
 
@@ -74,11 +70,10 @@ pub(super) struct WriterState {
     pub(super) reopen: Mutex<Option<PathBuf>>,
     /// Why the last write failed.
     pub(super) error: Mutex<Option<String>>,
-    /// The source of the timestamps, if it is not real time.
+    /// The source of the timestamps, or `None` for real time.
     pub(super) clock: Option<FastClock>,
 }
 
-/// A line to be written.
 pub(super) struct Line {
     /// A hash that is the same for repeated lines, regardless of their timestamps.
     pub(super) key: u64,
@@ -86,7 +81,6 @@ pub(super) struct Line {
     pub(super) text: String,
 }
 
-/// Formats a log line with the current time on `clock`.
 pub(super) fn format_line(
     format: LogFormat,
     clock: Option<&FastClock>,
@@ -111,7 +105,6 @@ pub(super) fn format_line(
     }
 }
 
-/// Main function of the writer thread.
 pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, state: &WriterState) {
     let (out, file) = match out {
         Output::Stream(out) => (LineWriter::new(out), None),
@@ -162,7 +155,6 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
 
 struct Writer<'a> {
     out: LineWriter,
-    /// The log, if it is a file.
     file: Option<Arc<Mutex<Arc<File>>>>,
     format: LogFormat,
     state: &'a WriterState,
@@ -212,8 +204,8 @@ impl Writer<'_> {
     }
 }
 
-/// Replaces the log file with the file that is now at `path`, and returns the new file. Returns `None` if
-/// `path` is a magic link such as /dev/stdout, which cannot have been rotated.
+/// Returns the new file, or `None` if `path` is a magic link such as /dev/stdout, which cannot have been
+/// rotated.
 fn reopen(file: &Mutex<Arc<File>>, path: &Path) -> Result<Option<Arc<File>>, String> {
     let new = file::reopen(path).map_err(|error| {
         format!(
@@ -314,7 +306,6 @@ impl Iterator for Deduplicator<'_> {
 /// How soon a write is retried if the log is a full pipe or terminal in non-blocking mode.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A writer that tracks whether its last line was only partly written.
 struct LineWriter {
     out: Box<dyn Write + Send>,
     torn: bool,
@@ -345,8 +336,7 @@ impl LineWriter {
                 Ok(0) => break,
                 Ok(more) => count += more,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // The stream is full, and another process that shares it has set `O_NONBLOCK`. Wait and
-                // retry.
+                // The stream is full, and another process that shares it has set `O_NONBLOCK`.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(RETRY_INTERVAL),
                 Err(error) => {
                     self.error = Some(error);

@@ -8,24 +8,20 @@ use uo2cb_protocol as protocol;
 
 use super::{LockedState, Monitor, PendingRequest};
 
-/// Callback that receives the result of a registration.
 pub(crate) type RegistrationCallback = Box<dyn FnOnce(Result<InitialState, Refusal>) + Send>;
 
 /// The state at the moment when a consumer registers.
 #[derive(Debug)]
 pub(crate) struct InitialState {
-    /// The nodes that are up.
     pub(crate) up: Vec<UpIn>,
-    /// This node's cluster, if it has one.
     pub(crate) cluster: Option<Name>,
-    /// The local node of the cluster, if there is one.
     pub(crate) local: Option<NodeName>,
 }
 
 /// A receiver of events. Its methods are called under the monitor's lock, so they must neither block nor call
 /// into the monitor.
 pub(crate) trait Consumer: Send {
-    /// Delivers an event. The consumer must acknowledge it with [`Monitor::delivered`].
+    /// The consumer must acknowledge the event with [`Monitor::delivered`].
     fn deliver(&self, event: Event);
 
     /// Delivers an engine log record about connections, quorum or an impending fence to a watching client.
@@ -45,20 +41,18 @@ pub(crate) trait Consumer: Send {
     fn close(self: Box<Self>, why: CloseReason);
 }
 
-/// Why a consumer gets no more events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CloseReason {
     /// The consumer did not acknowledge an event in time.
     Evicted,
-    /// The node is stopping.
     Stopping,
 }
 
 /// A node that is up when a consumer registers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpIn {
-    /// The region in which the node is up. It is `None` with the disk heartbeat, where a node is up or down
-    /// across all regions.
+    /// The region in which the node is up. It is `None` with the disk heartbeat, which reports one state per
+    /// node for all regions together.
     pub region: Option<Name>,
     /// The node.
     pub node: NodeName,
@@ -94,8 +88,7 @@ impl LockedState {
 }
 
 impl Monitor {
-    /// Registers a consumer. `registered` is called under the monitor's lock, before the consumer gets its
-    /// first event.
+    /// `registered` is called under the monitor's lock, before the consumer gets its first event.
     pub(crate) fn subscribe(
         &self,
         options: SubscriptionOptions<'_>,
@@ -115,7 +108,7 @@ impl Monitor {
         })
     }
 
-    /// Removes a consumer and its pins. After this returns, it gets no more events.
+    /// Also releases the consumer's pins. After this returns, the consumer gets no more events.
     pub(crate) fn unsubscribe(&self, consumer: ConsumerId) {
         let gone = self.enter(|state, now| {
             self.track(|activity| activity.consumer_done(consumer));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use uo2cb_core::{NodeNum, Now};
 
-/// Access to the kernel mirror, through which the host's OCFS2 file systems follow the node.
+/// Access to the kernel mirror, which passes the node's membership on to the host's OCFS2 file systems.
 pub(crate) trait MirrorHandle: Send + Sync {
     /// Returns the reason if the node must not stop now, because a mounted file system depends on it.
     fn stop_blocker(&self) -> Option<String>;
@@ -14,11 +14,9 @@ pub(crate) trait MirrorHandle: Send + Sync {
     /// Must not be called under the monitor's lock.
     fn pin_mounted_regions(&self);
 
-    /// The kernel's state for each mirrored region.
     fn regions(&self) -> BTreeMap<String, KernelState>;
 }
 
-/// The kernel's state for one region.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct KernelState {
     /// When the volume was mounted, as Unix time.

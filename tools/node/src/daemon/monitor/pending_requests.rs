@@ -19,7 +19,7 @@ impl<T> Default for PendingTable<T> {
 }
 
 impl<T> PendingTable<T> {
-    /// Adds a request, whose ID must not be in the table.
+    /// The request's ID must not be in the table yet.
     pub(crate) fn insert(&mut self, request: RequestId, waiting: T) {
         if let Some((request, waiting)) = self.latest.replace((request, waiting)) {
             self.others.insert(request, waiting);
@@ -37,7 +37,6 @@ impl<T> PendingTable<T> {
         self.get(request).is_some()
     }
 
-    /// The ID of some request in the table.
     pub(crate) fn any(&self) -> Option<RequestId> {
         self.latest.iter().map(|(request, _)| request).chain(self.others.keys()).next().copied()
     }

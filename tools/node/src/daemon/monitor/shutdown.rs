@@ -9,7 +9,6 @@ use uo2cb_fusefs::Mounted;
 use super::{Activity, CloseReason, LockedState, Monitor};
 use crate::daemon::abort;
 
-/// How long shutdown waits for the regions to write their final heartbeat blocks.
 const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A latch that is set when the engine has stopped.
@@ -20,7 +19,7 @@ pub(super) struct StopLatch {
 }
 
 impl StopLatch {
-    /// Sets the latch and wakes the waiting thread. Returns false if it was already set.
+    /// Returns false if the latch was already set.
     fn set(&self) -> bool {
         let first = !std::mem::replace(&mut *self.stopped.lock(), true);
         self.changed.notify_all();
@@ -31,7 +30,7 @@ impl StopLatch {
         *self.stopped.lock()
     }
 
-    /// Waits up to `time` for the engine to stop. Returns false on timeout.
+    /// Returns false on timeout.
     fn wait(&self, time: Duration) -> bool {
         let mut stopped = self.stopped.lock();
         self.changed.wait_while_for(&mut stopped, |stopped| !*stopped, time);
@@ -64,8 +63,8 @@ impl Monitor {
         written
     }
 
-    /// Carries out the engine's decision to self-fence. Terminates the process, unless the fence is to stop only
-    /// this node. In that case, the node has no further effect on its disks and peers when this returns.
+    /// Terminates the process, unless `stop_on_fence` is set. In that case, the node has no further effect on
+    /// its disks and peers when this returns.
     pub(super) fn fence(&self, reason: &FenceReason) {
         if self.stop_on_fence.is_none() {
             abort::self_fence(format_args!("fenced: {reason}"));
@@ -76,8 +75,8 @@ impl Monitor {
         let _ = self.fenced.set(reason.to_string());
     }
 
-    /// Removes the mounts from the monitor and returns them. The caller must drop them outside the monitor's
-    /// lock, because unmounting waits for threads that may need that lock.
+    /// The caller must drop the returned mounts outside the monitor's lock, because unmounting waits for
+    /// threads that may need that lock.
     #[must_use]
     pub(crate) fn take_views(&self) -> Vec<(View, Mounted)> {
         self.enter(|state, _| std::mem::take(&mut state.views))

@@ -14,7 +14,6 @@ use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The monitor of a node with the cluster c and the region R.
 fn monitor() -> Arc<Monitor> {
     let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
     let monitor = Monitor::new(&Config::default(), methods(), MonitorConfig::default(), log).unwrap();
@@ -86,7 +85,6 @@ fn shutdown_answers_all_requests_and_closes_consumers() {
         assert_eq!(calls.map(|call| call.join().unwrap()), [Ok(()), Ok(())]);
     });
     assert_eq!(next(), Observed::Closed(CloseReason::Stopping));
-    // Calls that come after the shutdown are refused.
     assert_eq!(tree(&monitor).mkdir("cluster/d"), Err(Refusal::ShuttingDown));
     assert_eq!(monitor.pending_count(), 0);
 }
@@ -115,7 +113,6 @@ fn the_local_node_listens_and_stops() {
 
 const CRASH: &str = "UO2CB_TEST_CRASH";
 
-/// Runs in the child process that the next test starts.
 #[test]
 #[ignore = "subprocess: run by a_failure_inside_ends_the_process_with_one_line_that_says_so"]
 fn crash_when_asked() {
@@ -175,7 +172,7 @@ fn node_identity_is_kept_up_to_date() {
         let shown = format!("{own:?}");
         assert!(parts.iter().all(|part| shown.contains(part)), "{shown}");
     };
-    // Expect the cluster name "c" (printed as its byte value, 99) and no local node.
+    // The names are printed as bytes, and 99 is the cluster name "c".
     assert_shown(&["cluster: [99], node: [], num: None"]);
     add_node(&monitor, "x", "127.0.0.1", reserve(), 5);
     tree(&monitor).write("cluster/c/node/x/local", "1").unwrap();

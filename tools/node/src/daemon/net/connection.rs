@@ -19,7 +19,7 @@ use crate::error::errno;
 
 /// Reading pauses while this many bytes are waiting to be sent, until the peer has read its replies.
 const BACKPRESSURE_BYTES: usize = 64 * 1024;
-/// Maximum number of bytes that may be waiting to be sent.
+/// A connection whose send buffer would exceed this size is closed.
 const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// `TCP_USER_TIMEOUT` in milliseconds, equal to the kernel's `O2NET_TCP_USER_TIMEOUT`. TCP must never time
 /// out a connection by itself.
@@ -43,21 +43,16 @@ pub(super) struct Connection {
     flow: Flow,
 }
 
-/// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ReadResult {
-    /// This many bytes were read.
     Bytes(usize),
-    /// There is nothing to read now.
     WouldBlock,
-    /// The peer has closed its side of the connection.
     Eof,
-    /// The connection is broken.
     Broken(Errno),
 }
 
 impl Connection {
-    /// Starts a non-blocking connect from the local address `from` and an ephemeral port.
+    /// Starts a non-blocking connect from an ephemeral port.
     pub(super) fn connect(id: ConnectionId, from: Address, to: Address, port: u16) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::INET, SocketType::STREAM, flags, Some(ipproto::TCP))?;
@@ -71,7 +66,6 @@ impl Connection {
         Self::new(id, socket.into(), at(to, port), true)
     }
 
-    /// Wraps a connection that was accepted from a peer.
     pub(super) fn accepted(id: ConnectionId, stream: TcpStream, peer: SocketAddrV4) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         let socket = OwnedFd::from(stream);
@@ -95,7 +89,7 @@ impl Connection {
         self.flow
     }
 
-    /// Called when the non-blocking connect has completed. Returns the local port or the error.
+    /// Call this when the non-blocking connect has completed. Returns the local port.
     pub(super) fn finish_connecting(&mut self) -> Result<u16, Errno> {
         self.flow.connecting = false;
         match socket_error(&self.stream) {
@@ -105,7 +99,6 @@ impl Connection {
         self.stream.local_addr().map(|local| local.port()).map_err(|error| errno(&error))
     }
 
-    /// The events that epoll should wait for now.
     pub(super) fn poll_events(&self) -> EventFlags {
         let mut wanted = EventFlags::empty();
         wanted.set(EventFlags::OUT, self.connecting() || self.unsent_bytes() > 0);
@@ -117,7 +110,6 @@ impl Connection {
         self.out.len() - self.sent
     }
 
-    /// Reads once.
     pub(super) fn read(&mut self, into: &mut [u8]) -> ReadResult {
         match (&*self.stream).read(into) {
             Ok(0) => self.reset.map_or(ReadResult::Eof, ReadResult::Broken),
@@ -130,8 +122,8 @@ impl Connection {
         }
     }
 
-    /// Appends bytes to the send buffer and flushes it. Returns false if the buffer would overflow. A broken
-    /// connection is reported only by the next read.
+    /// Returns false if the send buffer would overflow. A broken connection is reported only by the next
+    /// read.
     pub(super) fn send(&mut self, bytes: &[u8]) -> bool {
         if self.unsent_bytes() + bytes.len() > MAX_UNSENT_BYTES {
             return false;
@@ -142,14 +134,13 @@ impl Connection {
         true
     }
 
-    /// Writes as much of the send buffer as the socket accepts.
     pub(super) fn flush(&mut self) {
         while self.unsent_bytes() > 0 && !self.connecting() {
             match (&*self.stream).write(&self.out[self.sent..]) {
                 Ok(0) => break,
                 Ok(count) => self.sent += count,
                 Err(error) if is_retryable(&error) => break,
-                // The write failed. The connection is closed later, when the next read reports the failure.
+                // The connection is closed later, when the next read reports the failure.
                 Err(error) => {
                     // Save the error, unless it is EPIPE. EPIPE means that the peer closed its side before
                     // resetting the connection, or that the reset was already detected.

@@ -18,12 +18,11 @@ pub fn on_missing_address(add: fn(Ipv4Addr) -> bool) {
     ADD_ADDRESS.get_or_init(|| add);
 }
 
-/// The listening socket. The monitor can shut it down while the network thread is accepting from it.
+/// The monitor can shut this socket down while the network thread is accepting from it.
 #[derive(Debug, Default)]
 pub(super) struct ListenSocket(Mutex<Option<Arc<TcpListener>>>);
 
 impl ListenSocket {
-    /// Binds a new socket, after shutting down the previous socket.
     pub(super) fn bind(&self, address: Address, port: u16) -> io::Result<Arc<TcpListener>> {
         self.shut_down();
         let address = Ipv4Addr::from(address.0);
@@ -38,7 +37,7 @@ impl ListenSocket {
         Ok(socket)
     }
 
-    /// Shuts the socket down, which refuses new connections and frees the port.
+    /// Refuses new connections and frees the port.
     pub(super) fn shut_down(&self) {
         if let Some(socket) = self.0.lock().take() {
             let _ = rustix::net::shutdown(&socket, Shutdown::Both);
@@ -56,19 +55,15 @@ impl abort::FenceHook for ListenSocket {
     }
 }
 
-/// The result of an attempt to accept a connection.
 pub(super) enum AcceptResult {
     /// A connection, with the address and port of the peer.
     Connection(TcpStream, Address, u16),
-    /// No connection is pending.
     WouldBlock,
-    /// The socket has been shut down.
     ShutDown,
     /// The system is out of descriptors or memory.
     OutOfResources,
 }
 
-/// Accepts the next pending connection.
 pub(super) fn accept(socket: &TcpListener) -> AcceptResult {
     match socket.accept() {
         Ok((stream, SocketAddr::V4(from))) => {
@@ -78,7 +73,7 @@ pub(super) fn accept(socket: &TcpListener) -> AcceptResult {
         Err(error) => match error.raw_os_error() {
             Some(libc::EINVAL | libc::EBADF) => AcceptResult::ShutDown,
             Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM) => AcceptResult::OutOfResources,
-            // No peer is waiting, or it has disconnected again.
+            // No connection is pending, or the peer has already disconnected.
             _ => AcceptResult::WouldBlock,
         },
     }

@@ -30,10 +30,8 @@ use super::threads::{self, ThreadKind};
 use crate::error::errno;
 use uo2cb_sys::escape::strip_errno;
 
-/// How long shutdown waits for the network thread.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a node on a fast clock rejects an address.
 pub(crate) const LOOPBACK_ONLY: &str =
     "a node on a fast clock needs addresses in 127.0.0.0/8, because nodes on other hosts run in real time";
 
@@ -54,19 +52,15 @@ enum Job {
     Net(NetRequest),
 }
 
-/// Jobs for the network thread.
 type Jobs = Mailbox<Job>;
 
 /// Receives socket events, on the network thread. In a node, the monitor implements this trait.
 pub(crate) trait NetEvents: Send + Sync {
-    /// Called with the result of a listen request.
     fn listening(&self, request: RequestId, result: Result<(), Errno>);
 
-    /// Called for each event on a connection.
     fn net_event(&self, event: NetEvent<'_>);
 }
 
-/// The sockets of a node.
 pub(crate) struct Sockets {
     log: Log,
     activity: Option<Arc<Activity>>,
@@ -80,7 +74,7 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// `private_network` says that all nodes in this node's network are known to share its clock.
+    /// `private_network` is true if all nodes in this node's network are known to use the same clock.
     pub(crate) fn new(
         log: Log,
         activity: Option<Arc<Activity>>,
@@ -99,7 +93,7 @@ impl Sockets {
         self.loopback_only
     }
 
-    /// Queues a listen request. The result goes to [`NetEvents::listening`], unless this call itself fails.
+    /// The result goes to [`NetEvents::listening`], unless this call itself fails.
     pub(crate) fn listen(&self, request: ListenRequest) -> Result<(), Errno> {
         let address = Ipv4Addr::from(request.address.0);
         if self.loopback_only && !address.is_loopback() {
@@ -109,14 +103,15 @@ impl Sockets {
         let mut running = self.running.lock();
         if running.is_none() {
             *running = Some(self.start().map_err(|error| errno(&error))?);
-            // The thread may have reported as idle already. The job below wakes it, and it then does so again.
+            // This may overwrite an idle report from the new thread. That is harmless, because the job below
+            // wakes the thread, which then reports again.
             self.activity.iter().for_each(|activity| activity.net_busy());
         }
         self.push(Job::Listen(request));
         Ok(())
     }
 
-    /// Stops listening. The port is free when this returns, even if the thread closes its socket only later.
+    /// The port is free when this returns, even if the network thread closes its socket only later.
     pub(crate) fn stop_listening(&self) {
         self.listening.shut_down();
         self.push(Job::StopListening);
@@ -131,7 +126,8 @@ impl Sockets {
         self.jobs.push(job);
     }
 
-    /// Drops all connections and frees the port for a fence that leaves the process running. Does not wait.
+    /// Drops all connections and frees the port. Used by a fence that leaves the process running. Does not
+    /// wait.
     pub(crate) fn cut_off(&self) {
         self.open.cut_off();
         self.listening.shut_down();
@@ -165,7 +161,6 @@ impl Sockets {
         })
     }
 
-    /// Stops the network thread and closes all sockets.
     pub(crate) fn stop(&self) {
         self.listening.shut_down();
         self.jobs.close();

@@ -32,7 +32,6 @@ fn switch_to(thread: u32) -> io::Result<()> {
     Ok(move_into_link_name_space(target.as_fd(), Some(LinkNameSpaceType::Network))?)
 }
 
-/// Whether the calling thread is already in this namespace.
 fn is_current(target: &File) -> io::Result<bool> {
     Ok(identity(&File::open("/proc/thread-self/ns/net")?)? == identity(target)?)
 }

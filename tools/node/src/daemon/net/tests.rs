@@ -63,7 +63,6 @@ impl Fixture {
         Self { sockets, events, owner }
     }
 
-    /// A fixture with one accepted connection from a peer.
     fn with_peer() -> (Self, TcpStream, ConnectionId) {
         let (fixture, port) = (Self::new(), reserve());
         assert_eq!(fixture.listen(LOOPBACK, port), Ok(()));
@@ -125,7 +124,6 @@ fn port_can_be_reused_immediately() {
     assert_eq!(fixture.listen(Address([192, 0, 2, 1]), port), Err(Errno::EADDRNOTAVAIL));
 }
 
-/// The stop request arrives while the port is still being bound.
 #[test]
 fn stopping_during_bind_frees_the_port() {
     let (fixture, port) = (Fixture::new(), reserve());
@@ -199,7 +197,6 @@ fn reset_is_distinguished_from_eof() {
     assert_eq!(fixture.next(), Recorded::Closed(accepted, Closing::Reset(Errno(libc::ECONNRESET))));
 }
 
-/// Only a limited number of bytes may wait for a peer that does not read.
 #[test]
 fn peer_that_does_not_read_is_disconnected() {
     let (fixture, mut peer, accepted) = Fixture::with_peer();
@@ -215,7 +212,6 @@ fn peer_that_does_not_read_is_disconnected() {
     assert!(!rest.is_empty() && rest.len() < sent);
 }
 
-/// Reading from a peer pauses as long as the peer does not read its replies.
 #[test]
 fn unread_replies_cause_backpressure() {
     let (fixture, mut peer, _) = Fixture::with_peer();

@@ -23,14 +23,12 @@ use crate::daemon::failpoint;
 use crate::daemon::log::Log;
 use crate::error::errno;
 
-/// The epoll tokens of the waker, the listening socket and the first connection.
 const WAKER_TOKEN: u64 = 0;
 const LISTENER_TOKEN: u64 = 1;
 const FIRST_CONNECTION_TOKEN: u64 = 2;
 const READ_BUFFER_BYTES: usize = 16 * 1024;
-/// Maximum number of events per `epoll_wait` call.
 const MAX_EVENTS: usize = 64;
-/// Maximum number of connections accepted per wakeup, so that the other sockets are not starved.
+/// The limit per wakeup, so that the other sockets are not starved.
 const MAX_ACCEPTS: usize = 16;
 /// How long to stop accepting after the system has run out of descriptors or memory.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -47,7 +45,7 @@ pub(super) struct NetThread {
     listener: Option<Arc<TcpListener>>,
     /// The address to which `listener` was last bound.
     address: Option<Ipv4Addr>,
-    /// No connection is accepted before this time, because the system ran out of descriptors or memory.
+    /// Set after the system has run out of descriptors or memory.
     accept_paused_until: Option<Instant>,
     connections: BTreeMap<u64, Connection>,
     tokens: BTreeMap<ConnectionId, u64>,
@@ -57,10 +55,6 @@ pub(super) struct NetThread {
 }
 
 impl NetThread {
-    /// Creates the thread's state and its epoll instance.
-    ///
-    /// # Errors
-    /// Fails if the process is out of descriptors or memory.
     pub(super) fn new(
         jobs: Arc<Jobs>,
         owner: Weak<dyn NetEvents>,
@@ -91,10 +85,8 @@ impl NetThread {
         })
     }
 
-    /// Main function of the thread, which runs until the mailbox is closed.
-    ///
-    /// # Errors
-    /// Fails if an epoll call fails, after which the thread cannot wait for its sockets.
+    /// Runs until the mailbox is closed. Fails if an epoll call fails, after which the thread cannot wait for
+    /// its sockets.
     pub(super) fn run(mut self) -> io::Result<()> {
         let (mut batch, mut events) = (Vec::new(), Vec::with_capacity(MAX_EVENTS));
         let (jobs, mut finished_jobs) = (Arc::clone(&self.jobs), 0);
@@ -227,7 +219,8 @@ impl NetThread {
         Ok(epoll::modify(&self.epoll, &**listener, epoll::EventData::new_u64(LISTENER_TOKEN), interest)?)
     }
 
-    /// Resumes accepting once the backoff has expired, even if the connections keep the loop busy.
+    /// Called before each wait, so that accepting resumes even if busy connections keep the wait from timing
+    /// out.
     fn resume_accepting_if_due(&mut self) -> io::Result<()> {
         if self.accept_paused_until.take_if(|until| *until <= Instant::now()).is_some() {
             self.watch_listener(true)?;
@@ -244,7 +237,8 @@ impl NetThread {
                     let connection = ConnectionId::Accepted(self.accepted);
                     let made =
                         Connection::accepted(connection, stream, SocketAddrV4::new(from.0.into(), port));
-                    // The connection cannot be served, for example because the peer has disconnected again.
+                    // Skip a connection that cannot be set up, for example because the peer has already
+                    // disconnected.
                     let Ok(()) = made.and_then(|made| self.add(made)) else { continue };
                     self.deliver(NetEvent::Accepted { connection, from, port });
                 }
@@ -275,7 +269,6 @@ impl NetThread {
         Ok(())
     }
 
-    /// Updates the epoll registration of a connection to the events that it needs now.
     fn update_interest(&mut self, token: u64) -> io::Result<()> {
         let Some(conn) = self.connections.get_mut(&token) else { return Ok(()) };
         let interest = conn.poll_events();
@@ -286,7 +279,6 @@ impl NetThread {
         Ok(())
     }
 
-    /// Handles the events of a connection.
     fn serve(&mut self, token: u64, flags: epoll::EventFlags) -> io::Result<()> {
         let Some(conn) = self.connections.get_mut(&token) else { return Ok(()) };
         let id = conn.id;
@@ -314,7 +306,6 @@ impl NetThread {
         self.update_interest(token)
     }
 
-    /// Removes a closed connection and reports the reason as a `NetEvent::Closed`.
     fn close(&mut self, token: u64, closing: Closing) {
         if let Some(id) = self.remove(token) {
             self.tokens.remove(&id);

@@ -225,8 +225,9 @@ impl Builder {
         self
     }
 
-    /// Declare that only nodes on this node's [`clock`](Self::clock) can use its network or its loop devices, as in a
-    /// lab or a sandbox. The node then accepts any address, or loop devices.
+    /// Declare that only nodes on this node's [`clock`](Self::clock) can use its network or its loop devices,
+    /// as in a lab or a sandbox. With `network`, the node accepts any address. With `loop_devices`, it
+    /// accepts loop devices.
     #[doc(hidden)]
     #[must_use]
     pub fn private(mut self, network: bool, loop_devices: bool) -> Self {
@@ -283,7 +284,6 @@ impl Builder {
         self.stop.clone()
     }
 
-    /// Rejects combinations of options that would be unsafe.
     fn check(&self) -> Result<(), Error> {
         let fast = self.monitor.clock.as_ref().and_then(|_| self.fence.fast_clock_conflict(self.kernel));
         let stop = (self.monitor.stop_on_fence.is_some() && (self.kernel || self.fence != FenceAction::Exit))

@@ -20,16 +20,15 @@ use uo2cb_protocol::{self as protocol, About, Decided, Line, Net, Peer, Quorum, 
 use super::monitor::{KernelState, Monitor, Recovery};
 use crate::control::describe_clock;
 
-/// The reply to `status` as a JSON line.
 pub(crate) fn line(monitor: &Monitor, about: About) -> Vec<u8> {
-    // Serializing the line cannot fail, because all of its keys are strings.
+    // Serialization cannot fail, because all keys are strings.
     let line = make!(Line { status: Some(Box::new(status(monitor, about))) });
     let mut out = serde_json::to_vec(&line).unwrap_or_default();
     out.push(b'\n');
     out
 }
 
-/// The status of a node. `about` contains the information that does not come from the engine.
+/// `about` contains the information that does not come from the engine.
 pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
     let (overview, cluster, events) =
         monitor.read(|engine| (engine.overview(), cluster(engine), engine.events()));
@@ -93,7 +92,6 @@ fn cluster(engine: &Engine) -> Option<protocol::Cluster> {
     }))
 }
 
-/// Converts the kernel's state for a mirrored region.
 fn kernel_region(
     region: String,
     state: &KernelState,
@@ -137,7 +135,6 @@ fn time(at: Instant, now: Now) -> Time {
     now.unix.saturating_sub(now.mono.since(at)).into()
 }
 
-/// The state of the o2net listener and connections.
 fn net(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Net {
     let peer = |one| peer(one, cluster, now);
     make!(Net { listens: status.listens, peers: status.peers.iter().map(peer).collect() })
@@ -193,7 +190,7 @@ fn name(cluster: Option<&protocol::Cluster>, num: NodeNum) -> Option<String> {
     Some(node.name.clone())
 }
 
-/// The quorum state, or `None` if quorum is not active.
+/// Returns `None` if quorum is not active.
 fn quorum(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Option<Quorum> {
     let QuorumStatus { heartbeating, connected, holds, pending, decided } = status.quorum.as_ref()?;
     let numbers = |set: &NodeSet| set.iter().map(NodeNum::get).collect();
@@ -217,7 +214,6 @@ fn quorum(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Opt
     }))
 }
 
-/// Whole milliseconds.
 fn ms(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

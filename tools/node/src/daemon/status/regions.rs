@@ -15,7 +15,6 @@ use crate::daemon::monitor::Monitor;
 /// Number of regions that are read per acquisition of the monitor's lock.
 const BATCH_SIZE: usize = 16;
 
-/// All regions of a node.
 pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
@@ -33,7 +32,6 @@ pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
     }
 }
 
-/// The status of one region. `device_path` is the current path of its device.
 pub(super) fn region(
     region: &RegionStatus,
     count: BeatCount,
@@ -51,7 +49,6 @@ pub(super) fn region(
     })
 }
 
-/// A node that is up in the region.
 fn member(region: &RegionStatus, node: &NodeName, since: Duration, now: Instant) -> Member {
     let beats = region.disk.as_ref().map_or(&[][..], |disk| &disk.beats);
     let beat = beats.binary_search_by_key(&node.num, |(num, _)| *num).ok().map(|at| beats[at].1);
@@ -64,7 +61,7 @@ fn member(region: &RegionStatus, node: &NodeName, since: Duration, now: Instant)
     })
 }
 
-/// Converts the phase of a region. A steady region whose disk hangs is reported as silent.
+/// A steady region whose disk hangs is reported as silent.
 fn region_phase(phase: DiskPhase, disk: Option<&DiskStatus>, now: Instant) -> RegionPhase {
     let silent = disk.is_some_and(|disk| disk.silent(now).is_some());
     if silent { RegionPhase::Silent } else { phase.word().into() }
@@ -131,7 +128,6 @@ fn failure((at, errno): &(Duration, Errno)) -> Failure {
     make!(Failure { time: (*at).into(), errno: errno.to_string() })
 }
 
-/// Warnings about a region's disk, as text for people.
 fn warnings(disk: &DiskStatus) -> Vec<String> {
     let mut warnings = Vec::new();
     if disk.start_is_lost() {

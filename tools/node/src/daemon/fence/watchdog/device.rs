@@ -42,11 +42,9 @@ pub(super) struct Device {
 }
 
 impl Device {
-    /// Opens the device for a node with the given write timeout. Opening a watchdog arms it, so this function
-    /// first checks that the device can be disarmed, and disarms it immediately after opening.
-    ///
-    /// # Errors
-    /// Returns a message if the device is not a watchdog, lacks a required feature, or is in use.
+    /// Opening a watchdog arms it, so this function first checks that the device can be disarmed, and disarms
+    /// it immediately after opening. Fails if the device is not a watchdog, lacks a required feature, or is
+    /// in use.
     pub(super) fn open(path: &Path, write_timeout: Duration) -> Result<Self, String> {
         let found = fs::metadata(path).map_err(|error| strip_errno(&error))?;
         if !found.file_type().is_char_device() {
@@ -70,9 +68,8 @@ impl Device {
         if let Some(why) = timeouts.range().unsuitable_reason(write_timeout) {
             return Err(why);
         }
-        // Test that the device can be armed and disarmed. Setting the timeout already starts the device with
-        // some drivers, but the kernel can stop the device only after it has been armed explicitly. So arm it
-        // before disarming it.
+        // Test that the device can be armed and disarmed. With some drivers, setting the timeout already
+        // starts the device, but the kernel can stop it only after it has been armed explicitly.
         let result = open
             .set_timeout(timeouts.longest().seconds)
             .and_then(|_| open.arm())
@@ -108,7 +105,8 @@ impl Device {
 
     /// Pings the device without changing its timeout.
     pub(super) fn keep_alive(&self) -> Result<(), Errno> {
-        // Any byte pings the device, but `V` would also enable magic close.
+        // Any byte pings the device. The byte must not be `V`, because closing the device would then disarm
+        // it (magic close).
         rustix::io::write(&self.file.0, b"\0").map(drop)
     }
 
@@ -119,7 +117,6 @@ impl Device {
         }
     }
 
-    /// Disarms the device, so that it does not reboot the host.
     pub(super) fn disarm(&mut self) -> Result<(), Errno> {
         if self.armed() {
             self.file.disarm()?;
@@ -129,7 +126,7 @@ impl Device {
     }
 }
 
-/// The open file of a device. Dropping it disarms the device.
+/// Dropping the file disarms the device.
 #[derive(Debug)]
 struct WatchdogFile(File);
 

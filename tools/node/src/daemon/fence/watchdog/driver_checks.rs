@@ -5,28 +5,23 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 
-/// The device number of the legacy `/dev/watchdog`, which is a misc device.
 const LEGACY_DEVICE_NUMBER: (u32, u32) = (10, 130);
-/// The sysfs directory of the first watchdog device.
 const WATCHDOG0_DIR: &str = "/sys/class/watchdog/watchdog0";
 /// Module parameters of the IPMI (BMC) watchdog driver, which provides only the legacy device.
 const IPMI_PARAMETERS_DIR: &str = "/sys/module/ipmi_watchdog/parameters";
-/// The identity string that the IPMI driver reports.
 const IPMI_IDENTITY: &str = "IPMI";
 
 const CAN_SET_TIMEOUT: u32 = 0x80;
 const HAS_MAGIC_CLOSE: u32 = 0x100;
 const ALARM_ONLY: u32 = 0x400;
 
-/// Checks that the device with this number is a watchdog that can be disarmed.
-///
-/// # Errors
-/// Returns a message if the device is not a watchdog, has `nowayout` set, or does not report that setting.
+/// Fails if the device with this number is not a watchdog, has `nowayout` set, or does not report that
+/// setting.
 pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
     let numbers = (major(device), minor(device));
     let sysfs_dir = PathBuf::from(format!("/sys/dev/char/{}:{}", numbers.0, numbers.1));
-    // Collect the `nowayout` settings to check. The legacy `/dev/watchdog` can belong to one of several
-    // drivers, which cannot be told apart without opening it. So all of those drivers must allow disarming.
+    // The legacy `/dev/watchdog` can belong to one of several drivers, which cannot be told apart without
+    // opening it. So all of those drivers must allow disarming.
     let settings: Vec<PathBuf> = if is_watchdog(&sysfs_dir) {
         vec![sysfs_dir.join("nowayout")]
     } else if numbers == LEGACY_DEVICE_NUMBER {
@@ -59,9 +54,6 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
 }
 
 /// Checks that a driver with this identity and these options reboots the host if this process dies.
-///
-/// # Errors
-/// Returns the reason why it would not.
 pub(super) fn can_reboot(identity: &str, options: u32) -> Result<(), String> {
     if identity == IPMI_IDENTITY {
         // This driver reports no option flags, but supports all required features.

@@ -31,7 +31,6 @@ use crate::daemon::threads::{self, ThreadKind};
 use crate::error::Error;
 use crate::mountpoint;
 
-/// How long opening the device may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the thread waits for the monitor's lock before it checks again whether the node is fenced.
 const MONITOR_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
@@ -40,18 +39,15 @@ const EXPIRE_ACK_TIMEOUT: Duration = Duration::from_millis(150);
 /// The heartbeat write timeout that a node has at startup.
 const INITIAL_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A command for the watchdog thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Command {
     /// The node is self-fencing.
     Expire,
-    /// The node has stopped cleanly.
     CleanStop,
     /// The node has stopped, but the other nodes will see a failure.
     UncleanStop,
 }
 
-/// The watchdog of a node, from startup to shutdown.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     fenced: Arc<AtomicBool>,
@@ -63,10 +59,8 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Opens the device without arming it.
-    ///
-    /// # Errors
-    /// Fails if the device is missing, is in use, or cannot be relied on to reboot the host in time.
+    /// Opens the device without arming it. Fails if the device is missing, is in use, or cannot be relied on
+    /// to reboot the host in time.
     pub(crate) fn prepare(path: &Path, log: &Log) -> Result<Arc<Self>, Error> {
         let failed = |why: String| Error::Watchdog(path.to_owned(), why);
         let owned = path.to_owned();
@@ -91,10 +85,6 @@ impl Watchdog {
         Ok(watchdog)
     }
 
-    /// Starts the thread that monitors the node's heartbeat and pings the device.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot be started.
     pub(crate) fn watch(&self, monitor: &Arc<Monitor>) -> Result<(), Error> {
         let Some(watch) = self.unstarted.lock().take() else { return Ok(()) };
         let monitor = Arc::downgrade(monitor);
@@ -118,7 +108,7 @@ impl Watchdog {
         if let Some(thread) = self.thread.lock().take() {
             let _ = thread.join();
         }
-        // If the thread was never started, `unstarted` still owns the device. Drop it to close the device.
+        // If the thread was never started, `unstarted` still owns the device.
         self.unstarted.lock().take();
     }
 }
@@ -134,7 +124,6 @@ impl FenceHook for Watchdog {
     }
 }
 
-/// The state of the watchdog thread.
 #[derive(Debug)]
 struct WatchdogThread {
     device: Device,
@@ -142,13 +131,12 @@ struct WatchdogThread {
     commands: Receiver<Command>,
     done: Sender<()>,
     fenced: Arc<AtomicBool>,
-    /// Whether a device malfunction has already been logged.
     warned: bool,
 }
 
 impl WatchdogThread {
-    /// Main function of the thread, which runs until the node stops. `read_beats` returns the heartbeat state
-    /// and the current time, or `None` if the monitor is unavailable.
+    /// `read_beats` returns the heartbeat state and the current time, or `None` if the monitor is
+    /// unavailable.
     fn run(mut self, read_beats: impl Fn(Duration) -> Option<(Beats, Instant)>) {
         loop {
             match self.commands.recv_timeout(POLL_INTERVAL) {
@@ -208,7 +196,6 @@ impl WatchdogThread {
         }
     }
 
-    /// Self-fences because the device could not otherwise reboot the host in time.
     fn fence_now(&self, why: &str) -> ! {
         self.device.expire_soon();
         // Send the acknowledgement before fencing. The fence waits for it in `clean_up`, and only this thread

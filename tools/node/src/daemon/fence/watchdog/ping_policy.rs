@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use uo2cb_core::{Beats, Instant};
 
-/// Interval between two checks of the heartbeat state.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum time from a poll to the final ping, which the kernel issues when the process exits.
 pub(super) const MAX_PING_DELAY: Duration = Duration::from_secs(1);
@@ -44,7 +43,6 @@ pub(super) struct RebootRange {
 }
 
 impl RebootRange {
-    /// Returns the reason if a device with this range is unsuitable for a node with the given write timeout.
     pub(super) fn unsuitable_reason(self, write_timeout: Duration) -> Option<String> {
         let seconds = |time: Duration| time.as_secs_f64();
         if self.longest < MIN_USEFUL_TIMEOUT {
@@ -70,14 +68,13 @@ impl RebootRange {
     }
 
     /// The watchdog timeout while heartbeats succeed. It is half of the heartbeat write timeout, because it
-    /// can run twice: the kernel pings the device once more when the process dies. It is no shorter than
-    /// that, so that a brief stall does not reboot the host.
+    /// can run twice: the kernel pings the device once more when the process dies. A shorter timeout would
+    /// let a brief stall reboot the host.
     pub(super) fn normal_timeout(self, write_timeout: Duration) -> Duration {
         (write_timeout / 2).min(MAX_TIMEOUT).min(self.longest).max(self.shortest)
     }
 }
 
-/// The action to take after a poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
     /// No other node depends on this node. Disarm the device, or leave it disarmed.
@@ -92,7 +89,6 @@ pub(super) enum Step {
     Unsuitable(Duration),
 }
 
-/// Decides the action to take at `now`.
 pub(super) fn step(beats: Beats, now: Instant, range: RebootRange) -> Step {
     let good = match beats {
         Beats::Unwatched => return Step::Disarm,
@@ -196,14 +192,14 @@ mod tests {
         }
     }
 
-    /// The process is stopped and later killed. The kernel then closes the device, which pings it at the
-    /// latest possible moment.
+    /// When the process is killed, the kernel closes the device, which pings it. In the worst case, this
+    /// happens just before the timeout would have expired.
     #[test]
     fn host_reboots_in_time_if_the_process_is_stopped_and_then_killed() {
         for dead_threshold in [3, 7, 31, 61] {
             let (beats, _, dead) = good(dead_threshold);
-            // Stop the process at several times: just before the next regular heartbeat, and while a
-            // heartbeat is overdue.
+            // Stop the process just before the next regular heartbeat, and at two times when a heartbeat is
+            // overdue.
             for stopped in [Duration::from_secs(2), dead / 2, dead - 2 * SOFT.shortest - MAX_PING_DELAY] {
                 let Step::Ping(fed) = step(beats, at(stopped), SOFT) else {
                     panic!("{dead_threshold}: {stopped:?}")

@@ -35,8 +35,8 @@ fn real_second(identity: &str) -> Duration {
 pub(super) struct Timeouts(Vec<Timeout>);
 
 impl Timeouts {
-    /// Probes the timeouts of the device with this identity, starting with the longest. `set` sets a timeout
-    /// and returns the value that the driver chose. Returns `None` if the device accepts no usable timeout.
+    /// Tries the longest timeout first. `set` sets a timeout and returns the value that the driver chose.
+    /// Returns `None` if the device accepts no usable timeout.
     pub(super) fn probe<E>(identity: &str, mut set: impl FnMut(u32) -> Result<u32, E>) -> Option<Self> {
         let real = real_second(identity);
         let mut all = Vec::new();
