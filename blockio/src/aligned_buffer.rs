@@ -32,8 +32,8 @@ impl AlignedBuf {
         Ok(Self { start: NonNull::new(start).ok_or(Errno::NOMEM)?, layout })
     }
 
-    /// Returns a raw pointer to the buffer without creating a reference to its bytes. Used for requests
-    /// during which only the kernel accesses the buffer.
+    /// Creates no reference to the bytes, so the pointer can be used for a request during which only the
+    /// kernel accesses the buffer.
     pub(crate) fn start(&self) -> *mut u8 {
         self.start.as_ptr()
     }

@@ -22,8 +22,8 @@ pub struct Best {
     pub without_uring: Option<Errno>,
 }
 
-/// Creates the best available queue. It uses io_uring if the system allows it, and threads otherwise. Devices
-/// without a file descriptor always use threads.
+/// Creates an io_uring queue if the system allows it, and a thread queue otherwise. Devices without a file
+/// descriptor always use threads.
 ///
 /// # Errors
 /// Fails if the process is out of file descriptors (EMFILE, ENFILE) or memory.
@@ -37,8 +37,7 @@ pub fn best() -> Result<Best, Errno> {
     }
 }
 
-/// The value of `DiskKey::backend` for disks that are served by threads. Disks that are served by io_uring
-/// keep the default value 0.
+/// `DiskKey::backend` for disks that are served by threads. Disks that are served by io_uring have 0.
 const THREAD_BACKEND: u8 = 1;
 
 /// Combines an io_uring with a thread queue for devices that have no file descriptor. Both share one waker.

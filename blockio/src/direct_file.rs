@@ -15,7 +15,6 @@ use crate::foreign_fd::Holder;
 
 /// Sector size of a regular file, unless its file system requires a larger one.
 const FILE_SECTOR_SIZE: u32 = 512;
-/// The largest sector size that is probed.
 const MAX_SECTOR_SIZE: u32 = 4096;
 
 /// A block device or a regular file, opened for reading and writing. Requests to a block device always bypass
@@ -57,8 +56,9 @@ impl DirectFile {
     pub fn open_descriptor(holder: Holder, descriptor: i32, strict: bool) -> Result<Self, DescriptorError> {
         let copy = holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
         let opened = match fstat(&copy.fd) {
-            // Files in /proc and similar file systems have size 0 and act with the credentials of the process
-            // that opens them. Reject them, so that another user cannot gain the privileges of this process.
+            // Regular files in /proc and similar file systems report size 0, and they act with the
+            // credentials of the process that opens them. Reject empty files, so that another user cannot
+            // gain the privileges of this process.
             Ok(Stat { st_mode, st_size: 0, .. })
                 if !copy.same_user && FileType::from_raw_mode(st_mode) == FileType::RegularFile =>
             {
@@ -73,7 +73,6 @@ impl DirectFile {
         })
     }
 
-    /// Reopens the file behind a file descriptor of this process.
     fn open_fd(fd: &OwnedFd, strict: bool, access: OFlags) -> Result<Self, OpenError> {
         let stat = fstat(fd)?;
         let link = proc_fd_link(fd);
@@ -93,8 +92,7 @@ impl DirectFile {
                     Err(Errno::INVAL) => (reopen(&link, access)?, None),
                     Err(error) => return Err(error.into()),
                 };
-                // Without a sector size, direct I/O is unusable, so reopen the file for buffered I/O. Some
-                // file systems accept the `O_DIRECT` flag but then reject direct I/O.
+                // Some file systems accept `O_DIRECT` but then reject direct I/O. Fall back to buffered I/O.
                 let file = if sector.is_some() { file } else { reopen(&link, access)? };
                 let info = regular_file_info(&file, &link_target(&link), sector)?;
                 Ok(Self { file, info })
@@ -109,12 +107,10 @@ fn open_path_fd(path: &Path) -> Result<OwnedFd, Errno> {
     openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Returns the /proc symlink for a file descriptor of this process.
 fn proc_fd_link(fd: &OwnedFd) -> PathBuf {
     PathBuf::from(format!("/proc/thread-self/fd/{}", fd.as_raw_fd()))
 }
 
-/// Opens the file behind a /proc file descriptor link.
 fn reopen(link: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
     let flags = flags | OFlags::CLOEXEC;
     // Without `O_NOATIME`, every read after a write would update the access time and so write the inode. The
@@ -147,7 +143,6 @@ impl Device for DirectFile {
     }
 }
 
-/// Returns the properties of the block device with device number `number`.
 fn block_device_info(file: &OwnedFd, number: u64) -> Result<Info, Errno> {
     let sector_bytes = ioctl_blksszget(file)?;
     // Seeking is harmless, because the file offset is not shared and no request uses it.
@@ -155,7 +150,6 @@ fn block_device_info(file: &OwnedFd, number: u64) -> Result<Info, Errno> {
     Ok(Info { kind: Kind::Block, name: block_name(number), sector_bytes, bytes, direct: true })
 }
 
-/// Returns the kernel's name for a device number, which is the name of the device's sysfs directory.
 fn block_name(number: u64) -> String {
     let number = format!("{}:{}", major(number), minor(number));
     let sysfs_dir = std::fs::read_link(format!("/sys/dev/block/{number}"));
@@ -166,8 +160,7 @@ fn block_name(number: u64) -> String {
     }
 }
 
-/// Returns the properties of the regular file at `path`. `direct_sector` is the sector size that direct I/O
-/// requires, or `None` if the file does not support direct I/O.
+/// `direct_sector` is the sector size that direct I/O requires, or `None` if the file does not support it.
 fn regular_file_info(file: &OwnedFd, path: &Path, direct_sector: Option<u32>) -> Result<Info, Errno> {
     let bytes = fstat(file)?.st_size.try_into().unwrap_or(0);
     let name = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
@@ -175,7 +168,6 @@ fn regular_file_info(file: &OwnedFd, path: &Path, direct_sector: Option<u32>) ->
     Ok(Info { kind: Kind::File, name, sector_bytes, bytes, direct: direct_sector.is_some() })
 }
 
-/// Returns the target of a /proc symlink, or the link's own path if it cannot be read.
 fn link_target(link: &Path) -> PathBuf {
     match readlink(link, Vec::new()) {
         Ok(target) => PathBuf::from(String::from_utf8_lossy(target.as_bytes()).into_owned()),

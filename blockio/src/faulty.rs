@@ -19,8 +19,8 @@ use schedule::FaultSchedule;
 use script::Fault;
 pub use script::{Script, ScriptError, duration};
 
-/// The time source of a [`Faulty`] device. A clock that skips idle time also needs to know whether a request is
-/// making progress or is blocked by a fault. That information assumes one request at a time.
+/// The time source of a [`Faulty`] device. The device also tells the clock when a fault blocks a request, so
+/// that a simulated clock can skip the idle time. These notifications assume one request at a time.
 pub trait FaultClock: fmt::Debug + Send + Sync {
     /// The current time. It may jump forward if [`Faulty::clock_jumped`] is then called.
     fn now(&self) -> Instant;
@@ -65,7 +65,6 @@ pub struct Faulty {
     last_read: Mutex<(u64, Vec<u8>)>,
 }
 
-/// The active script and its start time.
 #[derive(Debug)]
 struct ActiveScript {
     schedule: FaultSchedule,
@@ -74,7 +73,6 @@ struct ActiveScript {
     generation: u64,
     /// The number of requests that are currently hung or delayed.
     blocked: usize,
-    /// Whether [`Faulty::disconnect`] was called.
     disconnected: bool,
 }
 
@@ -84,7 +82,7 @@ impl Faulty {
         Self::with_clock(device, script, Box::new(RealTime))
     }
 
-    /// Like [`new`](Self::new), but the times in scripts count on `clock`.
+    /// Like [`new`](Self::new), but the times in scripts are measured with `clock`.
     pub fn with_clock(device: Arc<dyn Device>, script: Script, clock: Box<dyn FaultClock>) -> Self {
         let active = ActiveScript {
             schedule: FaultSchedule::new(script),
@@ -150,7 +148,6 @@ impl Faulty {
         if active.disconnected { Some(Fault::Eio) } else { faults.replacement }
     }
 
-    /// Simulates a torn write by storing only the first `count` bytes of `from`.
     fn torn_write(&self, offset: u64, from: &[u8], count: usize) -> Result<usize, Errno> {
         let count = count.min(from.len());
         let mut whole = AlignedBuf::new(from.len())?;

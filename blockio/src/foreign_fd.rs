@@ -13,13 +13,12 @@ use crate::device::OpenError;
 /// `PIDFD_THREAD` (Linux 6.9) makes the pidfd refer to one thread instead of its process.
 const PIDFD_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(libc::O_EXCL.unsigned_abs());
 
-/// The kcmp(2) type that compares file descriptor tables.
 const KCMP_FILES: libc::c_int = 2;
 
 /// A thread that has passed the number of one of its file descriptors in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The holder's thread ID, in the PID namespace of the process that receives the request. The ID is looked up in
+    /// The thread ID in the PID namespace of the process that receives the request. The ID is looked up in
     /// /proc, which must therefore belong to that namespace.
     pub thread: u32,
     /// The file system UID with which the thread made the request.
@@ -49,8 +48,8 @@ impl Holder {
         let handle = ThreadHandle::open(thread)?;
         let same_user = handle.is_same_user(self.uid)?;
         let copy = handle.duplicate(descriptor);
-        // Check that the thread is still alive. If it is, its ID was not reused, so the UID check and the
-        // duplicate above refer to the right thread.
+        // If the thread is still alive, its ID was not reused, so the UID check and the duplicate above refer
+        // to the right thread.
         handle.check_alive()?;
         match copy {
             Ok(fd) => {
@@ -72,13 +71,12 @@ impl Holder {
     }
 }
 
-/// A handle to a thread. The handle can detect that the thread has exited and its ID may have been reused.
+/// Detects that a thread has exited, after which its ID may be reused.
 struct ThreadHandle {
     /// A pidfd for the thread or its process, or `None` if pidfds are unavailable. Without a pidfd, reuse of
     /// the thread ID cannot be detected, and the code relies on the thread staying blocked in its system
     /// call.
     pidfd: Option<OwnedFd>,
-    /// The thread's directory in /proc.
     proc_dir: String,
     /// `Ok` if `pidfd` gives access to the thread's file descriptor table.
     fd_table: Result<(), Errno>,
@@ -153,7 +151,6 @@ impl ThreadHandle {
     }
 }
 
-/// Succeeds if the two threads share one file descriptor table.
 fn check_shared_fd_table(one: Pid, other: Pid) -> Result<(), Errno> {
     let (one, other) = (one.as_raw_nonzero().get(), other.as_raw_nonzero().get());
     // SAFETY: the call takes five integers and no pointers. `KCMP_FILES` ignores the last two.
@@ -164,7 +161,6 @@ fn check_shared_fd_table(one: Pid, other: Pid) -> Result<(), Errno> {
     }
 }
 
-/// Returns the rest of the line that starts with `name` in a /proc file.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name))
 }

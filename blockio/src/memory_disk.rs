@@ -21,7 +21,6 @@ impl MemDisk {
         Self { info, bytes: RwLock::new(vec![0; bytes]) }
     }
 
-    /// Returns the byte range that a request covers, clamped to the size of the disk.
     fn byte_range(&self, offset: u64, length: usize) -> Result<std::ops::Range<usize>, Errno> {
         let sector = u64::from(self.info.sector_bytes.max(1));
         if offset % sector != 0 || length as u64 % sector != 0 {

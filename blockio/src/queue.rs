@@ -68,8 +68,8 @@ pub struct DiskKey {
     pub(crate) generation: u32,
 }
 
-/// The disks of a queue. Each entry has a generation counter and, while it is in use, a disk. Removing a disk
-/// increments the counter, so the removed disk's key never matches a later disk.
+/// The disks of a queue, each with a generation counter. Removing a disk increments the counter, so the
+/// removed disk's key never matches a later disk.
 #[derive(Debug)]
 pub(crate) struct DiskTable<D>(Vec<(u32, Option<D>)>);
 
@@ -78,13 +78,11 @@ impl<D> DiskTable<D> {
         Self(Vec::new())
     }
 
-    /// Returns a free index, or ENFILE if the table already holds `max_disks` disks.
     pub(crate) fn vacant(&self, max_disks: usize) -> Result<usize, Errno> {
         let index = self.0.iter().position(|(_, disk)| disk.is_none()).unwrap_or(self.0.len());
         if index < max_disks { Ok(index) } else { Err(Errno::NFILE) }
     }
 
-    /// Inserts a disk at a free index and returns its key.
     pub(crate) fn insert(&mut self, index: usize, disk: D) -> DiskKey {
         if index == self.0.len() {
             self.0.push((0, None));
@@ -97,7 +95,6 @@ impl<D> DiskTable<D> {
         self.at(key.index as usize).filter(|(found, _)| *found == key).map(|(_, disk)| disk)
     }
 
-    /// Returns the disk at `index` and its key.
     pub(crate) fn at(&mut self, index: usize) -> Option<(DiskKey, &mut D)> {
         let (generation, disk) = self.0.get_mut(index)?;
         Some((DiskKey { backend: 0, index: index as u32, generation: *generation }, disk.as_mut()?))

@@ -17,10 +17,8 @@ use crate::io_priority::IoPriority;
 use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
 use crate::waker::Waker;
 
-/// The maximum number of disks in one queue. It is far above the number of disks on which one host
-/// heartbeats.
+/// Far above the number of disks on which one host heartbeats.
 const MAX_DISKS: usize = 4096;
-/// The stack size of a worker thread, with a generous margin.
 const STACK_SIZE: usize = 128 * 1024;
 
 /// A queue that uses blocking I/O on one thread per disk, so that a hung disk does not delay the others.
@@ -35,7 +33,7 @@ pub struct Threads {
 
 #[derive(Debug)]
 struct Disk {
-    /// Sends requests to the worker thread, which exits when this sender is dropped.
+    /// The worker thread exits when this sender is dropped.
     jobs: SyncSender<Job>,
     buffers: Arc<Buffers>,
     capacity: Room,
@@ -56,7 +54,7 @@ struct Job {
     op: Op,
     tag: u64,
     offset: u64,
-    /// The number of bytes to read or write. It never exceeds the buffer size.
+    /// Never exceeds the buffer size.
     length: usize,
     /// The submitting thread's priority.
     priority: IoPriority,
@@ -78,7 +76,6 @@ struct FinishedJob {
     result: thread::Result<Result<usize, Errno>>,
 }
 
-/// The main loop of a disk's worker thread.
 fn run_worker(
     disk: DiskKey,
     device: &dyn Device,
@@ -112,13 +109,11 @@ impl Threads {
         Ok(Self::with_waker(Waker::new()?))
     }
 
-    /// Creates a queue that shares the waker of another queue.
     pub(crate) fn with_waker(waker: Waker) -> Self {
         let completed = Arc::new(Completed { done: Mutex::default(), waker });
         Self { disks: DiskTable::new(), completed, spare: Vec::new() }
     }
 
-    /// Passes a request to the disk's worker thread. `bytes` is the data for a write.
     fn submit(&mut self, key: DiskKey, job: Job, bytes: &[u8]) -> Result<(), Refused> {
         let disk = self.disks.get(key).ok_or(Refused::NoDisk)?;
         let (busy, capacity) = match job.op {
@@ -146,8 +141,6 @@ impl Threads {
         for FinishedJob { disk: key, job: Job { op, tag, length, .. }, result } in done.drain(..) {
             let Some(disk) = self.disks.get(key) else { continue };
             calls += 1;
-            // If the device panicked in the worker thread, resume the panic in the thread that made the
-            // request.
             let result = result.unwrap_or_else(|panic| resume_unwind(panic)).map(|count| count.min(length));
             match op {
                 Op::Read => {

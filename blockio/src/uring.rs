@@ -16,17 +16,14 @@ use crate::device::Device;
 use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
 use crate::waker::Waker;
 
-/// The maximum number of disks in one queue. The ring has space for two requests per disk and the waker's
-/// poll, so it is never full.
+/// With this limit the ring is never full: it has space for two requests per disk and the waker's poll.
 const MAX_DISKS: usize = 1000;
-/// The size of the submission queue. The completion queue is twice as large.
 const RING_ENTRIES: u32 = 2048;
 /// The limit on io-wq kernel threads, which run blocking requests. It is high enough for all disks to hang
 /// simultaneously.
 const MAX_IOWQ_WORKERS: u32 = 1024;
-/// The delay between retries while the kernel has no memory for requests.
+/// Applies while the kernel has no memory for requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-/// The `user_data` of the poll request on the waker.
 const WAKER_USER_DATA: u64 = u64::MAX;
 
 /// A queue that uses io_uring, with registered files and buffers where they are allowed. It supports only
@@ -37,9 +34,7 @@ const WAKER_USER_DATA: u64 = u64::MAX;
 pub struct Uring {
     ring: IoUring,
     waker: Waker,
-    /// Whether a poll request on the waker is pending.
     waker_armed: bool,
-    /// These two flags say whether the ring has tables of registered files and of registered buffers.
     fixed_files: bool,
     fixed_buffers: bool,
     disks: DiskTable<Disk>,
@@ -51,8 +46,8 @@ impl std::fmt::Debug for Uring {
     }
 }
 
-/// A disk in the queue. The disk's index in the queue is also used to index the ring's tables of registered
-/// files and buffers. An index is reused only after the disk's last request has completed.
+/// The disk's index in the queue is also its index in the ring's tables of registered files and buffers. An
+/// index is reused only after the disk's last request has completed.
 #[derive(Debug)]
 struct Disk {
     /// Keeps the descriptor open.
@@ -64,7 +59,6 @@ struct Disk {
     write: RequestBuffer,
 }
 
-/// The buffer and request state for one direction (read or write) of a disk.
 #[derive(Debug)]
 struct RequestBuffer {
     /// While `in_flight` is set, the kernel has exclusive access, so this code must neither reference nor
@@ -115,9 +109,8 @@ impl Uring {
             return Err(Errno::OPNOTSUPP);
         }
         let submitter = ring.submitter();
-        // Failures of the `register_*` calls below are harmless. These calls only make the ring faster, or
-        // keep many hung disks from delaying the others. They can fail on older kernels or because of a
-        // resource limit.
+        // The `register_*` calls below can fail on older kernels or because of a resource limit. That is
+        // harmless: they only make the ring faster, or keep many hung disks from delaying the others.
         let fixed_files = submitter.register_files_sparse(MAX_DISKS as u32).is_ok();
         // Register buffers only for root or if locked memory is unlimited. Registered buffers count as locked
         // memory, and all processes of an unprivileged user share one small limit.
@@ -127,7 +120,6 @@ impl Uring {
         Ok(Self { ring, waker, waker_armed: false, fixed_files, fixed_buffers, disks: DiskTable::new() })
     }
 
-    /// Pushes a request onto the submission queue. `bytes` is the data for a write.
     fn enqueue(
         &mut self,
         key: DiskKey,
@@ -205,8 +197,7 @@ impl Uring {
                 Err(error) => match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
                     // The timeout expired, or a signal interrupted the wait.
                     Errno::TIME | Errno::INTR => return Ok(()),
-                    // The kernel has no memory for requests, or the completion queue is full. Retry after a
-                    // short delay.
+                    // The kernel has no memory for requests, or the completion queue is full.
                     Errno::AGAIN | Errno::BUSY if wait => return self.back_off(until),
                     Errno::AGAIN | Errno::BUSY => return Ok(()),
                     errno => return Err(errno),
@@ -236,7 +227,6 @@ impl Uring {
         Ok(())
     }
 
-    /// Calls `each` for every completed request.
     fn collect(&mut self, each: &mut dyn FnMut(Completion<'_>)) -> usize {
         let Self { ring, waker, waker_armed: listening, disks, .. } = self;
         let (mut calls, mut needs_cleanup) = (0, false);
@@ -273,8 +263,7 @@ impl Uring {
         calls
     }
 
-    /// Registers a buffer at `index` in the ring's buffer table, if the ring has such a table. Registration
-    /// saves the kernel from pinning the buffer's pages for each request.
+    /// Registration saves the kernel from pinning the buffer's pages for each request.
     fn register(&self, request: &mut RequestBuffer, index: usize) {
         if self.fixed_buffers {
             let entry =
@@ -316,7 +305,6 @@ impl Drop for Uring {
     }
 }
 
-/// An empty entry in the buffer table.
 const EMPTY_IOVEC: libc::iovec = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
 
 impl Queue for Uring {

@@ -51,7 +51,6 @@ impl AsFd for Waker {
     }
 }
 
-/// Returns the time remaining before `until`, or zero if it has passed.
 fn time_until(until: Instant) -> Timespec {
     let remaining = until.saturating_duration_since(Instant::now());
     Timespec {

@@ -11,7 +11,6 @@ use common::{file_disk, queues};
 use uo2cb_blockio::{Device, DirectFile, MemDisk, Op, Queue, Room};
 use uo2cb_test_support::poll::until;
 
-/// The number of allocations in the whole process.
 static ALLOCATIONS: AtomicUsize = AtomicUsize::new(0);
 
 struct CountingAllocator;
@@ -72,8 +71,8 @@ fn heartbeat_cycles_do_not_allocate() {
             }
             ALLOCATIONS.load(Ordering::Relaxed) - before
         };
-        // Threads are started in the first rounds, and also when a disk stalls on a busy host. A new thread
-        // allocates some memory on first use, so retry until a round is free of allocations.
+        // Threads start in the first rounds, and also when a disk stalls on a busy host. A new thread
+        // allocates on first use, so retry until a round makes no allocation.
         until("a round without an allocation", || round() == 0);
     }
 }

@@ -13,7 +13,6 @@ use uo2cb_blockio::{Device, DirectFile, Errno, Holder, Kind, OpenError, Room};
 use uo2cb_test_support::loop_device::LoopDevice;
 use uo2cb_test_support::skip;
 
-/// Creates a loop device, or reports a skipped test and returns `None`.
 fn loop_device(file: &Path, sector: u32, options: &[&str]) -> Option<LoopDevice> {
     let device = LoopDevice::new(file, sector, options);
     device.inspect_err(|why| skip(&format!("blockio: loop devices, which need root: {why}"))).ok()
@@ -87,8 +86,7 @@ fn read_only_device_opens_but_fails_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (path, _) = file_disk(&dir, "readonly", 1 << 20);
     let Some(block) = loop_device(&path, 512, &["--read-only"]) else { return };
-    // The device can be opened, but each write fails. The kernel's own heartbeat behaves the same way on a
-    // read-only device.
+    // The kernel's own heartbeat also opens a read-only device and then fails each write.
     let device = DirectFile::open(block.path(), true).unwrap();
     let device = Arc::new(device);
     for mut queue in queues() {
@@ -158,7 +156,7 @@ fn opens_descriptors_of_the_same_user() {
     assert_eq!(error, OpenError::BadDescriptor);
 }
 
-/// The test uses a file in /proc, because those files never support direct I/O.
+/// Files in /proc never support direct I/O.
 #[test]
 fn file_without_direct_io_is_buffered() {
     let device = DirectFile::open(Path::new("/proc/self/comm"), false).unwrap();

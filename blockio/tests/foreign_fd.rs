@@ -24,7 +24,6 @@ const FIRST_FD: i32 = 40;
 /// A descriptor number that the other user's process keeps redirecting to each of its open files in turn.
 const SWAPPED_FD: i32 = 60;
 
-/// A process that runs as the other user. It is killed on drop.
 struct OtherUserProcess(libc::pid_t);
 
 impl OtherUserProcess {
@@ -95,7 +94,6 @@ impl Drop for OtherUserProcess {
     }
 }
 
-/// Creates a world-searchable directory, or reports a skipped test if the process is not root.
 fn public_dir() -> Option<tempfile::TempDir> {
     if !rustix::process::geteuid().is_root() {
         skip("blockio: descriptors of other users: it needs root");
@@ -140,8 +138,7 @@ fn another_user_needs_a_read_write_descriptor() {
     assert_eq!(other.open_error(FIRST_FD + 7).0, OpenError::BadDescriptor);
 }
 
-/// Simulates PID reuse. The PID in the request now belongs to a process of a different user than the one that
-/// made the request.
+/// Simulates PID reuse: the request's UID differs from the UID of the process that now has the PID.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn pid_reused_by_another_user_is_rejected() {
@@ -155,8 +152,7 @@ fn pid_reused_by_another_user_is_rejected() {
     }
 }
 
-/// Simulates a set-user-ID program. Only some of the calling thread's UIDs equal the UID of this process, so
-/// the thread must count as another user.
+/// As in a set-user-ID program, only some of the calling thread's UIDs equal the UID of this process.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn setuid_caller_counts_as_another_user() {
@@ -174,7 +170,6 @@ fn setuid_caller_counts_as_another_user() {
     });
 }
 
-/// A thread can have a file descriptor table that is separate from its process's.
 #[test]
 fn thread_with_unshared_fd_table() {
     let dir = tempfile::tempdir().unwrap();

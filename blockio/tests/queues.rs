@@ -201,7 +201,6 @@ fn wakes_are_never_lost() {
     }
 }
 
-/// A disk whose reads panic.
 #[derive(Debug)]
 struct Broken(MemDisk);
 

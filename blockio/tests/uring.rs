@@ -48,7 +48,6 @@ impl Device for HungDisk {
     }
 }
 
-/// Creates a ring, or reports a skipped test if io_uring is unavailable.
 fn ring() -> Option<Uring> {
     Uring::new().inspect_err(|why| uo2cb_test_support::skip(&format!("blockio: io_uring: {why}"))).ok()
 }

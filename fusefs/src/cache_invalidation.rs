@@ -1,7 +1,7 @@
 //! Tracks and invalidates the kernel's cache of entries and attributes.
 //!
-//! Almost every change of a tree is made through the mount itself, so entries and attributes may be cached for long.
-//! The kernel is notified of the few changes that it cannot see by itself.
+//! Almost every change of a tree is made through the mount itself, so the kernel may cache for a long time.
+//! It is notified of the few changes that it cannot see.
 
 use std::collections::hash_map::Entry;
 use std::ffi::OsStr;
@@ -19,8 +19,7 @@ use crate::id_map::IdMap;
 use crate::service_trait::Service;
 use crate::{inode, type_conversion};
 
-/// Returns how long the kernel may cache a reply. The sysfs and debugfs trees change without any operation on
-/// their mounts, so they are never cached.
+/// The sysfs and debugfs trees change without any operation on their mounts, so they are never cached.
 pub(crate) fn time_to_live(view: View) -> Duration {
     match view {
         View::Config => Duration::from_secs(24 * 3600),
@@ -38,7 +37,6 @@ struct Inode {
     attr: Attr,
     /// The inode number of the directory in which the kernel looked up this inode.
     parent: u64,
-    /// The kernel's lookup count for this inode.
     lookups: u64,
 }
 
@@ -49,7 +47,6 @@ impl Inode {
 }
 
 impl KnownInodes {
-    /// Records a successful lookup in the directory `parent`.
     pub(crate) fn looked_up(&self, parent: u64, attr: &Attr) {
         let (ino, mut known) = (inode::number(attr.object), self.0.lock());
         let inodes = known.entry(inode::item(ino)).or_insert_with(|| Vec::with_capacity(1));
@@ -59,12 +56,11 @@ impl KnownInodes {
         }
     }
 
-    /// Records that the kernel got new attributes, if it knows the inode.
+    /// Records the attributes that are sent to the kernel after a change.
     pub(crate) fn changed(&self, attr: &Attr) {
         self.with_inode(inode::number(attr.object), |inode| inode.attr = *attr);
     }
 
-    /// Decreases the lookup count after a FORGET request, and drops the inode when it reaches zero.
     pub(crate) fn forget(&self, ino: u64, lookups: u64) {
         let mut known = self.0.lock();
         let Entry::Occupied(mut item) = known.entry(inode::item(ino)) else { return };
@@ -89,7 +85,7 @@ impl KnownInodes {
         self.with_inode(ino, |inode| inode.parent)
     }
 
-    /// Changes the attributes of a removed object that is still open, as fchmod(2) does.
+    /// Implements fchmod(2) and similar calls for a removed object that is still open.
     pub(crate) fn change_removed(&self, ino: u64, change: SetAttr) -> Option<Attr> {
         self.with_inode(ino, |inode| {
             change.apply(&mut inode.attr.meta, type_conversion::now());
@@ -97,7 +93,6 @@ impl KnownInodes {
         })
     }
 
-    /// The known inode numbers of these items and of their attributes, for the objects that pass `filter`.
     fn inodes_of(&self, items: &[ItemId], filter: impl Fn(Object) -> bool) -> Vec<u64> {
         let (known, mut numbers) = (self.0.lock(), Vec::new());
         for inodes in items.iter().filter_map(|item| known.get(item)) {
@@ -106,7 +101,6 @@ impl KnownInodes {
         numbers
     }
 
-    /// Calls `access` with an inode, if the kernel knows it.
     fn with_inode<T>(&self, ino: u64, access: impl FnOnce(&mut Inode) -> T) -> Option<T> {
         self.0.lock().get_mut(&inode::item(ino))?.iter_mut().find(|inode| inode.number() == ino).map(access)
     }
@@ -120,7 +114,6 @@ enum Notification {
     Inode(u64),
 }
 
-/// Notifies the kernel of changes.
 pub(crate) struct Invalidator {
     known: Arc<KnownInodes>,
     notifier: Notifier,
@@ -139,8 +132,8 @@ impl Invalidator {
         Ok(Self { known, notifier, deferred })
     }
 
-    /// Notifies the kernel of a change in the tree. `via_mount` is true if an operation on this mount made
-    /// the change, in which case the kernel already knows its direct effects.
+    /// `via_mount` is true if an operation on this mount made the change. The kernel then already knows the
+    /// direct effects.
     pub(crate) fn changed(&self, change: &Change, via_mount: bool) {
         match change {
             Change::Added { parent, .. } if !via_mount => {
@@ -149,7 +142,7 @@ impl Invalidator {
             Change::Added { .. } => {}
             Change::Removed { parent, name, items } => {
                 // If the object was removed through this mount, the kernel has already dropped it from its
-                // cache, so it needs no invalidation.
+                // cache.
                 let itself = items.first().filter(|_| via_mount).copied();
                 let is_stale = |object| {
                     itself.is_none_or(|item| object != Object::Dir(item) && object != Object::Link(item))
@@ -169,7 +162,6 @@ impl Invalidator {
         }
     }
 
-    /// Invalidates the attributes of an inode.
     pub(crate) fn invalidate_inode(&self, ino: u64) {
         // This fails if the kernel has forgotten the inode or the mount is gone. In both cases nothing is
         // cached.
@@ -184,7 +176,7 @@ impl Invalidator {
 
 fn send_notifications(notifier: &Notifier, queue: &Receiver<Notification>) {
     for notification in queue {
-        // Ignore errors. An invalidation fails only if the kernel has nothing cached.
+        // An invalidation fails only if the kernel has nothing cached.
         let _ = match notification {
             Notification::Entry(parent, name) => {
                 notifier.inval_entry(INodeNo(parent), OsStr::from_bytes(&name))

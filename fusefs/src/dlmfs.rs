@@ -31,10 +31,10 @@ const NAMES: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", no
 const LVB_BYTES: usize = 64;
 const MAX_DOMAIN_NAME_BYTES: usize = 63;
 const MAX_LOCK_NAME_BYTES: usize = 31;
-/// The longest name that a lookup accepts. Longer names fail with `ENAMETOOLONG`. Domain and lock names have
-/// lower limits, and exceeding those gives `EINVAL`.
+/// A lookup of a longer name fails with `ENAMETOOLONG`, whereas exceeding the two limits above gives
+/// `EINVAL`.
 const NAME_MAX: usize = 255;
-/// The maximum number of inodes. It limits the memory that users of the mount can consume.
+/// Limits the memory that users of the mount can consume.
 const MAX_INODES: usize = 1 << 18;
 /// The kernel must not cache attributes. After a write with `O_APPEND`, it would assume that the file has
 /// grown, but a lock file has a fixed size.
@@ -56,7 +56,6 @@ pub fn mount(dir: &Path) -> io::Result<()> {
 /// The root, a domain or a lock.
 struct Inode {
     attr: FileAttr,
-    /// A directory's entries by name.
     by_name: HashMap<OsString, INodeNo>,
     /// The entries of `by_name`, keyed by inode number. The inode number serves as the readdir offset,
     /// because it stays valid when entries are removed.
@@ -82,7 +81,7 @@ fn permissions(mode: u32) -> u16 {
 
 struct Inodes {
     all: HashMap<INodeNo, Inode>,
-    /// The most recently assigned inode number. Inode numbers are never reused.
+    /// The last assigned inode number. Numbers are never reused.
     last: u64,
 }
 
@@ -104,7 +103,7 @@ impl Inodes {
         self.get(ino)
     }
 
-    /// Creates a domain or a lock. The VFS has already checked that the name is free.
+    /// The VFS has already checked that the name is free.
     fn add(
         &mut self,
         caller: &Request,
@@ -136,7 +135,7 @@ impl Inodes {
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
 
-    /// Removes a domain or a lock. The VFS has already checked that the type fits the system call.
+    /// The VFS has already checked that the file type fits the system call (unlink or rmdir).
     fn remove(&mut self, dir: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let inode = self.find(dir, name)?;
         if inode.holders > 0 {
@@ -191,8 +190,8 @@ fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
 
 impl Filesystem for Dlmfs {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Allow as many background requests as possible. RELEASE is a background request, and if the kernel
-        // delayed it, a later UNLINK would overtake it and fail.
+        // RELEASE is a background request. If the kernel delayed it at the limit for such requests, a later
+        // UNLINK would overtake it and fail.
         config.set_max_background(u16::MAX).map(drop).map_err(|_| io::ErrorKind::InvalidInput.into())
     }
 

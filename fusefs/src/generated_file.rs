@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use crate::mount::{MountSpec, Options, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
-/// How long the kernel may cache the attributes, which never change.
+/// The attributes never change.
 const TTL: Duration = Duration::from_secs(3600);
 
-/// The source and subtype in the mount table. They must differ from the names that the configfs, sysfs and
-/// debugfs mounts use, so that this mount is not mistaken for one of those mounts.
+/// The configfs, sysfs and debugfs mounts use other names, so that this mount is not mistaken for one of them
+/// in the mount table.
 const NAMES: MountSpec = MountSpec { source: "text", subtype: "text", noexec: false };
 
 /// Generates the file's contents. The argument is the thread ID of the reader, or 0 if the reader is outside

@@ -9,7 +9,6 @@ pub(crate) const ROOT: u64 = 1;
 /// any other value for an attribute.
 const LINK_TAG: u64 = 0xff;
 
-/// The inode number of an object.
 pub(crate) fn number(object: Object) -> u64 {
     match object {
         Object::Dir(ItemId::ROOT) => ROOT,
@@ -19,8 +18,7 @@ pub(crate) fn number(object: Object) -> u64 {
     }
 }
 
-/// Returns the object with this inode number. A number that was never assigned yields an object that does not
-/// exist.
+/// A number that was never assigned yields an object that does not exist.
 pub(crate) fn object(ino: u64) -> Object {
     if ino == ROOT {
         return Object::Dir(ItemId::ROOT);
@@ -33,7 +31,6 @@ pub(crate) fn object(ino: u64) -> Object {
     }
 }
 
-/// The item to which an inode number belongs.
 pub(crate) fn item(ino: u64) -> ItemId {
     match object(ino) {
         Object::Dir(id) | Object::Attribute(id, _) | Object::Link(id) => id,

@@ -80,7 +80,7 @@ impl Mounted {
     /// Invalidates the kernel's cache after a change in the tree. `via_mount` is true if an operation on this
     /// mount made the change. Never blocks.
     pub fn changed(&self, change: &Change, via_mount: bool) {
-        // The kernel caches only the configfs view, so the other views need no invalidation.
+        // The kernel caches only the configfs view.
         if self.view == View::Config {
             self.invalidator.changed(change, via_mount);
         }
@@ -93,9 +93,9 @@ impl Mounted {
     /// # Errors
     /// `EBUSY` while another mount covers it, and the errors of umount(2) and fusermount3.
     pub fn unmount(&self) -> io::Result<()> {
-        // After the FUSE connection has closed, check whether the mount still exists. If another process
-        // unmounted it, its ID may now belong to a different mount, which must be left alone. If the
-        // connection was only aborted, the stale mount must still be unmounted.
+        // A closed connection has two causes. If another process unmounted the view, the mount ID may now
+        // belong to a different mount, which must be left alone. If the connection was only aborted, the
+        // stale mount must still be unmounted.
         let is_gone = || {
             Ok::<_, io::Error>(Mounts::read()?.get(self.id).is_none_or(|mount| mount.device != self.device))
         };
@@ -121,8 +121,7 @@ impl Drop for Mounted {
 pub fn unmount(id: Id) -> io::Result<()> {
     let mounts = Mounts::read()?;
     let Some(mount) = mounts.get(id) else { return Ok(()) };
-    // Fail if another mount covers this one. umount(2) removes the topmost mount, even when it is given a
-    // descriptor's path.
+    // umount(2) removes the topmost mount, even when it is given a descriptor's path.
     if mounts.cover(mount).is_some() {
         return Err(Errno::BUSY.into());
     }
@@ -193,8 +192,8 @@ pub fn mount_and_notify(
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let session = Session::from_fd(filesystem, fuse, acl, fuser::Config::default())?;
         let invalidator = Arc::new(Invalidator::start(state.known.clone(), session.notifier(), &*service)?);
-        // The mount is not served yet, so the following steps must not send it a request. The cells
-        // `state.invalidator` and `targets.resolver` are new, so setting them cannot fail.
+        // The mount is not served yet, so the following steps must not send it a request. Both `set` calls
+        // succeed, because the cells are new.
         let _ = state.invalidator.set(invalidator.clone());
         let mount_id = MountId::of(&mount.point)?;
         if mount_id.dev() != (mount.device.major, mount.device.minor) {
@@ -216,8 +215,8 @@ pub fn mount_and_notify(
         let (path, device) = (mount.point.clone(), mount.device);
         let mounted =
             Mounted { path, id, device, view, invalidator, state, disconnected, thread: Some(thread) };
-        // Send one request to the mount. A reply proves that the serving thread is running and has allocated
-        // its memory. If the request fails, dropping `mounted` unmounts the view.
+        // A reply to the probe proves that the serving thread is running and has allocated its memory. If the
+        // probe fails, dropping `mounted` unmounts the view.
         probe(statx::open(CWD, &mounted.path, OFlags::NOFOLLOW)?, &*service)?;
         Ok(mounted)
     };
@@ -229,11 +228,10 @@ pub fn mount_and_notify(
 pub(crate) struct MountSpec {
     pub(crate) source: &'static str,
     pub(crate) subtype: &'static str,
-    /// No file may be executed, whatever its mode.
     pub(crate) noexec: bool,
 }
 
-/// Returns the mount description for a view, whose source is the name of the kernel's file system.
+/// The source is the name of the kernel's own file system.
 fn mount_spec(view: View) -> MountSpec {
     let source = match view {
         View::Config => "configfs",
@@ -256,8 +254,8 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
     let after = match Mounts::read() {
         Ok(after) => after,
         Err(error) => {
-            // Close the FUSE connection before the cleanup. The mount table may have been unreadable for lack
-            // of file descriptors, and this frees one.
+            // The mount table may have been unreadable for lack of file descriptors, so free one for the
+            // cleanup.
             drop(fuse);
             match known {
                 Some(id) => drop(unmount(id)),
@@ -287,7 +285,6 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
     }
 }
 
-/// How long a mount may take to answer a liveness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Unmounts the uo2cb mounts that are not in `before` and have no FUSE server.
@@ -304,7 +301,6 @@ fn detach_new(before: &Mounts) {
     }
 }
 
-/// Finds the uo2cb mount on `dir` that is in `after` but not in `before`.
 fn find_new_mount(
     dir: BorrowedFd<'_>,
     parent_mount: Id,
@@ -322,7 +318,6 @@ fn find_new_mount(
     Some((mount.open().ok()?.1, mount.clone()))
 }
 
-/// Returns the mount's ID if its FUSE connection has closed.
 fn id_if_stale(mount: &Mount) -> Option<Id> {
     let (root, id) = mount.open().ok()?;
     has_lost_its_server(root.as_fd()).then_some(id)

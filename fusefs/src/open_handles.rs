@@ -11,7 +11,6 @@ use crate::readdir::DirCursor;
 /// The cached text of an open attribute. It is `None` before the first read and after a write.
 type Page = Option<Arc<[u8]>>;
 
-/// An open attribute.
 struct OpenFile {
     page: Page,
     /// The offset at which the last read ended.
@@ -23,9 +22,8 @@ struct Table {
     next: u64,
     /// Keyed by inode number and handle, so that a range query shows whether an inode is open.
     files: BTreeMap<(u64, u64), OpenFile>,
-    /// The most recently opened file, with its inode number and handle. It is kept outside the map `files`.
-    /// Nearly every file is closed before the next one is opened, so this usually saves an insertion into the
-    /// map.
+    /// The most recently opened file, which is not in `files`. Nearly every file is closed before the next
+    /// one is opened, so this usually saves an insertion into the map.
     latest: Option<((u64, u64), OpenFile)>,
     directories: IdMap<u64, DirCursor>,
     /// Sizes set by ftruncate(2). As in configfs, stat(2) reports them as long as the inode is open.
@@ -46,7 +44,6 @@ impl Table {
     }
 }
 
-/// All open file and directory handles of a mount.
 #[derive(Default)]
 pub(crate) struct Handles(Mutex<Table>);
 
@@ -71,22 +68,21 @@ impl Handles {
         table.file(ino, handle).filter(|open| offset > 0 && offset == open.end)?.page.clone()
     }
 
-    /// Records the offset at which a read ended.
     pub(crate) fn set_read_end(&self, ino: u64, handle: u64, end: u64) {
         if let Some(file) = self.0.lock().file(ino, handle) {
             file.end = end;
         }
     }
 
-    /// Replaces the cached text. `end` is the offset at which the read that generated the text ended.
+    /// `end` is the offset at which the read that generated the text ended.
     pub(crate) fn set_page(&self, ino: u64, handle: u64, page: Page, end: u64) {
         if let Some(file) = self.0.lock().file(ino, handle) {
             *file = OpenFile { page, end };
         }
     }
 
-    /// Closes a handle. Returns true if it was the last handle of an inode with an overridden size, in which
-    /// case the kernel's cached size must be invalidated.
+    /// Returns true if this was the last handle of an inode whose size was set by ftruncate(2). The kernel's
+    /// cached size must then be invalidated.
     pub(crate) fn close_file(&self, ino: u64, handle: u64) -> bool {
         let mut table = self.0.lock();
         if table.latest.take_if(|(latest, _)| *latest == (ino, handle)).is_none() {
@@ -95,7 +91,6 @@ impl Handles {
         !table.sizes.is_empty() && !table.is_open(ino) && table.sizes.remove(&ino).is_some()
     }
 
-    /// Records a size set by ftruncate(2), if the inode is open.
     pub(crate) fn set_size(&self, ino: u64, size: u64) {
         let mut table = self.0.lock();
         if table.is_open(ino) {
@@ -108,7 +103,6 @@ impl Handles {
         if table.sizes.is_empty() { None } else { table.sizes.get(&ino).copied() }
     }
 
-    /// Opens a directory handle. If `noatime` is set (`O_NOATIME`), reads do not update the access time.
     pub(crate) fn open_directory(&self, noatime: bool) -> u64 {
         let mut table = self.0.lock();
         table.next += 1;
@@ -117,7 +111,6 @@ impl Handles {
         handle
     }
 
-    /// Calls `read` with the cursor of a directory handle.
     pub(crate) fn read_directory<T>(&self, handle: u64, read: impl FnOnce(&mut DirCursor) -> T) -> T {
         match self.0.lock().directories.get_mut(&handle) {
             Some(cursor) => read(cursor),

@@ -9,7 +9,6 @@ use uo2cb_core::{ItemId, Refusal};
 
 use crate::{inode, type_conversion};
 
-/// The position after `.` and `..`.
 const AFTER_DOTS: u64 = 2;
 
 /// The read position of a directory handle. As in configfs, a position is a count of entries, but earlier
@@ -19,13 +18,11 @@ const AFTER_DOTS: u64 = 2;
 /// of these objects (not always the last one), so the directory need not be scanned from its start.
 #[derive(Default)]
 pub(crate) struct DirCursor {
-    /// The position of the first entry in the last readdir reply. The next field, `before`, is the object
-    /// that preceded that entry.
+    /// The position of the first entry in the last reply. `before` is the object that preceded that entry.
     from: u64,
     before: Option<Object>,
     /// The objects in the last reply.
     returned: Vec<Object>,
-    /// Whether the directory was opened with `O_NOATIME`.
     pub(crate) noatime: bool,
 }
 
@@ -57,7 +54,7 @@ impl DirCursor {
             ..=AFTER_DOTS => None,
             _ => match self.before(position) {
                 Some(before) => before,
-                // The caller has seeked to another position. Find it by counting the directory's current
+                // The caller has used seekdir(3) or lseek(2). Find the position by counting the current
                 // entries.
                 None => {
                     let skipped = usize::try_from(position - AFTER_DOTS - 1).unwrap_or(usize::MAX);
@@ -107,7 +104,6 @@ mod tests {
         Now { mono: uo2cb_core::Instant::at(std::time::Duration::ZERO), unix: std::time::Duration::ZERO }
     }
 
-    /// Builds a tree with one directory that contains `count` subdirectories.
     fn tree(count: usize) -> (Tree, ItemId) {
         let mut tree = Tree::new(Owner::default(), 4096, now());
         let dir = tree.add(ItemId::ROOT, "dir", &Made::plain(&PLAIN), now()).expect("a directory");

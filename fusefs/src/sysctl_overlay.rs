@@ -26,12 +26,11 @@ use uo2cb_sys::statx;
 use crate::mount::{MountSpec, Options, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
-/// How long the kernel may cache an entry or its attributes.
 const TTL: Duration = Duration::from_secs(1);
-/// The number of FUSE threads. Some kernel files are slow to read and must not delay the others.
+/// Some kernel files are slow to read and must not delay the others.
 const FUSE_THREADS: usize = 3;
 const ROOT: INodeNo = INodeNo(1);
-/// The maximum length of a value. No settings file accepts more than a page.
+/// No settings file accepts more than a page.
 const MAX_VALUE_LEN: usize = 4096;
 
 /// The file system type of the overlay in the mount table.
@@ -113,7 +112,7 @@ impl SysctlOverlay {
         self.hidden_if.iter().any(|(entry, condition)| path.starts_with(entry) && condition.exists())
     }
 
-    /// How long the kernel may cache an entry. Entries that can be removed are not cached.
+    /// Entries that can be removed are not cached.
     fn ttl(&self, path: &Path) -> Duration {
         let removable = self.hidden_if.iter().any(|(entry, _)| path == entry)
             || path.parent() == Some(Path::new("dev/block"))
@@ -140,8 +139,8 @@ pub fn mount(path: &Path, apart: SysctlOverlay) -> io::Result<()> {
     mounted.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
 }
 
-/// Gives the serving thread a private file descriptor table, and then mounts the overlay from that thread.
-/// The FUSE connection therefore closes when the thread exits. If the process is killed while another of its
+/// Mounts the overlay from the serving thread, after giving that thread a private file descriptor table. The
+/// FUSE connection therefore closes when the thread exits. If the process is killed while another of its
 /// threads waits for a reply from the overlay, closing the connection releases that thread.
 fn start_session(path: &Path, apart: SysctlOverlay) -> io::Result<Session<OverlayFilesystem>> {
     // SAFETY: this thread has not used any descriptor yet, and it closes only its private copies of the other
@@ -173,7 +172,6 @@ struct OverlayFilesystem {
     next_id: AtomicU64,
 }
 
-/// The inode numbers that the kernel currently holds.
 #[derive(Default)]
 struct InodeTable {
     by_path: HashMap<PathBuf, u64>,
@@ -181,10 +179,8 @@ struct InodeTable {
     paths: HashMap<u64, (PathBuf, u64)>,
 }
 
-/// The state behind a FUSE file handle.
 enum OpenFile {
     Kernel(File),
-    /// A kernel file whose writes are passed through.
     Passthrough(File),
     Text(Vec<u8>),
     Directory(Vec<(u64, FileType, OsString)>),
@@ -206,7 +202,7 @@ impl OverlayFilesystem {
         self.inodes.lock().paths.get(&ino.0).map(|(path, _)| path.clone()).ok_or(Errno::ESTALE)
     }
 
-    /// Translates an overlay path to the kernel's path. Returns `None` if the entry is hidden.
+    /// Returns `None` if the entry is hidden.
     fn kernel_path(&self, path: &Path) -> Option<PathBuf> {
         let path = &self.apart.with_kernel_partitions(path).filter(|_| !self.apart.is_hidden(path))?;
         for (visible, kernel) in &self.apart.names {
@@ -289,7 +285,6 @@ impl OverlayFilesystem {
         Some(String::from_utf8_lossy(&self.read_kernel_file(path)?).replace(&kernel, name.to_str()?).into())
     }
 
-    /// Returns whether writes to `path` are passed through to the kernel.
     fn is_passthrough(&self, path: &Path) -> bool {
         self.apart.own.iter().any(|own| path.starts_with(own))
     }
@@ -313,8 +308,8 @@ impl OverlayFilesystem {
         }
         if mode != libc::O_RDONLY && self.is_passthrough(&path) {
             match self.open_kernel_file(&path, OFlags::from_bits_retain(mode as u32)) {
-                // The kernel may refuse to open its file for this user, even inside the namespace. In that
-                // case, use the overlay instead of passing writes through.
+                // The kernel may refuse to open its file for this user, even inside the namespace. The
+                // overlay then stores the writes.
                 Err(errno) if [Errno::EACCES, Errno::EPERM].map(i32::from).contains(&errno.into()) => {}
                 opened => return opened.map(OpenFile::Passthrough),
             }
@@ -338,15 +333,13 @@ impl OverlayFilesystem {
         let path = self.path(ino)?;
         let known = self.overlay_value(&path);
         let before = known.or_else(|| self.read_kernel_file(&path));
-        // If the file has no readable value, it is a command file. Writes to such a file succeed, but are
-        // discarded.
+        // A file without a readable value accepts commands. Writes to it succeed, but are discarded.
         if let Some(text) = before.map_or(Ok(None), |before| value_after_write(&before, data))? {
             self.store_value(path, text)?;
         }
         Ok(data.len())
     }
 
-    /// Returns the overlay's contents for a file, if they override the kernel's.
     fn overlay_value(&self, path: &Path) -> Option<Vec<u8>> {
         let kept = self.apart.kept.as_ref().and_then(|kept| fs::read(kept.join(path)).ok());
         kept.or_else(|| self.apart.texts.lock().get(path).cloned())
@@ -362,7 +355,7 @@ impl OverlayFilesystem {
         created.and_then(|()| fs::write(file, text)).map_err(io_errno)
     }
 
-    /// Reads the kernel's file. Returns `None` if it has no readable value.
+    /// Returns `None` if the file has no readable value.
     fn read_kernel_file(&self, path: &Path) -> Option<Vec<u8>> {
         let mut text = vec![0; MAX_VALUE_LEN];
         let length = self.open_kernel_file(path, OFlags::RDONLY).ok()?.read_at(&mut text, 0).ok()?;
@@ -370,7 +363,7 @@ impl OverlayFilesystem {
         Some(text)
     }
 
-    /// Lists a directory. The returned numbers only distinguish the entries and are not real inode numbers.
+    /// The returned numbers only distinguish the entries and are not real inode numbers.
     fn list(&self, ino: INodeNo) -> Result<Vec<(u64, FileType, OsString)>, Errno> {
         let path = self.path(ino)?;
         let mut all = BTreeMap::new();
@@ -632,7 +625,7 @@ impl Filesystem for OverlayFilesystem {
     }
 }
 
-// An alias for the name that this type had up to version 0.3.0.
+// The name of this type up to version 0.3.0.
 #[doc(hidden)]
 pub use SysctlOverlay as Apart;
 

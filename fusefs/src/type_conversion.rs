@@ -39,7 +39,6 @@ pub(crate) fn attr(attr: &Attr) -> FileAttr {
     }
 }
 
-/// Returns the attributes of an empty, root-owned object whose timestamps are all zero.
 pub(crate) fn default_attr(ino: INodeNo, kind: fuser::FileType, perm: u16) -> FileAttr {
     FileAttr {
         ino,
@@ -60,12 +59,11 @@ pub(crate) fn default_attr(ino: INodeNo, kind: fuser::FileType, perm: u16) -> Fi
     }
 }
 
-/// Whether the object is a file that not even root may execute.
+/// Not even root may execute a file that has no execute bit.
 pub(crate) fn is_non_executable_file(attr: &Attr) -> bool {
     attr.object.file_type() == FileType::File && attr.meta.mode & 0o111 == 0
 }
 
-/// The change that a SETATTR request asks for.
 pub(crate) fn set_attr(
     mode: Option<u32>,
     uid: Option<u32>,
@@ -104,7 +102,7 @@ fn system_time(stamp: Stamp) -> SystemTime {
     at.unwrap_or(UNIX_EPOCH)
 }
 
-/// Returns the current time, for changes to objects that are no longer in a tree.
+/// For changes to objects that are no longer in a tree.
 pub(crate) fn now() -> Stamp {
     stamp(SystemTime::now())
 }
@@ -126,8 +124,7 @@ fn stamp(time: SystemTime) -> Stamp {
     Stamp { secs: -secs, nanos: if up { 1_000_000_000 - before.subsec_nanos() } else { 0 } }
 }
 
-/// Whether a file opened with these flags may be read, and whether it may be written. As in Linux, access mode 3
-/// allows neither.
+/// Returns `(readable, writable)`. As in Linux, access mode 3 allows neither.
 pub(crate) fn access(flags: i32) -> (bool, bool) {
     match flags & libc::O_ACCMODE {
         libc::O_RDONLY => (true, false),
@@ -137,7 +134,6 @@ pub(crate) fn access(flags: i32) -> (bool, bool) {
     }
 }
 
-/// Returns the slice of `text` that a read of `size` bytes at `offset` covers.
 pub(crate) fn read_slice(text: &[u8], offset: u64, size: u32) -> &[u8] {
     let from = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());
     let to = from.saturating_add(size as usize).min(text.len());

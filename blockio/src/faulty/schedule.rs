@@ -9,7 +9,6 @@ use crate::queue::Op;
 #[derive(Debug)]
 pub(super) struct FaultSchedule(Vec<RuleState>);
 
-/// A rule and its matching state.
 #[derive(Debug)]
 struct RuleState {
     rule: Rule,
@@ -22,16 +21,13 @@ struct RuleState {
 /// The faults for one request. They apply in the order of the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestFaults {
-    /// Extra latency for the request.
     pub(super) delay: Duration,
-    /// Whether the request blocks until it is released.
     pub(super) hang: bool,
     /// The fault to simulate instead of the real I/O, if any.
     pub(super) replacement: Option<Fault>,
 }
 
 impl FaultSchedule {
-    /// Starts a script.
     pub(super) fn new(script: Script) -> Self {
         let fresh = |rule| RuleState { rule, request_count: 0, fired: false };
         Self(script.rules.into_iter().map(fresh).collect())

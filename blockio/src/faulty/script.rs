@@ -10,7 +10,6 @@ use crate::queue::Op;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Script {
     pub(super) rules: Vec<Rule>,
-    /// The original text of the script.
     text: String,
 }
 
@@ -23,8 +22,7 @@ impl fmt::Display for Script {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
     pub(super) fault: Fault,
-    /// Whether the rule counts and affects only reads or only writes. `None` means that it applies to all
-    /// requests.
+    /// `None` if the rule applies to both reads and writes.
     pub(super) direction: Option<Op>,
     pub(super) when: When,
 }

@@ -3,7 +3,6 @@ use std::fs;
 use super::*;
 use crate::direct_file::DirectFile;
 
-/// Creates a ring, or reports a skipped test if io_uring is unavailable.
 fn ring() -> Option<Uring> {
     Uring::new().inspect_err(|why| uo2cb_test_support::skip(&format!("blockio: io_uring: {why}"))).ok()
 }
@@ -39,8 +38,7 @@ fn works_with_and_without_registered_tables() {
     }
 }
 
-/// Makes io_uring_enter fail with `errno` in the calling thread from now on, as when the kernel has no memory for
-/// requests.
+/// Makes io_uring_enter(2) fail with `errno` in the calling thread from now on.
 fn enter_fails_with(errno: i32) {
     let filter = |code: u32, jt, jf, k| libc::sock_filter { code: code as u16, jt, jf, k };
     let mut program = [

@@ -22,7 +22,6 @@ pub(crate) fn queues() -> Vec<Box<dyn Queue>> {
     }
 }
 
-/// Creates a zero-filled file.
 pub(crate) fn file_disk(dir: &TempDir, name: &str, bytes: usize) -> (PathBuf, File) {
     let path = dir.path().join(name);
     std::fs::write(&path, vec![0; bytes]).unwrap();
@@ -35,7 +34,6 @@ pub(crate) fn submit(queue: &mut dyn Queue) {
     queue.complete(Some(Instant::now()), &mut |done| panic!("{done:?}")).unwrap();
 }
 
-/// An owned copy of a completion.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OwnedCompletion {
     pub(crate) disk: DiskKey,
@@ -45,7 +43,6 @@ pub(crate) struct OwnedCompletion {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Waits for the next `count` completions.
 pub(crate) fn run_all(queue: &mut dyn Queue, count: usize) -> Vec<OwnedCompletion> {
     let mut ended = Vec::new();
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -60,7 +57,6 @@ pub(crate) fn run_all(queue: &mut dyn Queue, count: usize) -> Vec<OwnedCompletio
     ended
 }
 
-/// Runs one request and returns its completion.
 pub(crate) fn run(
     queue: &mut dyn Queue,
     start: impl FnOnce(&mut dyn Queue) -> Result<(), Refused>,
@@ -92,7 +88,6 @@ impl<D: Device> Gate<D> {
         self.change.notify_all();
     }
 
-    /// Waits until `count` requests are blocked.
     pub(crate) fn await_blocked(&self, count: usize) {
         let mut state = self.state.lock();
         let deadline = Instant::now() + Duration::from_secs(60);

@@ -19,9 +19,7 @@ use uo2cb_sys::which;
 
 use super::{MountSpec, Options};
 
-/// How long fusermount3 may take.
 const FUSERMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long fusermount3 may take to exit after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the path of fusermount3 or fusermount, if one is installed. `FUSERMOUNT_PATH` overrides the
@@ -33,7 +31,7 @@ pub fn fusermount() -> Option<PathBuf> {
     ["fusermount3", "fusermount"].into_iter().find_map(which::find)
 }
 
-/// Has fusermount3 open a FUSE connection and mount it on `dir`. The helper starts in that directory but
+/// Runs fusermount3 to open a FUSE connection and mount it on `dir`. fusermount3 starts in that directory but
 /// mounts by path, so the caller must check where the mount was created.
 pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<OwnedFd> {
     let program = fusermount().ok_or_else(|| io::Error::other("fusermount3 not found"))?;
@@ -89,7 +87,7 @@ fn timeout_error() -> io::Error {
     )
 }
 
-/// Has fusermount3 lazily unmount this user's mount at `point`, even if it is in use.
+/// Lazily unmounts this user's mount at `point`, even if it is in use.
 pub(crate) fn detach(point: &Path) -> io::Result<()> {
     let program = fusermount().ok_or_else(|| io::Error::other("fusermount3 not found"))?;
     let mut command = Command::new(program);
@@ -98,8 +96,7 @@ pub(crate) fn detach(point: &Path) -> io::Result<()> {
     wait_for_helper(&mut command.spawn()?, FUSERMOUNT_TIMEOUT)
 }
 
-/// Waits up to `timeout` for fusermount3 to exit, and returns its error message if it failed. Kills it if the
-/// timeout expires.
+/// Returns the error message of fusermount3 if it failed. Kills fusermount3 if the timeout expires.
 fn wait_for_helper(child: &mut Child, timeout: Duration) -> io::Result<()> {
     let awaited = WaitTarget::Process(child.id());
     let Some(status) = timeout::wait(timeout, &awaited, |time| wait_timeout(child, time)) else {
@@ -140,7 +137,6 @@ fn wait_timeout(child: &mut Child, timeout: Duration) -> Option<io::Result<ExitS
     }
 }
 
-/// Adds a suggested fix to those error messages of fusermount3 that do not name one.
 fn with_hint(message: &str) -> String {
     let uid = rustix::process::getuid().as_raw();
     let hint = [

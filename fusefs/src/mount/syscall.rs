@@ -15,13 +15,12 @@ use uo2cb_sys::mountinfo::Id;
 
 use super::{MountSpec, Options};
 
-/// Returns the /proc path that refers to the descriptor's file.
 pub(super) fn path_of(fd: impl AsFd) -> String {
     format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd())
 }
 
-/// Opens a FUSE connection and mounts it on `dir`. Returns the connection and the mount ID, or `None` if this
-/// user may not mount. The ID is unknown (`None`) if mount(2) was used instead of fsmount(2).
+/// Opens a FUSE connection and mounts it on `dir`. Returns `None` if this user may not mount. The mount ID is
+/// known only if fsmount(2) was used.
 pub(crate) fn attach(
     dir: BorrowedFd<'_>,
     spec: MountSpec,
@@ -43,13 +42,11 @@ pub(crate) fn attach(
     }
 }
 
-/// The options that FUSE requires for each mount.
 fn required_options(dir: BorrowedFd<'_>, fuse: &OwnedFd) -> io::Result<[(&'static str, String); 4]> {
     let found = statx(dir, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS)?;
     let mode = match FileType::from_raw_mode(found.stx_mode.into()) {
         FileType::Directory => found.stx_mode.into(),
-        // The mount point is not a directory (it may be a symlink), so the root of the mount is a regular
-        // file.
+        // The mount point is a file or a symlink, so the root of the mount is a regular file.
         _ => FileType::RegularFile.as_raw_mode() | 0o444,
     };
     Ok([
@@ -60,8 +57,7 @@ fn required_options(dir: BorrowedFd<'_>, fuse: &OwnedFd) -> io::Result<[(&'stati
     ])
 }
 
-/// Returns whether to mount with `default_permissions`, which makes the kernel check permissions before it
-/// sends a request.
+/// `default_permissions` makes the kernel check permissions before it sends a request.
 ///
 /// The check is unnecessary if only root, with `CAP_DAC_OVERRIDE`, can access the mount. Without the check,
 /// the kernel does not refetch a directory's mode after each change. That saves two of the five requests for
@@ -92,8 +88,8 @@ fn mount_with_fsmount(
         fsconfig_set_flag(context, "allow_other")?;
     }
     fsconfig_create(context)?;
-    // When mounting as root, omit `nodev` and `nosuid`, so that the mount has the same options as the
-    // kernel's own file system.
+    // For root, omit `nodev` and `nosuid`, so that the mount has the same options as the kernel's own file
+    // system.
     let mut attributes = match root {
         true => MountAttrFlags::empty(),
         false => MountAttrFlags::MOUNT_ATTR_NODEV | MountAttrFlags::MOUNT_ATTR_NOSUID,
@@ -127,8 +123,6 @@ fn mount_legacy(
     mount(spec.source, path_of(dir), format!("fuse.{}", spec.subtype), flags, data.as_c_str())
 }
 
-/// Lazily unmounts the mount whose root `root` refers to. The mount disappears from its path immediately and
-/// is released when it is no longer in use.
 pub(super) fn detach(root: impl AsFd) -> Result<(), Errno> {
     unmount(path_of(root), UnmountFlags::DETACH)
 }

@@ -29,7 +29,7 @@ pub trait Walker {
         rest: &Names<'_>,
     ) -> Result<Met<Self::Place>, Self::Stop>;
 
-    /// Returns the error for a symlink `name` that cannot be followed.
+    /// Returns the error that stops the walk when the symlink `name` cannot be followed.
     fn fail(&mut self, name: &[u8], errno: Errno) -> Self::Stop;
 }
 
@@ -85,7 +85,6 @@ impl<'a> Names<'a> {
         Self { stack: vec![(Cow::Borrowed(path), 0)] }
     }
 
-    /// Inserts the components of `body` before the remaining ones.
     fn insert(&mut self, body: Vec<u8>) {
         self.stack.push((Cow::Owned(body), 0));
     }

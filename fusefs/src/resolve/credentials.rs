@@ -17,12 +17,10 @@ pub(crate) struct Credentials {
     uid: u32,
     gid: u32,
     groups: Vec<u32>,
-    /// The thread's effective capabilities. None are set if the thread is in a different user namespace than
-    /// this process.
+    /// The effective capabilities, or 0 if the thread is in a different user namespace than this process.
     capabilities: u64,
 }
 
-/// How permissions are checked during a walk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AccessCheck {
     /// The walking thread has the caller's credentials or equivalent ones, so the kernel checks permissions.
@@ -32,8 +30,7 @@ pub(super) enum AccessCheck {
 }
 
 impl Credentials {
-    /// Reads the credentials of `caller`. If `proc` does not show the caller, the result has no supplementary
-    /// groups or capabilities.
+    /// If `proc` does not show the caller, the result has no supplementary groups or capabilities.
     pub(super) fn of(proc: impl AsFd, caller: Caller) -> Self {
         let Caller { pid, uid, gid } = caller;
         let unknown = Self { uid, gid, groups: Vec::new(), capabilities: 0 };
@@ -71,8 +68,7 @@ impl Credentials {
         Some(Self { uid, gid, groups: numbers("Groups"), capabilities: procfs::set(&status, "CapEff")? })
     }
 
-    /// Returns whether the capabilities allow searching every directory whose owner is mapped in this user
-    /// namespace.
+    /// The capabilities apply only to directories whose owner is mapped in this user namespace.
     pub(crate) fn can_search_any_dir(&self) -> bool {
         const DAC_OVERRIDE: u64 = 1 << 1;
         const DAC_READ_SEARCH: u64 = 1 << 2;
@@ -136,8 +132,7 @@ pub fn is_dumpable() -> bool {
     unsafe { libc::prctl(libc::PR_GET_DUMPABLE, 0, 0, 0, 0) == 1 }
 }
 
-/// Returns whether all users may search `dir`, which requires all execute bits and no ACL. This sends
-/// requests to the directory's file system.
+/// Requires all execute bits and no ACL. This sends requests to the directory's file system.
 pub(super) fn is_world_searchable(dir: impl AsFd) -> bool {
     const SEARCH: u16 = 0o111;
     let fd = dir.as_fd();

@@ -51,13 +51,11 @@ use uo2cb_sys::mountinfo::Id;
 use uo2cb_sys::procfs;
 use uo2cb_sys::statx::{self, FileId};
 
-/// The inode number of the tree's root.
 const ROOT: u64 = 1;
 
-/// The maximum length of a path component.
 const NAME_MAX: usize = 255;
 
-/// The kernel's limit for the length of a path, including the terminating NUL.
+/// Includes the terminating NUL.
 const PATH_MAX: usize = 4096;
 
 /// The result of looking up a name in a directory of the tree.
@@ -142,9 +140,7 @@ pub struct Resolver {
     proc: OwnedFd,
     /// Whether `proc` belongs to the PID namespace of this process.
     proc_is_own: bool,
-    /// The root of this process.
     root: Root,
-    /// The effective UID of this process.
     uid: u32,
     dumpable: bool,
     path_cache: MountPathCache,
@@ -224,7 +220,6 @@ impl Resolver {
         })
     }
 
-    /// Returns the credentials of `caller`.
     pub(crate) fn credentials(&self, caller: Caller) -> Credentials {
         Credentials::of(&self.proc, Caller { pid: self.visible_tid(caller.pid), ..caller })
     }
@@ -242,13 +237,11 @@ impl Resolver {
         if self.proc_is_own { pid } else { 0 }
     }
 
-    /// Returns the reason why the caller cannot be inspected when [`visible_tid`](Self::visible_tid)
-    /// returned 0.
+    /// Returns why [`visible_tid`](Self::visible_tid) returned 0.
     fn invisible_caller_error(&self) -> Failure {
         if self.proc_is_own { Failure::CallerOutside } else { Failure::ForeignProc }
     }
 
-    /// The rest of `target` after the path of the mount point; `None` if `target` does not begin with that path.
     fn below_mount<'t>(&self, target: &'t [u8]) -> Option<&'t [u8]> {
         let path = self.mount.path.as_os_str().as_bytes();
         let rest = target.strip_prefix(path)?;
@@ -273,7 +266,6 @@ fn check_length(target: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Returns the path of a thread's root link, relative to /proc.
 fn root_link(thread: u32) -> String {
     format!("{thread}/root")
 }

@@ -14,7 +14,6 @@ use super::component_walk::{Met, Names, Walker, follow};
 use super::credentials::{AccessCheck, is_world_searchable};
 use super::{Failure, Inside, NAME_MAX, ROOT, Resolver, Root, Step, root_link};
 
-/// A directory along the path that is being resolved.
 #[derive(Clone, Debug)]
 pub(super) enum Dir {
     /// A directory of another file system.
@@ -26,7 +25,6 @@ pub(super) enum Dir {
 /// The mount through which a walk entered the tree. It is needed to resolve `..` at the root of that mount.
 #[derive(Clone, Debug)]
 pub(super) struct EntryMount {
-    /// The mount ID.
     pub(super) mount: u64,
     /// The directory of the tree at the root of the mount, if known.
     pub(super) root: Option<u64>,
@@ -35,7 +33,6 @@ pub(super) struct EntryMount {
 }
 
 impl EntryMount {
-    /// Describes a mount whose root is the root of the tree.
     pub(super) fn whole_tree(mount: u64) -> Self {
         Self { mount, root: Some(ROOT), outer: None }
     }
@@ -50,10 +47,8 @@ pub(super) enum Scope {
     Everywhere(AccessCheck),
 }
 
-/// The reason why a walk stops early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// The target cannot be resolved.
     Failure(Failure),
     /// The path leaves the walk's scope.
     OutOfScope,
@@ -110,13 +105,11 @@ impl<'a> Walk<'a> {
         Ok(start)
     }
 
-    /// Resolves `target` from the caller's root or current directory.
     pub(super) fn start(&mut self, target: &[u8]) -> Result<u64, Stop> {
         let from = if target.first() == Some(&b'/') { self.at_root()? } else { self.at_cwd()? };
         self.run(from, target)
     }
 
-    /// Resolves `path` from `dir`.
     pub(super) fn run(&mut self, dir: Dir, path: &[u8]) -> Result<u64, Stop> {
         if let Dir::Inside(start, _) = dir {
             if let Some(ino) = self.inside.descend(start, path) {
@@ -179,8 +172,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Looks up one component in a directory outside the tree. The result may be a directory of the FUSE
-    /// mount, but the lookup itself never searches a directory of that mount.
+    /// The result may be a directory of the FUSE mount, but the lookup itself never searches a directory of
+    /// that mount.
     fn enter_outside(&mut self, dir: Arc<OwnedFd>, name: &[u8]) -> Result<Met<Dir>, Stop> {
         self.check_outside_lookup(&dir)?;
         let (fd, ident) = statx::step(&dir, name)?;
@@ -205,8 +198,7 @@ impl<'a> Walk<'a> {
         self.classify(fd, ident, None).map(Met::Jump)
     }
 
-    /// Turns an opened directory into a [`Dir`], whether it is in the tree or outside. `outer` is the directory in
-    /// which it was found by name, if any.
+    /// `outer` is the directory in which `fd` was found by name, if any.
     fn classify(&self, fd: OwnedFd, ident: FileId, outer: Option<Arc<OwnedFd>>) -> Result<Dir, Stop> {
         if ident.kind != Kind::Directory {
             return Err(Failure::NotDirectory.into());
@@ -256,7 +248,6 @@ impl<'a> Walk<'a> {
         Ok(Dir::Inside(parent, entry_mount))
     }
 
-    /// Resolves `..` at the root of the mount.
     fn leave_mount(&mut self, ino: u64, entry_mount: EntryMount) -> Result<Dir, Stop> {
         if self.scope == Scope::Tree {
             return Err(Stop::OutOfScope);
@@ -265,7 +256,7 @@ impl<'a> Walk<'a> {
             return Ok(Dir::Outside(outer));
         }
         let Some(bottom) = self.mounts(entry_mount.mount)?.bottom(entry_mount.mount).cloned() else {
-            // The mount is not in the caller's mount table. In this case the kernel also stays at the mount's
+            // The mount is not in the caller's mount table. The kernel then also resolves `..` to the mount's
             // root.
             return Ok(Dir::Inside(ino, entry_mount));
         };
@@ -276,8 +267,7 @@ impl<'a> Walk<'a> {
             let Ok(Met::Place(next)) = self.enter(dir, &name) else { return Err(Failure::NoWayOut.into()) };
             dir = next;
         }
-        // Check that the walk reached the expected parent mount, because another mount may cover the path
-        // shown in the mount table.
+        // Another mount may cover the path that the mount table shows, so check the mount ID.
         let reached = match &dir {
             Dir::Outside(dir) => FileId::of(dir)?.mount,
             Dir::Inside(_, entry_mount) => entry_mount.mount,
@@ -301,8 +291,7 @@ impl<'a> Walk<'a> {
         Ok(dir)
     }
 
-    /// Returns the caller's mount table, for looking up the mount ID `mount`. Fails if that ID is 0
-    /// (unknown).
+    /// Returns the caller's mount table. Fails if `mount`, the ID to be looked up in it, is 0 (unknown).
     fn mounts(&mut self, mount: u64) -> Result<&Mounts, Stop> {
         if mount == 0 {
             return Err(Failure::NoWayOut.into());
@@ -379,8 +368,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Maps an error from reading the caller's /proc files to a failure. Missing files do not prove that the
-    /// caller has exited, because `hidepid` can hide them.
+    /// Missing /proc files do not prove that the caller has exited, because `hidepid` can hide them.
     fn proc_failure(&self, errno: Errno) -> Failure {
         match errno {
             Errno::NOENT | Errno::SRCH if is_gone(self.caller) => Failure::CallerGone,

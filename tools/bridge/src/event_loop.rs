@@ -43,7 +43,6 @@ struct Bridge {
     regions: BTreeMap<String, ManagedRegion>,
     reporter: Reporter,
     inbox: Receiver<BridgeEvent>,
-    /// Fencing confirmations whose clients are waiting for a reply.
     confirmations: Vec<FenceConfirmation>,
     /// Set during shutdown. The bridge exits with this result once it has left all regions.
     exit_result: Option<Result<(), CommandError>>,
@@ -54,9 +53,9 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
     exit_on_panic();
     let node = BridgedNode::new(mount)?;
     if matches!(fence, Fence::Wait(_)) && node.has_kernel_mirror()? {
-        // Reject `--fence wait` if kernel file systems depend on this node. They keep running if the daemon
-        // is killed, so the other nodes would continue after the wait time while this node still uses the
-        // volumes.
+        // With `--fence wait`, the other nodes assume that a dead node has stopped using the volumes once the
+        // wait time is over. That is false for kernel file systems, which keep running if the daemon is
+        // killed.
         return Err(CommandError::new(
             "--fence wait is unsafe on a node started with --kernel, because its volumes stay mounted if the daemon dies; use --fence confirm",
         ));
@@ -105,7 +104,7 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
     result
 }
 
-/// Serves client requests on `socket`. Fails if another bridge is already listening there.
+/// Fails if another bridge is already listening on `socket`.
 fn serve_requests(socket: &Path, reporter: &Reporter) -> Result<(), CommandError> {
     let listener = listen(socket).map_err(|error| match Client::connect(socket) {
         Ok(other) if error.kind() == ErrorKind::AlreadyExists => {
@@ -118,7 +117,6 @@ fn serve_requests(socket: &Path, reporter: &Reporter) -> Result<(), CommandError
     json_server::serve(listener, move |request, stream| reporter.send(BridgeEvent::Request(request, stream)))
 }
 
-/// Installs the signal handler that shuts the bridge down.
 fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
     let (reporter, signalled) = (reporter.clone(), AtomicBool::new(false));
     signals::ignore_stop_signals();
@@ -131,15 +129,17 @@ fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
     })
 }
 
-/// Whether the configuration risks a split brain. With Corosync's `two_node` option, both nodes stay quorate
-/// in a partition, so neither may continue without a fencing confirmation.
+/// With Corosync's `two_node` option, both nodes stay quorate in a partition, so neither may continue without
+/// a fencing confirmation.
 fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
     nodes.two_node && matches!(fence, Fence::Wait(_))
 }
 
-/// Returns an error message if the `--fence wait` time is too short for Corosync's ring timeout. A node gives
-/// up its regions if it does not receive its own messages in time. No node receives them while a new ring
-/// forms, so with too short a wait time all nodes would give up.
+/// Returns an error message if the `--fence wait` time is too short for Corosync's ring timeout.
+///
+/// A node gives up its regions if Corosync does not deliver the node's own multicast messages back to it in
+/// time. Corosync delivers no messages while a new ring forms, so a short wait time would make all nodes give
+/// up.
 fn check_fence_wait(fence: Fence, ring_timeout: Duration) -> Option<String> {
     let Fence::Wait(time) = fence else { return None };
     let minimum = Fence::least_wait(ring_timeout);
@@ -170,7 +170,6 @@ fn watch_ring_timeout(mut known: Duration, reporter: &Reporter) -> Result<(), Co
 }
 
 impl Bridge {
-    /// Runs the event loop until shutdown has been requested and all regions have been left.
     fn run_loop(&mut self) -> Result<(), CommandError> {
         loop {
             let has_unsent = self.regions.values_mut().any(ManagedRegion::flush);
@@ -218,8 +217,7 @@ impl Bridge {
             self.update_ephemeral_links();
             let all_left = self.regions.values().all(|region| matches!(region.state, RegionState::Out(_)));
             if let Some(result) = self.exit_result.take_if(|_| all_left) {
-                // Exit with an error if a region is still in use. A consumer may have started using it while
-                // the local node was leaving.
+                // A consumer may have started using a region while the local node was leaving it.
                 let used =
                     |region: &&ManagedRegion| matches!(region.state, RegionState::Out(Some(Reason::InUse)));
                 let used = self.regions.values().find(used).map(|region| region.name.as_str());
@@ -238,8 +236,8 @@ impl Bridge {
         self.regions.values().for_each(|region| region.queue_job(LinkJob::CheckUnused(true)));
     }
 
-    /// Returns an error if the bridge's startup has failed. Startup has failed if a region named on the
-    /// command line could not be joined, and the local node has never been up in any region.
+    /// Startup has failed if a region named on the command line could not be joined, and the local node has
+    /// not been up in any region.
     fn startup_failure(&self) -> Option<CommandError> {
         let refused = |region: &ManagedRegion| match region.state {
             RegionState::Out(Some(why)) if region.required => Some(
@@ -251,8 +249,7 @@ impl Bridge {
         self.regions.values().find_map(refused).filter(|_| idle)
     }
 
-    /// Blocks until an event arrives or a deadline passes. `has_unsent` is true if messages are waiting to be
-    /// resent.
+    /// Blocks until an event arrives or a deadline passes.
     fn wait(&self, has_unsent: bool) {
         let fds = [self.reporter.fd(), self.corosync.fd()].into_iter();
         let mut fds: Vec<_> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
@@ -289,8 +286,7 @@ impl Bridge {
                     let _ = self.nodes.update();
                 }
                 let whole = nodes.len() >= self.nodes.count;
-                // Check for a split-brain risk again, because an administrator may have enabled `two_node`
-                // since the bridge started.
+                // An administrator may have enabled `two_node` since the bridge started.
                 if !whole && risks_split_brain(&self.nodes, self.fence) {
                     (handle, Input::GiveUp(Reason::TwoNodes))
                 } else {
@@ -349,10 +345,9 @@ impl Bridge {
         Ok(())
     }
 
-    /// Handles a request to leave a region. `unused` is `Ok` if no consumer uses the region, and the local
-    /// node then leaves cleanly. If the region is in use, the request is rejected, unless the bridge is
-    /// shutting down. In that case the local node gives up the region. The other nodes then treat it as dead,
-    /// and wait until it is fenced.
+    /// Acts on the usage check that precedes leaving a region. If the region is unused, the local node leaves
+    /// cleanly. If it is in use, the request is rejected. During shutdown, the local node instead gives up
+    /// the region, so the other nodes treat it as dead and wait until it is fenced.
     fn leave(&mut self, name: &str, unused: Result<(), CommandError>, shutting_down: bool) {
         let Some(region) = self.regions.get_mut(name) else { return };
         let input = match unused {
@@ -385,8 +380,7 @@ impl Bridge {
         Ok(region)
     }
 
-    /// Joins the Corosync group of a prepared region. `rejoining` is true if an earlier bridge on this node
-    /// did not leave the region cleanly.
+    /// `rejoining` is true if an earlier bridge on this node did not leave the region cleanly.
     fn join_group(&mut self, name: &str, dir: &Path, rejoining: bool) -> Result<(), CommandError> {
         // Refresh the node count, which determines whether a ring contains all nodes.
         self.nodes.update()?;
@@ -418,8 +412,7 @@ impl Bridge {
         Ok(())
     }
 
-    /// Handles a failed join. Replies to the waiting clients, or returns an error if the region was named on
-    /// the command line.
+    /// Replies to the waiting clients, or returns an error if the region was named on the command line.
     fn on_join_failed(&mut self, name: &str, fail: CommandError) -> Result<(), CommandError> {
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
         region.state = RegionState::Out(region.previous_reason);
@@ -428,8 +421,8 @@ impl Bridge {
         }
         self.reporter.log(name, &fail.message);
         region.reply_to_waiters(&self.nodes, Some(&fail.message));
-        // Keep the region in the status output if it still has symlinks from an earlier membership. Such
-        // symlinks remain while a consumer uses the region.
+        // Symlinks from an earlier membership remain while a consumer uses the region. Such a region must
+        // stay in the status output.
         if region.remaining_links.is_empty() {
             self.regions.remove(name);
         }
@@ -452,7 +445,6 @@ impl Bridge {
         mutual_liveness::update(links, expiry.map(|expiry| Instant::now() + expiry.since(now())));
     }
 
-    /// Handles a client request.
     fn serve(&mut self, request: BridgeRequest, stream: UnixStream) {
         let deadline = |ms| {
             let now = Instant::now();

@@ -19,7 +19,6 @@ const REFUTATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// A client's fencing confirmation that has not been answered yet.
 pub(super) struct FenceConfirmation {
     name: String,
-    /// Restricts the confirmation to this region.
     only_region: Option<String>,
     stream: UnixStream,
     received_at: Instant,
@@ -27,7 +26,6 @@ pub(super) struct FenceConfirmation {
     submitted_at: Option<Instant>,
 }
 
-/// The parts of the bridge's state that are needed to confirm a fence.
 pub(super) struct ClaimContext<'a> {
     /// The name of the local node.
     pub(super) name: &'a str,
@@ -49,7 +47,6 @@ impl FenceConfirmation {
         answer.is_none()
     }
 
-    /// Whether the confirmation applies to this region.
     fn applies_to(&self, region: &ManagedRegion) -> bool {
         self.only_region.as_ref().is_none_or(|only| *only == region.name)
     }
@@ -71,8 +68,8 @@ impl FenceConfirmation {
         let (mut submitted, mut has_rejoined) = (false, false);
         for region in regions.values_mut().filter(|region| self.applies_to(region)) {
             let Some(membership) = region.membership() else { continue };
-            // Look the name up among the linked nodes first. The node may have been removed from Corosync's
-            // node list since its symlink was created.
+            // The node may have been removed from Corosync's node list since its symlink was created, so try
+            // the linked nodes first.
             let Some(node) = membership.node_id(name).or(listed) else { continue };
             if membership.group.takes_fence_of(node) {
                 region.handle(Some(Input::Fenced(node)), nodes, reporter);

@@ -10,7 +10,6 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::name_matching::find_by_name;
 
-/// The local uo2cb node, as seen by its bridge.
 #[derive(Clone, Debug)]
 pub(super) struct BridgedNode {
     /// The node's control socket. The bridge's files are in the same directory.
@@ -43,7 +42,6 @@ impl BridgedNode {
         Ok(Self { socket, since: about.since, tree })
     }
 
-    /// The cluster's directory.
     fn cluster(&self) -> Result<PathBuf, CommandError> {
         let clusters = fs::read_dir(self.tree.join("cluster"));
         let clusters = clusters.map_err(|error| CommandError::at(&self.tree, error))?;
@@ -52,7 +50,7 @@ impl BridgedNode {
         Ok(cluster.path())
     }
 
-    /// The directory of a region. Fails unless the region exists and the heartbeat mode is `user`.
+    /// Fails unless the region exists and the heartbeat mode is `user`.
     pub(super) fn region(&self, region: &str) -> Result<PathBuf, CommandError> {
         let cluster = self.cluster()?;
         let dir = cluster.join("heartbeat").join(region);
@@ -101,12 +99,10 @@ impl BridgedNode {
         Ok(Client::connect(&self.socket)?.state()?.kernel.is_some())
     }
 
-    /// Makes a path in the tree relative to the tree's root.
     pub(super) fn relative_path(&self, path: &Path) -> String {
         path.strip_prefix(&self.tree).unwrap_or(path).to_string_lossy().into_owned()
     }
 
-    /// How many consumers hold a region.
     pub(super) fn holds(&self, region: &str) -> Result<u32, Failure> {
         let regions = Client::connect(&self.socket)?.state()?.regions;
         Ok(find_by_name(&regions, |found| &found.name, region).map_or(0, |found| found.holds))

@@ -45,20 +45,17 @@ pub enum BridgeRequest {
 
 /// An event for the event loop from any source other than Corosync.
 pub(super) enum BridgeEvent {
-    /// The result of preparing the named region for the join. On success, it holds the region's directory and
-    /// a flag. The flag is true if an earlier bridge on this node did not leave the region cleanly.
+    /// The region's name, and on success its directory and a flag. The flag is true if an earlier bridge on
+    /// this node did not leave the region cleanly.
     Prepared(String, Result<(PathBuf, bool), CommandError>),
-    /// A change in the configfs tree. The fields are the region's name and the input for its membership state
-    /// machine.
+    /// A change in the configfs tree, as an input for the named region's membership state machine.
     Tree(String, Input),
     /// The result of the check before leaving a region, which is an error if the region is in use. The flag
     /// is true if the bridge is shutting down.
     UsageChecked(String, Result<(), CommandError>, bool),
-    /// The local node is out of the named region, and the region's symlinks have been removed. The list holds
-    /// the symlinks that remain.
+    /// The local node has left the named region and removed its symlinks, except for those in the list.
     Cleared(String, Vec<String>),
     Request(BridgeRequest, UnixStream),
-    /// The maximum time that Corosync needs to form a new ring has changed.
     RingTimeoutChanged(Duration),
     /// The daemon has exited or hangs, or the local node's symlink cannot be removed.
     NodeLost(String),
@@ -78,17 +75,14 @@ pub(super) struct Reporter {
 
 enum Output {
     Text(String),
-    /// A flush marker, which is acknowledged when all earlier lines have been printed.
+    /// Acknowledged when all earlier lines have been printed.
     Flush(Sender<()>),
 }
 
-/// Capacity of the log queue. Further lines are dropped.
 const MAX_QUEUED_LINES: usize = 1024;
-/// How long to wait at exit for the remaining lines to be printed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Reporter {
-    /// Returns the reporter and the receiving end of its event channel.
     pub(super) fn new() -> Result<(Self, Receiver<BridgeEvent>), CommandError> {
         let (sender, inbox) = unbounded();
         let waker =
@@ -130,7 +124,6 @@ impl Reporter {
         self.waker.wake();
     }
 
-    /// Logs a human-readable line about a region.
     pub(super) fn log(&self, region: &str, line: &str) {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let line = format!("{region}: {line}").replace('\n', "\\n");
@@ -148,8 +141,7 @@ impl Reporter {
     }
 }
 
-/// The current time by `CLOCK_BOOTTIME`. It includes time in suspend, because the other nodes keep running
-/// meanwhile.
+/// `CLOCK_BOOTTIME` includes time in suspend, during which the other nodes keep running.
 pub(super) fn now() -> uo2cb_core::Instant {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     uo2cb_core::Instant::at(Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec as u32))

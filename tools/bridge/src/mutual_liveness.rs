@@ -19,10 +19,9 @@ use super::loop_events::{BridgeEvent, Reporter};
 
 /// The daemon considers the bridge hung after this time without a keepalive.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The minimum keepalive timeout. It applies even if the ephemeral symlinks have already expired, which gives
-/// the bridge time to remove them before the daemon does.
+/// Applies even if the ephemeral symlinks have already expired, which gives the bridge time to remove them
+/// before the daemon does.
 const MIN_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum interval between two keepalives to the daemon.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// If a call to Corosync blocks for longer than this, the bridge counts as hung.
@@ -49,8 +48,7 @@ impl DaemonSession {
     }
 }
 
-/// Builds a keepalive request. Its timeout is chosen so that the next keepalive is due before the symlinks
-/// expire at `good_until`.
+/// The timeout is chosen so that the next keepalive is due before the symlinks expire at `good_until`.
 fn keepalive_request(good_until: Option<Instant>) -> Request<'static> {
     let remaining =
         good_until.map_or(KEEPALIVE_TIMEOUT, |until| until.saturating_duration_since(Instant::now()));
@@ -73,8 +71,6 @@ struct PendingCall {
 }
 
 impl PendingCall {
-    /// The keepalive to send during the call, or `None` if the links have expired or the call has taken too
-    /// long.
     fn keepalive(&self) -> Option<Request<'static>> {
         let expired = self.good_until.is_some_and(|until| Instant::now() >= until);
         (!expired && self.since.elapsed() < MAX_CALL_DURATION).then(|| keepalive_request(self.good_until))

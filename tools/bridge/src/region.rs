@@ -16,7 +16,7 @@ use super::corosync::{GroupConnection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
 
-/// Log the reason for a stalled join after this time. A normal join is never blocked for so long.
+/// A normal join is never blocked for this long.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(super) struct ManagedRegion {
@@ -26,7 +26,7 @@ pub(super) struct ManagedRegion {
     /// Whether the bridge exits if joining this region fails. This is set for a region named on the command
     /// line, until the local node is first up in it.
     pub(super) required: bool,
-    /// Why the local node gave up the region before it started the current join, if it did.
+    /// If the local node gave up the region before the current join, the reason.
     pub(super) previous_reason: Option<Reason>,
     /// The condition that blocks the join, and when it began. The time is cleared once the condition has been
     /// logged.
@@ -38,9 +38,7 @@ pub(super) struct ManagedRegion {
     waiters: Vec<Waiter>,
 }
 
-/// The local node's progress in joining or leaving a region.
 pub(super) enum RegionState {
-    /// The region's directory is being prepared for the join.
     Preparing,
     InGroup(Box<Membership>),
     /// The region was left or given up, and the links of the other nodes are being removed.
@@ -48,13 +46,11 @@ pub(super) enum RegionState {
     Out(Option<Reason>),
 }
 
-/// This node's membership in the region's group.
 pub(super) struct Membership {
     pub(super) connection: Option<GroupConnection>,
     pub(super) group: Group,
     /// Messages that Corosync has not accepted yet.
     unsent: VecDeque<Message>,
-    /// The path of the local node's symlink.
     pub(super) own_link: PathBuf,
     /// The name under which each node was linked. Corosync's node list may have changed since then.
     names: BTreeMap<u32, String>,
@@ -64,8 +60,7 @@ pub(super) struct Membership {
 struct Waiter {
     stream: UnixStream,
     join: bool,
-    /// Whether this is a leave request that is waiting for the usage check. That check must confirm that no
-    /// consumer uses the region before the node may leave.
+    /// Set while a leave request waits for the check that no consumer uses the region.
     check_pending: bool,
     deadline: Instant,
 }
@@ -126,12 +121,11 @@ impl ManagedRegion {
         }
     }
 
-    /// The local node's membership, if it is in the region's group.
     pub(super) fn membership(&self) -> Option<&Membership> {
         if let RegionState::InGroup(membership) = &self.state { Some(membership) } else { None }
     }
 
-    /// Sends the queued messages. Returns true if Corosync has not accepted all of them.
+    /// Returns true if Corosync has not accepted all queued messages.
     pub(super) fn flush(&mut self) -> bool {
         if let RegionState::InGroup(membership) = &mut self.state { membership.flush() } else { false }
     }
@@ -184,7 +178,6 @@ impl ManagedRegion {
         }
     }
 
-    /// Starts joining the region.
     pub(super) fn prepare(&mut self) {
         if let RegionState::Out(why) | RegionState::Clearing(why) = self.state {
             self.previous_reason = why;
@@ -217,7 +210,6 @@ impl ManagedRegion {
         }
     }
 
-    /// Removes the local node from the Corosync group.
     fn depart(&mut self, departure: Departure) {
         let RegionState::InGroup(membership) = &mut self.state else { return };
         let Phase::Ended(reason) = membership.group.phase() else { return };
@@ -232,7 +224,6 @@ impl ManagedRegion {
         self.queue_job(LinkJob::Clear);
     }
 
-    /// Registers a client that gets its reply when the local node has joined or left, or at `deadline`.
     pub(super) fn add_waiter(&mut self, stream: UnixStream, join: bool, deadline: Instant) {
         self.waiters.push(Waiter { stream, join, check_pending: !join, deadline });
     }
@@ -241,13 +232,11 @@ impl ManagedRegion {
         self.waiters.iter().map(|waiter| waiter.deadline).min()
     }
 
-    /// Marks the pending leave requests as having passed the usage check. They are answered once the local
-    /// node has left the region.
+    /// Marks the pending leave requests as having passed the usage check.
     pub(super) fn allow_leave(&mut self) {
         self.waiters.iter_mut().for_each(|waiter| waiter.check_pending = false);
     }
 
-    /// Fails all pending leave requests with the reason `why`. The local node stays in the region.
     pub(super) fn reject_leave(&mut self, why: &str) {
         let refused = error(&format!("region {}: {why}", self.name));
         let (joining, leaving) = std::mem::take(&mut self.waiters).into_iter().partition(|one| one.join);
@@ -291,7 +280,6 @@ impl ManagedRegion {
         });
     }
 
-    /// Logs the reason if the join has been blocked for a long time.
     pub(super) fn log_slow_join(&mut self, nodes: &NodeList, reporter: &Reporter) {
         let is_joining = matches!(&self.state, RegionState::InGroup(membership) if membership.group.phase() == Phase::Joining);
         let blocker = if is_joining { self.describe_join_blocker(nodes) } else { String::new() };
@@ -302,7 +290,6 @@ impl ManagedRegion {
         }
     }
 
-    /// Describes why the local node is not up yet.
     pub(super) fn describe_join_blocker(&self, nodes: &NodeList) -> String {
         let RegionState::InGroup(membership) = &self.state else {
             return "waiting for the configfs tree to respond".into();
@@ -358,7 +345,6 @@ impl ManagedRegion {
     }
 }
 
-/// Formats a membership log record as a human-readable message.
 fn format_log_record(record: Note, fence: Fence, name: impl Fn(u32) -> String) -> String {
     match record {
         Note::Died(node) => {

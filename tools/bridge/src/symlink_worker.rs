@@ -19,7 +19,6 @@ use uo2cb_sys::error::CommandError;
 use super::local_node_client::BridgedNode;
 use super::loop_events::{BridgeEvent, Reporter};
 
-/// How often to check that all symlinks still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A job for a region's worker thread. Jobs run in FIFO order.
@@ -62,8 +61,7 @@ struct RegionLinks {
     dir: PathBuf,
     node: BridgedNode,
     reporter: Reporter,
-    /// The nodes whose symlinks could not be created. This set ensures that each node's error is logged only
-    /// once.
+    /// The nodes whose symlinks could not be created, so that each node's error is logged only once.
     failed_nodes: BTreeSet<u32>,
     /// The symlinks that this bridge has created and not yet removed, with the Corosync node ID of each.
     created: BTreeMap<String, u32>,
@@ -98,19 +96,18 @@ impl RegionLinks {
                 }
             },
             LinkJob::Unlink(node, name, own) => {
-                // Keep the symlink if it was created for a different node ID. That happens if `node` has
-                // reused the name of a dead node, in which case `node` never got a symlink of its own.
+                // The symlink belongs to a dead node whose name `node` has reused. `node` never got a symlink
+                // of its own, so there is nothing to remove.
                 if self.created.get(&name).is_some_and(|other| *other != node) {
                     return None;
                 }
                 match self.unlink(&name) {
-                    // Check again whether the region is in use, because a consumer may have started using it
-                    // since the leave request.
+                    // A consumer may have started using the region since the leave request.
                     Ok(()) if own => {
                         BridgeEvent::Tree(region, Input::Unlinked { used: self.ensure_unused().is_err() })
                     }
-                    // The local node's own symlink could not be removed, so the consumers have not received
-                    // its down event. The other nodes must therefore not see a clean leave.
+                    // The consumers have not received the local node's down event, so the other nodes must
+                    // not see a clean leave.
                     Err(error) if own => BridgeEvent::NodeLost(error.message),
                     other => {
                         other.err().iter().for_each(|error| self.reporter.log(&region, &error.message));
@@ -129,8 +126,8 @@ impl RegionLinks {
         })
     }
 
-    /// Checks that the bridge's symlinks still exist, and gives up the region if another process has removed
-    /// one. Such a removal sends the consumers a down event for a node that may still be up.
+    /// Gives up the region if another process has removed one of the bridge's symlinks. Such a removal sends
+    /// the consumers a down event for a node that may still be up.
     fn check_links(&mut self) -> Option<BridgeEvent> {
         let is_gone = |name: &&String| {
             let found = fs::symlink_metadata(self.dir.join(name));
@@ -161,7 +158,6 @@ impl RegionLinks {
         Ok((dir, true))
     }
 
-    /// Fails if a local consumer is using the region.
     fn ensure_unused(&self) -> Result<(), CommandError> {
         let (consumers, pronoun) = match self.node.holds(&self.region)? {
             0 => return Ok(()),
@@ -238,8 +234,8 @@ fn list_links(dir: &Path) -> Result<Vec<String>, CommandError> {
 #[derive(Default, Serialize, Deserialize)]
 struct LinkRecord {
     regions: BTreeSet<String>,
-    /// The start time of the node that the record belongs to. A bridge ignores the record if this time shows
-    /// that it belongs to an earlier node with the same socket path.
+    /// The node's start time. It distinguishes the record of an earlier node with the same socket path, which
+    /// is ignored.
     since: Time,
 }
 

@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::frame::{Mac, node_of};
 
-/// The maximum number of learned addresses. When the table is full it is cleared, and frames to unknown
-/// addresses are flooded to all ports.
+/// A full table is cleared. Frames to unknown addresses are flooded to all ports.
 const MAX_ADDRESSES: usize = 4096;
 
 /// Maps each learned source address to the ports on which it has been seen.

@@ -8,8 +8,7 @@ use std::os::fd::AsRawFd;
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
-/// The size of the receive buffer, including the kernel's per-frame overhead. The kernel drops frames when it
-/// is full.
+/// Includes the kernel's per-frame overhead. The kernel drops frames when the buffer is full.
 const RECV_BUFFER_BYTES: usize = 8 << 20;
 /// From linux/if_packet.h. Excludes outgoing frames from the socket's input.
 const PACKET_IGNORE_OUTGOING: libc::c_int = 23;
@@ -45,7 +44,6 @@ pub(super) fn set_option<T: Copy>(socket: &impl AsRawFd, option: libc::c_int, va
     check(done as isize).map(drop)
 }
 
-/// Reads the next frame, and returns its length.
 pub(super) fn receive(socket: &File, into: &mut [u8]) -> io::Result<usize> {
     // The control buffer, aligned for a `cmsghdr` followed by a `tpacket_auxdata`.
     let mut control = [0_u64; 8];
@@ -92,10 +90,9 @@ pub(super) struct VlanTag {
 impl VlanTag {
     /// Reinserts the tag into the frame, if it had one, and returns the new length.
     pub(super) fn restore(&self, frame: &mut [u8], length: usize) -> usize {
-        /// The length of the two MAC addresses, which precede the tag.
         const ADDRESSES_LEN: usize = 12;
         const TAG_LEN: usize = 4;
-        /// From linux/if_packet.h. Set if the frame had a VLAN tag.
+        /// From linux/if_packet.h.
         const TP_STATUS_VLAN_VALID: u32 = 1 << 4;
         if self.status & TP_STATUS_VLAN_VALID == 0 || length < ADDRESSES_LEN || length + TAG_LEN > frame.len()
         {

@@ -1,5 +1,5 @@
-//! The switch's part in a fast clock. The clock must know which data cannot arrive yet, and when the next delayed
-//! frame is due.
+//! Reports the switch's state to the fast clock, the shared clock that skips idle time (`--fast`). The clock
+//! must know which data a partition or a delay holds back, and when the next delayed frame is due.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,14 +29,12 @@ impl SwitchClock {
         self.0.clock()
     }
 
-    /// Publishes the partitions that differ between two tables of impairments.
     pub(super) fn publish_partitions(&self, old: &BTreeMap<(u8, u8), Wire>, new: &BTreeMap<(u8, u8), Wire>) {
         for pair in old.keys().chain(new.keys()) {
             self.clock().set_partitioned(pair.0, pair.1, new.get(pair).is_some_and(Wire::drops_everything));
         }
     }
 
-    /// Publishes the delayed frames, if they have changed.
     pub(super) fn publish_delays(&self, delayed: &mut DelayedFrames) {
         let changes = delayed.take_changes();
         if !changes.is_empty() {

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 /// The maximum frame length: the Ethernet header, a VLAN tag and the largest packet.
 pub const MAX: usize = 14 + 4 + 65_535;
 
-/// The address of the nodes' default gateway.
 pub(super) const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 9, 1, 1);
 
 pub(super) type Mac = [u8; 6];
@@ -15,7 +14,6 @@ pub fn mac(node: u8) -> [u8; 6] {
     [0x52, 0x54, 0, 9, 0, node]
 }
 
-/// The node that has this MAC address.
 pub(super) fn node_of(address: Mac) -> Option<u8> {
     Some(address[5]).filter(|node| mac(*node) == address)
 }
@@ -37,7 +35,6 @@ pub fn is_for(frame: &[u8], node: u8) -> bool {
 
 const ETHERNET_HEADER_LEN: usize = 14;
 const ETHERTYPE_IPV4: [u8; 2] = [8, 0];
-/// The IP protocol number of ICMP.
 pub(super) const ICMP: u8 = 1;
 
 /// Returns the IPv4 packet in a frame and the length of its header.
@@ -49,7 +46,7 @@ pub fn ipv4(frame: &[u8]) -> Option<(&[u8], usize)> {
     is_valid.then_some((packet, header))
 }
 
-/// The length of the TCP payload in a frame, or 0 if the frame is not a TCP segment.
+/// Returns 0 if the frame is not a TCP segment.
 pub(super) fn tcp_payload_len(frame: &[u8]) -> usize {
     let length = |(packet, header): (&[u8], usize)| {
         let total = usize::from(u16::from_be_bytes([packet[2], packet[3]]));

@@ -84,7 +84,6 @@ fn answer(frame: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Builds the reply to an ARP request for the gateway's address.
 fn arp_reply(frame: &[u8]) -> Option<Vec<u8>> {
     let request: &[u8; 42] = frame.first_chunk()?;
     // Match the ARP EtherType, the Ethernet and IPv4 address formats, and the request opcode.

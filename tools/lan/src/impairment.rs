@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::random::Random;
 
-/// The denominator of [`Wire::loss`].
 const MILLION: u32 = 1_000_000;
 
 /// The impairment of frames sent from one port to another. By default, all frames are delivered immediately.
@@ -24,7 +23,6 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// Decides whether the next frame is dropped.
     pub(super) fn should_drop(&self, random: &mut Random) -> bool {
         self.cut || random.below(MILLION.into()) < self.loss.into()
     }
@@ -38,7 +36,6 @@ impl Wire {
         self.delay > Duration::ZERO || self.jitter > Duration::ZERO
     }
 
-    /// Returns a random delay for the next frame.
     pub(super) fn sample_delay(&self, random: &mut Random) -> Duration {
         let part = random.below(MILLION.into()) as f64 / f64::from(MILLION);
         self.delay.saturating_add(self.jitter.mul_f64(part))

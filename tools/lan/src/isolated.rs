@@ -43,8 +43,7 @@ pub fn create(address: Ipv4Addr) -> io::Result<()> {
         .send()?;
     let interface = index(INTERFACE)?;
     Request::device(0, interface, libc::IFF_UP).send()?;
-    // Shorten the ARP timeout. Use netlink instead of sysctl, because containers often mount /proc/sys
-    // read-only.
+    // Shorten the ARP timeout through netlink, because containers often mount /proc/sys read-only.
     Request::new(libc::RTM_SETNEIGHTBL, 0, &[libc::AF_INET as u8, 0, 0, 0])
         .with(NDTA_NAME, b"arp_cache\0")
         .nested(NDTA_PARMS, &[], |parameters| {

@@ -49,7 +49,7 @@ use port::{DelayedFrames, Port};
 pub use random::Random;
 pub use rx_ring::Cable;
 
-/// The delay before retrying a send to a port that is full.
+/// Applies to a send to a port that is full.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// The maximum number of frames that are read from one port before the next port is served.
 const MAX_BATCH: usize = 64;
@@ -105,8 +105,8 @@ impl Switch {
         Self::start_with_clock(inspector, None)
     }
 
-    /// Like [`start`](Self::start), for nodes that may run on a fast clock. Delays then count on that clock, and the
-    /// clock does not wait for data that a partition blocks.
+    /// Like [`start`](Self::start), for nodes that may run on a fast clock, which skips idle time. Delays are
+    /// then measured on that clock, and the clock does not wait for data that a partition blocks.
     ///
     /// # Errors
     /// Fails if the process is out of threads or file descriptors, or cannot join the clock.
@@ -124,8 +124,7 @@ impl Switch {
         });
         let running = Arc::clone(&shared);
         let run = move || {
-            // Raise the priority, because nodes on a busy host would mistake a starved switch for a network
-            // partition.
+            // Nodes on a busy host would mistake a switch that is starved of CPU for a network partition.
             urgent_thread();
             running.run(inspector);
         };
@@ -286,8 +285,7 @@ impl Shared {
             verdicts.push((to, wire, verdict));
         }
         if let Some(inspector) = inspector {
-            // Notify the inspector before delivering the frame. A node that gets the frame can then rely on
-            // the inspector having seen it.
+            // Notify the inspector first, so that it has seen every frame that a node has received.
             let any = |delivered| verdicts.iter().any(|(.., one)| (*one == Verdict::Deliver) == delivered);
             inspector.seen(frame, any(true), any(false));
         }
@@ -306,7 +304,7 @@ impl Shared {
     }
 }
 
-// Aliases for the names that were used up to version 0.3.0.
+// The name of this module up to version 0.3.0.
 #[doc(hidden)]
 pub use netns as space;
 
@@ -319,7 +317,6 @@ mod tests {
 
     use super::*;
 
-    /// Adds a port and returns the node's end of it.
     fn plug(switch: &Switch, node: u8) -> UnixDatagram {
         let (ours, theirs) = UnixDatagram::pair().unwrap();
         ours.set_nonblocking(true).unwrap();

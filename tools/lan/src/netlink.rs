@@ -13,7 +13,7 @@ const HEADER_LEN: usize = 16;
 pub(super) struct Request(Vec<u8>);
 
 impl Request {
-    /// Starts a request. `head` holds the bytes of the type-specific struct.
+    /// `head` holds the bytes of the type-specific struct.
     pub(super) fn new(kind: u16, flags: i32, head: &[u8]) -> Self {
         let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK | flags) as u16;
         let header = [&[0; 4][..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], head].concat();
@@ -39,7 +39,6 @@ impl Request {
         self.with(attribute, &inner(Self(head.to_vec())).0)
     }
 
-    /// Sends the request to the kernel and waits for the acknowledgement.
     pub(super) fn send(mut self) -> io::Result<()> {
         let length = self.0.len() as u32;
         self.0[..4].copy_from_slice(&length.to_ne_bytes());
@@ -58,7 +57,6 @@ impl Request {
     }
 }
 
-/// Builds a `struct ifinfomsg`.
 pub(super) fn ifinfomsg(index: u32, set_flags: i32) -> [u8; 16] {
     let mut all = [0; 16];
     all[4..8].copy_from_slice(&index.to_ne_bytes());
@@ -68,7 +66,6 @@ pub(super) fn ifinfomsg(index: u32, set_flags: i32) -> [u8; 16] {
     all
 }
 
-/// Returns the index of the interface with this name.
 pub(super) fn index(name: &str) -> io::Result<u32> {
     let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
     Ok(name_to_index(socket.as_fd(), name)?)

@@ -16,13 +16,11 @@ use super::{af_packet, frame};
 
 /// The name of a node's network interface, both in a namespace and in a VM.
 const INTERFACE: &str = "eth0";
-/// The interface name of the veth end that belongs to the switch.
 const PEER: &str = "cable";
-/// The interface index of the veth end that belongs to the switch. If both ends had the same index, the
-/// kernel would take up to a second to detect the carrier.
+/// The interface index of the switch's end. If both ends had the same index, the kernel would take up to a
+/// second to detect the carrier.
 const PEER_INDEX: u32 = 9;
-/// The MTU of the veth end that belongs to the switch. It is the largest possible value, so that using jumbo
-/// frames only requires raising the MTU on the nodes.
+/// The largest possible value, so that using jumbo frames only requires raising the MTU on the nodes.
 const PEER_MTU: u32 = 65_535;
 
 /// Creates a network namespace in which the loopback device and the node's interface are up. Returns two
@@ -38,7 +36,7 @@ pub fn new(node: u8) -> io::Result<(File, File)> {
     })
 }
 
-/// Runs `work` on a temporary thread, so that the calling thread stays in its namespace.
+/// Keeps the calling thread in its own namespace.
 fn on_temporary_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -101,8 +99,7 @@ pub fn tap(node: u8) -> io::Result<File> {
     cable(node)
 }
 
-/// Creates a veth pair with the switch's end in the calling thread's namespace and the node's interface in
-/// `node_ns`.
+/// The switch's end is created in the calling thread's namespace, and the node's interface in `node_ns`.
 fn create_veth_pair(node_ns: &File) -> io::Result<()> {
     let interface = |request: Request| {
         request
@@ -160,7 +157,7 @@ fn configure(node: u8) -> io::Result<()> {
     add_default_route(interface, frame::GATEWAY)
 }
 
-/// Adds an address to an interface. `prefix` is the length of the network prefix, from 1 to 32.
+/// `prefix` is the length of the network prefix, from 1 to 32.
 pub(super) fn add_address(interface: u32, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
     // `struct ifaddrmsg`: family, prefix length, flags, scope and interface index.
     let head = [&[libc::AF_INET as u8, prefix, 0, 0][..], &interface.to_ne_bytes()].concat();

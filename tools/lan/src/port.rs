@@ -13,8 +13,7 @@ use parking_lot::Mutex;
 
 use super::{af_packet, frame};
 
-/// The maximum number of frames that are queued for a port whose peer is not reading. Further frames are
-/// dropped, as in a hardware switch.
+/// Further frames for a port whose peer is not reading are dropped, as in a hardware switch.
 const MAX_QUEUED_FRAMES: usize = 256;
 
 /// The connection behind a port. Both methods are non-blocking and fail with [`ErrorKind::WouldBlock`]
@@ -74,8 +73,7 @@ impl Port {
         self.link.as_fd()
     }
 
-    /// Reads the next frame, if there is one, and returns its length. Fails if the peer is permanently gone,
-    /// for example because the interface was removed.
+    /// Fails if the peer is permanently gone, for example because the interface was removed.
     pub(super) fn receive(&self, into: &mut [u8]) -> io::Result<Option<usize>> {
         match self.link.receive(into) {
             Ok(length) => Ok(Some(length).filter(|length| *length > 0)),
@@ -91,7 +89,7 @@ impl Port {
         }
     }
 
-    /// Sends the queued frames. Returns false if some remain queued.
+    /// Returns false if some frames remain queued.
     pub(super) fn flush(&self) -> bool {
         let mut queue = self.queue.lock();
         while queue.front().is_some_and(|frame| self.try_send(frame)) {
@@ -106,7 +104,7 @@ impl Port {
     }
 }
 
-/// The maximum number of frames that can be delayed at one time. Further frames are dropped.
+/// Further frames are dropped.
 const MAX_DELAYED_FRAMES: usize = 16 * 1024;
 
 /// A frame with its source and destination ports.
@@ -146,7 +144,7 @@ impl DelayedFrames {
         std::mem::take(&mut self.changed).into_iter().map(|pair| (pair, payload(pair))).collect()
     }
 
-    /// Delivers the frames that are due, but not between ports that are no longer connected.
+    /// A due frame is dropped if its ports are no longer connected.
     pub(super) fn deliver(&mut self, now: Instant, connected: impl Fn(&Arc<Port>, &Arc<Port>) -> bool) {
         while let Some(next) = self.frames.first_entry().filter(|next| next.key().0 <= now) {
             let (from, to, bytes) = next.remove();

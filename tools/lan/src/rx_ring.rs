@@ -16,7 +16,6 @@ use rustix::net::sockopt::socket_error;
 use super::Link;
 use super::af_packet::{self, VlanTag};
 
-/// The number of frames in the ring.
 const SLOT_COUNT: usize = 1024;
 /// The size of a ring slot, including its header. A longer frame is queued in the socket's buffer instead.
 const SLOT_SIZE: usize = 2048;
@@ -28,7 +27,6 @@ const BLOCK_SIZE: usize = 64 << 10;
 #[derive(Debug)]
 pub struct Cable {
     socket: File,
-    /// The start of the mapped ring.
     slots: *mut u8,
     /// The index of the slot that receives the next frame.
     next: Mutex<usize>,

@@ -20,7 +20,7 @@ use uo2cb_sys::timeout::{AdaptiveTimeout, WaitTarget};
 
 use super::{Progress, json_line, parent_death, print_text};
 
-/// How long a daemon may take to become ready. The individual startup steps have shorter timeouts.
+/// The individual startup steps have shorter timeouts.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A daemon that has started, with the message that it reports.
@@ -129,8 +129,8 @@ fn launch_with(
     };
     match serde_json::from_slice(&line) {
         Ok(Report::Ready { ready, .. }) => return Ok((child, ready)),
-        // Return without waiting for the failed daemon to exit. One of its threads may be blocked on the
-        // mount of another, unresponsive daemon.
+        // Do not wait for the failed daemon to exit. One of its threads may be blocked on the mount of
+        // another, unresponsive daemon.
         Ok(Report::Failed { code, error: message }) => return Err(CommandError { code, message }),
         // The daemon exited without a report.
         Err(_) => {}
@@ -179,8 +179,8 @@ pub fn run_daemon<T>(
     close_inherited();
     // Fails only if this process leads a process group already.
     let _ = rustix::process::setsid();
-    // Duplicate standard output and open /dev/null before calling `start`. Afterwards the process may be out
-    // of descriptors, and a daemon that has started successfully must not fail at this step.
+    // Open these descriptors before calling `start`. Afterwards the process may be out of descriptors, and a
+    // daemon that has started successfully must not fail at this step.
     let streams = || {
         Ok((std::io::stdout().as_fd().try_clone_to_owned()?, File::options().write(true).open("/dev/null")?))
     };
@@ -199,7 +199,7 @@ pub fn run_daemon<T>(
     let redirected = rustix::stdio::dup2_stdout(&null)
         .and_then(|()| rustix::stdio::dup2_stderr(ready.log.take().as_ref().unwrap_or(&null)));
     redirected.map_err(|errno| CommandError::new(format!("cannot redirect standard output: {errno}")))?;
-    // No startup step can fail after this point, so it is correct to report readiness.
+    // No startup step can fail after this point.
     let message = json_line(&Report::Ready { ready: ready.text.clone(), pid: std::process::id() });
     if File::from(report).write_all(message.as_bytes()).is_err() {
         // The process that requested the mount has exited, so the mount would never be used or removed.
@@ -221,7 +221,7 @@ pub fn is_peer_closed(other: impl AsFd) -> bool {
     polled.is_ok() && other[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Closes all inherited descriptors above standard error, which would otherwise keep the caller's pipes open.
+/// Inherited descriptors would keep the caller's pipes open.
 fn close_inherited() {
     // SAFETY: this process has not opened any descriptor yet, so all descriptors above 2 are inherited.
     unsafe {

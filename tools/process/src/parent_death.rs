@@ -16,7 +16,7 @@ use uo2cb_sys::procfs::state_and_parent;
 
 use super::spawn;
 
-/// The environment variable that tells a daemon the pid of the process it belongs to.
+/// Tells a daemon the PID of its owner.
 const OWNER_ENV_VAR: &str = "UO2CB_BELONGS_TO";
 
 /// Makes this process the owner of all daemons that `command` starts, directly or indirectly.
@@ -24,8 +24,7 @@ pub fn own_daemons(command: &mut Command) -> &mut Command {
     command.env(OWNER_ENV_VAR, std::process::id().to_string())
 }
 
-/// The original parent of this process. The value is cached, so it does not change if the parent exits and
-/// another process adopts this one.
+/// Cached, so that it does not change if the parent exits and another process adopts this one.
 static PARENT: OnceLock<Option<Pid>> = OnceLock::new();
 
 /// Returns the original parent of this process. Call this as early as possible, because the parent may exit
@@ -36,7 +35,6 @@ pub fn parent() -> Result<Pid, CommandError> {
     })
 }
 
-/// The command-line option that enables parent-death tracking.
 const DIE_WITH_PARENT: &str = "--die-with-parent";
 
 /// Returns the process that should own a background daemon. This is normally the parent of this command. If
@@ -57,9 +55,7 @@ pub fn find_owner() -> Result<Pid, CommandError> {
     Ok(candidate)
 }
 
-/// An ancestor of this process.
 struct Ancestor {
-    /// The command line, including the program name.
     argv: Vec<OsString>,
     /// The parent PID, or 0 if the parent is in another PID namespace.
     parent: i32,
@@ -79,13 +75,12 @@ impl Ancestor {
     fn is_wrapper(&self) -> bool {
         let own: Vec<_> = std::env::args_os().skip(1).collect();
         let runs_this = self.argv.len() > own.len() + 1 && self.argv.ends_with(&own);
-        // The ancestor may be a shell that runs a command line. Such a shell exits with this command if no
-        // other command follows on that line.
+        // A shell (`sh -c LINE`) exits together with this command if no other command follows on the line.
         let line = self.argv.iter().skip(1).filter_map(|arg| arg.to_str()).find_map(rest_of_line);
         runs_this || line.is_some_and(|rest| rest.is_empty() || self.is_make_recipe())
     }
 
-    /// Returns whether make(1) started this process. make runs each recipe line in a new shell.
+    /// make(1) runs each recipe line in a new shell.
     fn is_make_recipe(&self) -> bool {
         let name = fs::read_to_string(format!("/proc/{}/comm", self.parent)).unwrap_or_default();
         name.trim_end().ends_with("make")
@@ -101,7 +96,6 @@ fn rest_of_line(line: &str) -> Option<&str> {
     Some(rest.trim_matches([';', '\n', ' ', '\t']))
 }
 
-/// Makes `pid` the owner of the daemons that `command` starts.
 pub(crate) fn set_owner(command: &mut Command, pid: Pid) -> &mut Command {
     command.env(OWNER_ENV_VAR, pid.as_raw_nonzero().to_string())
 }

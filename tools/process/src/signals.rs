@@ -142,13 +142,11 @@ fn ignore_reserved() {
     }
 }
 
-/// Returns whether this process has a controlling terminal.
 fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// How long to wait after a SIGHUP for the terminal to disappear. After a hangup, the terminal may remain
-/// open briefly.
+/// After a hangup, the terminal may remain open briefly.
 const HANGUP_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// Returns whether a SIGHUP was caused by a terminal hangup, as opposed to log rotation.

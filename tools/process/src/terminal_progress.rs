@@ -8,15 +8,13 @@ use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use rustix::termios::tcgetwinsize;
 use uo2cb_core::escape_control_chars;
 
-/// The interval at which the elapsed time is updated.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Replaces the progress line immediately, if standard error is a terminal. An empty `text` erases the line.
 pub fn set_progress_line(text: &str) {
     let mut out = stderr();
     if out.is_terminal() {
-        // Truncate the text to the terminal's width, because a carriage return cannot erase a line that has
-        // wrapped.
+        // A carriage return cannot erase a line that has wrapped, so truncate the text.
         let width = tcgetwinsize(&out).ok().and_then(|size| size.ws_col.checked_sub(1)).unwrap_or(u16::MAX);
         let text: String = escape_control_chars(text).chars().take(width.into()).collect();
         let _ = write!(out, "\r{text}\x1b[K");
@@ -80,7 +78,6 @@ impl Progress {
             if self.terminal {
                 set_progress_line(text);
             } else {
-                // Progress output is only informational, so errors are ignored.
                 let _ = writeln!(stderr(), "{}", escape_control_chars(text));
             }
             self.last = Some((text.to_owned(), now));

@@ -69,8 +69,7 @@ pub fn warn(message: &str) {
     );
 }
 
-/// Removes the "(os error N)" suffixes that the standard library appends to system error messages, wherever
-/// they occur in `message`. The text after each suffix is kept.
+/// Removes every "(os error N)" that the standard library has added to `message`.
 fn strip_embedded_errnos(message: &str) -> String {
     let mut out = String::new();
     for (index, part) in message.split(" (os error ").enumerate() {

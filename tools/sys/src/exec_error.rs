@@ -15,7 +15,6 @@ use crate::escape::{escape_path, strip_errno};
 
 /// The number of bytes of a script's shebang line that the kernel reads.
 const MAX_SHEBANG_LEN: usize = 256;
-/// The maximum number of ELF program headers that are examined.
 const MAX_PROGRAM_HEADERS: u64 = 64;
 /// The type of the ELF segment that names the dynamic loader.
 const PT_INTERP: u32 = 3;
@@ -87,7 +86,6 @@ fn read_head(file: &File) -> Vec<u8> {
     head
 }
 
-/// The parsed `#!` line of a script.
 struct Shebang {
     args: Vec<OsString>,
 }
@@ -107,8 +105,7 @@ impl Shebang {
     fn missing_interpreter(&self, path: &OsStr) -> Option<String> {
         let first = self.args.first().map_or(Path::new(""), Path::new);
         let mut missing = access(first, Access::EXEC_OK).err().map(|errno| (first.as_os_str(), errno));
-        // Check the first argument of env(1) only if it is a program name, not an option or a variable
-        // assignment.
+        // The first argument of env(1) may also be an option or a variable assignment.
         let is_program =
             |arg: &&OsString| !arg.as_bytes().starts_with(b"-") && !arg.as_bytes().contains(&b'=');
         if missing.is_none() && self.uses_env() {
@@ -131,7 +128,6 @@ fn errno_message(errno: Errno) -> String {
     strip_errno(&errno.into())
 }
 
-/// Returns the dynamic loader that an ELF executable names, if any.
 fn elf_interpreter(file: &File, head: &[u8]) -> Option<PathBuf> {
     let is_64_bit = match head.get(..6)? {
         [0x7f, b'E', b'L', b'F', 2, 1] => true,
@@ -159,7 +155,7 @@ fn elf_interpreter(file: &File, head: &[u8]) -> Option<PathBuf> {
     })
 }
 
-// The old names of these items, used up to uo2cb 0.3.0.
+// The name of this type up to version 0.3.0.
 #[doc(hidden)]
 pub use ExecError as NotStarted;
 

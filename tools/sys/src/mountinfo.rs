@@ -163,7 +163,7 @@ impl Mounts {
     /// the lowest mount's mount point.
     pub fn bottom(&self, id: u64) -> Option<&Mount> {
         let mut mount = self.find(id)?;
-        // A mount table has no cycles, but it is external data: the bound makes sure that the loop ends.
+        // A mount table should have no cycles, but it is external data, so the loop is bounded.
         for _ in 0..self.0.len() {
             match self.find(mount.parent) {
                 Some(under) if under.point == mount.point && under.id != mount.id => mount = under,
@@ -193,7 +193,7 @@ impl Mounts {
 
     /// The topmost mount at a path.
     pub fn top(&self, point: &Path) -> Option<&Mount> {
-        // Search backwards. If several mounts are at the same path, the table lists the topmost one last.
+        // If several mounts are at the same path, the table lists the topmost one last.
         self.0.iter().rev().find(|mount| mount.point == point)
     }
 

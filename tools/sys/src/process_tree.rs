@@ -144,10 +144,9 @@ fn reap_intermediate_child(child: libc::pid_t) -> io::Result<()> {
     }
 }
 
-/// Waits until the node or the command exits. If the node exits first, kills the command and its descendants.
+/// If the node exits before the command does, kills the command and its descendants.
 fn run_helper(node: &OwnedFd, pid: Pid, own: &OwnedFd) {
-    // Leave the session and close the inherited descriptors. The helper must not receive the terminal's
-    // signals, and must not keep the command's output pipes open.
+    // The helper must not receive the terminal's signals, and must not keep the command's output pipes open.
     let _ = setsid();
     let _ = dup2_stdin(node).and_then(|()| dup2_stdout(own));
     // SAFETY: from here on, this process uses only descriptors 0 and 1.

@@ -23,7 +23,7 @@ pub fn raise(flags: libc::c_int) -> Result<(), String> {
     raise_thread(0, flags)
 }
 
-/// Sets `SCHED_RR` for the thread with this ID, or for the calling thread if the ID is 0.
+/// Thread ID 0 means the calling thread.
 fn raise_thread(thread: libc::pid_t, flags: libc::c_int) -> Result<(), String> {
     let parameter = libc::sched_param { sched_priority: REALTIME_PRIORITY };
     // SAFETY: `parameter` is valid for the call.

@@ -157,6 +157,6 @@ fn statx_cached(dir: impl AsFd, path: impl Arg, at: AtFlags, mount_id: StatxFlag
     }
 }
 
-// The old names of these items, used up to uo2cb 0.3.0.
+// The name of this type up to version 0.3.0.
 #[doc(hidden)]
 pub use FileId as Ident;

@@ -50,7 +50,7 @@ pub(crate) fn waiting_for_kernel_lock<T>(call: impl FnOnce() -> T) -> T {
 }
 
 impl Worker {
-    /// Registers the calling thread as this worker. The thread must call this before it starts its work.
+    /// The thread must call this before it starts its work.
     fn register(&self) {
         self.0.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
         let _ = CURRENT_WORKER.with(|current| current.set(self.clone()));
@@ -66,14 +66,11 @@ pub enum WaitTarget {
     Process(u32),
 }
 
-/// The maximum length of an extension round.
 const MAX_ROUND: Duration = Duration::from_millis(500);
-/// The minimum length of an extension round. The kernel accounts CPU time in ticks of up to 10 ms.
+/// The kernel accounts CPU time in ticks of up to 10 ms.
 const MIN_ROUND: Duration = Duration::from_millis(20);
-/// The length of the last extension round. This short round picks up a result that arrived while the decision
-/// to give up was being made.
+/// This short round picks up a result that arrived while the decision to give up was being made.
 const LAST_ROUND: Duration = Duration::from_millis(1);
-/// The maximum number of threads that are sampled per process.
 const MAX_SAMPLED_THREADS: usize = 64;
 /// The maximum total length of all rounds, so that a wait is bounded even on a very busy host.
 const MAX_EXTENSION: Duration = Duration::from_secs(60);
@@ -84,7 +81,6 @@ pub struct AdaptiveTimeout {
     target: WaitTarget,
     round: Duration,
     last: Option<SchedSample>,
-    /// The time that remains for further rounds.
     remaining: Duration,
 }
 
@@ -204,7 +200,6 @@ struct SchedSample {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct ThreadTimes {
-    /// The CPU time that the thread has used.
     ran: Duration,
     /// The time that the thread has spent on a run queue, excluding a wait that is still in progress.
     waited: Duration,
@@ -268,8 +263,7 @@ impl SchedSample {
     }
 }
 
-/// Reads a thread's `schedstat`. Returns `None` if the thread has exited or the kernel does not provide the
-/// file.
+/// Returns `None` if the thread has exited or the kernel does not provide `schedstat`.
 fn read_thread_times(dir: &Path, thread: i32) -> Option<(i32, ThreadTimes)> {
     let dir = dir.join(thread.to_string());
     let schedule = fs::read_to_string(dir.join("schedstat")).ok()?;
@@ -282,7 +276,7 @@ fn read_thread_times(dir: &Path, thread: i32) -> Option<(i32, ThreadTimes)> {
     ))
 }
 
-// The old names of these items, used up to uo2cb 0.3.0.
+// The names of these items up to version 0.3.0.
 #[doc(hidden)]
 pub use self::{
     AdaptiveTimeout as Patience, WaitTarget as Awaited, parallel_map as side_by_side,
@@ -341,7 +335,6 @@ mod tests {
     fn items_run_in_parallel_and_keep_their_order() {
         let all = Arc::new(Barrier::new(8));
         let work = move |number: u32| {
-            // No thread gets past this before all have reached it.
             all.wait();
             number * 2
         };
@@ -391,7 +384,7 @@ mod tests {
         (0..CpuSet::MAX_CPU).find(|cpu| set.is_set(*cpu))
     }
 
-    /// Moves the calling thread to `SCHED_IDLE`, so that nearly any other thread takes precedence.
+    /// Nearly any other thread takes precedence over a `SCHED_IDLE` thread.
     fn set_sched_idle() {
         let parameters = libc::sched_param { sched_priority: 0 };
         // SAFETY: `parameters` outlives the call.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 
-/// Maximum length of a Unix socket path (the size of `sun_path` minus the terminating NUL).
+/// The size of `sun_path` minus the terminating NUL.
 const MAX_SOCKET_PATH_LEN: usize = 107;
 
 /// Calls `operation` with a path to the socket that fits into `sun_path`. A longer path is shortened through

@@ -25,7 +25,7 @@ pub fn path() -> OsString {
 pub fn find(name: impl AsRef<OsStr>) -> Option<PathBuf> {
     let path = path();
     let all = env::split_paths(&path).filter(|dir| dir.is_absolute()).map(|dir| dir.join(name.as_ref()));
-    // Skip directories. They pass the `EXEC_OK` check whenever they can be searched.
+    // A searchable directory would also pass the `EXEC_OK` check.
     let mut all = all.filter(|program| program.is_file());
     all.find(|program| access(program, Access::EXEC_OK).is_ok())
 }

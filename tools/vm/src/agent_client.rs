@@ -38,9 +38,8 @@ pub struct Agent {
     last_id: Arc<AtomicU32>,
     /// The host sockets that the guest may connect to.
     sockets: Arc<OnceLock<Vec<PathBuf>>>,
-    /// The prefix of the abstract socket addresses to which this client binds the connections that it
-    /// forwards from its guest. From the prefix, a listener on the host can tell which guest a connection
-    /// comes from.
+    /// Connections that are forwarded from this guest are bound to abstract socket addresses with this
+    /// prefix. A listener on the host can therefore tell which guest a connection comes from.
     address_prefix: String,
 }
 
@@ -55,8 +54,8 @@ enum Session {
         /// The command's input is read only as long as this socket is open.
         _input_guard: Option<UnixStream>,
     },
-    /// A session that is relayed for another process. The first field is the session ID in that process. The
-    /// second field sends frames (ID, kind and data) to the thread that forwards them to that process.
+    /// A session that is relayed for another process: the session ID in that process, and the channel of
+    /// frames (ID, kind and data) to forward to it.
     Relayed(u32, Sender<(u32, u8, Vec<u8>)>),
 }
 
@@ -111,8 +110,8 @@ impl Agent {
         let client = Arc::new(Port::new(OwnedFd::from(client).into()));
         let (sender, frames) = channel::<(u32, u8, Vec<u8>)>();
         let out = client.clone();
-        // The unbounded `frames` channel cannot grow indefinitely if the client stops reading, because each
-        // stream's flow control window limits the data in flight.
+        // The `frames` channel is unbounded, but each stream's flow control window limits its contents if the
+        // client stops reading.
         let answer = move || {
             for (id, frame, data) in frames {
                 if out.send(id, frame, &data).is_err() {
@@ -196,7 +195,6 @@ impl Agent {
         self.start(id, kind::CONNECT, path, streams, socket.try_clone()?.into()).map(drop)
     }
 
-    /// Allows the guest to connect to these host sockets.
     pub(super) fn expose_sockets(&self, sockets: Vec<PathBuf>) {
         let _ = self.sockets.set(sockets);
     }
@@ -218,7 +216,6 @@ impl Agent {
         Ok(client.into())
     }
 
-    /// Handles the guest's request to connect to a host socket.
     fn connect_to_host(&self, id: u32, path: &[u8]) {
         let is_exposed = self
             .sockets
@@ -236,7 +233,6 @@ impl Agent {
         }
     }
 
-    /// Sends a control frame, which concerns the VM itself.
     pub(super) fn send_control(&self, frame: u8, data: &[u8]) -> io::Result<()> {
         self.port.send(0, frame, data)
     }
@@ -267,8 +263,7 @@ impl Agent {
         Ok(end)
     }
 
-    /// Registers a session. If the VM has exited, the session is dropped, which wakes the threads that wait
-    /// for it.
+    /// If the VM has exited, the session is dropped, which wakes the threads that wait for it.
     fn add(&self, id: u32, session: Session) {
         if let Some(all) = &mut *self.sessions.lock() {
             all.insert(id, session);
@@ -346,7 +341,6 @@ impl Control {
     }
 }
 
-/// Dispatches a received frame to its session.
 fn dispatch_frame(sessions: &mut HashMap<u32, Session>, id: u32, frame: u8, data: Vec<u8>) {
     let is_final = matches!(frame, kind::EXITED | kind::FAILED);
     match sessions.get_mut(&id) {

@@ -8,7 +8,6 @@ use std::{fs, io};
 use uo2cb_sys::error::CommandError;
 
 const APT: &str = "apt-get";
-/// The advice for distributions without apt-get.
 const NO_APT: &str = "apt-get not found; extract your distribution's kernel and module packages \
                       (including 9p, overlay and ocfs2) into a directory, and pass it with --kernel-from DIR";
 
@@ -23,7 +22,6 @@ pub struct Package {
 /// Runs apt-get with one set of package lists.
 pub struct Apt {
     options: Vec<String>,
-    /// The directory into which packages are downloaded.
     download_dir: PathBuf,
 }
 
@@ -85,7 +83,6 @@ impl Package {
     }
 }
 
-/// Runs a program, and returns its standard output.
 fn output(command: &mut Command) -> Result<String, CommandError> {
     let name = command.get_program().to_string_lossy().into_owned();
     let result = command.stdin(Stdio::null()).output().map_err(|error| match error.kind() {

@@ -16,13 +16,11 @@ use super::{Initramfs, Kernel};
 
 /// The initramfs directory that holds the index files.
 const INDEX_DIR: &str = "lists";
-/// The prefix of the names of the index files. [`INDEX_DIR`] also holds files without this prefix. Each of
-/// those contains the host path of one directory of modules.
+/// Index files have this prefix. Every other file in [`INDEX_DIR`] contains the host path of one directory of
+/// modules.
 const INDEX_PREFIX: &str = "modules.";
-/// The directory with the stock modules.
 const STOCK_DIR: &str = "kernel";
-/// The file that is checked to decide whether an index exists. If it is present, the other index files are
-/// assumed to be present too.
+/// If this file exists, the other index files are assumed to exist too.
 const MAIN_INDEX: &str = "modules.dep.bin";
 
 /// Adds the kernel's module index to the initramfs. Adds nothing if the guest will find a current index in
@@ -128,7 +126,7 @@ fn run_depmod(kernel: &Kernel) -> io::Result<Option<(tempfile::TempDir, PathBuf)
     Ok(result.is_ok_and(|status| status.success()).then_some((work, dir)))
 }
 
-/// Opens the index directory. Call this before switching the root, which makes the initramfs unreachable.
+/// Call this before switching the root, which makes the initramfs unreachable.
 pub(super) fn open_index_dir() -> Option<File> {
     File::open(INDEX_DIR).ok()
 }

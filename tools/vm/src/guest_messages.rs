@@ -27,7 +27,7 @@ pub struct Identity {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GuestConfig {
     pub(super) identity: Identity,
-    /// The shared directories. They are not `PathBuf`s, because serde requires paths to be UTF-8.
+    /// Not `PathBuf`s, because serde requires paths to be UTF-8.
     #[serde(rename = "folders")]
     pub(super) shared_dirs: Vec<OsString>,
     /// Whether the guest may cache reads and writes in the shared directories.

@@ -18,7 +18,6 @@ use parking_lot::{Condvar, Mutex};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-/// The frame kinds.
 pub(super) mod kind {
     /// From the guest, repeatedly: the guest has booted and is waiting for its [`Identity`](crate::Identity).
     pub(crate) const BOOTED: u8 = b'B';
@@ -52,15 +51,11 @@ pub(super) mod kind {
     pub(crate) const FAILED: u8 = b'R';
 }
 
-/// The maximum number of unacknowledged bytes per stream.
 const WINDOW_BYTES: usize = 256 << 10;
-/// The maximum number of stream bytes in one frame.
 const CHUNK_BYTES: usize = 32 << 10;
-/// The maximum data length of a frame. It exceeds the kernel's limit for a command's arguments and
-/// environment.
+/// Exceeds the kernel's limit for a command's arguments and environment.
 const MAX_FRAME_BYTES: usize = 16 << 20;
 
-/// One end of the serial port.
 #[derive(Debug)]
 pub(super) struct Port {
     file: File,
@@ -90,7 +85,7 @@ impl Port {
         let _ = rustix::net::shutdown(&self.file, rustix::net::Shutdown::Both);
     }
 
-    /// Reads the next frame and returns its session ID, kind and data. Only one thread may call this.
+    /// Returns the session ID, kind and data. Only one thread may call this.
     pub(super) fn receive(&self) -> io::Result<(u32, u8, Vec<u8>)> {
         let mut head = [0; 9];
         (&self.file).read_exact(&mut head)?;
@@ -144,9 +139,8 @@ impl Streams {
         Self { port: port.clone(), id, sent: Vec::new(), received: Vec::new() }
     }
 
-    /// Starts a thread that reads the descriptor `from` and sends the data to the peer as stream number
-    /// `stream`. The thread stops at EOF. The descriptor `end` is a stop signal. Once `end` is readable, the
-    /// thread stops as soon as `from` has no data pending.
+    /// Starts a thread that reads `from` and sends the data to the peer as stream number `stream`. The thread
+    /// stops at EOF, or when `end` is readable and `from` has no data pending.
     pub(super) fn send(&mut self, stream: u8, from: OwnedFd, end: OwnedFd) -> io::Result<JoinHandle<()>> {
         let window = Arc::new(Window { in_flight: Mutex::new(Some(0)), changed: Condvar::new() });
         self.sent.push((stream, window.clone()));
@@ -211,7 +205,6 @@ impl Streams {
         thread::Builder::new().name("stream".into()).spawn(finish).map(drop)
     }
 
-    /// Handles a `DATA` or `ACK` frame.
     pub(super) fn handle(&mut self, frame: u8, data: Vec<u8>) {
         let Some((&stream, rest)) = data.split_first() else { return };
         if frame == kind::ACK {
@@ -254,7 +247,6 @@ pub(super) fn forward_socket(
     thread::Builder::new().name("socket".into()).spawn(wait).map(drop)
 }
 
-/// Sends the peer the error with which its request failed.
 pub(super) fn send_error(port: &Port, id: u32, error: &io::Error) -> io::Result<()> {
     port.send(id, kind::FAILED, &error.raw_os_error().unwrap_or(libc::EINVAL).to_le_bytes())
 }

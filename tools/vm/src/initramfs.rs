@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::ffi::{CStr, c_int, c_void};
 use std::{fs, io};
 
-/// The kernel parameter that tells the dynamic loader where the libraries of /init are. It is needed because
-/// the loader's default search path differs between distributions. The kernel passes the parameter to /init
-/// as an environment variable.
+/// A kernel parameter, which the kernel passes to /init as an environment variable. It is needed because the
+/// dynamic loader's default search path differs between distributions.
 pub(super) const LIBRARY_PATH: &str = "LD_LIBRARY_PATH=/lib";
 
 /// An initramfs under construction. Parent directories are added automatically.
@@ -75,7 +74,6 @@ impl Initramfs {
     }
 }
 
-/// A shared object of the running program.
 struct Library {
     /// The path by which the loader opened the object. Unlike the path in /proc/self/maps, it has no symlinks
     /// resolved, so its file name is the one that the loader searches for.

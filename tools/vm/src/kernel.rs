@@ -99,8 +99,7 @@ const PVH_NOTE_HEADER: &[u8] = b"\x04\0\0\0\x08\0\0\0\x12\0\0\0Xen\0";
 /// Modules above this size consist mostly of debug information, as in a development kernel, and are stripped.
 const STRIP_THRESHOLD_BYTES: usize = 4 << 20;
 
-/// Strips the debug information from a module. This needs strip(1), which is present wherever kernels are
-/// built.
+/// Needs strip(1), which is present wherever kernels are built.
 fn strip_debug_info(module: &[u8]) -> Option<Vec<u8>> {
     let (input, mut output) = (memfd_with(module).ok()?, memfd_with(&[]).ok()?);
     let mut strip = which::command("strip");
@@ -141,7 +140,6 @@ fn decompress(content: Vec<u8>) -> Result<Vec<u8>, Error> {
     Ok(output.stdout)
 }
 
-/// Creates a memfd with this content, positioned at its start.
 pub(super) fn memfd_with(content: &[u8]) -> Result<File, Error> {
     let mut file = File::from(memfd_create("uo2cb", MemfdFlags::CLOEXEC).map_err(std::io::Error::from)?);
     file.write_all(content)?;
@@ -149,7 +147,7 @@ pub(super) fn memfd_with(content: &[u8]) -> Result<File, Error> {
     Ok(file)
 }
 
-/// Normalizes a module name, in which `-` and `_` are equivalent.
+/// `-` and `_` are equivalent in module names.
 pub(super) fn normalize_module_name(name: &str) -> String {
     name.replace('-', "_")
 }

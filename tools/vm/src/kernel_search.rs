@@ -18,7 +18,6 @@ const MODULE_DIRS: [&str; 2] = ["lib/modules", "usr/lib/modules"];
 /// The paths of the release file and the image in a kernel build tree.
 const RELEASE_FILE: &str = "include/config/kernel.release";
 const IMAGE_FILE: &str = "arch/x86/boot/bzImage";
-/// The Kconfig option that enables each module.
 const KCONFIG_OPTIONS: [(&str, &str); 13] = [
     ("virtio_pci", "VIRTIO_PCI"),
     ("virtio_console", "VIRTIO_CONSOLE"),
@@ -88,7 +87,7 @@ impl Kernel {
         }))
     }
 
-    /// Describes the missing modules. For a build tree, it also names the Kconfig options to enable.
+    /// For a build tree, the message also names the Kconfig options to enable.
     fn describe_missing(&self, missing: &[&str]) -> String {
         let text = format!("{} lacks {}", escape_path(&self.image), missing.join(", "));
         if !self.tree.as_ref().is_some_and(|tree| tree.join(RELEASE_FILE).exists()) {
@@ -100,7 +99,6 @@ impl Kernel {
         format!("{text}; enable {} and run make", settings.join(", "))
     }
 
-    /// Loads the kernel from a build tree.
     fn from_build_tree(dir: &Path) -> Result<Self, Error> {
         let release = fs::read_to_string(dir.join(RELEASE_FILE))?.trim().to_owned();
         let image = dir.join(IMAGE_FILE);
@@ -127,8 +125,8 @@ impl Kernel {
         })
     }
 
-    /// Loads a kernel from an image. Its modules are searched for in its build tree, in the extracted package
-    /// that contains it, and on the host. If no modules are found, all are assumed to be built in.
+    /// The modules are searched for in the image's build tree, in the extracted package that contains the
+    /// image, and on the host. If no modules are found, all are assumed to be built in.
     fn from_image(image: &Path, release: String) -> Result<Self, Error> {
         let path = fs::canonicalize(image)?;
         if let Some(dir) = Self::built_around(&path) {
@@ -149,7 +147,6 @@ impl Kernel {
         }))
     }
 
-    /// Loads the kernel with this release from packages that are installed below `root`.
     fn installed(root: &Path, release: String) -> Result<Self, Error> {
         let module_dirs = MODULE_DIRS.map(|path| root.join(path).join(&release));
         let images: Vec<_> = std::iter::once(root.join("boot").join(format!("vmlinuz-{release}")))
@@ -195,7 +192,6 @@ fn releases(root: &Path) -> BTreeSet<String> {
     images.chain(MODULE_DIRS.into_iter().flat_map(names)).collect()
 }
 
-/// Reads the release from a kernel image.
 fn release_in(image: &Path) -> Option<String> {
     let content = fs::read(image).ok()?;
     let text = if content.get(0x202..0x206) == Some(b"HdrS") {
@@ -230,7 +226,6 @@ fn version_key(release: &str) -> (Vec<u64>, u64, Vec<u64>) {
     (upstream, candidate.unwrap_or(u64::MAX), numbers(suffix))
 }
 
-/// Returns the module names in a list of module paths.
 fn module_names(list: &str) -> HashSet<String> {
     list.lines().filter_map(|line| module_name(Path::new(line))).collect()
 }
@@ -327,7 +322,6 @@ mod tests {
         assert_eq!((kernel.release(), kernel.modules.len()), ("9.9.9-x", 0));
     }
 
-    /// Creates a temporary directory with these empty files.
     fn root(files: &[&str]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for file in files {
@@ -338,7 +332,6 @@ mod tests {
         root
     }
 
-    /// Returns the paths of the modules that every VM needs, below `dir`.
     fn modules(dir: &str) -> Vec<String> {
         REQUIRED_MODULES.iter().map(|name| format!("{dir}/kernel/{name}.ko.xz")).collect()
     }

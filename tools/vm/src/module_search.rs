@@ -36,12 +36,10 @@ pub(super) fn installed_modules(
     let order = SearchOrder::read(root, release);
     let mut files = Vec::new();
     collect(dir, &mut files)?;
-    // Sorting by path puts NAME.ko before NAME.ko.xz. The sort by rank that follows is stable, so it keeps
-    // that order.
+    // Sorting by path puts NAME.ko before NAME.ko.xz. The second sort is stable, so it keeps that order.
     files.sort();
     files.sort_by_cached_key(|(name, path)| order.rank(name, path.strip_prefix(dir).unwrap_or(path)));
-    // Reverse the list, so that the best file for each name is inserted into the map last and replaces the
-    // others.
+    // The best file for each name must be inserted into the map last, to replace the others.
     Ok(files.into_iter().rev().collect())
 }
 

@@ -29,8 +29,7 @@ use super::{Agent, Error, Identity, Initramfs, Kernel, depmod_index};
 use crate::guest::init::{ERROR_PREFIX, MODULES_DIR};
 
 const QEMU: &str = "qemu-system-x86_64";
-/// The CPU model, with all features enabled, because the programs of some distributions require x86-64-v2 or
-/// v3.
+/// The programs of some distributions require x86-64-v2 or v3.
 const CPU_MODEL: &str = "max";
 /// The modules that the guest's init process needs.
 pub(super) const REQUIRED_MODULES: [&str; 6] =
@@ -105,8 +104,7 @@ impl VmConfig {
         Ok(image.finish())
     }
 
-    /// Returns the QEMU options that define the virtual hardware. A clone must use the same options as its
-    /// snapshot.
+    /// A clone must use the same options as its snapshot.
     fn options(&self, hardware: &Hardware, node: u8) -> Result<Vec<String>, Error> {
         let base = "-nodefaults -no-user-config -no-reboot -display none -device virtio-serial-pci \
                      -device virtserialport,chardev=agent,name=agent";
@@ -138,7 +136,7 @@ impl VmConfig {
     }
 }
 
-/// Escapes a path for a QEMU option, in which a literal comma must be doubled.
+/// A literal comma in a QEMU option must be doubled.
 fn escape_option_path(path: &Path) -> Result<String, Error> {
     let text = path
         .to_str()
@@ -156,7 +154,6 @@ pub struct Machine {
     agent: Agent,
     /// The kinds of the control frames that the guest has sent.
     pub(super) control_frames: Receiver<u8>,
-    /// The QMP socket.
     pub(super) monitor: UnixStream,
     qemu: Mutex<Child>,
     console: Mutex<Console>,
@@ -165,7 +162,6 @@ pub struct Machine {
     memory: u32,
 }
 
-/// The state from which a VM starts.
 pub(super) enum Origin<'a> {
     /// A kernel and its initramfs.
     Boot(&'a [File; 2]),
@@ -174,8 +170,7 @@ pub(super) enum Origin<'a> {
 }
 
 impl Machine {
-    /// Starts QEMU with this accelerator, without waiting for the boot. Also returns the host's end of the
-    /// network interface, if there is one.
+    /// Does not wait for the boot. Also returns the host's end of the network interface, if there is one.
     pub(super) fn start(
         config: &VmConfig,
         hardware: &Hardware,
@@ -235,8 +230,8 @@ impl Machine {
         // SAFETY: between fork and exec, the closure makes only system calls.
         unsafe { qemu.pre_exec(prepare) };
         let (sender, control_frames) = unbounded();
-        // Normally, a kernel that halts after a panic is reported, and its VM is killed. Do not report it if
-        // there are extra QEMU arguments, because the user may want to inspect the kernel with a debugger.
+        // A VM whose kernel halts after a panic is normally killed. With extra QEMU arguments it is left
+        // running, because the user may want to inspect the kernel with a debugger.
         let halted = hardware.qemu.is_empty().then(|| sender.clone());
         let (qemu, console) = spawn(qemu, log, halted)?;
         // The send fails once the receiver has been dropped.
@@ -350,8 +345,8 @@ fn find_crash(console: &str) -> Option<String> {
         .iter()
         .enumerate()
         .find_map(|(at, line)| Some((at, find(line, "Kernel panic - ").or_else(|| oops(line))?)))?;
-    // Search at most `MAX_OOPS_LINES` lines before the panic for its cause, because only a register dump and
-    // a stack trace lie between the two. Any earlier message is from a problem that the kernel survived.
+    // Only a register dump and a stack trace lie between a panic and its cause. A message more than
+    // `MAX_OOPS_LINES` lines earlier is from a problem that the kernel survived.
     let first = end.saturating_sub(MAX_OOPS_LINES);
     let cause = (first..=end)
         .find_map(|at| Some((at, OOPS_PATTERNS.iter().find_map(|pattern| find(lines[at], pattern))?)));
@@ -372,7 +367,6 @@ fn without_timestamp(line: &str) -> &str {
     line.strip_prefix('[').and_then(|rest| rest.split_once("] ")).map_or(line, |(_, rest)| rest).trim()
 }
 
-/// The maximum number of lines in one oops report.
 const MAX_OOPS_LINES: usize = 120;
 
 impl Drop for Machine {
@@ -384,7 +378,6 @@ impl Drop for Machine {
     }
 }
 
-/// The captured output of the kernel and QEMU.
 #[derive(Debug)]
 struct Console {
     output: Arc<Mutex<ConsoleBuffer>>,
@@ -401,7 +394,6 @@ impl Console {
     }
 }
 
-/// The number of bytes that are retained from the end of the console output.
 const CONSOLE_TAIL_BYTES: usize = 64 << 10;
 
 /// A bounded buffer of console output. It keeps the most recent output and also the first crash report,
@@ -449,10 +441,10 @@ fn spawn(
     let read = move || {
         let mut child = qemu.spawn();
         let console = child.as_mut().ok().and_then(|child| child.stderr.take());
-        // The `Command` in `qemu` holds a copy of the guest's end of the serial port. Drop it, so that the
-        // host's end gets EOF when QEMU exits.
+        // The `Command` holds a copy of the guest's end of the serial port. Drop it, so that the host's end
+        // gets EOF when QEMU exits.
         drop(qemu);
-        // This send cannot fail, because the thread that called `spawn` is waiting for the message.
+        // Cannot fail, because the caller of `spawn` is waiting for the message.
         let _ = sender.send(child);
         let Some(console) = console else { return };
         let mut part = [0; 4096];

@@ -14,11 +14,9 @@ use serde_json::{Value, json};
 
 use super::Error;
 
-/// The migration bandwidth in bytes per second, which is effectively unlimited. QEMU's default is throttled
-/// for a network.
+/// In bytes per second, and effectively unlimited. QEMU's default is throttled for a network.
 const MIGRATION_BANDWIDTH: u64 = 100 << 30;
 
-/// A QMP connection.
 pub(super) struct Monitor {
     lines: BufReader<UnixStream>,
     timeout: Duration,
@@ -77,7 +75,7 @@ impl Monitor {
         }
     }
 
-    /// Executes a QMP command and returns its result. `file` is a descriptor to pass along with the command.
+    /// `file` is a descriptor to pass along with the command.
     fn call(&mut self, name: &str, arguments: &Value, file: Option<UnixStream>) -> Result<Value, Error> {
         let line = format!("{}\n", json!({"execute": name, "arguments": arguments}));
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];

@@ -101,8 +101,8 @@ impl<W: Write> Sender<W> {
         Ok((attributes, content))
     }
 
-    /// Sends one file or directory. A path that cannot be opened is reported and skipped. An error result
-    /// means that the stream cannot be continued.
+    /// A path that cannot be opened is reported and skipped. An error means that the stream cannot be
+    /// continued.
     fn send(&mut self, path: &Path) -> io::Result<()> {
         match self.open(path) {
             Err(error) => {

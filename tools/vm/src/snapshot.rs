@@ -12,7 +12,6 @@ use super::qemu::{Origin, RESPONSE_TIMEOUT, timeout_error};
 use super::qmp::Monitor;
 use super::{Error, Hardware, Identity, Machine, VmConfig};
 
-/// QEMU's name for its emulating accelerator.
 const EMULATED: &str = "tcg";
 const KVM: &str = "kvm";
 /// How much longer to wait for the KVM guest once the emulated guest has exited. The period is short because
@@ -21,9 +20,9 @@ const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How much longer to wait for the KVM guest if QEMU rejected emulation at startup. In that case the KVM
 /// guest has only just begun to boot.
 const KVM_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// How long the guest that tests KVM runs alone before an emulated guest is started too. If KVM works, the
-/// test guest normally boots within this time, and no emulated guest starts. This keeps the user's debugger
-/// from attaching to an emulated guest that is about to be discarded.
+/// How long the guest that tests KVM runs before an emulated guest is started too. With working KVM, the test
+/// guest normally boots within this time. The user's debugger then cannot attach to an emulated guest that is
+/// about to be discarded.
 const PROBE_HEAD_START: Duration = Duration::from_secs(3);
 
 /// A VM that has booted but has no identity yet.
@@ -134,8 +133,8 @@ enum BootResult {
     TimedOut,
 }
 
-/// Waits until one of the guests has booted. Each element of `guests` holds a guest's channel of control
-/// frames and its accelerator. The channel closes when the guest exits.
+/// Each element of `guests` holds a guest's channel of control frames and its accelerator. The channel closes
+/// when the guest exits.
 ///
 /// If the emulated guest exits, `kvm_grace_period` is called with that guest's index. It returns how much
 /// longer to wait for the KVM guest.

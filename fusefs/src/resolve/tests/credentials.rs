@@ -16,14 +16,13 @@ use super::fixture::{CLUSTER, MountedTree, N1, Resolution, Tree, in_own_mount_na
 const UID: u32 = 54_321;
 const GROUP: u32 = 54_322;
 
-/// A sleeping process that acts as the caller.
 struct CallerProcess {
     child: Child,
     caller: Caller,
 }
 
 impl CallerProcess {
-    /// Starts the process through setpriv(1) with these options, which must make it run as the user `uid`.
+    /// `options` are passed to setpriv(1) and must make the process run as the user `uid`.
     fn new(uid: u32, options: &[&str]) -> Self {
         let mut command = Command::new("setpriv");
         command.args(options).args(["--pdeathsig", "KILL", "sleep", "600"]).current_dir("/");
@@ -164,8 +163,7 @@ fn acls_are_honored() {
     assert_eq!(third.resolve(&served, &target), Ok(CLUSTER));
 }
 
-/// The fast path applies only to callers that may search the mount point's path, and it notices permission
-/// changes.
+/// The fast path must also notice permission changes.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn fast_path_requires_search_permission() {

@@ -81,7 +81,6 @@ impl Resolver {
     }
 }
 
-/// Implements the in-memory lookups in the test tree, `ENTRIES`.
 pub(super) struct Tree;
 
 impl Inside for Tree {
@@ -195,13 +194,11 @@ impl Filesystem for Server {
     }
 }
 
-/// The mounted tree.
 pub(super) struct MountedTree {
     session: Option<BackgroundSession>,
     pub(super) resolver: Arc<OnceLock<Resolver>>,
     reports: Receiver<Resolution>,
     pub(super) mount: PathBuf,
-    /// A directory outside the mount for the test's own use.
     pub(super) outside: PathBuf,
     _home: tempfile::TempDir,
 }

@@ -16,7 +16,7 @@ use super::fixture::{MountedTree, Tree, in_own_mount_namespace};
 const NAMES: &str = ".. .. .. .. .  cluster cluster c c node heartbeat n1 R to-n1 to-n1 around to-num nowhere num mount mount outside \
                      outside whole part stacked absolute relative climb file proc self cwd \u{ff}";
 
-/// A xorshift generator. The sequence only needs to be deterministic.
+/// A xorshift generator.
 struct Rng(u64);
 
 impl Rng {
@@ -28,7 +28,6 @@ impl Rng {
     }
 }
 
-/// Resolves `target` with the kernel, from the directory `cwd`.
 fn resolve_with_kernel(resolver: &Resolver, cwd: &Path, target: &str) -> Result<u64, Failure> {
     let cwd = statx::open(CWD, cwd, OFlags::DIRECTORY)?;
     let ident = FileId::of(statx::open(cwd, target, OFlags::DIRECTORY)?)?;

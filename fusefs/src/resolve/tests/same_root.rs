@@ -49,7 +49,7 @@ fn absolute() {
     for (rest, expected) in cases {
         let target = join(&served.mount, rest);
         assert_eq!(served.symlink_from(Path::new(ROOT), &target), *expected, "{}", target.escape_ascii());
-        // The slow path must give the same result.
+        // The prefix `/./` forces the slow path, which must give the same result.
         let slow = [b"/./".as_slice(), &target].concat();
         assert_eq!(served.symlink_from(Path::new(ROOT), &slow), *expected, "{}", slow.escape_ascii());
     }

@@ -20,7 +20,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a newly started Corosync to accept connections.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum length of a process group name, in bytes.
 pub(super) const CPG_MAX_NAME_LENGTH: usize = 128;
 
 /// Corosync's `struct cpg_name`.
@@ -88,7 +87,7 @@ macro_rules! library {
         }
 
         impl $name {
-            /// Loads the library. It is never unloaded.
+            /// The library is never unloaded.
             pub(super) fn load() -> Result<Self, CommandError> {
                 let library = open_library($file, $package)?;
                 Ok(Self {
@@ -104,7 +103,6 @@ macro_rules! library {
 }
 
 library! {
-    /// libcpg: closed process groups and their multicast messages.
     Cpg of c"libcpg.so.4", "libcpg4" {
         initialize = c"cpg_model_initialize" (*mut u64, c_int, *mut CpgModel, *mut c_void),
         finalize = c"cpg_finalize" (u64),
@@ -118,7 +116,6 @@ library! {
 }
 
 library! {
-    /// libquorum: notifications of quorum changes.
     Quorum of c"libquorum.so.5", "libquorum5" {
         initialize = c"quorum_model_initialize" (*mut u64, c_int, *mut QuorumModel, *mut u32, *mut c_void),
         finalize = c"quorum_finalize" (u64),
@@ -129,7 +126,6 @@ library! {
 }
 
 library! {
-    /// libcmap: the configuration and runtime database of the running Corosync.
     Cmap of c"libcmap.so.4", "libcmap4" {
         initialize = c"cmap_initialize" (*mut u64),
         finalize = c"cmap_finalize" (u64),
@@ -166,7 +162,7 @@ fn find_symbol(library: *mut c_void, symbol: &CStr, file: &CStr) -> Result<*mut 
     Ok(found)
 }
 
-/// Calls a Corosync function, and retries while Corosync is busy or still starting.
+/// Retries while Corosync is busy or still starting.
 pub(super) fn call_with_retry(service: &str, mut call: impl FnMut() -> c_int) -> Result<(), CommandError> {
     let (start, _guard) = (Instant::now(), BlockingCallGuard::new());
     let error = loop {
@@ -188,8 +184,7 @@ pub(super) fn call_with_retry(service: &str, mut call: impl FnMut() -> c_int) ->
     }))
 }
 
-/// The error message for `CS_ERR_ACCESS`. Corosync accepts a non-root user only if a `uidgid` entry lists the
-/// user's ID, so the message explains how to add one.
+/// Corosync accepts a non-root user only if a `uidgid` entry lists the user's ID.
 fn access_denied_message() -> String {
     let uid = rustix::process::geteuid().as_raw();
     format!(

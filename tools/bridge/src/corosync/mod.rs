@@ -27,10 +27,8 @@ use uo2cb_sys::error::CommandError;
 const CS_DISPATCH_ALL: c_int = 2;
 /// Agreed ordering: all members receive the messages in the same order.
 const CPG_TYPE_AGREED: c_int = 2;
-/// How long a starting bridge waits for Corosync to respond.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// An event delivered by a Corosync callback.
 pub(super) enum CorosyncEvent {
     /// A message or membership change in the group with this connection handle.
     Group(u64, Input),
@@ -58,8 +56,7 @@ pub(super) struct Corosync {
 }
 
 impl Corosync {
-    /// Connects to Corosync and reads its node list. Applies a timeout, because the libraries block forever
-    /// if Corosync does not respond.
+    /// Applies a timeout, because the libraries block forever if Corosync does not respond.
     pub(super) fn connect() -> Result<(Self, NodeList), CommandError> {
         let connect = || Self::open().and_then(|corosync| Ok((corosync, NodeList::load()?)));
         run_with_timeout(CONNECT_TIMEOUT, connect).unwrap_or_else(|| {
@@ -91,9 +88,8 @@ impl Corosync {
         Ok(Self { cpg, quorum, handle, descriptor })
     }
 
-    /// Joins the process group named `group`. First calls `check` with the local Corosync node ID, and fails
-    /// if `check` fails. Events for the group carry the returned connection's
-    /// [`handle`](GroupConnection::handle).
+    /// Calls `check` with the local Corosync node ID before it joins the process group. Events for the group
+    /// carry the returned connection's [`handle`](GroupConnection::handle).
     pub(super) fn join(
         &self,
         group: &str,
@@ -130,7 +126,6 @@ impl Corosync {
         Ok(connection)
     }
 
-    /// Runs the callbacks for pending quorum events.
     pub(super) fn dispatch(&self) -> Result<(), CommandError> {
         // SAFETY: the handle is open.
         check_dispatch_result(unsafe { (self.quorum.dispatch)(self.handle, CS_DISPATCH_ALL) })
@@ -141,7 +136,6 @@ impl Corosync {
         unsafe { BorrowedFd::borrow_raw(self.descriptor) }
     }
 
-    /// Returns the events that the callbacks have queued since the last call.
     pub(super) fn take_events() -> Vec<CorosyncEvent> {
         PENDING_EVENTS.take()
     }
@@ -176,19 +170,17 @@ impl GroupConnection {
         check_dispatch_result(unsafe { (self.cpg.dispatch)(self.handle, CS_DISPATCH_ALL) })
     }
 
-    /// Multicasts a message to the group. Returns false if Corosync is busy and the message must be sent
-    /// again.
+    /// Returns false if Corosync is busy and the message must be sent again.
     pub(super) fn send(&self, message: &Message) -> bool {
         let bytes = message.encode();
         let iov = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         // SAFETY: the handle is open; the bytes are only read, and copied before this returns.
         let sent = unsafe { (self.cpg.send)(self.handle, CPG_TYPE_AGREED, &raw const iov, 1) };
-        // Resend only after `CS_ERR_TRY_AGAIN`. Any other error will occur again in the next `dispatch` call,
-        // and is handled there.
+        // Any other error occurs again in the next `dispatch` call, and is handled there.
         sent != CS_ERR_TRY_AGAIN
     }
 
-    /// Leaves the group cleanly, so that the other members do not see a failure.
+    /// The other members do not see a clean leave as a failure.
     pub(super) fn leave(&self) {
         // SAFETY: the handle is open, and the pointer is to the name of the joined group.
         let _ = call_with_retry("cpg", || unsafe { (self.cpg.leave)(self.handle, &raw const self.name) });
@@ -236,8 +228,8 @@ extern "C" fn on_message(
 ) {
     // SAFETY: the library passes a valid message pointer and its length.
     let bytes = unsafe { slice_from_raw(message.cast::<u8>(), length) };
-    // Ignore messages that cannot be decoded. A node that uses another protocol version therefore never gets
-    // a symlink in the region.
+    // A node that uses another protocol version never gets a symlink in the region, because its messages are
+    // ignored here.
     if let Some(message) = Message::decode(bytes) {
         push_event(CorosyncEvent::Group(handle, Input::Message(Member { node, pid }, message)));
     }

@@ -10,16 +10,14 @@ use uo2cb_sys::error::CommandError;
 use super::ffi::{CS_OK, Cmap, call_with_retry};
 use crate::mutual_liveness::BlockingCallGuard;
 
-/// Size of the buffer for a cmap key, including the terminating NUL.
+/// Includes the terminating NUL.
 const KEY_BUFFER_SIZE: usize = 256;
 
-/// The list of nodes in Corosync's configuration.
 pub(crate) struct NodeList {
     cmap: Cmap,
     names: BTreeMap<u32, String>,
     pub(crate) count: usize,
-    /// Whether Corosync's `two_node` option is set. With that option, each of the two nodes stays quorate on
-    /// its own.
+    /// With Corosync's `two_node` option, each of the two nodes stays quorate on its own.
     pub(crate) two_node: bool,
     /// The maximum time Corosync needs to form a new ring after a node failure: `token` plus `consensus`.
     pub(crate) ring_timeout: Duration,
@@ -38,7 +36,6 @@ impl NodeList {
         Ok(nodes)
     }
 
-    /// Reloads the list, since nodes may have been added.
     pub(crate) fn update(&mut self) -> Result<(), CommandError> {
         let _guard = BlockingCallGuard::new();
         let (mut handle, cmap) = (0, &self.cmap);
@@ -70,17 +67,14 @@ impl NodeList {
         Ok(())
     }
 
-    /// The name of a node, if the node list has one.
     pub(crate) fn name(&self, node: u32) -> Option<&str> {
         self.names.get(&node).map(String::as_str)
     }
 
-    /// The Corosync node ID of the named node.
     pub(crate) fn node_id(&self, name: &str) -> Option<u32> {
         self.names.iter().find(|(_, known)| *known == name).map(|(number, _)| *number)
     }
 
-    /// The name of a node for use in messages, or `node ID` if it has no name.
     pub(crate) fn display_name(&self, node: u32) -> String {
         self.name(node).map_or_else(|| format!("node {node}"), str::to_owned)
     }

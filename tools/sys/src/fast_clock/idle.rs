@@ -7,15 +7,15 @@ use super::shared_memory::{FREE, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, S
 use super::{FastClock, nanos};
 use crate::range_lock;
 
-/// The real time allowed for data that may or may not arrive. Examples are the reset from a host whose node has
-/// exited, and data in the open direction of a one-way partition.
+/// How long to wait in real time for data that may never arrive. Examples are the TCP reset from a host whose
+/// node has exited, and data in the open direction of a one-way partition.
 const UNCERTAIN_DATA_TIME: Duration = Duration::from_millis(1);
-/// The real time in which TCP stops sending new data if it gets no acknowledgements: a tail loss probe and a
-/// retransmission timeout of about 200 ms each. If the clock skipped that time, keepalives would continue to cross a
-/// one-way partition.
+/// TCP keeps sending new data for this long in real time after the acknowledgements stop: a tail loss probe
+/// and a retransmission timeout take about 200 ms each. If the clock skipped meanwhile, keepalives would
+/// cross a one-way partition for much longer than on a real clock.
 const TCP_STALL_TIME: Duration = Duration::from_millis(600);
 
-/// The participants that are running, at one moment.
+/// A snapshot of the running participants.
 pub(super) struct Participants<'a> {
     memory: &'a Memory,
     /// Each slot with its index, in ascending order.
@@ -24,7 +24,6 @@ pub(super) struct Participants<'a> {
     pub(super) is_node_missing: bool,
 }
 
-/// The state of the connections between the nodes.
 #[derive(PartialEq, Debug)]
 pub(super) enum Traffic {
     /// All data has been processed, or is known not to arrive before the next deadline.
@@ -84,7 +83,7 @@ impl<'a> Participants<'a> {
                 uncertain_until =
                     uncertain_until.max(end.received_at.load(SeqCst).saturating_add(nanos(TCP_STALL_TIME)));
             }
-            // Without another end, the connection is being opened or closed.
+            // If the peer has not published its end, the connection is being opened or closed.
             let other_end = other_end.ok().filter(|_| end.connecting.load(SeqCst) == 0).map(|at| ends[at].1);
             let bytes =
                 other_end.map(|other| end.sent.load(SeqCst).wrapping_sub(other.received.load(SeqCst)));

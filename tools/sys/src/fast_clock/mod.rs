@@ -1,12 +1,12 @@
 //! A clock that skips idle time, shared by any number of threads and processes.
 //!
 //! The clock is real time plus an offset that only grows. It is therefore never slower than real time, and a
-//! stall of the host is no longer on this clock than in reality.
+//! stall of the host takes the same time on this clock as in reality.
 //!
-//! Everything that acts on the clock is a [`Participant`], which publishes its next deadline and whether it has
-//! work in progress. A node also publishes the byte counts of its TCP connections. While a [`Waiter`] waits and
-//! there is neither work in progress nor data in flight, the waiter advances the offset to the earliest
-//! deadline. In every other case, including any that this module does not foresee, time passes at its real rate.
+//! Everything that acts on the clock is a [`Participant`], which publishes its next deadline and whether it
+//! has work in progress. A node also publishes the byte counts of its TCP connections. While a [`Waiter`]
+//! waits and there is neither work in progress nor data in flight, the waiter advances the offset to the
+//! earliest deadline. In every other case, time passes at its real rate.
 
 mod idle;
 mod participant;
@@ -45,7 +45,7 @@ struct Shared {
     /// How far `CLOCK_BOOTTIME` in this process is ahead of the host's, in nanoseconds. The times in the shared memory
     /// are the host's, because each sandbox has its own time namespace.
     boot_offset: i64,
-    /// The slots that were taken through this mapping. The kernel does not report an open file's own locks.
+    /// The slots that this value has locked. `F_OFD_GETLK` does not report an open file's own locks.
     own_slots: Mutex<BTreeSet<usize>>,
 }
 
@@ -122,7 +122,8 @@ impl FastClock {
         self.memory().id.load(SeqCst)
     }
 
-    /// Gives a new clock the ID of another clock, so that it can use the disks which that clock has claimed.
+    /// Gives a new clock the ID of another clock, so that its nodes can use the disks that the other clock
+    /// has claimed.
     #[doc(hidden)]
     pub fn set_id(&self, id: u64) {
         self.memory().id.store(id, SeqCst);
@@ -185,15 +186,15 @@ impl FastClock {
         self.memory().notify_skipper();
     }
 
-    /// Declares how many bytes of TCP payload from one host to another the network delays until a deadline on this
-    /// clock. `None` means that it delays no frames at all. Call this only while a participant is busy.
+    /// Declares how many bytes of TCP payload the network is delaying from one host to another. `None` means
+    /// that it is delaying no frames at all. Call this only while a participant is busy.
     #[doc(hidden)]
     pub fn set_delayed(&self, from: u8, to: u8, bytes: Option<u32>) {
         let entry = bytes.map_or(0, |bytes| bytes.saturating_add(1));
         self.memory().delayed[usize::from(from)][usize::from(to)].store(entry, SeqCst);
     }
 
-    /// The real time since the host has booted.
+    /// The host's `CLOCK_BOOTTIME`, without the offset of this time namespace.
     fn real_time(&self) -> Duration {
         Duration::from_nanos(
             nanos(since_boot(None)).saturating_add_signed(self.0.boot_offset.saturating_neg()),
@@ -211,12 +212,12 @@ impl fmt::Debug for FastClock {
     }
 }
 
-/// The monotonic time on `clock`, or the real one for `None`.
+/// The monotonic time on `clock`, or on the real clock if `clock` is `None`.
 pub fn now(clock: Option<&FastClock>) -> Instant {
     clock.map_or_else(Instant::now, FastClock::now)
 }
 
-/// The time since boot, including time in suspend, on `clock`, or the real one for `None`.
+/// The time since boot, including time in suspend. Uses the real clock if `clock` is `None`.
 pub fn since_boot(clock: Option<&FastClock>) -> Duration {
     if let Some(clock) = clock {
         return clock.real_time() + clock.skipped();
@@ -234,7 +235,7 @@ fn boot_offset() -> Option<i64> {
     number()?.checked_mul(1_000_000_000)?.checked_add(number()?)
 }
 
-/// The time since 1970 on `clock`, or the real one for `None`. An earlier date counts as 1970.
+/// The time since 1970, or zero for an earlier date. Uses the real clock if `clock` is `None`.
 pub fn unix_now(clock: Option<&FastClock>) -> Duration {
     let real = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     clock.map_or(real, |clock| real + clock.skipped())

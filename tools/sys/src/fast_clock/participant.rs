@@ -10,8 +10,9 @@ use super::shared_memory::{self, ACTIVE, FREE, MAX_FLOWS, NEVER, NODE_SLOTS, SLO
 use super::{FastClock, nanos, since_boot};
 use crate::range_lock;
 
-/// The longest time that a timer sleeps without reading the clock. A jump wakes only the timers that are due. The
-/// others would be late if the waiter were then killed.
+/// The longest time that a timer sleeps without reading the clock. A jump of the clock wakes only the timers
+/// that are due. The other timers keep their outdated timeouts until the waiter finishes, and would be late
+/// if the waiter were killed.
 const MAX_TIMER_SLEEP: Duration = Duration::from_millis(100);
 
 /// One end of a TCP connection. The byte counts wrap around.
@@ -111,8 +112,8 @@ impl Participant {
             shared_memory::wake(&slot.wakeups);
         }
         if !busy {
-            // A waiter inspects the slots one by one, and may already have passed a participant to which this one
-            // has just handed work. The increment makes it discard that inspection.
+            // A waiter inspects the slots one by one. It may have seen another participant as idle just
+            // before this participant gave it work. The increment makes the waiter repeat its inspection.
             memory.activity.fetch_add(1, SeqCst);
             slot.busy.store(0, SeqCst);
             memory.notify_skipper();

@@ -18,11 +18,10 @@ use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::thread::futex;
 
-/// The first bytes of the file. The number is the version of the layout.
+/// The number is the version of the layout.
 const MAGIC: [u8; 16] = *b"uo2cb clock 1\n\0\0";
-/// The number of slots for nodes. They come first.
+/// The slots for nodes come first.
 pub(super) const NODE_SLOTS: usize = 256;
-/// The total number of slots.
 pub(super) const SLOTS: usize = 1024;
 /// The number of connections that a node can publish.
 pub(super) const MAX_FLOWS: usize = 256;
@@ -54,15 +53,14 @@ pub(super) struct Memory {
     /// A ring of the heartbeat generations that nodes on this clock have used, and the number of entries ever added.
     pub(super) generations: [AtomicU64; 16 * 1024],
     pub(super) generation_count: AtomicU32,
-    /// Whether all frames are dropped, by sender and receiver.
+    /// Whether all frames are dropped, indexed by sender and receiver.
     pub(super) partitioned: [[AtomicU8; 256]; 256],
-    /// One more than the delayed bytes of TCP payload, or 0 if no frame is delayed, by sender and receiver.
+    /// The delayed bytes of TCP payload plus 1, or 0 if no frame is delayed. Indexed by sender and receiver.
     pub(super) delayed: [[AtomicU32; 256]; 256],
     /// The connections of the node in each slot.
     pub(super) flows: [[FlowRecord; MAX_FLOWS]; NODE_SLOTS],
 }
 
-/// The state of one participant.
 #[repr(C, align(64))]
 pub(super) struct Slot {
     /// The next deadline, as time since boot on the fast clock.
@@ -73,7 +71,6 @@ pub(super) struct Slot {
     pub(super) flows_changed: AtomicU64,
     pub(super) role: AtomicU32,
     pub(super) pid: AtomicU32,
-    /// Nonzero while the participant has work in progress.
     pub(super) busy: AtomicU32,
     /// The futex on which the participant sleeps.
     pub(super) wakeups: AtomicU32,
@@ -118,7 +115,6 @@ pub(super) fn sleep(word: &AtomicU32, seen: u32, timeout: Duration) {
     let _ = futex::wait(word, futex::Flags::empty(), seen, timeout.try_into().ok().as_ref());
 }
 
-/// A clock's file, mapped into this process.
 pub(super) struct Mapping {
     pub(super) file: File,
     memory: *mut Memory,
@@ -136,7 +132,7 @@ impl Mapping {
         Self::map(file)
     }
 
-    /// Maps the clock at `path`. If `create` is true, a missing or empty file becomes a new clock.
+    /// If `create` is true, a missing or empty file becomes a new clock.
     pub(super) fn open(path: &Path, create: bool) -> io::Result<Self> {
         let mut options = File::options();
         // Opening a FIFO or a terminal must neither block nor have side effects.
@@ -149,8 +145,8 @@ impl Mapping {
         if !file.metadata()?.is_file() {
             return Err(invalid());
         }
-        // Several nodes may create the clock at the same time. A foreign file is rejected without this lock,
-        // because its owner may hold the lock indefinitely.
+        // flock(2) serializes nodes that create the clock at the same time. Reject a file that is not a clock
+        // before taking that lock, because another program may hold a lock on it indefinitely.
         let has_magic = || {
             let mut magic = [0; MAGIC.len()];
             file.read_exact_at(&mut magic, 0).is_ok() && magic == MAGIC
@@ -190,7 +186,6 @@ impl Drop for Mapping {
     }
 }
 
-/// Turns an empty file into a clock with a random ID.
 fn initialize(file: &File) -> io::Result<()> {
     let mut id = [0; 8];
     getrandom(&mut id, GetRandomFlags::empty())?;

@@ -6,7 +6,7 @@ use std::thread;
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// How long a test lets a waiter try to skip when it must not.
+/// How long each attempt to skip time lasts.
 const ATTEMPT: Duration = Duration::from_millis(30);
 
 fn skips(clock: &FastClock) -> bool {
@@ -15,7 +15,7 @@ fn skips(clock: &FastClock) -> bool {
     clock.skipped() > before
 }
 
-/// Asserts that the clock skips. A single attempt could pass in real time on a busy host.
+/// Retries, because on a busy host a single attempt can elapse in real time without any skipping.
 fn assert_skips(clock: &FastClock) {
     uo2cb_test_support::poll::until("the clock skips", || skips(clock));
 }

@@ -1,7 +1,8 @@
-//! Waiting on a fast clock, which is the only thing that makes it skip time.
+//! Waiting on a fast clock. The clock skips time only during such a wait.
 //!
-//! Time is skipped only while all waiters are idle and have seen the latest change, and only up to the earliest end
-//! of their waits. The waiter with the lowest slot does the skipping. The others sleep until it wakes them.
+//! Time is skipped only while all waiters are idle and have seen the latest change, and only until the first
+//! of their waits ends. The waiter with the lowest slot does the skipping. The others sleep until it wakes
+//! them.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
@@ -13,7 +14,8 @@ use super::{FastClock, Participant, nanos, since_boot};
 
 /// The longest time on a fast clock between two evaluations of a condition. Not every change is announced.
 const MAX_FAST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest real time between two inspections of the participants. A killed process wakes no waiter.
+/// The longest real time between two inspections of the participants. Polling is needed, because a process
+/// that is killed cannot wake the waiters.
 const MAX_SLEEP: Duration = Duration::from_millis(10);
 /// How often [`Waiter::wait_until`] evaluates its condition in real time.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -22,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Waiter {
     clock: Option<FastClock>,
-    /// `None` on the real clock. A waiter that cannot join a fast clock also waits in real time.
+    /// `None` on the real clock, or if joining the fast clock failed. The waiter then waits in real time.
     participant: Option<Participant>,
     started: Instant,
 }
@@ -79,7 +81,7 @@ impl Waiter {
 
     /// Waits until `condition` returns true. Returns false if `timeout` expires first.
     pub fn wait_until(&mut self, timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
-        /// The limit of a timeout, which keeps the deadline from overflowing.
+        /// Keeps the deadline from overflowing.
         const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
         let deadline = self.now() + timeout.min(CENTURY);
         while !condition() {

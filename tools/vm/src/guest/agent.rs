@@ -35,7 +35,6 @@ pub(super) const USERS_CGROUP: &str = "/sys/fs/cgroup/users";
 /// be written to the host.
 const SYNC_FAILED: i32 = 125 << 8;
 
-/// A running command or a forwarded connection.
 struct Session {
     /// The command's process group, or `None` for a connection.
     group: Option<Pid>,
@@ -58,7 +57,6 @@ enum Entry {
     Active(Session),
 }
 
-/// All sessions by ID.
 type Sessions = Arc<Mutex<HashMap<u32, Entry>>>;
 
 /// Serves requests until the host disconnects. `sockets` are the host sockets to expose in the guest.
@@ -94,7 +92,6 @@ pub(super) fn serve(port: Port, shares: Shares, sockets: Vec<PathBuf>) -> io::Re
     }
 }
 
-/// Executes a request from the host.
 fn handle(
     port: &Arc<Port>,
     id: u32,
@@ -170,7 +167,6 @@ fn forward_to_host(
     Ok(())
 }
 
-/// Dispatches a received frame to its session.
 fn dispatch_frame(sessions: &mut HashMap<u32, Entry>, id: u32, frame: u8, data: Vec<u8>) {
     let session = match sessions.get_mut(&id) {
         Some(Entry::Pending(frames)) => return frames.push((frame, data)),
@@ -198,7 +194,6 @@ fn dispatch_frame(sessions: &mut HashMap<u32, Entry>, id: u32, frame: u8, data: 
     }
 }
 
-/// Runs a command to completion and returns its wait status.
 fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Shares) -> io::Result<i32> {
     let task = Task::decode(data)?;
     if task.stay != KillScope::System {
@@ -289,12 +284,11 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    /// Opens `cgroup.procs`. A process joins the cgroup by writing 0 to it.
+    /// A process joins the cgroup by writing 0 to this file.
     fn open_procs_file(&self) -> io::Result<File> {
         File::options().write(true).open(self.0.join("cgroup.procs"))
     }
 
-    /// Kills the remaining processes after the command has exited, if the task asks for that.
     fn on_command_exit(&self, stay: KillScope) {
         if stay == KillScope::Command {
             let _ = fs::write(self.0.join("cgroup.kill"), "1");
@@ -309,7 +303,7 @@ impl Drop for Cgroup {
     }
 }
 
-/// Creates a command's streams. Returns the command's ends of them, and the threads that carry its output.
+/// Returns the command's standard input, output and error, and the threads that forward its output.
 fn connect(
     terminal: Option<&(OwnedFd, OwnedFd)>,
     finished: &OwnedFd,
@@ -330,7 +324,6 @@ fn connect(
     Ok(([input.0, output.1, errors.1], outputs))
 }
 
-/// Opens a pseudoterminal and returns its master and slave.
 fn open_pty(size: (u16, u16)) -> io::Result<(OwnedFd, OwnedFd)> {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
     unlockpt(&master)?;
@@ -366,8 +359,7 @@ mod tests {
     /// cgroup, which needs a real guest.
     fn agent() -> Agent {
         let (host, guest) = UnixStream::pair().unwrap();
-        // Use /proc as the shared directories, because the agent syncs them after each command and syncing
-        // /proc costs nothing.
+        // The agent syncs the shared directories after each command, and syncing /proc costs nothing.
         let shares = Shares::new("/proc", "/proc", "/proc").unwrap();
         thread::spawn(move || serve(Port::new(OwnedFd::from(guest).into()), shares, Vec::new()));
         Agent::through(host).unwrap()
@@ -404,7 +396,8 @@ mod tests {
         assert_eq!(earlier.wait(), Some(Exit::Exited(0)));
         let later = start(&agent, "true", File::open("/dev/null").unwrap().into());
         assert_eq!(later.wait(), Some(Exit::Exited(0)));
-        // This fails if the kernel has broken the lease after its timeout.
+        // This fails if the lease has timed out, which would mean that the other commands waited for the
+        // blocked one.
         assert_eq!(fcntl(libc::F_SETLEASE, libc::F_UNLCK), 0);
         assert_eq!(blocked.wait(), Some(Exit::Exited(7)));
     }

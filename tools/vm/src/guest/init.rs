@@ -26,11 +26,9 @@ use crate::host_guest_protocol::{Port, kind};
 pub(crate) const MODULES_DIR: &str = "modules";
 /// The prefix of the console line that reports why the guest failed.
 pub(crate) const ERROR_PREFIX: &str = "uo2cb: ";
-/// How long the virtio-serial port may take to appear.
 const PORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval at which the guest sends `BOOTED` until it receives its identity. The frame is repeated
-/// because the host takes a snapshot after the first frame, and each clone of that snapshot must send the
-/// frame again.
+/// The guest repeats `BOOTED` until it receives its identity. The host takes a snapshot after the first
+/// frame, and each clone of that snapshot must send the frame again.
 const ANNOUNCE_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// If this program was started as PID 1 of a [`Machine`](crate::Machine), runs the guest's init process and
@@ -54,8 +52,7 @@ pub fn run_if_guest_init() {
     let _ = reboot(RebootCommand::Restart);
 }
 
-/// Sets up the guest. Returns the port to the host, the shared directories and the paths of the forwarded
-/// host sockets.
+/// Returns the port to the host, the shared directories and the paths of the forwarded host sockets.
 fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     let mut modules: Vec<_> = fs::read_dir(MODULES_DIR)?.flatten().map(|entry| entry.path()).collect();
     modules.sort();
@@ -110,7 +107,7 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     Ok((port, shared, identity.sockets))
 }
 
-/// Opens the virtio-serial port to the host, which appears shortly after its driver has been loaded.
+/// The port appears shortly after its driver has been loaded.
 fn open_port() -> io::Result<Port> {
     let deadline = Instant::now() + PORT_TIMEOUT;
     while Instant::now() < deadline {
@@ -125,7 +122,6 @@ fn open_port() -> io::Result<Port> {
     ))
 }
 
-/// Announces the boot until the host replies with the guest's identity.
 fn wait_for_identity(port: &Port) -> io::Result<GuestConfig> {
     loop {
         port.send(0, kind::BOOTED, &[])?;
@@ -135,7 +131,7 @@ fn wait_for_identity(port: &Port) -> io::Result<GuestConfig> {
     }
 }
 
-/// Reseeds the kernel's random number generator, so that clones produce different random numbers.
+/// Without reseeding, all clones of a snapshot would produce the same random numbers.
 fn reseed_rng(seed: &[u8; 32]) -> io::Result<()> {
     /// `struct rand_pool_info` from random(4), which also describes the two ioctls below.
     #[repr(C)]

@@ -19,9 +19,9 @@ const STAGING_DIR: &str = "/run/shared";
 /// The statfs(2) magic numbers of the guest's root file system (overlayfs) and of tmpfs.
 const OVERLAYFS_MAGIC: i64 = 0x794c_7630;
 const TMPFS_MAGIC: i64 = 0x0102_1994;
-/// The mount flags of directories that only one guest writes to. These directories are mounted with
-/// `cache=mmap`, which since Linux 6.4 also buffers write(2). The mount is therefore synchronous, so that
-/// written data reaches the host even if the guest is killed.
+/// Directories that only one guest writes to are mounted with `cache=mmap`, which since Linux 6.4 also
+/// buffers write(2). The mount is therefore synchronous, so that written data reaches the host even if the
+/// guest is killed.
 pub(super) const EXCLUSIVE_FLAGS: MountFlags = MountFlags::SYNCHRONOUS;
 
 /// The guest's mounts of the host's root file system: two writable ones, and the read-only lower layer of the
@@ -46,9 +46,8 @@ impl Shares {
         Ok(Self { writable, exclusive, lower: open(lower)?, mounting: Mutex::new(()) })
     }
 
-    /// Drops the guest's cached directory entries, because the files may have changed on the host. Disabling
-    /// the cache would be too slow. An uncached file access takes several milliseconds, and a program makes
-    /// hundreds of accesses.
+    /// Makes the guest see changes on the host. Disabling the cache would be too slow: an uncached file
+    /// access takes several milliseconds, and a program makes hundreds of accesses.
     pub(super) fn drop_dentry_cache(&self) {
         // A remount drops the unused dentries and changes nothing else. If it fails, the guest may see stale
         // files.
@@ -59,7 +58,6 @@ impl Shares {
         let _ = mount_remount(fd_path(self.exclusive.as_raw_fd()), EXCLUSIVE_FLAGS, c"");
     }
 
-    /// Writes cached changes to the host.
     pub(super) fn sync(&self) -> io::Result<()> {
         Ok(syncfs(&self.writable).and(syncfs(&self.exclusive))?)
     }
@@ -74,8 +72,8 @@ impl Shares {
     /// Mounts the host's directory over the guest's. Does nothing if the guest already has another file
     /// system there, either an explicit mount or an enclosing share.
     pub(super) fn share(&self, dir: &Path) -> io::Result<()> {
-        // Call `needs_mount` before taking the lock, because the call can block while a cluster file system
-        // waits for recovery.
+        // Check without the lock first, because `needs_mount` can block while a cluster file system waits for
+        // recovery.
         if !needs_mount(dir)? {
             return Ok(());
         }
