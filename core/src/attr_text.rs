@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 use core::fmt::{self, Display, Write};
 
-/// Appends a value and a newline.
 pub(crate) fn line(out: &mut Vec<u8>, value: impl Display) {
     struct Bytes<'a>(&'a mut Vec<u8>);
     impl Write for Bytes<'_> {
@@ -16,7 +15,6 @@ pub(crate) fn line(out: &mut Vec<u8>, value: impl Display) {
     let _ = writeln!(Bytes(out), "{value}");
 }
 
-/// The text without one trailing newline.
 pub(crate) fn chomp(data: &[u8]) -> &[u8] {
     data.strip_suffix(b"\n").unwrap_or(data)
 }

@@ -17,30 +17,27 @@ use crate::state_machines::StateMachines;
 use crate::time::Now;
 use crate::tree::Tree;
 
-/// The registered consumers.
 #[derive(Debug, Default)]
 pub(crate) struct Consumers {
     pub(crate) delivery: Delivery,
     /// The pins of each consumer that subscribed to a single region.
     pins: BTreeMap<ConsumerId, Pin>,
-    /// The number of consumers that hold each region.
+    /// The number of consumers that subscribed to each region.
     held: BTreeMap<ItemId, u32>,
 }
 
-/// The region and the local node that a consumer holds.
+/// The region and the local node that a consumer holds, that is, keeps in use like a mounted file system.
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     region: ItemId,
-    /// The name of the heartbeat method that created the region. In global mode, a pinned region can be removed,
-    /// so the name might otherwise be unavailable when the consumer unsubscribes.
+    /// The name of the region's heartbeat method. It is stored here because in global mode a held region can
+    /// be removed before the consumer unsubscribes.
     method: &'static str,
-    /// The local node.
     local: ItemId,
 }
 
 impl Consumers {
-    /// Registers a consumer and takes its pins. Returns the nodes that are currently up. Later changes are
-    /// delivered as events.
+    /// Returns the nodes that are currently up. Later changes are delivered as events.
     pub(crate) fn subscribe(
         &mut self,
         subscribe: &Subscribe<'_>,
@@ -69,7 +66,7 @@ impl Consumers {
     }
 
     /// Pins the local node for a consumer that subscribes to the region `name`. The region's heartbeat method
-    /// then decides which regions to pin as well.
+    /// decides which regions to pin.
     fn hold(
         &mut self,
         consumer: ConsumerId,
@@ -82,8 +79,8 @@ impl Consumers {
         let region = machines.heartbeat.layer.by_name(name).ok_or(Refusal::NoSuchRegion)?.id;
         let cluster = machines.nodes.cluster();
         let local = cluster.and_then(|cluster| cluster.local()).ok_or(Refusal::NoLocalNode)?.id;
-        // Pin the local node. The region is pinned only briefly, to check that pinning it is possible. The
-        // heartbeat method takes the lasting region pins below.
+        // The region is pinned only briefly here, to check that it can be pinned. The heartbeat method takes
+        // the lasting region pins below.
         tree.depend(region)?;
         let pinned = tree.depend(local);
         tree.undepend(region);
@@ -97,7 +94,6 @@ impl Consumers {
         Ok(region)
     }
 
-    /// Removes a consumer and its pins.
     pub(crate) fn unsubscribe(
         &mut self,
         consumer: ConsumerId,
@@ -120,7 +116,6 @@ impl Consumers {
         }
     }
 
-    /// All registered consumers.
     pub(crate) fn all(&self) -> Vec<ConsumerId> {
         self.delivery.callbacks().iter().map(|callback| callback.consumer).collect()
     }
@@ -130,7 +125,6 @@ impl Consumers {
         self.held.get(&region).copied().unwrap_or(0)
     }
 
-    /// The number of consumers that hold any region.
     pub(crate) fn total_holders(&self) -> usize {
         self.pins.len()
     }

@@ -7,27 +7,21 @@ use crate::driver_interface::{Action, Reply};
 use crate::error::Refusal;
 use crate::ids::{Caller, ItemId, RequestId};
 
-/// A write to a configfs attribute that has no result yet. The state machine that received the value reports
-/// the result later.
+/// A write to a configfs attribute whose state machine has not yet reported the result.
 #[derive(Debug)]
 pub(crate) struct PendingStore {
-    /// The item whose attribute is being stored.
     pub(crate) item: ItemId,
-    /// The index of the attribute.
     pub(crate) attribute: u8,
     /// The written value. On success, the store returns its length.
     pub(crate) data: Vec<u8>,
-    /// The caller of the store.
     pub(crate) caller: Caller,
 }
 
-/// All requests whose reply is deferred.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    /// Stores that wait for their state machine to report a result.
     pub(crate) stores: BTreeMap<RequestId, PendingStore>,
-    /// Pending removals, by item. A removal waits until the stores on its item have finished. The removal of
-    /// a region also waits for the current heartbeat cycle.
+    /// The removal of an item waits until the stores on the item have finished. The removal of a region also
+    /// waits for the current heartbeat cycle.
     pub(crate) removals: BTreeMap<ItemId, (RequestId, Caller)>,
     /// Results that are known but not yet sent, each with an event number. A result is sent once all events
     /// with a lower number have been delivered.
@@ -41,13 +35,12 @@ impl Pending {
         self.stores.len() + self.removals.len() + self.answers.len()
     }
 
-    /// Cancels the pending removal of this request, and returns its item and caller.
     pub(crate) fn cancel_removal(&mut self, request: RequestId) -> Option<(ItemId, Caller)> {
         let item = *self.removals.iter().find(|(_, (asked, _))| *asked == request)?.0;
         self.removals.remove(&item).map(|(_, caller)| (item, caller))
     }
 
-    /// Records that the reply to this removal no longer has to wait for the region's final block.
+    /// Records that the region which `request` removes has written its final block.
     pub(crate) fn stopped(&mut self, request: RequestId) {
         self.stopping.retain(|stopping| *stopping != request);
     }

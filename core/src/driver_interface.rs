@@ -108,8 +108,8 @@ pub enum Action {
     /// Perform an operation on this region's disk, then pass in [`Input::Disk`]. No result is expected after
     /// [`DiskRequest::Close`]. A disk has at most one read or write in flight.
     Disk(ItemId, DiskRequest),
-    /// Send this log record to watchers, whether or not it is logged. Watchers also receive the up/down
-    /// events.
+    /// Send this log record to the clients that watch the node, whether or not the record is logged. These
+    /// clients also receive the up/down events.
     Watched(Topic, Note),
     /// Self-fence immediately. This action comes before all other actions of the same input, except for the
     /// [`Action::Note`] and [`Action::Watched`] records that explain the fence.

@@ -25,8 +25,8 @@ pub enum Effect {
     /// A write to a configfs attribute has completed. Its store method had returned
     /// [`Stored::Later`](crate::tree::Stored::Later).
     EndStore { request: RequestId, result: Result<(), Refusal> },
-    /// The region's heartbeat cycle has finished, so its [deferred](crate::heartbeat::Method::detains)
-    /// removal can proceed.
+    /// The region's heartbeat cycle has finished, so the region's
+    /// [deferred](crate::heartbeat::Method::detains) removal can proceed.
     Quiet(ItemId),
     /// The reply to this rmdir must wait for [`Effect::Stopped`], because the region is still writing its
     /// final heartbeat block.
@@ -41,7 +41,7 @@ pub enum Effect {
     RegionMade(ItemId),
     /// A region was removed.
     RegionDropped(ItemId),
-    /// The connection to a node was established or lost, or its quorum delay expired.
+    /// The state of the connection to a node changed.
     Connection(NodeNum, ConnectionEdge),
     /// A request from another node arrived for a [message handler](User).
     Message(Incoming),

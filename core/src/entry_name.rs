@@ -30,7 +30,7 @@ impl Name {
         Self(b"?"[..].into())
     }
 
-    /// Whether both names share one allocation. If so, they are equal without comparing their bytes.
+    /// Whether both names share one allocation. `true` implies that they are equal; `false` implies nothing.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

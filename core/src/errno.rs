@@ -6,7 +6,6 @@ use core::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Errno(pub i32);
 
-/// Defines a constant for each errno, and the lookup of its name.
 macro_rules! errnos {
     ($($number:literal $name:ident,)+) => {
         impl Errno {

@@ -221,9 +221,11 @@ refusals! {
     /// The region is named after the UUID of an ocfs2 volume, but the device contains a different volume. The
     /// field is the UUID found on the device.
     OtherVolume(Uuid): EINVAL, "the region name does not match the UUID of the ocfs2 volume on the device";
-    /// The device is used by a node that runs on another clock. One of the two clocks skips idle time.
+    /// The device is used by a node that runs on another clock, and one of the two clocks is a fast clock (a
+    /// simulated clock that skips idle time).
     OtherClock: EBUSY, "the device is in use by a node on another clock; all nodes on a disk must share one fast clock, or all run in real time";
-    /// The node's clock skips idle time, and the device could be shared with other hosts.
+    /// The node runs on a fast clock (a simulated clock that skips idle time), but its disk is a block
+    /// device, which other hosts could use in real time.
     FastClockDevice: EINVAL, "a node on a fast clock needs a regular file as its disk, because other hosts could use a block device in real time";
     /// The device ends before the last slot, or cannot be read.
     Unreadable: EIO, "cannot read the heartbeat slots";

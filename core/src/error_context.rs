@@ -18,7 +18,7 @@ use crate::nodeman::{Cluster, Node};
 use crate::state_machines::StateMachines;
 use crate::tree::{Items, Object, Op};
 
-/// Returns the context to log in addition to the error's own message, or `None` if there is none.
+/// Returns the context to log in addition to the error's own message.
 #[allow(clippy::wildcard_enum_match_arm, reason = "most refusals have no facts")]
 pub(crate) fn error_context(
     refusal: Refusal,
@@ -179,7 +179,7 @@ fn path(items: &Items, item: ItemId) -> String {
     crate::escape::escape_bytes(&items.path(item))
 }
 
-/// Describes the users that pin a region or a node.
+/// Describes why a region or a node is pinned.
 fn dependents(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> Option<String> {
     let local = machines.nodes.node(item).is_some();
     let local_node = machines.nodes.cluster().and_then(Cluster::local);
@@ -216,14 +216,12 @@ fn held_by(consumers: usize) -> String {
     }
 }
 
-/// The path of `entry` relative to `dir`.
 fn relative_path(items: &Items, dir: ItemId, entry: ItemId) -> String {
     let (above, path) = (items.path(dir), items.path(entry));
     let rest = path.strip_prefix(&above[..]).unwrap_or(&path);
     crate::escape::escape_bytes(rest.strip_prefix(b"/").unwrap_or(rest))
 }
 
-/// Joins the names whose flag is true into an English list.
 fn join_flagged_names(wanted: [(&str, bool); 3]) -> String {
     let names: Vec<_> = wanted.into_iter().filter_map(|(name, named)| named.then_some(name)).collect();
     match &names[..] {

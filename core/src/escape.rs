@@ -9,7 +9,6 @@ use core::fmt;
 /// escaped, and other text is unchanged.
 pub fn escape_bytes(bytes: &[u8]) -> String {
     let mut line = String::with_capacity(bytes.len());
-    // Writing to a String cannot fail.
     let _ = write_escaped(&mut line, bytes);
     line
 }
@@ -71,7 +70,6 @@ fn decode_escape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
 /// `\u{202e}`. Newlines and tabs are unchanged.
 pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
     escape_invisible(text, |out, ch| {
-        // Writing to a String cannot fail.
         let _ = fmt::Write::write_fmt(out, format_args!("{}", ch.escape_unicode()));
     })
 }
@@ -104,7 +102,7 @@ fn escape_invisible(text: &str, write: impl Fn(&mut String, char)) -> Cow<'_, st
     out.into()
 }
 
-/// Whether the character is visible and does not affect the display of other characters.
+/// A character that affects the display of other characters does not count as visible.
 fn is_visible(ch: char) -> bool {
     match ch {
         ' '..='~' | '\n' | '\t' => true,

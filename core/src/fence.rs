@@ -67,8 +67,8 @@ impl fmt::Display for FenceReason {
 /// Whether peers rely on this node's heartbeat, and until when. This is the input for a watchdog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Beats {
-    /// No peer relies on the heartbeat, because no region is steady or because userspace decides which nodes
-    /// are up.
+    /// No peer relies on the heartbeat, because no region is steady or because the `user` heartbeat method is
+    /// in use.
     Unwatched,
     /// Peers rely on the heartbeat, which is valid until the given deadlines.
     Good(Good),

@@ -15,7 +15,6 @@ pub struct Release {
     patch: u16,
 }
 
-/// The behaviors that differ between kernel versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct KernelBehavior {
     /// How non-strict parsing treats numbers that do not fit in 64 bits.
@@ -23,7 +22,6 @@ pub(crate) struct KernelBehavior {
     /// Whether `dead_threshold`, `block_bytes`, `blocks` and `dev` use strict number parsing, as
     /// `start_block` always does.
     pub(crate) strict: bool,
-    /// The order of directory listings.
     pub(crate) order: Order,
     /// Whether a local node can be set again after `0` was written to `local`. Otherwise the cluster must be
     /// recreated first.
@@ -59,9 +57,7 @@ const HISTORY: &[(Release, KernelBehavior)] = &[
 const LAST_MINOR_VERSIONS: [(u16, u16); 2] = [(6, 19), (7, 3)];
 
 impl Release {
-    /// The oldest known version.
     const FIRST: Self = Self::newest_of(6, 1);
-    /// The newest known version.
     const NEWEST: Self = Self::newest_of(LAST_MINOR_VERSIONS[1].0, LAST_MINOR_VERSIONS[1].1);
 
     const fn new(major: u16, minor: u16, patch: u16) -> Self {

@@ -5,13 +5,10 @@ use crate::error::Refusal;
 /// How a kernel's non-[strict] parser treats a number that does not fit in 64 bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Overflow {
-    /// It keeps the low 64 bits.
     Wraps,
-    /// It returns `u64::MAX`.
     Saturates,
 }
 
-/// The error of [strict] parsing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StrictParseError {
     Syntax,
@@ -19,7 +16,6 @@ pub(crate) enum StrictParseError {
 }
 
 impl StrictParseError {
-    /// Selects the [`Refusal`] that corresponds to this error.
     pub(crate) fn to_refusal(self, syntax: Refusal, too_big: Refusal) -> Refusal {
         match self {
             Self::Syntax => syntax,
@@ -36,7 +32,6 @@ pub(crate) fn unsigned(text: &[u8], overflow: Overflow) -> Result<u64, Refusal> 
     parse_lax(digits, base, overflow).ok_or(Refusal::NotANumber)
 }
 
-/// Like [`unsigned`], but with base 10.
 pub(crate) fn decimal(text: &[u8], overflow: Overflow) -> Result<u64, Refusal> {
     parse_lax(text, 10, overflow).ok_or(Refusal::NotDecimal)
 }
@@ -48,12 +43,10 @@ pub(crate) fn strict(text: &[u8]) -> Result<u64, StrictParseError> {
     parse_checked(digits, base)
 }
 
-/// Like [`strict`], but with base 10.
 pub(crate) fn strict_decimal(text: &[u8]) -> Result<u64, StrictParseError> {
     parse_checked(trim_strict(text), 10)
 }
 
-/// Truncates the text at the first NUL and strips a leading `+`.
 fn trim_strict(text: &[u8]) -> &[u8] {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     text.strip_prefix(b"+").unwrap_or(text)

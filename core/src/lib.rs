@@ -13,12 +13,12 @@
 //! transition an *edge*. The following steps run when a symlink is created in a region of the `user`
 //! heartbeat method. With the `disk` method, a heartbeat cycle replaces the first three steps.
 //!
-//! 1. The driver passes in [`Input::Tree`] with the symlink operation. `engine.rs` forwards it to the view,
-//!    and the view forwards it to [`tree`].
+//! 1. The driver passes in [`Input::Tree`] with the symlink operation. `engine.rs` forwards it to the
+//!    configfs view (the code that binds o2cb to the configfs tree), and the view forwards it to [`tree`].
 //! 2. `tree` validates the name and the target, then calls back into the view (`allow_link` in
 //!    `views/configfs.rs`).
-//! 3. The view calls the heartbeat method that created the region (`allow_link` in `heartbeat/user_method.rs`),
-//!    which calls `joined`.
+//! 3. The view calls the heartbeat method that created the region (`allow_link` in
+//!    `heartbeat/user_method.rs`), which calls `joined`.
 //! 4. The heartbeat layer (`join` in `heartbeat/region_membership.rs`) adds the node to the region's
 //!    members, and determines whether this is the first region in which the node is up.
 //! 5. The edge is queued as [`Effect::Edge`] (`heartbeat/method_trait.rs`).
@@ -26,8 +26,8 @@
 //!    `dispatch_edge`.
 //! 7. If the node joined its first region or left its last one, `dispatch_edge` notifies quorum and o2net
 //!    (`quorum/stack_adapter.rs`, `net/mod.rs`).
-//! 8. It then passes the edge to `consumer_registry/delivery.rs`, which queues an [`Event`](heartbeat::Event) for the
-//!    external consumers.
+//! 8. It then passes the edge to `consumer_registry/delivery.rs`, which queues an
+//!    [`Event`](heartbeat::Event) for the external consumers.
 //! 9. `deliver` (`engine.rs`) sends the event to the first consumer ([`Action::Deliver`]). Meanwhile the
 //!    reply to the symlink operation waits in `deferred_replies.rs`.
 //! 10. When the last consumer has acknowledged the event ([`Input::Delivered`]), the engine emits the reply
@@ -44,7 +44,7 @@
 //! - [`heartbeat::Method`] and its argument types, for implementing a custom heartbeat method;
 //! - [`View`], [`Name`], [`NodeNum`], [`NodeSet`], [`Instant`] and [`tree::Attr`], which the types above
 //!   share;
-//! - the modules [`ocfs2`] and, for bridges, [`membership`].
+//! - the modules [`ocfs2`] and [`membership`].
 //!
 //! Everything else is meant for drivers and may be extended: [`Engine`], [`Input`], [`Action`], [`Note`], and
 //! the requests and log records inside them. [`Refusal`] also gains variants. Code outside this workspace
@@ -65,7 +65,8 @@
 //! - `effect`: requests from the state machines (node manager, heartbeat, quorum, o2net) to the engine.
 //! - `timers`: the deadlines of a state machine.
 //! - [`membership`]: turns the membership of a cluster engine such as Corosync into the symlinks of a `user`
-//!   region. [`Engine`] does not use this module. It is for bridges, which change the tree from outside.
+//!   region. [`Engine`] does not use this module. It is for bridges, the programs that connect such a cluster
+//!   engine to the tree from outside.
 //! - [`judge`]: checkers that take the event history of all nodes and report violations of the user
 //!   heartbeat's rules.
 //! - `kernel_version`: the behaviors that differ between the kernel versions that uo2cb can emulate.

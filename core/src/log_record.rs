@@ -29,7 +29,7 @@ pub enum Level {
     Warning,
 }
 
-/// The topic of a log record that is sent to watchers.
+/// The topic of a log record that is sent to the clients that watch the node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topic {
     /// A change in an o2net connection.
@@ -201,16 +201,15 @@ impl Note {
     }
 }
 
-/// The trace record of a call includes its duration if it took at least this long.
+/// The trace record of a call includes the call's duration if it is at least this long.
 const SLOW_CALL_THRESHOLD: Duration = Duration::from_millis(100);
 
-/// Writes the call's name, path and value at the start of a log line.
 fn write_call(f: &mut fmt::Formatter<'_>, call: &str, path: &[u8], value: Option<&[u8]>) -> fmt::Result {
     write!(f, "{call} {}", if path.is_empty() { "/".into() } else { escape_bytes(path) })?;
     value.map_or(Ok(()), |value| write!(f, " {}", quoted(value)))
 }
 
-/// The suffix that names the tree of a call. It is empty for configfs, the usual case.
+/// The suffix is empty for configfs, which is the usual case.
 fn view_suffix(view: View) -> &'static str {
     match view {
         View::Config => "",
@@ -219,7 +218,6 @@ fn view_suffix(view: View) -> &'static str {
     }
 }
 
-/// Quotes a value for a log line, and truncates it if it is long.
 fn quoted(value: &[u8]) -> String {
     const MAX_QUOTED_BYTES: usize = 80;
     match value.get(..MAX_QUOTED_BYTES) {

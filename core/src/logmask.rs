@@ -31,14 +31,12 @@ files! {
     }
 }
 
-/// State of one subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mask {
-    /// Messages are logged.
     Allow,
-    /// Messages are not logged, even if another setting enables them.
+    /// Messages are not logged, even if another setting such as `Config::log_watched` enables them.
     Deny,
-    /// Messages are not logged.
+    /// Messages are not logged, unless another setting enables them.
     Off,
 }
 
@@ -54,7 +52,6 @@ impl Mask {
     }
 }
 
-/// The state of all subjects.
 #[derive(Debug)]
 pub(crate) struct LogMask([Mask; Subject::ATTRIBUTES.len()]);
 
@@ -69,23 +66,19 @@ impl Default for LogMask {
 }
 
 impl LogMask {
-    /// Whether messages with this subject are logged.
     pub(crate) fn allows(&self, subject: Subject) -> bool {
         self.0[subject as usize] == Mask::Allow
     }
 
-    /// Whether messages with this subject are suppressed even if another setting enables them.
     pub(crate) fn denies(&self, subject: Subject) -> bool {
         self.0[subject as usize] == Mask::Deny
     }
 
-    /// The value shown in the subject's file.
     pub(crate) fn value(&self, subject: Subject) -> &'static str {
         self.0[subject as usize].as_str()
     }
 
-    /// Handles a write to the subject's file. The data must start with `allow`, `deny` or `off`, ignoring
-    /// case. The rest is ignored.
+    /// The data must start with `allow`, `deny` or `off`, in any case. The rest is ignored.
     pub(crate) fn set(&mut self, subject: Subject, data: &[u8]) -> Result<(), Refusal> {
         let starts = |mask: &Mask| {
             let word = mask.as_str().as_bytes();

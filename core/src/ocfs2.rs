@@ -125,7 +125,7 @@ pub enum AreaError<E> {
     Read(E),
     /// There is no ocfs2 superblock at any of the possible offsets.
     NotOcfs2,
-    /// The volume is damaged, or has a layout that is not known here.
+    /// The volume is damaged, or has a layout that this module does not support.
     Broken {
         /// The damaged part.
         part: Part,
@@ -167,28 +167,23 @@ impl<E: fmt::Display> fmt::Display for AreaError<E> {
     }
 }
 
-/// Where a UUID has its dashes.
 const DASHES: [usize; 4] = [8, 13, 18, 23];
-/// The most slots that a region can have.
 const MAX_SLOTS: u64 = 255;
 /// The possible block sizes as powers of two, in the order in which ocfs2 probes for a superblock.
 const BLOCK_BITS: [u32; 4] = [9, 10, 11, 12];
 /// Cluster sizes: 4 KiB to 1 MiB.
 const CLUSTER_BITS: core::ops::RangeInclusive<u32> = 12..=20;
-/// The largest block size, in bytes.
 const MAX_BLOCK_SIZE: usize = 4096;
 /// The maximum number of system directory blocks to read. A volume with 255 node slots needs 2 % of this.
 const MAX_DIRECTORY_BLOCKS: u32 = 8192;
 
 const SUPERBLOCK_BLOCK: u64 = 2;
-/// Features of a volume.
 mod feature {
     pub(super) const HEARTBEAT_ONLY: u32 = 0x2;
     pub(super) const UNFINISHED: u32 = 0x4 | 0x20;
     pub(super) const LOCAL_MOUNT: u32 = 0x8;
     pub(super) const STACK: u32 = 0x80 | 0x4000;
 }
-/// The stack flag for global heartbeat.
 const GLOBAL_HEARTBEAT_FLAG: u8 = 1;
 const INODE_VALID_FLAG: u32 = 1;
 const INODE_HEARTBEAT_FLAG: u32 = 0x200;
@@ -198,9 +193,7 @@ const S_IFDIR: u16 = 0o040_000;
 const S_IFREG: u16 = 0o100_000;
 /// The offset of the first extent record in an inode, and the size of a record.
 const EXTENT_RECORDS: (usize, usize) = (0xd0, 16);
-/// The offset of inline data in an inode.
 const INLINE_DATA_OFFSET: usize = 0xc8;
-/// The size of a directory entry without its name.
 const DIR_ENTRY_HEADER_LEN: usize = 12;
 
 /// Finds the heartbeat area of the volume on a device. `read` fills a buffer from a byte offset and returns
@@ -275,18 +268,18 @@ pub fn volume_uuid<E>(read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>) -> R
     Volume::find(read, &mut [0; MAX_BLOCK_SIZE]).map(|volume| Uuid(volume.uuid))
 }
 
-/// A device, and fields of the superblock on it.
+/// A device, and the fields of its superblock. `bits` and `cluster_bits` are the base-2 logarithms of the
+/// block size and the cluster size.
 struct Volume<R> {
     read: R,
     bits: u32,
     cluster_bits: u32,
-    /// Size of the volume, in its own blocks.
+    /// The size of the volume, in blocks.
     blocks: u64,
     directory: u64,
     uuid: [u8; 16],
 }
 
-/// The block of an inode.
 #[derive(Clone, Copy)]
 struct Inode<'a>(&'a [u8]);
 
@@ -322,7 +315,6 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         })
     }
 
-    /// Reads one block of the volume.
     fn block<'a>(
         &mut self,
         into: &'a mut [u8; MAX_BLOCK_SIZE],
@@ -359,7 +351,7 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         if valid { Ok(Inode(bytes)) } else { Err(AreaError::Broken { part, block, what: "invalid inode" }) }
     }
 
-    /// Looks for `heartbeat` in the system directory; returns the block of its inode.
+    /// Returns the block of the `heartbeat` inode, if the system directory has that entry.
     fn look_up(&mut self, inode: Inode<'_>) -> Result<Option<u64>, AreaError<E>> {
         let broken = |block, what| AreaError::Broken { part: Part::Directory, block, what };
         let at = self.directory;
@@ -386,7 +378,6 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         Ok(None)
     }
 
-    /// The heartbeat area: the first extent of the heartbeat file.
     fn area(&self, inode: Inode<'_>, at: u64) -> Result<Area, AreaError<E>> {
         let broken = |what| AreaError::Broken { part: Part::Heartbeat, block: at, what };
         let first = inode.extents().map_err(broken)?.next();
@@ -440,7 +431,7 @@ impl<'a> Inode<'a> {
     }
 }
 
-/// Looks for `heartbeat` in the entries of a directory.
+/// Returns the block of the `heartbeat` inode, if it is among the directory entries in `bytes`.
 fn search(mut bytes: &[u8]) -> Result<Option<u64>, &'static str> {
     // The loop terminates because each entry is at least `DIR_ENTRY_HEADER_LEN` bytes long.
     while !bytes.is_empty() {

@@ -30,19 +30,18 @@ pub(crate) struct Quorum {
 }
 
 impl Quorum {
-    /// Creates the state for the local node `own`, with no node heartbeating or connected.
     pub(crate) fn new(own: NodeNum) -> Self {
         let empty = NodeSet::EMPTY;
         Self { own, heartbeating: empty, connected: empty, held: empty, pending: false, due: false }
     }
 
-    /// Records that a node is heartbeating (`o2quo_hb_up`).
+    /// `o2quo_hb_up` in the kernel.
     pub(crate) fn heartbeat_up(&mut self, node: NodeNum) {
         self.heartbeating.insert(node);
         self.hold_unless(node, self.connected.contains(node));
     }
 
-    /// Records that a node has stopped heartbeating (`o2quo_hb_down`).
+    /// `o2quo_hb_down` in the kernel.
     pub(crate) fn heartbeat_down(&mut self, node: NodeNum) {
         self.heartbeating.remove(node);
         self.drop_hold(node);
@@ -78,9 +77,8 @@ impl Quorum {
         }
     }
 
-    /// Clears a node's quorum hold, which makes a pending decision due. Nothing happens if the node was not
-    /// on hold. The repeated calls of [`still_up`](Self::still_up) for an idle node therefore do not each
-    /// cause a decision.
+    /// Clearing a hold makes a pending decision due, but only if the node was on hold. So the repeated calls
+    /// of [`still_up`](Self::still_up) for an idle node do not each cause a decision.
     fn drop_hold(&mut self, node: NodeNum) {
         self.due |= self.held.remove(node) && self.pending;
     }
@@ -98,7 +96,7 @@ impl Quorum {
         Some(self.make_decision())
     }
 
-    /// Applies the quorum rule (`o2quo_make_decision`).
+    /// `o2quo_make_decision` in the kernel.
     fn make_decision(&self) -> Decision {
         let heartbeating = self.heartbeating.len() as u32;
         let connected = self.connected.len() as u32;

@@ -24,7 +24,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// The key by which messages are counted: (cause, node, region name).
 type LineKind = (&'static str, Option<NodeNum>, Option<Name>);
 
-/// The kind of a message that other nodes can trigger at will, or `None` if the message is not rate-limited.
+/// Returns `None` if the message is not rate-limited.
 #[allow(clippy::wildcard_enum_match_arm)] // Few are rate-limited.
 fn kind(note: &Note) -> Option<LineKind> {
     let (cause, node) = match note {
@@ -68,7 +68,6 @@ struct Count {
     until: Instant,
     logged: u32,
     suppressed: u64,
-    /// The last suppressed message.
     last: Option<Note>,
     /// Whether the previous window had too many messages. If so, all messages in the current window are
     /// suppressed.
@@ -81,7 +80,7 @@ impl Count {
     }
 }
 
-/// The rate limiter, with one counter per message kind. There are only a few kinds per node.
+/// The counters use little memory, because there are only a few message kinds per node.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimiter {
     counts: BTreeMap<LineKind, Count>,
@@ -89,8 +88,7 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Returns the record if it should be logged, or `None` if it is suppressed. Call
-    /// [`take_due`](Self::take_due) first.
+    /// Returns `None` if the record is suppressed. Call [`take_due`](Self::take_due) first.
     pub(crate) fn filter(&mut self, now: Instant, note: Note) -> Option<Note> {
         let Some(kind) = kind(&note) else { return Some(note) };
         if !self.counts.contains_key(&kind) {
@@ -110,7 +108,6 @@ impl RateLimiter {
         None
     }
 
-    /// The time at which [`take_due`](Self::take_due) next has a summary to return.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.next
     }

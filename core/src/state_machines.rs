@@ -14,7 +14,6 @@ use crate::nodeman::NodeManager;
 use crate::quorum::{self, NodeChange};
 use crate::time::Instant;
 
-/// The node manager, heartbeat, quorum, o2net and the log mask.
 #[derive(Debug, Default)]
 pub(crate) struct StateMachines {
     pub(crate) nodes: NodeManager,
@@ -25,7 +24,6 @@ pub(crate) struct StateMachines {
 }
 
 impl StateMachines {
-    /// The active heartbeat method, and the context for calling it.
     pub(crate) fn active_method<'a>(
         &'a mut self,
         call: Call,
@@ -35,7 +33,7 @@ impl StateMachines {
         self.method_by_name(name, call, effects).ok_or(Refusal::NoMethod)
     }
 
-    /// The heartbeat method that created a region, and the context for calling it.
+    /// The heartbeat method that created `region`, and the context for calling it.
     pub(crate) fn region_method<'a>(
         &'a mut self,
         region: ItemId,
@@ -45,7 +43,6 @@ impl StateMachines {
         self.method_by_name(self.heartbeat.layer.by_id(region)?.method, call, effects)
     }
 
-    /// The heartbeat method with this name, and the context for calling it.
     pub(crate) fn method_by_name<'a>(
         &'a mut self,
         name: &str,
@@ -56,7 +53,6 @@ impl StateMachines {
         Some((method, Context { call, layer, nodes: &self.nodes, effects }))
     }
 
-    /// Calls every heartbeat method.
     pub(crate) fn for_each_method(
         &mut self,
         call: Call,
@@ -67,7 +63,6 @@ impl StateMachines {
         self.heartbeat.each(|method, layer| f(method, Context { call, layer, nodes, effects }));
     }
 
-    /// The timeouts that currently apply to connections.
     fn timing(&self) -> Timing {
         let (Some(cluster), Some(method)) = (self.nodes.cluster(), self.heartbeat.active()) else {
             return Timing::default();
@@ -82,7 +77,6 @@ impl StateMachines {
         }
     }
 
-    /// Calls `f` with o2net and its context, then updates the node manager's count of connected peers.
     pub(crate) fn with_net<T>(
         &mut self,
         now: Instant,
@@ -95,7 +89,6 @@ impl StateMachines {
         result
     }
 
-    /// Notifies quorum of a change, if the active heartbeat method uses quorum.
     pub(crate) fn notify_quorum(
         &mut self,
         now: Instant,
@@ -109,8 +102,7 @@ impl StateMachines {
         }
     }
 
-    /// Starts quorum and o2net once the listening socket is bound. o2net begins with the nodes that are
-    /// already up.
+    /// Call this once the listening socket is bound.
     pub(crate) fn start_listening(&mut self, now: Instant, own: NodeNum, effects: &mut Effects) {
         let timing = self.timing();
         if let Some(delay) = timing.quorum_delay {
@@ -120,7 +112,6 @@ impl StateMachines {
         self.with_net(now, effects, |net, cx| net.start(own, &up, cx));
     }
 
-    /// Stops quorum and o2net.
     pub(crate) fn stop_listening(&mut self, now: Instant, effects: &mut Effects) {
         self.quorum.stop();
         self.with_net(now, effects, |net, cx| net.stop(cx));

@@ -75,8 +75,7 @@ impl Status {
     }
 }
 
-/// Returns the status of each region that was created after the region `after`, oldest first. If `after` is
-/// `None`, all regions are included.
+/// The regions created after the region `after`, or all regions for `None`, oldest first.
 pub(crate) fn regions_after<'a>(
     machines: &'a StateMachines,
     consumers: &'a Consumers,

@@ -12,7 +12,6 @@ use crate::{
 };
 
 pub(crate) const CALLER: Caller = Caller { pid: 7, uid: 8, gid: 9 };
-/// The wall-clock time at the start of a test.
 pub(crate) const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
 
 pub(crate) struct Harness {
@@ -79,7 +78,6 @@ impl Harness {
         RequestId(self.next)
     }
 
-    /// Submits a call without waiting for its reply.
     pub(crate) fn submit(&mut self, view: View, op: Op<'_>) -> RequestId {
         let request = self.request();
         self.input(Input::Tree { request, caller: CALLER, view, op });
@@ -250,7 +248,7 @@ impl Harness {
         assert_eq!(self.done(request), Some(Ok(())));
     }
 
-    /// Registers a consumer. Returns the numbers of the nodes that are up at that moment.
+    /// Returns the numbers of the nodes that are up.
     pub(crate) fn subscribe(&mut self, registration: Registration) -> Result<Vec<u8>, Refusal> {
         let request = self.request();
         let Registration { consumer, region, edge, priority, timeout_ms } = registration;
@@ -320,12 +318,11 @@ pub(crate) fn up(harness: &mut Harness, node: &str, region: &str) -> RequestId {
     harness.submit_link(&alloc::format!("cluster/c/node/{node}"), &link)
 }
 
-/// Removes the symlink that [`up`] created, which takes the node down in the region.
 pub(crate) fn down(harness: &mut Harness, node: &str, region: &str) -> RequestId {
     harness.submit_unlink(&alloc::format!("cluster/c/heartbeat/{region}/{node}"))
 }
 
-/// The parameters of a consumer's subscription. `timeout_ms` is its acknowledgement timeout.
+/// `timeout_ms` is the consumer's acknowledgement timeout.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Registration {
     pub(crate) consumer: u64,

@@ -14,14 +14,12 @@ impl<const N: usize> Default for Timers<N> {
 }
 
 impl<const N: usize> Timers<N> {
-    /// Arms a timer, or stops it if `due` is none.
     pub(crate) fn set(&mut self, timer: impl Into<usize>, due: Option<Instant>) {
         if let Some(entry) = self.0.get_mut(timer.into()) {
             *entry = due;
         }
     }
 
-    /// When a timer is due.
     pub(crate) fn get(&self, timer: impl Into<usize>) -> Option<Instant> {
         self.0.get(timer.into()).copied().flatten()
     }
@@ -33,17 +31,14 @@ impl<const N: usize> Timers<N> {
         }
     }
 
-    /// Whether a timer is due.
     pub(crate) fn expired(&self, timer: impl Into<usize>, now: Instant) -> bool {
         self.get(timer).is_some_and(|due| due <= now)
     }
 
-    /// When the next timer is due.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.0.iter().flatten().min().copied()
     }
 
-    /// Stops all timers.
     pub(crate) fn stop(&mut self) {
         *self = Self::default();
     }

@@ -29,7 +29,6 @@ pub(crate) enum Scope {
     EachRegion,
 }
 
-/// A queued event for an up/down transition in a region.
 #[derive(Debug)]
 struct Queued {
     event: Event,
@@ -56,14 +55,11 @@ impl Queued {
     }
 }
 
-/// A registered callback.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Callback {
-    /// The consumer that receives the events.
     pub(crate) consumer: ConsumerId,
-    /// Filters the events by region.
     pub(crate) scope: Scope,
-    /// Filters the events by direction. `None` selects both up and down events.
+    /// `None` selects both up and down events.
     pub(crate) edge: Option<Edge>,
     /// Lower values run first. Callbacks of equal priority run in order of registration.
     pub(crate) priority: i32,
@@ -74,12 +70,10 @@ pub(crate) struct Callback {
     pub(crate) first_event: u64,
 }
 
-/// The next delivery step for the engine to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
-    /// Deliver the event to this consumer.
     Deliver(ConsumerId, Event),
-    /// Evict this consumer because it did not acknowledge the event in time.
+    /// The consumer did not acknowledge the event in time.
     Evict(ConsumerId, Event),
 }
 
@@ -104,7 +98,6 @@ const STALL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// of the same priority then receive the event without waiting for it.
 const SLOW_TIMEOUT_DIVISOR: u32 = 16;
 
-/// The event queue and the registered callbacks.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
     /// The callbacks, in delivery order.
@@ -124,31 +117,28 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    /// Registers a callback. The caller is responsible for taking the consumer's pins.
+    /// The caller is responsible for taking the consumer's pins.
     pub(crate) fn register(&mut self, callback: Callback) {
         let index = self.callbacks.partition_point(|other| other.priority <= callback.priority);
         self.callbacks.insert(index, callback);
     }
 
-    /// Removes a consumer. It receives no further events.
     pub(crate) fn unregister(&mut self, consumer: ConsumerId) {
         self.callbacks.retain(|callback| callback.consumer != consumer);
         self.remaining.retain(|callback| callback.consumer != consumer);
         self.stop_waiting_for(consumer);
     }
 
-    /// All callbacks, in the order in which they run.
     pub(crate) fn callbacks(&self) -> &[Callback] {
         &self.callbacks
     }
 
-    /// Whether any callback has the scope [`Scope::EachRegion`].
     pub(crate) fn has_each_region_callback(&self) -> bool {
         self.callbacks.iter().any(|callback| callback.scope == Scope::EachRegion)
     }
 
-    /// Queues the event for an up/down transition. If `wants_copy` is set, returns the event as delivered to
-    /// [`Scope::Everything`], unless that scope does not receive it.
+    /// Queues the event for an up/down transition. If `wants_copy` is set and callbacks with
+    /// [`Scope::Everything`] would receive the event, returns it in the form that they would see.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
         let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
         let reporting = (whole || telling == Telling::Regions).then_some(telling);
@@ -159,14 +149,14 @@ impl Delivery {
         self.next_number += 1;
         let queued = Queued { event, reporting };
         let reported = reporting.filter(|_| wants_copy).map(|_| queued.for_scope(Scope::Everything));
-        // A callback that is registered later would not receive this event anyway.
+        // Without callbacks the event can be dropped, because a callback never receives events from before
+        // its registration.
         if !self.callbacks.is_empty() {
             self.queue.push_back(queued);
         }
         reported
     }
 
-    /// Number of the next event to be queued.
     pub(crate) fn next_number(&self) -> u64 {
         self.next_number
     }
@@ -232,15 +222,13 @@ impl Delivery {
                 .all(|running| running.deadline.is_some() && running.priority == next.priority)
     }
 
-    /// Records a consumer's acknowledgement of event `number`. It is ignored unless that event is at the head
-    /// of the queue.
+    /// The acknowledgement is ignored unless event `number` is at the head of the queue.
     pub(crate) fn acknowledge(&mut self, consumer: ConsumerId, number: u64) {
         if self.queue.front().is_some_and(|queued| queued.event.number == number) {
             self.stop_waiting_for(consumer);
         }
     }
 
-    /// Removes a consumer from the set whose acknowledgement is outstanding.
     fn stop_waiting_for(&mut self, consumer: ConsumerId) {
         self.running.retain(|running| running.consumer != consumer);
         if self.running.is_empty() {

@@ -72,7 +72,7 @@ fn failed_subscription_is_logged() {
     assert_eq!(notes, lines.map(|line| alloc::format!("cannot hold region {line}")));
 }
 
-/// The driver can repeatedly extend the deadline of a consumer that it knows to be starved of CPU.
+/// The driver extends the deadline of a consumer that it knows to be starved of CPU.
 #[test]
 fn extended_deadline_prevents_eviction() {
     let mut harness = Harness::user();

@@ -153,8 +153,7 @@ fn mainline_shows_no_choice_of_methods() {
     harness.mkdir("cluster/c").unwrap();
 }
 
-/// While a consumer holds a region, the cluster stack is in use, as it is with a mounted file system in the
-/// kernel. See `active_stack` in the kernel's stack glue.
+/// The equivalent in the kernel is a mounted file system. See `active_stack` in the kernel's stack glue.
 #[test]
 fn a_held_region_uses_the_cluster_stack() {
     let mut harness = Harness::user();

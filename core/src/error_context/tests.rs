@@ -267,8 +267,7 @@ fn disk(numbers: [Option<&str>; 3]) -> Harness {
     harness
 }
 
-/// Writes to the region's attribute `dev`, then passes `result` to the engine as the outcome of opening the
-/// device.
+/// Writes to the region's attribute `dev`, and answers the engine's request to open the device with `result`.
 fn opened(harness: &mut Harness, result: Result<DiskInfo, Refusal>) -> RequestId {
     let request = harness.submit_write(&format!("{R}/dev"), "3");
     let disk = harness.dir(R);

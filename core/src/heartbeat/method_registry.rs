@@ -12,7 +12,6 @@ use crate::fence::Good;
 use crate::ids::ItemId;
 use crate::time::Instant;
 
-/// The registered methods, and the layer that they share.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeat {
     methods: Vec<Box<dyn Method>>,
@@ -21,23 +20,20 @@ pub(crate) struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Registers a method; the first one becomes active.
+    /// The first method to be registered becomes active.
     pub(crate) fn register(&mut self, method: Box<dyn Method>) {
         self.methods.push(method);
         self.active = self.active.or(Some(0));
     }
 
-    /// Names of all methods, in order of registration.
     pub(crate) fn available(&self) -> impl Iterator<Item = &'static str> + '_ {
         self.methods.iter().map(|method| method.name())
     }
 
-    /// The active method.
     pub(crate) fn active(&self) -> Option<&dyn Method> {
         Some(self.methods.get(self.active?)?.as_ref())
     }
 
-    /// Name of the active method.
     pub(crate) fn active_name(&self) -> Option<&'static str> {
         self.active().map(Method::name)
     }
@@ -58,37 +54,31 @@ impl Heartbeat {
         Some(self.methods.get(self.position(name.as_bytes())?)?.as_ref())
     }
 
-    /// Like `owner`, but mutable. Also returns the layer, which is needed to call the method.
     pub(crate) fn owner_mut(&mut self, region: ItemId) -> Option<(&mut dyn Method, &mut Layer)> {
         self.named_mut(self.layer.by_id(region)?.method)
     }
 
-    /// Returns the method with this name, and the layer, which is needed to call the method.
     pub(crate) fn named_mut(&mut self, name: &str) -> Option<(&mut dyn Method, &mut Layer)> {
         let index = self.position(name.as_bytes())?;
         Some((self.methods.get_mut(index)?.as_mut(), &mut self.layer))
     }
 
-    /// Calls `call` with each method in turn, and with the layer.
     pub(crate) fn each(&mut self, mut call: impl FnMut(&mut dyn Method, &mut Layer)) {
         let Self { methods, layer, .. } = self;
         methods.iter_mut().for_each(|method| call(method.as_mut(), layer));
     }
 
-    /// The method of this type.
     pub(crate) fn get<M: Method + 'static>(&self) -> Option<&M> {
         self.methods.iter().find_map(|method| method.as_ref().as_any().downcast_ref())
     }
 
-    /// Like `get`, but mutable. Also returns the layer, which is needed to call the method.
     pub(crate) fn get_mut<M: Method + 'static>(&mut self) -> Option<(&mut M, &mut Layer)> {
         let Self { methods, layer, .. } = self;
         let method = methods.iter_mut().find_map(|method| method.as_mut().as_any_mut().downcast_mut())?;
         Some((method, layer))
     }
 
-    /// Handles a write to `heartbeat_mode`. The value must be the full name of a method, with an optional
-    /// newline.
+    /// Handles a write to `heartbeat_mode`.
     pub(crate) fn select(&mut self, value: &[u8], cluster_exists: bool) -> Result<&'static str, Refusal> {
         if cluster_exists {
             return Err(Refusal::ModeInUse);
@@ -98,12 +88,10 @@ impl Heartbeat {
         Ok(self.methods[index].name())
     }
 
-    /// The earliest time at which any method's `timeout` must be called.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.methods.iter().filter_map(|method| method.next_timeout()).min()
     }
 
-    /// Whether a region of any method is still stopping.
     pub(crate) fn stopping(&self) -> bool {
         self.methods.iter().any(|method| method.stopping())
     }
@@ -113,14 +101,12 @@ impl Heartbeat {
         self.methods.iter().filter_map(|method| method.good()).min_by_key(|good| good.until)
     }
 
-    /// Adds a new region of the active method to the layer.
     pub(crate) fn region_made(&mut self, id: ItemId, name: &Name) {
         let Some(method) = self.active() else { return };
         let region = Region::new(id, name.clone(), method.name(), method.telling());
         self.layer.insert(region);
     }
 
-    /// Removes a region from the layer.
     pub(crate) fn region_dropped(&mut self, id: ItemId) {
         self.layer.remove(id);
     }

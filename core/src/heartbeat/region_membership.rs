@@ -53,7 +53,7 @@ impl Region {
     }
 }
 
-/// The set of nodes that are up, either in one region or in any region.
+/// The nodes that are up, either in one region or in any region.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct UpNodes {
     nodes: NodeSet,
@@ -63,8 +63,7 @@ struct UpNodes {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct UpNode {
-    /// The node's number, and its name when it joined. The name is kept here because the node's directory may
-    /// be removed.
+    /// The node's name is copied when it joins, because the node's directory may be removed while it is up.
     node: NodeName,
     since: Duration,
     /// The number of regions in which the node is up. It is always 1 in the set of a single region.
@@ -72,7 +71,6 @@ struct UpNode {
 }
 
 impl UpNodes {
-    /// Returns the node's index in `members`, or else the index at which it belongs.
     fn position(&self, num: NodeNum) -> Result<usize, usize> {
         self.members.binary_search_by_key(&num, |member| member.node.num)
     }
@@ -81,7 +79,7 @@ impl UpNodes {
         self.members.get(self.position(num).ok()?)
     }
 
-    /// Increments the number of regions in which the node is up. Returns true if the node was not up before.
+    /// Returns true if the node was not up before.
     fn join(&mut self, node: &NodeName, at: Duration) -> bool {
         match self.position(node.num) {
             Ok(index) => self.members[index].regions += 1,
@@ -90,8 +88,7 @@ impl UpNodes {
         self.nodes.insert(node.num)
     }
 
-    /// Decrements the number of regions in which the node is up. Returns the node's name and whether that
-    /// number is now zero, or `None` if the node was not up.
+    /// Returns the node's name and whether this was its last region, or `None` if the node was not up.
     fn leave(&mut self, num: NodeNum) -> Option<(Name, bool)> {
         let index = self.position(num).ok()?;
         let member = &mut self.members[index];
@@ -147,12 +144,11 @@ impl Layer {
         self.fill_node_map(region).contains(node)
     }
 
-    /// The initial node map for a consumer of `region`, or for a consumer of all regions if `region` is
-    /// `None`.
+    /// The nodes to report as up to a new consumer of `region`, or of all regions if `region` is `None`.
     ///
     /// Some methods, such as `disk`, send an up event only when a node joins its first region. For such a
-    /// method, the map lists every node that is up in any of its regions. Otherwise the consumer would never
-    /// learn of a node that joins `region` while it is already up elsewhere.
+    /// method, the result lists every node that is up in any of the method's regions. Otherwise the consumer
+    /// would never learn of a node that joins `region` while it is already up elsewhere.
     pub(crate) fn initial_node_map(&self, region: Option<ItemId>) -> Vec<Up> {
         let wanted = || self.regions().filter(|of| region.is_none_or(|region| region == of.id));
         let (mut up, mut whole) = (Vec::new(), false);
@@ -180,7 +176,7 @@ impl Layer {
         self.live.get(node).map(|member| member.since)
     }
 
-    /// Adds a node to a region. Returns `None` if it was already a member or the region does not exist.
+    /// Returns `None` if the node was already a member or the region does not exist.
     pub(super) fn join(
         &mut self,
         id: ItemId,
@@ -198,7 +194,7 @@ impl Layer {
         Some(NodeEdge { edge: Edge::Up, node, region, whole, telling, cause, at })
     }
 
-    /// Removes a node from a region. Returns `None` if it was not a member.
+    /// Returns `None` if the node was not a member.
     pub(super) fn leave(&mut self, id: ItemId, num: NodeNum, cause: Cause, at: Duration) -> Option<NodeEdge> {
         let region = self.regions.get_mut(&id)?;
         let (mut name, _) = region.up.leave(num)?;
@@ -218,8 +214,7 @@ impl Layer {
         self.regions.insert(region.id, region);
     }
 
-    /// Removes a region. All nodes should already have left the region. Any remaining nodes are dropped
-    /// without an event.
+    /// All nodes should already have left the region. Any remaining nodes are dropped without an event.
     pub(super) fn remove(&mut self, id: ItemId) {
         let Some(region) = self.regions.remove(&id) else { return };
         self.names.remove(&region.name);

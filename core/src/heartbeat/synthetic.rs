@@ -1,5 +1,6 @@
-//! Synthetic heartbeats for a kernel's o2cb. This module generates the peers' blocks on the kernel's private
-//! heartbeat disk, so that the kernel's live nodes are exactly the nodes that are up in the tree.
+//! Synthetic heartbeats, which make the o2cb of a real kernel mirror the membership in uo2cb's configfs tree.
+//! The kernel heartbeats on a private disk that no other node uses. This module generates the peers' blocks
+//! for that disk, so that the kernel's live nodes are exactly the nodes that are up in the tree.
 //!
 //! The kernel checks slots as [`Slot`](super::disk::Slot) does. Those rules have three pitfalls:
 //!
@@ -158,7 +159,6 @@ mod tests {
         /// written its own block.
         beat: (Vec<Block>, bool),
         live: NodeSet,
-        /// The nodes that are up in the tree.
         up: NodeSet,
         synthetic: SyntheticHeartbeat,
         /// The daemon's current step: the live nodes if it has already read them, and the blocks that it has
@@ -285,8 +285,8 @@ mod tests {
         assert_eq!(sim.disk[2], last);
     }
 
-    /// With links, unlinks, restarts and pauses at random moments, the kernel must see only up/down changes
-    /// that occurred in the tree, and must end in the same state.
+    /// Whatever links, unlinks, restarts and pauses occur, the kernel must see only up/down changes that
+    /// occurred in the tree, and must end with the same live nodes as the tree.
     #[test]
     fn kernel_mirrors_the_tree_under_random_interleavings() {
         for seed in 0..10_000 {

@@ -79,8 +79,8 @@ pub enum Violation {
     /// Node `came` joined while node `by` had no link for node `of`. Either the joining node lacked a link
     /// for an existing member, or an existing member lacked a link for the joining node.
     Unknown { came: NodeNum, by: NodeNum, of: NodeNum },
-    /// Node `came` joined while node `by` still had a link for node `of` from before the last boot of `of`.
-    /// This is a violation only if `of` was a member before that boot.
+    /// Node `came` joined while node `by` still had a stale link for node `of`, that is, a link created
+    /// before `of` last booted. This is a violation only if `of` was a member before that boot.
     FormerLife { came: NodeNum, by: NodeNum, of: NodeNum },
     /// A liveness goal was not reached in time. The list has the unmet conditions.
     Late(Aim, Vec<Lack>),
@@ -168,14 +168,13 @@ pub enum Aim {
     Start,
     /// The same condition as `Start`, after all faults have healed.
     Rest,
-    /// The node in the field stays down, and no node has a link for it any more.
+    /// This node stays down, and no node has a link for it any more.
     Dead(NodeNum),
-    /// The node in the field stays down, and all other nodes are members and have linked each other.
+    /// This node stays down, and all other nodes are members and have linked each other.
     Survivors(NodeNum),
 }
 
 impl Aim {
-    /// The node that stays dead.
     fn dead(self) -> Option<NodeNum> {
         match self {
             Self::Start | Self::Rest => None,
@@ -197,7 +196,6 @@ pub enum Lack {
     Left(NodeNum, NodeNum),
 }
 
-/// A pending liveness goal and its deadline.
 #[derive(Debug)]
 struct PendingGoal {
     goal: Aim,
@@ -220,7 +218,6 @@ pub struct Checker {
     incarnations: Incarnations,
     regions: BTreeMap<Name, Region>,
     expected: Option<PendingGoal>,
-    /// The time at which the last goal was reached.
     reached: Option<Instant>,
     verdicts: VecDeque<Verdict>,
 }

@@ -15,12 +15,10 @@ pub(super) struct Region {
 }
 
 impl Region {
-    /// Whether the node is a member.
     pub(super) fn is_member(&self, node: NodeNum) -> bool {
         self.links.contains_key(&(node, node))
     }
 
-    /// All members of the region.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeNum> {
         self.links.keys().filter(|(on, of)| on == of).map(|(on, _)| *on)
     }
@@ -61,8 +59,8 @@ impl Region {
         if evicts_live_member { Vec::from([Violation::Alive { by: on, of }]) } else { Vec::new() }
     }
 
-    /// Replaces a node's links after an observation gap. Their creation times are unknown, so they are
-    /// assumed to refer to the current incarnations.
+    /// Replaces a node's links after a period in which its changes could not be observed. The links' creation
+    /// times are unknown, so they are assumed to refer to the current incarnations.
     pub(super) fn replace_links(
         &mut self,
         on: NodeNum,
@@ -81,7 +79,6 @@ impl Region {
         self.links.retain(|(on, _), _| *on != node);
     }
 
-    /// The unmet conditions of a goal.
     pub(super) fn unmet_conditions(&self, goal: Aim, incarnations: &Incarnations) -> Vec<Lack> {
         let all = || incarnations.0.keys().copied().filter(|node| goal.dead() != Some(*node));
         let mut unmet = Vec::new();

@@ -27,7 +27,7 @@ pub struct Service {
 pub struct Instance {
     /// The index in the list of services.
     pub service: usize,
-    /// The instance number if the service's instances are distinct, otherwise 0.
+    /// The instance number if the service's instances are distinguishable from each other, otherwise 0.
     pub number: u32,
 }
 
@@ -52,7 +52,7 @@ pub enum Event {
     Demoted(NodeNum, Instance),
     /// The fault begins.
     Fault(Fault),
-    /// The fault is healed, or a fenced node may return. Services must have failed over by now.
+    /// The fault has healed, or a fenced node may boot again. Services must have failed over by now.
     Healed,
 }
 
@@ -83,16 +83,16 @@ pub enum Violation {
     /// Split brain. These services were active, or promoted, on more nodes than allowed. `since` is the start
     /// of the first overlap and `time` is the total duration.
     Twice { services: Vec<usize>, promoted: bool, on: NodeSet, since: Instant, time: Duration },
-    /// The isolated node `by` fenced the nodes `of`. This is ranked as worse than `AllDead`, because it is a
-    /// matter of timing whether it also ends with all nodes powered off.
+    /// The isolated node `by` fenced the nodes `of`. This is ranked as worse than `AllDead`, because only
+    /// timing decides whether such a fence also leaves all nodes powered off.
     Minority { by: NodeNum, of: NodeSet },
     /// A fencing race left all nodes powered off at the same time.
     AllDead(Vec<Fence>),
     /// A fencing loop, in which a fenced node rebooted and fenced another node.
     Loop(Vec<Fence>),
-    /// No failover. These services ran before the fault, but were not running on any node when the fault
-    /// healed or when the cluster had stabilized afterwards. `promoted` is true if the missing role is the
-    /// promoted one. `back` is true if the services were running in the end.
+    /// No failover. These services ran before the fault, but were down either when the fault healed or when
+    /// the cluster had stabilized afterwards. `promoted` is true if the missing role is the promoted one.
+    /// `back` is true if the services were running in the end.
     Nobody { services: Vec<usize>, promoted: bool, back: bool },
     /// The cluster did not stabilize after the fault.
     Rest,
@@ -134,13 +134,11 @@ pub struct Checker {
     paused: NodeSet,
     /// The services that have been active at any time.
     ever_active: BTreeSet<usize>,
-    /// Whether any node has booted.
     booted: bool,
     /// The fault, and whether it began before any node booted.
     fault: Option<(Fault, bool)>,
     fences: Vec<Fence>,
-    /// The fences up to the first moment at which all nodes were powered off. `None` if that has not
-    /// happened.
+    /// The fences up to the first moment at which all nodes were powered off.
     fencing_race: Option<Vec<Fence>>,
     /// The split brains so far. The key is the service's index and whether the role is promoted. The value is
     /// the nodes involved, the start of the first overlap, and the total duration.
@@ -273,7 +271,6 @@ impl Checker {
         self.active.entry(role).or_default().remove(node);
     }
 
-    /// Clears all active services and the paused state of a node.
     fn reset_node(&mut self, node: NodeNum) {
         for nodes in self.active.values_mut() {
             nodes.remove(node);
@@ -282,12 +279,11 @@ impl Checker {
         self.paused.remove(node);
     }
 
-    /// The subset of `nodes` that is not paused.
     fn running(&self, nodes: &NodeSet) -> NodeSet {
         nodes.iter().filter(|node| !self.paused.contains(*node)).collect()
     }
 
-    /// Advances the clock to `now`, adding the elapsed time to each service that is active on too many nodes.
+    /// Adds the elapsed time to each split brain that is in progress.
     fn advance_to(&mut self, now: Instant) {
         let before = core::mem::replace(&mut self.now, now);
         let passed = now.since(before);

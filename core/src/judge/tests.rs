@@ -123,7 +123,6 @@ fn history(seed: u64) -> Vec<Event> {
     events
 }
 
-/// Converts the violations of one event into a set, so that their order does not matter.
 fn sorted(violations: impl IntoIterator<Item = (Name, Violation)>) -> BTreeSet<std::string::String> {
     violations.into_iter().map(|violations| format!("{violations:?}")).collect()
 }
@@ -157,7 +156,6 @@ fn checker_matches_reference_on_random_histories() {
     }
 }
 
-/// Returns a checker with two members that have linked each other.
 fn two_members() -> Checker {
     let mut checker = Checker::default();
     for event in [
@@ -240,7 +238,6 @@ fn cpu_starvation_extends_the_deadline() {
     assert_eq!(checker.poll_verdict(), None);
 }
 
-/// Changes during an observation gap cause no violation, and checking resumes after the gap.
 #[test]
 fn observation_gap_causes_no_violation() {
     let mut checker = two_members();

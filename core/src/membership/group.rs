@@ -10,7 +10,6 @@ use super::message::MAX_INCARNATIONS;
 use super::{Action, Departure, Fence, Incarnation, Input, Member, Message, Note, Reason, Ring, Seen, View};
 use crate::time::Instant;
 
-/// The delay before a failed link creation is retried.
 const LINK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a fence confirmation is kept, in case the cluster engine has not yet detected the node's failure.
 const FENCE_RETENTION_TIME: Duration = Duration::from_secs(60);
@@ -24,7 +23,6 @@ const FENCE_RETENTION_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Group {
     own: Member,
-    /// The incarnation of the local member.
     incarnation: Incarnation,
     fence: Fence,
     phase: Phase,
@@ -32,36 +30,32 @@ pub struct Group {
     /// known.
     ring: Option<Ring>,
     nodes: BTreeSet<u32>,
-    /// Whether the ring contains all nodes of the cluster.
     ring_has_all_nodes: bool,
     /// The time at which this node entered a quorate ring or at which a member last died, whichever is later.
-    /// It is reset to `None` in a ring without quorum.
+    /// It is `None` in a ring without quorum.
     stable_since: Option<Instant>,
     /// The last notification from the quorum service: a ring, and whether that ring is quorate.
     quorum: Option<(Ring, bool)>,
-    /// The members of the group, each with the last [`View`] that it has sent.
+    /// Each member with the last [`View`] that it has sent.
     members: BTreeMap<Member, Option<View>>,
     /// Members that joined as new processes within this node's ring and have not yet sent a view. They cannot
     /// have evicted this node.
     newcomers: BTreeSet<Member>,
     links: BTreeMap<u32, Link>,
     dead: BTreeSet<Incarnation>,
-    /// Fence confirmations, with the time at which each arrived. They are kept for a while, because the
-    /// node's death may be detected only later.
+    /// Fence confirmations, with their arrival times. Each is kept for `FENCE_RETENTION_TIME`.
     fenced: BTreeMap<Incarnation, Instant>,
     /// Incarnations that other members have reported as dead and unfenced, each with the time of the first
     /// report. An entry stays until the incarnation is fenced, even if no remaining member knows of it.
     awaiting_fence: BTreeMap<Incarnation, Instant>,
-    /// Whether nodes that this node has no record of may have been up until recently.
+    /// Whether a node may have been up until recently without this node having a link for it.
     may_have_unknown_members: bool,
     /// The members that have stayed in the same ring as this node ever since they sent their view. They
     /// cannot have evicted this node.
     never_separated: BTreeSet<Member>,
-    /// The last ring that the cluster engine reported.
     last_ring: Option<Ring>,
     /// Nodes that have dropped out of the ring since it was last quorate.
     dropped_nodes: BTreeSet<u32>,
-    /// Whether this node's view needs to be sent to the group.
     view_dirty: bool,
     /// The ring in which this node last sent its view.
     view_sent_in: Option<Ring>,
@@ -97,7 +91,6 @@ struct Link {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LinkState {
-    /// The link is being created.
     Requested,
     Created,
     /// Creating the link failed. It is retried at this time.
@@ -139,8 +132,9 @@ impl Group {
         }
     }
 
-    /// Marks this `Group` as a rejoin after this node gave up the region. Other nodes may also have given up
-    /// the region only moments ago, so this node must allow for members that it does not know.
+    /// Marks this `Group` as a rejoin after this node gave up the region. Other nodes may have given up only
+    /// moments ago and may still be writing, so this node must wait for them although it has no record of
+    /// them.
     #[must_use]
     pub fn after_giving_up(mut self) -> Self {
         self.may_have_unknown_members = true;
@@ -265,9 +259,9 @@ impl Group {
                 if !self.members.contains_key(&from) {
                     return;
                 }
-                // If the fence policies differ, the member that joined later gives up. So this node gives up
-                // only if it is still joining and the sender is not a newcomer. A newcomer detects the
-                // mismatch itself.
+                // If the fence policies differ, the member that joined later gives up. That is this node if
+                // it is still joining and the sender is not a newcomer. A newcomer detects the mismatch
+                // itself.
                 if view.fence != self.fence && self.phase == Phase::Joining && !self.newcomers.contains(&from)
                 {
                     return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
@@ -312,9 +306,9 @@ impl Group {
     /// Records a fence confirmation, and returns whether it applies to `incarnation`. `dead` says whether the
     /// incarnation is already known to be dead.
     ///
-    /// A confirmation is accepted even before the cluster engine detects the failure, unless an earlier
-    /// incarnation of the node was recently fenced. In that case it may be a late duplicate, which must not
-    /// apply to the new incarnation.
+    /// A confirmation can arrive before the cluster engine detects the failure. Such an early confirmation is
+    /// rejected if a previous incarnation of the node was recently fenced, because it may be a late duplicate
+    /// of the confirmation for that incarnation.
     fn record_fence(&mut self, incarnation: Incarnation, dead: bool, now: Instant) -> bool {
         let applies = (dead || !self.was_fenced_before(incarnation)) && self.fenced.len() < MAX_INCARNATIONS;
         if applies {
@@ -335,7 +329,7 @@ impl Group {
     }
 
     /// Removes this node's own link, which notifies every local consumer, and then leaves the group. The
-    /// links of other nodes stay, because this node cannot claim that they are dead.
+    /// links for other nodes stay, because removing them would declare those nodes dead.
     fn begin_departure(&mut self, reason: Option<Reason>) {
         if matches!(self.phase, Phase::Ending(_) | Phase::Ended(_)) {
             return;
@@ -369,8 +363,8 @@ impl Group {
             Phase::Ended(_) => return,
         }
         if self.lease.is_some_and(|lease| now >= lease.end()) && self.links.contains_key(&self.own.node) {
-            // The lease has expired, so give up. Blame the cluster engine if it is not delivering messages,
-            // which an unanswered echo shows. Otherwise blame a member that did not send its view.
+            // The lease has expired, so give up. An unanswered echo shows that the cluster engine is not
+            // delivering messages (`Silent`). `Unheard` means that a member did not send its view.
             let waits = self.lease.is_some_and(|lease| lease.next_echo().is_none());
             let engine_silent = waits || self.is_surely_not_evicted() || self.ring().is_none();
             return self.begin_departure(Some(if engine_silent { Reason::Silent } else { Reason::Unheard }));
@@ -435,8 +429,8 @@ impl Group {
         self.has_established_views() && self.newcomers.is_empty()
     }
 
-    /// Like `is_complete`, but ignoring newcomers, which cannot have evicted this node. A silent new process
-    /// must not make this node give up.
+    /// Like `is_complete`, but ignores newcomers. They cannot have evicted this node, so a newcomer that
+    /// sends no view must not make this node give up.
     fn has_established_views(&self) -> bool {
         self.all_established_current(|_| false)
     }
@@ -457,14 +451,13 @@ impl Group {
             && old.all(|(member, view)| view.as_ref().is_some_and(|view| view.ring == ring || counts(member)))
     }
 
-    /// Whether the view's sender has linked this node and considers it alive.
     fn is_up_in(&self, view: &View) -> bool {
         view.link_state(self.incarnation) == Some(Seen::Up)
     }
 
-    /// Restarts the wait for dead incarnations when dropped nodes return to the ring. A supposedly dead
-    /// incarnation may have been up until now in a separate ring with those nodes, so it needs the full wait
-    /// time to give up.
+    /// Restarts the wait for dead incarnations when dropped nodes return to the ring. An incarnation that
+    /// this node considers dead may have stayed up in a separate ring with the returning nodes until now. It
+    /// then needs the full `Fence::Wait` time to give up.
     fn restart_waits_after_merge(&mut self, now: Instant) {
         let missed = core::mem::take(&mut self.dropped_nodes);
         if missed.iter().any(|node| self.nodes.contains(node)) {
@@ -497,8 +490,8 @@ impl Group {
         // member may have learned of the fence while this node was partitioned.
         let up_views: Vec<_> =
             if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
-        // Count waiting time only up to the start of the lease. This node may have been partitioned since
-        // then, and a partitioned node cannot conclude that other nodes are gone.
+        // The `Fence::Wait` time counts only up to the last lease renewal. This node may have been
+        // partitioned since then, and a partitioned node cannot conclude that other nodes are gone.
         let lease_start = self.lease.map(|lease| lease.since());
         let (fence, fenced, actions) = (self.fence, &self.fenced, &mut self.actions);
         let before = self.links.len();
@@ -560,13 +553,11 @@ impl Group {
         });
     }
 
-    /// The members that have sent a view, each with its incarnation.
     fn member_incarnations(&self) -> impl Iterator<Item = (Member, Incarnation)> {
         let views = self.members.iter().filter_map(|(member, view)| Some((*member, view.as_ref()?)));
         views.map(|(member, view)| (member, Incarnation { node: member.node, number: view.number }))
     }
 
-    /// The views of the members that are up.
     fn views_of_up(&self) -> impl Iterator<Item = &View> {
         let views = self.members.iter().filter_map(|(member, view)| Some((member.node, view.as_ref()?)));
         // A node that was partitioned may still report itself as up after the others have evicted it.
@@ -594,8 +585,8 @@ impl Group {
     fn link_self(&mut self, now: Instant) {
         let waits =
             !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
-        // This node must not link itself with an expired lease. The expiry has not made it give up, because
-        // it has no link of its own yet.
+        // A node without its own link does not give up when its lease expires, so the expiry must be checked
+        // here.
         let lease_expired = self.lease.is_some_and(|lease| now >= lease.end());
         if self.phase != Phase::Joining || waits || lease_expired || self.unknown_nodes_may_be_up() {
             return;
@@ -603,9 +594,9 @@ impl Group {
         self.link(self.incarnation, self.own.pid);
     }
 
-    /// Whether this node must still wait for unknown nodes that may be up to give up the region. The wait
-    /// ends at the first lease renewal after the `Fence::Wait` time has passed. The renewal is needed because
-    /// a partitioned node would not notice other nodes joining.
+    /// Whether this node must still wait for nodes that it has no record of to give up the region. The wait
+    /// ends at the first lease renewal after the `Fence::Wait` time has passed. The renewal shows that this
+    /// node was not partitioned, and so would have noticed other nodes joining.
     fn unknown_nodes_may_be_up(&self) -> bool {
         let (Fence::Wait(time), Some(lease), Some(since)) = (self.fence, self.lease, self.stable_since)
         else {
@@ -616,8 +607,7 @@ impl Group {
             && lease.since() < since.after(time)
     }
 
-    /// Creates a link for the incarnation. Does nothing if its node is already linked, even as an earlier
-    /// incarnation.
+    /// Does nothing if the node is already linked, even as an earlier incarnation.
     fn link(&mut self, incarnation: Incarnation, pid: u32) {
         if let Entry::Vacant(entry) = self.links.entry(incarnation.node) {
             entry.insert(Link { incarnation, pid, state: LinkState::Requested, dead: None, left: false });
@@ -625,7 +615,6 @@ impl Group {
         }
     }
 
-    /// Sends this node's view if it has changed, or if a new member needs it.
     fn send_view(&mut self) {
         let (Some((ring, _)), true) = (self.ring(), self.view_dirty) else { return };
         let link_status = |link: &Link| match (link.dead, link.state) {
@@ -671,8 +660,9 @@ impl Group {
     }
 
     /// Starts waiting for the fence of each process that died before this node linked it, if another member
-    /// has linked that process. The other member will report the death in its next view. If this node linked
-    /// itself before then, the other member would mistake that link for a fence confirmation.
+    /// has linked that process. The other member reports the death only in its next view, and this node must
+    /// not link itself before then. If this node were up without a link for the dead process, the other
+    /// member would conclude that the process had been fenced (see `remove_links`).
     fn await_fence_of_peer_reported(&mut self, left: &[(Member, Departure)], now: Instant) {
         let died = |node: u32| left.iter().any(|(gone, how)| gone.node == node && *how == Departure::Died);
         let incarnations =
@@ -683,7 +673,6 @@ impl Group {
         unlinked.into_iter().for_each(|incarnation| self.await_fence(incarnation, now));
     }
 
-    /// Starts waiting for the fence of an incarnation that this node may never have linked.
     fn await_fence(&mut self, incarnation: Incarnation, now: Instant) {
         if self.awaiting_fence.len() < MAX_INCARNATIONS {
             self.awaiting_fence.entry(incarnation).or_insert(now);
@@ -695,7 +684,6 @@ impl Group {
     }
 }
 
-/// Queries for the driver.
 impl Group {
     /// The policy for removing a dead node's link.
     pub fn fence(&self) -> Fence {
@@ -776,9 +764,9 @@ impl Group {
         self.fenced.keys().any(|other| other.node == incarnation.node && *other != incarnation)
     }
 
-    /// The incarnations to which a fence confirmation for `node` applies. Returns the node's dead
-    /// incarnations that await a fence, each paired with `true`. If there are none, returns the node's linked
-    /// incarnation, paired with `false`.
+    /// The incarnations to which a fence confirmation for `node` applies, each with whether it is known to be
+    /// dead. These are the node's dead incarnations that await a fence or, if there are none, its linked
+    /// incarnation.
     fn fence_targets(&self, node: u32) -> Vec<(Incarnation, bool)> {
         let unfenced =
             self.unfenced().chain(self.unfenced_elsewhere()).filter(|incarnation| incarnation.node == node);

@@ -6,7 +6,6 @@ use core::time::Duration;
 use super::{Fence, Message};
 use crate::time::Instant;
 
-/// The number of echoes that this node sends to itself per lease period.
 const ECHOES_PER_LEASE: u32 = 8;
 
 impl Fence {
@@ -21,12 +20,11 @@ impl Fence {
 }
 
 /// The period during which this node may assume that it is still in the group. The node renews the lease by
-/// sending an echo message to itself. If the echo returns, no other node had dropped this node when it was
-/// sent, so the lease restarts from the send time.
+/// sending an echo message to itself. If the echo returns, this node was still in the group when it sent the
+/// echo, so the lease restarts from the send time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     length: Duration,
-    /// When the lease began.
     since: Instant,
     echo: Echo,
 }
@@ -44,7 +42,6 @@ impl Lease {
         Self { length, since: now, echo: Echo { number: 0, sent: now, returned: true } }
     }
 
-    /// Returns the next echo message if one is due.
     pub(super) fn send(&mut self, now: Instant) -> Option<Message> {
         let due = self.next_echo()?;
         if now < due {
@@ -54,8 +51,8 @@ impl Lease {
         Some(Message::Echo(self.echo.number))
     }
 
-    /// Records that an echo returned. It renews the lease only if `counts` is true, meaning that no other
-    /// node can have evicted this node.
+    /// Records that an echo returned. The echo renews the lease only if `counts` is true, which means that no
+    /// other node can have evicted this node.
     pub(super) fn returned(&mut self, number: u64, counts: bool) {
         if number == self.echo.number {
             self.echo.returned = true;

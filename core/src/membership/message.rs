@@ -50,7 +50,6 @@ pub enum Seen {
 }
 
 impl View {
-    /// The state of the sender's link for an incarnation, if it has one.
     pub(super) fn link_state(&self, incarnation: Incarnation) -> Option<Seen> {
         self.links.iter().find(|(linked, _)| *linked == incarnation).map(|(_, seen)| *seen)
     }

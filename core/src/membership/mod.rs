@@ -177,7 +177,7 @@ pub enum Reason {
     Twice(u32),
     /// The connection to the cluster engine was lost.
     EngineLost,
-    /// The node with this id uses this [`Fence`] policy, which differs from the local node's.
+    /// The node with this id uses the given [`Fence`] policy, which differs from the local node's policy.
     OtherFence(u32, Fence),
     /// The bridge on this node had to exit while the region was in use.
     InUse,

@@ -54,7 +54,6 @@ fn view(node: u32, ring: Ring, up: &[u32], dead: &[u32]) -> Input {
     )
 }
 
-/// Sets the fence policy in a view message.
 fn with_fence(fence: Fence, input: Input) -> Input {
     match input {
         Input::Message(member, Message::View(view)) => {
@@ -64,7 +63,7 @@ fn with_fence(fence: Fence, input: Input) -> Input {
     }
 }
 
-/// Adds a link for `node` in the dead and unfenced state to a view message.
+/// Adds a link for `node` in the state `Seen::Unfenced` to a view message.
 fn unfenced(input: Input, node: u32) -> Input {
     let Input::Message(from, Message::View(mut view)) = input else { unreachable!() };
     view.links.push((incarnation(node), Seen::Unfenced));
@@ -103,13 +102,11 @@ fn ring(ring: Ring, nodes: &[u32]) -> Input {
     Input::Ring { ring, nodes: nodes.to_vec(), whole: nodes.len() == 3 }
 }
 
-/// Installs a quorate ring with these nodes.
 fn form_ring(group: &mut Group, now: u64, next: Ring, nodes: &[u32]) {
     feed(group, now, ring(next, nodes));
     feed(group, now, Input::Quorum(next, true));
 }
 
-/// Installs a new ring from which node `gone` has dropped out.
 fn drop_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], gone: u32) {
     feed(group, now, members(nodes, &[(gone, Departure::NodeDown)], &[]));
     form_ring(group, now, next, nodes);
@@ -121,8 +118,8 @@ fn merge_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], back: u32)
     form_ring(group, now, next, nodes);
 }
 
-/// Returns the group of node 1 just after it has joined. `nodes` is the ring and `there` lists the group's
-/// members.
+/// Returns the group of node 1 just after it has joined. `nodes` lists the ring's nodes, and `there` lists
+/// the group's members.
 fn newcomer(fence: Fence, nodes: &[u32], there: &[u32]) -> Group {
     let mut group = Group::new(member(1), incarnation(1).number, fence, at(0));
     form_ring(&mut group, 0, R1, nodes);
@@ -144,7 +141,6 @@ fn joining(fence: Fence) -> Group {
     group
 }
 
-/// Returns the group of node 1 with all three nodes up.
 fn three_up(fence: Fence) -> Group {
     let mut group = joining(fence);
     assert_eq!(
@@ -266,7 +262,7 @@ fn newcomer_with_other_fence_policy_does_not_affect_members() {
     assert_eq!(group.phase(), Phase::Joining);
 }
 
-/// A process may start to use the region while this node is leaving. The other nodes must then wait for a
+/// A process may start to use the region while this node is leaving, so the other nodes must wait for a
 /// fence.
 #[test]
 fn leaving_while_region_is_in_use_counts_as_death() {

@@ -91,17 +91,18 @@ pub enum DiskNote {
         node: NodeNum,
         /// Half of the timeout.
         half: Duration,
-        /// The master that this node asks for more time, or `None` if this node is the master.
+        /// The negotiation master (the live node with the lowest number), which this node asks for more time.
+        /// `None` if this node is the master.
         master: Option<NodeNum>,
     },
-    /// A node asks for more time.
+    /// A node asks for an extension of the write timeout.
     TimeAsked {
         /// The node number in the message payload.
         said: u8,
         /// The node on whose connection the message arrived.
         from: NodeNum,
     },
-    /// A request for more time contained no valid node number.
+    /// A request to extend the write timeout contained no valid node number.
     TimeAskedByNobody,
     /// The heartbeat writes of all live nodes hang.
     AllHung,
@@ -134,7 +135,6 @@ impl DiskNote {
         )
     }
 
-    /// Whether the record reports failed or hung heartbeats, or a timeout negotiation.
     pub(crate) fn is_heartbeat_trouble(&self) -> bool {
         matches!(
             self,

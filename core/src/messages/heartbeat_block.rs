@@ -11,8 +11,7 @@ const CLOCK_LIMIT: u64 = 1 << 35;
 pub const SEQ_LIMIT: u64 = 1 << 36;
 
 /// Returns the next sequence number. It is the wall clock in seconds, but at least `last` + 1, so that a
-/// stopped or rewound clock does not make this node look dead. `last` is the previous sequence number, or 0
-/// before the first write.
+/// stopped or rewound clock does not make this node look dead. `last` is 0 before the first write.
 pub(crate) fn next_seq(last: u64, clock: Duration) -> u64 {
     clock.as_secs().min(CLOCK_LIMIT).max(last.saturating_add(1))
 }
@@ -81,7 +80,7 @@ impl Block {
         Found { block, cksum, good: cksum == checksum(slot) }
     }
 
-    /// Returns the fields and the stored checksum without verifying it, or `None` if the buffer is too short.
+    /// Returns the fields and the stored checksum, which is not verified.
     pub(crate) fn fields(slot: &[u8]) -> Option<(Self, u32)> {
         let (seq, cksum) = (field(slot, 0)?, field(slot, 12)?);
         let block = Self {

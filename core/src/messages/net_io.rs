@@ -62,7 +62,6 @@ pub enum NetEvent<'a> {
 }
 
 impl NetEvent<'_> {
-    /// The connection to which the event belongs.
     pub(crate) fn connection(&self) -> ConnectionId {
         match *self {
             Self::Accepted { connection, .. }

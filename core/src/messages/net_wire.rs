@@ -259,7 +259,6 @@ impl fmt::Display for ProtocolError {
     }
 }
 
-/// The fields of a message's header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Header {
     magic: u16,
@@ -369,8 +368,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The `N` bytes at offset `at`. Returns zeros if the range is out of bounds, but no caller passes such a
-/// range.
+/// Returns zeros if the range is out of bounds. No caller passes such a range.
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
 }

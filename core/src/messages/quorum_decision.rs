@@ -15,7 +15,8 @@ pub enum Verdict {
         /// The number of connected nodes that a quorum needs.
         needed: u32,
     },
-    /// Fence: exactly half of the nodes are connected, and the lowest node is not among them.
+    /// Fence: exactly half of the heartbeating nodes are connected, and the one with the lowest number is not
+    /// among them.
     HalfWithoutLowest,
 }
 
@@ -69,7 +70,7 @@ impl fmt::Display for Decision {
     }
 }
 
-/// The reason for a hold on a node.
+/// The reason for a hold on a node. A hold delays all quorum decisions until the node's state is clear.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Held {
     /// The node is heartbeating but has not connected.

@@ -15,7 +15,6 @@ const MAX_PENDING_REQUESTS: usize = 1024;
 /// Maps each message kind to its handler and maximum payload length (`o2net_register_handler`).
 pub(super) type Handlers = BTreeMap<Kind, (User, usize)>;
 
-/// Finds the handler for a message with `length` payload bytes.
 pub(super) fn handler(handlers: &Handlers, kind: Kind, length: usize) -> Result<User, SystemStatus> {
     match handlers.get(&kind) {
         None => Err(SystemStatus::NoHandler),
@@ -24,17 +23,15 @@ pub(super) fn handler(handlers: &Handlers, kind: Kind, length: usize) -> Result<
     }
 }
 
-/// Reports a failed request to `user`, the local component that sent it.
+/// `user` is the local component that sent the request.
 pub(super) fn report_failure(node: NodeNum, kind: Kind, user: User, error: SendError, effects: &mut Effects) {
     effects.push(Effect::Answered { node, kind, user, result: Err(error) });
 }
 
-/// Requests to one peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Requests {
     /// The requests that were sent and await a reply, keyed by message number.
     sent: BTreeMap<u32, (Kind, User)>,
-    /// Requests that wait for a connection.
     waiting: VecDeque<(Kind, User, Vec<u8>)>,
 }
 
@@ -64,12 +61,10 @@ impl Requests {
         room
     }
 
-    /// Takes the first request that waits for a connection.
     pub(super) fn next_waiting(&mut self) -> Option<(Kind, User, Vec<u8>)> {
         self.waiting.pop_front()
     }
 
-    /// Removes and returns the request that a reply with this message number belongs to.
     pub(super) fn answered(&mut self, number: u32) -> Option<(Kind, User)> {
         self.sent.remove(&number)
     }
@@ -82,7 +77,6 @@ impl Requests {
         self.fail_waiting(node, effects);
     }
 
-    /// Fails the requests that are queued for a connection.
     pub(super) fn fail_waiting(&mut self, node: NodeNum, effects: &mut Effects) {
         for (kind, user, _) in self.waiting.drain(..) {
             report_failure(node, kind, user, SendError::NotConnected, effects);

@@ -56,7 +56,6 @@ impl Timing {
     }
 }
 
-/// The parts of the stack that [`Net`] can use during a call.
 #[derive(Debug)]
 pub(crate) struct NetContext<'a> {
     pub(crate) now: Instant,
@@ -75,7 +74,6 @@ impl NetContext<'_> {
     }
 }
 
-/// All connections of this node.
 #[derive(Debug, Default)]
 pub(crate) struct Net {
     /// The local node's number, while it is listening.
@@ -124,7 +122,7 @@ impl Net {
         }
     }
 
-    /// Handles a socket event. Events for connections that no longer exist are ignored.
+    /// Events for connections that no longer exist are ignored.
     pub(crate) fn handle(&mut self, event: NetEvent<'_>, mut cx: NetContext<'_>) {
         let connection = event.connection();
         if let NetEvent::Accepted { connection, from, port } = event {
@@ -142,7 +140,7 @@ impl Net {
         }
     }
 
-    /// Accepts a connection, if its node may connect (`o2net_accept_one`).
+    /// `o2net_accept_one` in the kernel.
     fn accept(
         &mut self,
         connection: ConnectionId,
@@ -167,7 +165,6 @@ impl Net {
         Ok(())
     }
 
-    /// Runs the timers that are due.
     pub(crate) fn timeout(&mut self, mut cx: NetContext<'_>) {
         let own = self.own.and_then(|own| cx.nodes.node_by_num(own)?.endpoint());
         for peer in self.peers.values_mut() {
@@ -182,7 +179,6 @@ impl Net {
         }
     }
 
-    /// The time at which to call [`timeout`](Self::timeout) next.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.peers.values().filter_map(Peer::next_timeout).min()
     }
@@ -211,33 +207,28 @@ impl Net {
         }
     }
 
-    /// Registers `user` as the handler for messages of this kind with at most `limit` payload bytes. The kind
-    /// must not have a handler yet.
+    /// `limit` is the maximum payload length in bytes. `kind` must not have a handler yet.
     pub(crate) fn register(&mut self, kind: Kind, limit: usize, user: User) {
         self.handlers.insert(kind, (user, limit));
     }
 
-    /// Removes all handlers of `user`.
     pub(crate) fn unregister(&mut self, user: User) {
         self.handlers.retain(|_, (other, _)| *other != user);
     }
 
-    /// How many peers have a socket.
     pub(crate) fn sockets(&self) -> usize {
         self.peers.values().filter(|peer| peer.has_socket()).count()
     }
 
-    /// The peers with an established connection.
     pub(crate) fn connected(&self) -> NodeSet {
         self.peers.values().filter(|peer| peer.established()).map(Peer::num).collect()
     }
 
-    /// Every peer, in ascending order of their numbers.
+    /// The peers are sorted by node number.
     pub(crate) fn status(&self) -> impl Iterator<Item = PeerStatus> + '_ {
         self.peers.values().map(Peer::status)
     }
 
-    /// Whether this node listens.
     pub(crate) fn listens(&self) -> bool {
         self.own.is_some()
     }

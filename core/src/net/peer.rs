@@ -21,10 +21,8 @@ use crate::timers::Timers;
 /// idle.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// The timers of a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PeerTimer {
-    /// The next attempt to connect.
     Connect,
     /// No connection was established in time. This is logged, and the attempts start over.
     Expiry,
@@ -110,18 +108,13 @@ pub struct PeerStatus {
     pub counters: Counters,
 }
 
-/// The phase of a TCP connection to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ConnectionPhase {
-    /// An outbound connection attempt is in progress.
     Connecting,
-    /// The TCP connection is established, but the peer's handshake has not arrived yet.
     Handshake,
-    /// The handshake succeeded.
     Established,
 }
 
-/// A TCP connection to a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct PeerConnection {
     pub(super) id: ConnectionId,
@@ -137,18 +130,15 @@ pub(super) struct PeerConnection {
     pub(super) since: Instant,
     /// The time at which the idle timer was last restarted, by a message or by its own expiry.
     pub(super) idle_since: Instant,
-    /// The time at which the last message arrived.
     pub(super) last_received: Instant,
 }
 
 impl PeerConnection {
-    /// Creates the state for an outbound connection attempt.
     pub(super) fn outbound(id: ConnectionId, node: Endpoint, now: Instant) -> Self {
         let (phase, inbox) = (ConnectionPhase::Connecting, Vec::new());
         Self { id, node, phase, port: 0, inbox, since: now, idle_since: now, last_received: now }
     }
 
-    /// Creates the state for an accepted inbound connection.
     pub(super) fn inbound(id: ConnectionId, node: Endpoint, port: u16, now: Instant) -> Self {
         Self { phase: ConnectionPhase::Handshake, port, ..Self::outbound(id, node, now) }
     }
@@ -200,7 +190,6 @@ impl Peer {
         self.link.is_some()
     }
 
-    /// Whether `connection` is the current connection to this peer.
     pub(super) fn has_connection(&self, connection: ConnectionId) -> bool {
         self.link.as_ref().is_some_and(|link| link.id == connection)
     }
@@ -214,7 +203,6 @@ impl Peer {
         self.link.as_ref().filter(|link| link.phase == ConnectionPhase::Established)
     }
 
-    /// Arms a timer unless it is already armed.
     fn arm_if_stopped(&mut self, timer: PeerTimer, due: Instant) {
         if self.timers.get(timer).is_none() {
             self.timers.set(timer, Some(due));
@@ -225,7 +213,6 @@ impl Peer {
         self.timers.next()
     }
 
-    /// Handles the peer's up event.
     pub(super) fn heartbeat_up(&mut self, cx: &mut NetContext<'_>) {
         self.last_attempt = None;
         if self.link.is_none() {
@@ -234,7 +221,7 @@ impl Peer {
         }
     }
 
-    /// Closes the connection and fails all requests. Call this before the peer is dropped.
+    /// Call this before the peer is dropped.
     pub(super) fn disconnect(&mut self, cx: &mut NetContext<'_>) {
         self.drop_link(true, cx);
         self.requests.fail(self.num, cx.effects);
@@ -250,7 +237,6 @@ impl Peer {
         self.arm_if_stopped(PeerTimer::Expiry, allowed.after(cx.timing.idle));
     }
 
-    /// Whether a connection attempt is due.
     pub(super) fn wants_to_connect(&self, now: Instant) -> bool {
         self.timers.expired(PeerTimer::Connect, now)
     }
@@ -277,22 +263,19 @@ impl Peer {
         true
     }
 
-    /// Installs a new connection. This clears `failed`, so new requests are queued until the handshake
-    /// instead of failing.
+    /// Clears `failed`, so that new requests wait for the handshake instead of failing.
     fn attach(&mut self, link: PeerConnection, cx: &mut NetContext<'_>) {
         cx.effects.push(Effect::Pin(link.node.id));
         (self.link, self.failed) = (Some(link), false);
         self.arm_if_stopped(PeerTimer::Expiry, cx.now.after(cx.timing.idle));
     }
 
-    /// Handles an accepted inbound connection.
     pub(super) fn accepted(&mut self, link: PeerConnection, cx: &mut NetContext<'_>) {
         self.silent = false;
         self.attach(link, cx);
         self.send_handshake(cx);
     }
 
-    /// An attempt to connect has succeeded.
     pub(super) fn connected(&mut self, port: u16, cx: &mut NetContext<'_>) {
         let Some(link) = self.link.as_mut().filter(|link| link.phase == ConnectionPhase::Connecting) else {
             return;
@@ -309,7 +292,6 @@ impl Peer {
         }
     }
 
-    /// Handles received bytes. Complete messages are processed, and the remainder is buffered.
     pub(super) fn received(&mut self, bytes: &[u8], handlers: &Handlers, cx: &mut NetContext<'_>) {
         let Some(link) = &mut self.link else { return };
         let (id, mut inbox, mut at) = (link.id, core::mem::take(&mut link.inbox), 0);
@@ -339,7 +321,7 @@ impl Peer {
         }
     }
 
-    /// Handles the peer's handshake (`o2net_check_handshake`).
+    /// `o2net_check_handshake` in the kernel.
     fn on_handshake(&mut self, theirs: &Handshake, cx: &mut NetContext<'_>) {
         let Some(link) = &mut self.link else { return };
         if let Err(mismatch) = cx.timing.handshake().check(theirs) {
@@ -439,7 +421,6 @@ impl Peer {
         self.drop_and_retry(false, cx);
     }
 
-    /// Drops the connection and schedules a new attempt.
     fn drop_and_retry(&mut self, close: bool, cx: &mut NetContext<'_>) {
         // Fail the outstanding requests only if quorum is enabled. Without quorum, the peer counts as alive
         // until userspace declares it down, so keep waiting for its replies.
@@ -449,8 +430,8 @@ impl Peer {
         self.retry(cx);
     }
 
-    /// Drops the connection, and returns true if it was established. `close` is true if the driver still has
-    /// the socket open.
+    /// Returns true if the connection was established. `close` is true if the driver still has the socket
+    /// open.
     fn drop_link(&mut self, close: bool, cx: &mut NetContext<'_>) -> bool {
         let Some(link) = self.link.take() else { return false };
         for timer in [PeerTimer::Keepalive, PeerTimer::HalfIdle, PeerTimer::Idle] {
@@ -538,8 +519,8 @@ impl Peer {
         expired
     }
 
-    /// Postpones the idle and quorum timers once if they fire so late that the process must have been
-    /// stalled. Returns true if it did.
+    /// Postpones the idle and quorum timers if they fire so late that this process must have stalled. Returns
+    /// true if they were postponed.
     fn postpone_after_stall(&mut self, cx: &NetContext<'_>) -> bool {
         let late = |peer: &Self, timer| {
             peer.timers.get(timer).is_some_and(|due| due.after(STALL_THRESHOLD) < cx.now)
@@ -574,7 +555,6 @@ impl Peer {
         handler_table::report_failure(self.num, kind, user, error, cx.effects);
     }
 
-    /// Answers a request.
     pub(super) fn answer(
         &self,
         kind: Kind,

@@ -16,7 +16,7 @@ use crate::ids::ItemId;
 use crate::messages::net_wire::{HANDSHAKE_BYTES, Message as Wire};
 use crate::nodeman::NodeFile;
 
-/// Idle 5 s, keepalive 1 s, reconnect 1 s, dead threshold 7.
+/// `heartbeat` and `quorum_delay` follow from a dead threshold of 7.
 pub(super) const TIMING: Timing = Timing {
     idle: Duration::from_millis(5000),
     keepalive: Duration::from_millis(1000),
@@ -127,7 +127,6 @@ impl Fixture {
         (fixture, connection)
     }
 
-    /// Lets time pass, and runs each timer at its time.
     fn wait(&mut self, ms: u64) {
         let end = self.now + ms;
         while let Some(due) =
@@ -139,7 +138,6 @@ impl Fixture {
         self.now = end;
     }
 
-    /// The last attempt to connect.
     fn attempt(&self) -> ConnectionId {
         self.attempts().last().unwrap().1
     }
@@ -160,7 +158,6 @@ impl Fixture {
         closed.collect()
     }
 
-    /// Everything that was sent over a connection.
     fn sent(&self, over: ConnectionId) -> Vec<u8> {
         let sent = self.effects.iter().filter_map(|(_, effect)| match effect {
             Effect::Do(Action::Net(NetRequest::Send { connection, bytes })) if *connection == over => {
@@ -191,7 +188,7 @@ impl Fixture {
         self.timed_log_lines().into_iter().map(|(_, line)| line).collect()
     }
 
-    /// The current pin count of each node, as (item id, count). Nodes with a count of zero are omitted.
+    /// The nonzero pin counts, as (item id, count).
     fn pins(&self) -> Vec<(u64, i32)> {
         let mut pins: BTreeMap<u64, i32> = BTreeMap::new();
         for (_, effect) in &self.effects {

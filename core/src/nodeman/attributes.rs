@@ -17,7 +17,6 @@ use crate::messages::net_log::NetNote;
 use crate::tree::{Attribute, Stored, files};
 
 files! {
-    /// Files of a cluster.
     pub(crate) enum ClusterFile {
         IdleTimeout = Attribute::read_write("idle_timeout_ms"),
         KeepaliveDelay = Attribute::read_write("keepalive_delay_ms"),
@@ -27,7 +26,6 @@ files! {
 }
 
 files! {
-    /// Files of a node.
     pub(crate) enum NodeFile {
         Num = Attribute::read_write("num"),
         Port = Attribute::read_write("ipv4_port"),
@@ -37,7 +35,6 @@ files! {
 }
 
 impl NodeManager {
-    /// Reads an attribute of the cluster.
     pub(crate) fn show_cluster(&self, file: ClusterFile, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let cluster = self.cluster.as_ref().ok_or(Refusal::Gone)?;
         match file {
@@ -49,7 +46,6 @@ impl NodeManager {
         Ok(())
     }
 
-    /// Writes an attribute of the cluster.
     pub(crate) fn store_cluster(
         &mut self,
         file: ClusterFile,
@@ -87,7 +83,6 @@ impl NodeManager {
         Ok(())
     }
 
-    /// Reads an attribute of a node.
     pub(crate) fn show_node(&self, item: ItemId, file: NodeFile, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let node = self.node(item).ok_or(Refusal::Gone)?;
         match file {
@@ -99,8 +94,7 @@ impl NodeManager {
         Ok(())
     }
 
-    /// Writes an attribute of a node. The checks run in the same order as in the kernel
-    /// (`o2nm_node_*_store`).
+    /// The checks run in the same order as in the kernel (`o2nm_node_*_store`).
     pub(crate) fn store_node(
         &mut self,
         call: Call,
@@ -225,7 +219,7 @@ fn milliseconds(data: &[u8], overflow: Overflow) -> Result<u32, Refusal> {
     }
 }
 
-/// Rejects a change to a timeout while peers that agreed to it are connected.
+/// Connected peers have agreed to the timeouts in their handshakes.
 fn check_no_peers_connected(what: &'static str, peers: u32, effects: &mut Effects) -> Result<(), Refusal> {
     if peers > 0 {
         effects.note(Note::Net(NetNote::Agreed(what, peers)));

@@ -1,4 +1,5 @@
-//! The node manager: the cluster, its nodes, and which of them is the local one (the kernel's fs/ocfs2/cluster/nodemanager.c).
+//! The node manager, which stores the cluster, its nodes, and which node is the local one (the kernel's
+//! fs/ocfs2/cluster/nodemanager.c).
 
 mod attributes;
 #[cfg(test)]
@@ -35,7 +36,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// The node's identity and address for o2net, or `None` if it is not fully configured.
+    /// Returns `None` if the node is not fully configured.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
         let (name, address, port) = (self.name.clone(), self.address?, self.port?);
         Some(Endpoint { id: self.id, name, num: self.num?, address, port })
@@ -114,7 +115,7 @@ impl Cluster {
         self.nodes.get(&self.local?)
     }
 
-    /// Removes a node, and returns the number that it had.
+    /// Returns the number that the node had.
     fn remove_node(&mut self, item: ItemId) -> Option<NodeNum> {
         let node = self.nodes.remove(&item)?;
         if let Some(num) = node.num {
@@ -137,13 +138,13 @@ impl Cluster {
 #[derive(Debug, Default)]
 pub struct NodeManager {
     cluster: Option<Cluster>,
-    /// How many peers are connected, and so have agreed to the timeouts.
+    /// The number of peers that have a socket. The idle timeout and the keepalive delay cannot be changed
+    /// while this is nonzero.
     connected_peers: u32,
     kernel: KernelBehavior,
 }
 
 impl NodeManager {
-    /// Creates a node manager without a cluster, which emulates the given kernel behavior.
     pub(crate) fn new(kernel: KernelBehavior) -> Self {
         Self { kernel, ..Self::default() }
     }
@@ -173,7 +174,6 @@ impl NodeManager {
         self.node_by_num(num).map_or_else(Name::unknown, |node| node.name.clone())
     }
 
-    /// Sets how many peers are connected, and so have agreed to the timeouts.
     pub(crate) fn set_connected_peers(&mut self, peers: usize) {
         self.connected_peers = u32::try_from(peers).unwrap_or(u32::MAX);
     }
@@ -198,7 +198,6 @@ impl NodeManager {
         Ok(())
     }
 
-    /// Handles rmdir of a cluster or node. If that removes the local node, o2net stops listening.
     pub(crate) fn drop_item(&mut self, item: ItemId, effects: &mut Effects) {
         let Some(cluster) = self.cluster.as_mut() else { return };
         let local = if cluster.id == item {

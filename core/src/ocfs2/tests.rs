@@ -64,7 +64,7 @@ impl Image {
         Ok(count)
     }
 
-    /// The result, and the number of reads.
+    /// Returns the heartbeat area and the number of reads.
     fn find(&self) -> (Result<Area, AreaError<Infallible>>, u32) {
         let mut reads = 0;
         let found = heartbeat_area(|at, into| {
@@ -117,7 +117,7 @@ fn uuid_parses_in_blkid_and_ocfs2_formats() {
     }
 }
 
-/// Reads the superblock after applying `changes`, given as (offset, bytes).
+/// `changes` are (offset in the superblock, bytes).
 fn patched_superblock(changes: &[(u64, &[u8])]) -> Result<Superblock, AreaError<Infallible>> {
     let mut image = Image::large();
     changes.iter().for_each(|(at, bytes)| image.put(8192 + at, bytes));

@@ -15,11 +15,8 @@ use crate::time::Instant;
 /// A change in a node's heartbeat or connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NodeChange {
-    /// The node started heartbeating.
     Up,
-    /// The node stopped heartbeating.
     Down,
-    /// The node's connection was established or lost, or did not recover within the quorum delay.
     Connection(ConnectionEdge),
 }
 
@@ -51,12 +48,11 @@ impl Listener {
         self.change(own, NodeChange::Connection(ConnectionEdge::Up), now, warn_after, effects);
     }
 
-    /// Deactivates quorum when this node stops listening.
     pub(crate) fn stop(&mut self) {
         *self = Self::default();
     }
 
-    /// Applies a change to a node. A hold that lasts longer than `warn_after` is logged as a warning.
+    /// A hold that lasts longer than `warn_after` is logged as a warning.
     pub(crate) fn change(
         &mut self,
         node: NodeNum,
@@ -107,7 +103,6 @@ impl Listener {
         effects.note(Note::Quorum(note));
     }
 
-    /// Makes a decision if one is due. See [`Quorum::decide`].
     pub(crate) fn decide(&mut self, now: Instant, effects: &mut Effects) {
         let Some(decision) = self.quorum.as_mut().and_then(Quorum::decide) else { return };
         self.decided = Some((now, decision));
@@ -128,12 +123,11 @@ impl Listener {
         }
     }
 
-    /// The time at which to call [`timeout`](Self::timeout) next.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         self.holds.values().filter_map(|(_, report)| *report).min()
     }
 
-    /// A snapshot of the quorum state, or `None` while quorum is inactive.
+    /// Returns `None` while quorum is inactive.
     pub(crate) fn status(&self) -> Option<QuorumStatus> {
         let quorum = self.quorum?;
         Some(QuorumStatus {

@@ -14,7 +14,6 @@ fn node(num: u8) -> NodeNum {
     NodeNum::new(num.into()).unwrap()
 }
 
-/// Applies a single change, and returns the resulting decision.
 fn decide_after(quorum: &mut Quorum, change: impl FnOnce(&mut Quorum)) -> Option<Decision> {
     change(quorum);
     quorum.decide()
@@ -105,7 +104,6 @@ fn log_messages_match_the_kernel() {
     );
 }
 
-/// When a node is killed, its down event clears its hold without causing a decision.
 #[test]
 fn down_event_clears_the_hold() {
     let mut quorum = healthy_cluster(2, 2);
@@ -180,7 +178,6 @@ fn simultaneous_deaths_are_all_applied_before_the_decision() {
     assert_eq!(take_down(waiting(5, 5, 4), &[1, 2, 3]), (Verdict::HalfWithoutLowest, 2, 1));
 }
 
-/// All permutations of `nodes`.
 fn permutations(nodes: &[u8]) -> Vec<Vec<u8>> {
     let Some((first, rest)) = nodes.split_first() else { return Vec::from([Vec::new()]) };
     let mut all = Vec::new();
@@ -209,8 +206,7 @@ fn last_heartbeating_node_is_not_fenced() {
     assert_eq!((decision.verdict, decision.heartbeating), (Verdict::Stay, 2));
 }
 
-/// A peer whose port is firewalled has a hold that blocks every decision. The warning about it is logged
-/// once.
+/// A peer whose port is firewalled stays on hold indefinitely.
 #[test]
 fn long_hold_is_logged_once() {
     let (second, mut effects) = (|second| Instant::at(Duration::from_secs(second)), Effects::default());

@@ -19,7 +19,6 @@ const fn file(name: &'static str) -> Attribute {
 }
 
 files! {
-    /// Files of o2hb.
     enum O2hbFile {
         LiveNodes = file("livenodes"),
         LiveRegions = file("live_regions"),
@@ -29,7 +28,6 @@ files! {
 }
 
 files! {
-    /// Files of a region.
     enum RegionDebugFile {
         LiveNodes = file("livenodes"),
         Num = file("num"),
@@ -39,7 +37,6 @@ files! {
 }
 
 kinds! {
-    /// The directories of /sys/kernel/debug.
     enum Directory {
         O2hb = Kind { name: "o2hb", makes: false, links: false, attributes: O2hbFile::ATTRIBUTES },
         Region = Kind { name: "region", makes: false, links: false, attributes: RegionDebugFile::ATTRIBUTES },
@@ -47,7 +44,6 @@ kinds! {
     }
 }
 
-/// The debugfs tree and its mapping to regions.
 #[derive(Debug)]
 pub(crate) struct Debugfs {
     pub(super) tree: Tree,
@@ -67,7 +63,6 @@ impl Debugfs {
         Self { tree, o2hb, regions: BTreeMap::new(), dirs: BTreeMap::new() }
     }
 
-    /// Adds the directory of a new region.
     pub(crate) fn add_region(&mut self, region: ItemId, name: &[u8], now: Now) {
         // As in the kernel, a region that has the same name as a file in o2hb gets no directory.
         if let Ok(dir) = self.tree.add(self.o2hb, name, &Made::plain(Directory::Region.kind()), now) {
@@ -76,7 +71,6 @@ impl Debugfs {
         }
     }
 
-    /// Removes the directory of a region.
     pub(crate) fn remove_region(&mut self, region: ItemId, now: Now) {
         if let Some(dir) = self.dirs.remove(&region) {
             self.regions.remove(&dir);

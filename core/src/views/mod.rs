@@ -20,7 +20,6 @@ use crate::state_machines::StateMachines;
 use crate::time::Now;
 use crate::tree::{Change, Op, Order, Outcome, Owner, Tree};
 
-/// The trees.
 #[derive(Debug)]
 pub(crate) struct Views {
     pub(crate) config: Tree,
@@ -42,7 +41,6 @@ struct StackSubsystem<'a> {
 }
 
 impl Views {
-    /// The trees of a stack without a cluster.
     pub(crate) fn new(owner: Owner, mainline: bool, order: Order, now: Now) -> Self {
         let mut views = Self {
             config: configfs::tree(owner, mainline, now),
@@ -56,14 +54,14 @@ impl Views {
         views
     }
 
-    /// Adds an empty directory next to `cluster`. Call this before any part of the tree is cached.
+    /// Adds an empty directory next to `cluster`, as a mount point for another configfs subsystem. Call this
+    /// before any part of the tree is cached.
     pub(crate) fn add_other(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
         self.config.add(ItemId::ROOT, name, &configfs::other(), now)?;
         self.config.take_changes();
         Ok(())
     }
 
-    /// A tree, read-only.
     pub(crate) fn tree(&self, view: View) -> &Tree {
         match view {
             View::Config => &self.config,
@@ -72,7 +70,6 @@ impl Views {
         }
     }
 
-    /// A tree with its subsystem.
     fn parts<'a>(
         &'a mut self,
         view: View,
@@ -89,7 +86,6 @@ impl Views {
         (tree, StackSubsystem { view, machines, effects, consumers, cluster_stack, regions })
     }
 
-    /// Executes a call on a tree.
     pub(crate) fn apply(
         &mut self,
         view: View,

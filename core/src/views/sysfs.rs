@@ -14,14 +14,13 @@ use crate::tree::{Attribute, Kind, Made, Owner, Tree, files, kinds};
 /// API revision of the node manager (`O2NM_API_VERSION`).
 const INTERFACE_REVISION: u32 = 5;
 
-/// The only stack plugin.
 const PLUGIN: &str = "o2cb";
 
 /// Version of the protocol between the file system and the stack.
 const LOCKING_PROTOCOL: &str = "1.0";
 
 files! {
-    /// Files of /sys/o2cb. The oldest tools for the `user` heartbeat method use them.
+    /// The files of /sys/o2cb.
     enum OldO2cbFile {
         Mode = Attribute::read_write("heartbeat_mode"),
         AvailableModes = Attribute::read_only("heartbeat_available_modes"),
@@ -30,7 +29,7 @@ files! {
 }
 
 files! {
-    /// Files of fs/ocfs2. The tree lists them from last to first, which is the kernel's order.
+    /// The tree lists these files from last to first, which gives the kernel's order.
     enum Ocfs2File {
         LoadedPlugins = Attribute::read_only("loaded_cluster_plugins"),
         LockingProtocol = Attribute::read_only("max_locking_protocol"),
@@ -41,7 +40,6 @@ files! {
 }
 
 kinds! {
-    /// The directories of /sys.
     enum Directory {
         Plain = Kind { name: "directory", makes: false, links: false, attributes: &[] },
         O2cb = Kind {
@@ -71,8 +69,8 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
 }
 
 impl StackSubsystem<'_> {
-    /// Whether the stack is in use. The kernel's stack is in use while a file system is mounted. This stack
-    /// is in use while a consumer holds a region.
+    /// The kernel's stack is in use while a file system is mounted. The equivalent here is a consumer that
+    /// holds a region.
     fn in_use(&self) -> bool {
         self.consumers.total_holders() > 0
     }

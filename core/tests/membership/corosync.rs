@@ -24,11 +24,9 @@ pub(crate) struct State {
     /// The node's side of a network partition.
     pub(crate) side: u8,
     ring: Ring,
-    /// The nodes in this node's ring.
     ring_nodes: BTreeSet<u32>,
     /// The bridge of this node, while it is in the group.
     own: Option<(Member, Incarnation)>,
-    /// The silent process on this node, if any.
     silent_member: Option<Member>,
     /// The members that have been reported to this node's bridge.
     reported: BTreeSet<Member>,
@@ -73,7 +71,7 @@ impl Corosync {
         self.runs(node) && self.nodes[&node].own.is_none()
     }
 
-    /// The nodes that could be in a ring with this one.
+    /// The nodes that could be in a ring with `node`.
     fn reachable(&self, node: u32) -> BTreeSet<u32> {
         let side = self.nodes[&node].side;
         let reached = |(_, state): &(&u32, &State)| state.running && !state.frozen && state.side == side;
@@ -92,12 +90,10 @@ impl Corosync {
         Input::Ring { ring, nodes: nodes.iter().copied().collect(), whole }
     }
 
-    /// The node on which a member runs.
     fn host(member: Member) -> u32 {
         member.node % SILENT_MEMBER_OFFSET
     }
 
-    /// Whether nodes `one` and `other` are in the same ring.
     pub(crate) fn same_ring(&self, one: u32, other: u32) -> bool {
         self.nodes[&one].ring == self.nodes[&other].ring
     }
@@ -121,7 +117,6 @@ impl Sim {
         }
     }
 
-    /// Notifies a node's bridge of the members that have left and joined.
     fn notify_members(&mut self, node: u32, left: Vec<(Member, Departure)>, joined: Vec<(Member, bool)>) {
         if left.is_empty() && joined.is_empty() {
             return;
@@ -183,7 +178,7 @@ impl Sim {
         }
     }
 
-    /// Makes a silent process on this node join (`joins` is true) or leave the group.
+    /// A silent process on this node joins the group if `joins` is true, and otherwise leaves it.
     pub(crate) fn set_silent_member(&mut self, node: u32, joins: bool) {
         if !self.engine.can_deliver(node) {
             // While the ring cannot deliver messages, a join is dropped and a leave is retried later.

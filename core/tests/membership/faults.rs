@@ -4,7 +4,6 @@ use uo2cb_core::membership::{Fence, Incarnation, Input, Reason};
 
 use crate::sim::{Event, MS, SEC, Sim, Us};
 
-/// The time at which all faults are healed.
 pub(crate) const HEAL_TIME: Us = 60 * SEC;
 /// The time that Corosync takes to detect a missing node.
 const TOKEN_TIMEOUT: Us = 2200 * MS;
@@ -31,7 +30,6 @@ pub(crate) enum Fault {
     PowerOn(u32),
     /// The node is fenced, and all other nodes receive the confirmation within [`MAX_CONFIRM_DELAY`].
     Fence(u32),
-    /// All faults are healed.
     HealAll,
     ReconfirmFences,
 }
@@ -177,8 +175,7 @@ impl Sim {
         self.schedule(detection_delay + jitter, Event::Form);
     }
 
-    /// Marks the nodes outside the majority as unhealthy. An unhealthy node may lose its link in the region
-    /// without causing a violation.
+    /// An unhealthy node may lose its link in the region without causing a violation.
     fn mark_minority_unhealthy(&mut self) {
         let engine = &self.engine;
         let runs = engine.nodes.iter().filter(|(node, _)| engine.runs(**node));
@@ -215,8 +212,8 @@ impl Sim {
         }
     }
 
-    /// Fences a node by powering it off, confirming the fence and powering it on again. If the node has
-    /// already restarted, the fence is only confirmed.
+    /// Fences a node: powers it off, confirms the fence to node `by`, and powers it on again. If
+    /// `incarnation` is no longer running, only the confirmation is sent.
     pub(crate) fn power_off_and_confirm(&mut self, incarnation: Incarnation, by: u32) {
         let node = incarnation.node;
         let still = self.nodes[&node].tree.values().any(|linked| *linked == incarnation)

@@ -21,12 +21,10 @@ const WATCHDOG_TIMEOUT: Us = 3 * SEC;
 /// The watchdog always allows a bridge at least this much time between two reports.
 const MIN_REPORT_TIMEOUT: Us = SEC;
 
-/// A scheduled simulation event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// An input for this incarnation of a bridge, from Corosync or from its tree.
     Input(Incarnation, Input),
-    /// A timeout of a bridge is due.
     Timeout(Incarnation),
     /// The next message of a bridge reaches the ring.
     Send(Incarnation),
@@ -49,7 +47,6 @@ pub(crate) enum Event {
     Fence(Incarnation, u32),
 }
 
-/// A simulated node.
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) powered: bool,
@@ -83,11 +80,10 @@ pub(crate) struct Sim {
     pub(crate) nodes: BTreeMap<u32, Node>,
     pub(crate) engine: Corosync,
     pub(crate) fence: Fence,
-    /// The percentage of link creations that fail.
     link_failure_percent: u64,
     last_incarnation: u64,
-    /// The incarnations that have been up, which means that they linked their own node into the region. The
-    /// next field, `evicted`, is the subset that other nodes have evicted.
+    /// The incarnations that have linked their own node into the region. `evicted` is the subset that other
+    /// nodes have evicted.
     was_up: BTreeSet<Incarnation>,
     evicted: BTreeSet<Incarnation>,
     /// Whether all faults have been healed, so that all nodes must recover.
@@ -131,7 +127,6 @@ impl Sim {
         sim
     }
 
-    /// Schedules an event `after` microseconds from now.
     pub(crate) fn schedule(&mut self, after: Us, event: Event) {
         self.events += 1;
         self.queue.insert((self.now + after, self.events), event);
@@ -197,7 +192,6 @@ impl Sim {
             .filter(|bridge| bridge.incarnation == incarnation)
     }
 
-    /// Starts a new incarnation of a node's bridge, or schedules a retry.
     fn start(&mut self, node: u32) {
         let number = self.last_incarnation + 1;
         let (fence, now) = (self.fence, self.now);
@@ -319,7 +313,6 @@ impl Sim {
         }
     }
 
-    /// Executes the next link operation on a node's tree, then checks the invariant on all trees.
     fn run_link_op(&mut self, incarnation: Incarnation) {
         // Fence the unreachable nodes first, as a cluster manager would before it proceeds.
         if self.fence == Fence::Confirm && self.nodes[&incarnation.node].tree.len() < self.nodes.len() {
@@ -339,9 +332,8 @@ impl Sim {
             Action::Link(other) if refused => Some(Input::Refused(other)),
             Action::Link(other) => {
                 let there = node.tree.insert(other.node, other);
-                // A node that is not up may be partitioned, and so may not know that a peer was fenced. The
-                // node is therefore allowed to link the evicted peer. It must not come up while that link
-                // exists.
+                // A node that is not up may be partitioned, and so may not know that a peer was fenced. It
+                // may therefore link the evicted peer, but must not come up while that link exists.
                 let up = node.tree.contains_key(&incarnation.node);
                 relinks_evicted = there.is_some() || (up && self.evicted.contains(&other));
                 if other == incarnation {

@@ -8,7 +8,6 @@ use uo2cb_core::{ItemId, Name, NodeNum, Refusal};
 static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };
 static REGION: Kind = Kind { name: "region", makes: false, links: true, attributes: &[] };
 
-/// The method `third`.
 #[derive(Debug)]
 pub(crate) struct Third;
 

@@ -7,7 +7,6 @@ use crate::kstrtox;
 use crate::tree::{Attribute, Kind, files};
 
 files! {
-    /// Files of `heartbeat/`.
     pub(super) enum GroupFile {
         DeadThreshold = Attribute::read_write("dead_threshold"),
         Mode = Attribute::read_write("mode"),
@@ -15,7 +14,6 @@ files! {
 }
 
 files! {
-    /// Files of a region.
     pub(super) enum RegionFile {
         BlockBytes = Attribute::read_write("block_bytes"),
         StartBlock = Attribute::read_write("start_block"),

@@ -26,10 +26,10 @@ use crate::timers::Timers;
 /// (`O2HB_PIN_CUT_OFF`).
 const PIN_CUT_OFF: u32 = 3;
 
-/// The timers of the disk method.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum DiskTimer {
-    /// The shared tick at which the steady regions heartbeat. It is stopped while no region is steady.
+    /// The shared tick, at which all steady regions start a heartbeat cycle. It is stopped while no region is
+    /// steady.
     Tick,
     /// Drives the heartbeats of starting regions, which do not use the shared tick yet. It may fire early.
     StartupTick,
@@ -81,26 +81,23 @@ impl core::fmt::Display for RegionSet {
 pub(crate) struct RegionSets {
     /// Regions that are steady.
     pub live: RegionSet,
-    /// Regions that count towards the region quorum.
+    /// Steady regions in which all live nodes were seen heartbeating at some point.
     pub quorum: RegionSet,
     /// Quorum regions whose write timeout has expired.
     pub failed: RegionSet,
 }
 
 impl RegionSets {
-    /// Returns how many more regions must fail before this node self-fences. The node self-fences when half
-    /// of the quorum regions have failed, so zero means that it must self-fence now.
+    /// The node self-fences when half of the quorum regions have failed. Zero means that it must do so now.
     pub(super) fn failures_until_fence(&self) -> u32 {
         self.quorum.len().div_ceil(2).saturating_sub(self.failed.len())
     }
 
-    /// Removes a stopped region from all sets.
     pub(super) fn remove(&mut self, num: u32) {
         [&mut self.live, &mut self.quorum, &mut self.failed].into_iter().for_each(|set| set.remove(num));
     }
 }
 
-/// The state of the disk method that is shared by all regions.
 #[derive(Debug)]
 pub(super) struct SharedState {
     /// `dead_threshold` and `mode` keep their values when the cluster is removed.
@@ -148,19 +145,17 @@ impl SharedState {
         PERIOD.saturating_mul(self.dead_threshold.saturating_add(2))
     }
 
-    /// Whether the regions must be pinned for consumers. With more than `PIN_CUT_OFF` quorum regions, it is
-    /// safe to remove one, so no region is pinned.
+    /// Whether the regions must be pinned for consumers. With more than `PIN_CUT_OFF` quorum regions,
+    /// removing a region is safe.
     pub(super) fn should_pin(&self) -> bool {
         self.users > 0 && self.sets.quorum.len() <= PIN_CUT_OFF
     }
 
-    /// Removes all pins.
     pub(super) fn unpin_all(&mut self, effects: &mut Effects) {
         self.pinned.drain(..).for_each(|region| effects.push(Effect::Unpin(region)));
     }
 }
 
-/// The context of a heartbeat cycle: the shared state and the rest of the stack.
 pub(super) struct DiskContext<'a> {
     pub(super) common: &'a mut SharedState,
     pub(super) layer: &'a mut Layer,
@@ -171,7 +166,6 @@ pub(super) struct DiskContext<'a> {
 }
 
 impl<'a> DiskContext<'a> {
-    /// Combines the shared state with a heartbeat method's context.
     pub(super) fn new(common: &'a mut SharedState, cx: Context<'a>) -> Self {
         let Context { call, layer, nodes, effects } = cx;
         Self { common, layer, nodes, effects, call, now: call.now }
@@ -189,13 +183,13 @@ impl<'a> DiskContext<'a> {
         wanted
     }
 
-    /// Marks a node as live in a region. Returns true if it was not live in any region before.
+    /// Returns true if the node was not live in any region before.
     pub(super) fn joined(&mut self, region: ItemId, num: NodeNum) -> bool {
         let node = NodeName { num, name: self.nodes.name_of(num) };
         self.method().joined(region, node, Cause::Beats)
     }
 
-    /// Marks a node as no longer live in a region. Returns true if it is now live in no region.
+    /// Returns true if the node is now live in no region.
     pub(super) fn left(&mut self, region: ItemId, num: NodeNum, cause: Cause) -> bool {
         self.method().left(region, num, cause)
     }

@@ -19,10 +19,8 @@ use crate::messages::node_event::Cause;
 use crate::time::Instant;
 use crate::timers::Timers;
 
-/// A warning is logged when the wall clock is at least this many seconds behind the sequence number.
 const CLOCK_BEHIND_WARN_SECS: u64 = 10;
 
-/// The state of the current heartbeat cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum CycleState {
     Idle,
@@ -33,7 +31,6 @@ enum CycleState {
 /// How a heartbeat cycle affected the start of the region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Progress {
-    /// The region's phase does not change.
     Continue,
     /// The region has just become steady, so the write to its attribute `dev` can complete.
     Steady,
@@ -41,10 +38,8 @@ pub(super) enum Progress {
     Unstable,
 }
 
-/// The state of a region that is heartbeating.
 #[derive(Debug)]
 pub(super) struct RunningRegion {
-    /// The region's directory.
     id: ItemId,
     pub(super) name: Name,
     extent: Extent,
@@ -52,7 +47,7 @@ pub(super) struct RunningRegion {
     /// The pending write to the configfs attribute `dev`. It is completed when the region becomes steady, and
     /// is `None` afterwards.
     pub(super) waiter: Option<RequestId>,
-    /// The local node's number. The next field, `local`, is that node's pinned configfs directory.
+    /// `own` is the local node's number, and `local` is its pinned configfs directory.
     pub(super) own: NodeNum,
     pub(super) local: ItemId,
     pub(super) slots: Vec<Slot>,
@@ -60,15 +55,14 @@ pub(super) struct RunningRegion {
     /// The last sequence number written. Before the first heartbeat, it is the number found in the local
     /// node's slot.
     pub(super) seq: u64,
-    /// Whether the warning that the clock is behind `seq` has been logged.
     clock_reported: bool,
     /// The time of the next heartbeat while the region runs on its own schedule. `None` once it has joined
     /// the shared tick.
     pub(super) next: Option<Instant>,
     /// Whether the next heartbeat became due while the current cycle was still in progress.
     overdue: bool,
-    /// The start time of the last cycle that counted towards the dead threshold. The next field, `is_sample`,
-    /// says whether the current cycle counts. See [`tick`](Self::tick).
+    /// The start time of the last sample, which is a cycle that counts towards the dead threshold.
+    /// `is_sample` says whether the current cycle counts. See [`tick`](Self::tick).
     pub(super) last_sample: Option<Instant>,
     is_sample: bool,
     pub(super) steady_left: u32,
@@ -81,10 +75,8 @@ pub(super) struct RunningRegion {
     /// Whether the last cycle failed with an I/O error.
     pub(super) failing: bool,
     pub(super) negotiation: Negotiation,
-    /// Whether the warning about nodes without a slot has been logged.
     no_slot_reported: bool,
     pub(super) diagnostics: Diagnostics,
-    /// The generation last read from the local node's slot.
     pub(super) own_slot_generation: u64,
 }
 
@@ -127,8 +119,7 @@ impl RunningRegion {
     /// Records the baseline of all slots. The region then heartbeats on its own schedule until `steady`
     /// cycles have succeeded without a membership change.
     ///
-    /// Returns the sequence number found in the local node's slot if it is invalid (too large), so that it
-    /// can be logged. Otherwise returns `None`.
+    /// If the sequence number in the local node's slot is too large to continue from, returns it for logging.
     pub(super) fn populate(
         &mut self,
         bytes: &[u8],
@@ -163,7 +154,6 @@ impl RunningRegion {
         self.steady_left == 0
     }
 
-    /// The disk request in flight, if any.
     pub(super) fn in_flight(&self) -> Option<OpId> {
         match self.cycle {
             CycleState::Idle => None,
@@ -175,7 +165,6 @@ impl RunningRegion {
         cx.note(&self.name, &self.info.name, note);
     }
 
-    /// Builds the block to write in this cycle.
     fn next_block(&mut self, cx: &mut DiskContext<'_>) -> Block {
         let clock = cx.now.unix.as_secs();
         self.seq = next_seq(self.seq, cx.now.unix);
@@ -188,14 +177,14 @@ impl RunningRegion {
         Block { seq: self.seq, node, generation, dead_ms: cx.common.dead_ms() }
     }
 
-    /// Builds the final block that announces a clean stop. The caller must still advance its sequence number.
+    /// Builds the block that announces a clean stop. The caller must advance the block's sequence number.
     pub(super) fn final_block(&self, cx: &DiskContext<'_>) -> Block {
         Block { seq: self.seq, node: self.own.get(), generation: 0, dead_ms: cx.common.dead_ms() }
     }
 
-    /// Moves a steady region from its own schedule to the shared tick. The gap between two heartbeats may
-    /// shrink but must never grow. So if the region's next heartbeat is due before the shared tick, the
-    /// region keeps its own schedule for one more heartbeat.
+    /// Moves a steady region from its own schedule to the shared tick. The gap between two heartbeats must
+    /// never grow. So if the region's next heartbeat is due before the shared tick, the region keeps its own
+    /// schedule for one more heartbeat.
     pub(super) fn join_shared_tick(&mut self, timers: &mut Timers<TIMER_COUNT>) {
         let Some(next) = self.next else { return };
         if timers.get(DiskTimer::Tick).is_none() {
@@ -238,8 +227,8 @@ impl RunningRegion {
         Progress::Continue
     }
 
-    /// Handles the completion of a disk request. Returns the progress and whether a heartbeat succeeded, or
-    /// `None` if `op` is not the request in flight.
+    /// Returns the progress and whether a heartbeat succeeded, or `None` if `op` is not the request in
+    /// flight.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
@@ -262,7 +251,7 @@ impl RunningRegion {
         })
     }
 
-    /// Handles the completed read by submitting the local node's block and checking the other slots.
+    /// Submits the write of the local node's block, and checks the other slots.
     fn on_read_done(
         &mut self,
         first: u8,
@@ -285,8 +274,8 @@ impl RunningRegion {
         let op = cx.next_op();
         cx.disk(self.id, DiskRequest::Slots(op, Access::Write { slot: own.into(), block }));
         let written = Found { block, cksum: 0, good: true };
-        // Most slots are unchanged, so first find the few that need a check. One sequential pass is fastest,
-        // because the slot states are no longer in the CPU cache.
+        // Most slots are unchanged, so first find the few that need a check. A single sequential pass is
+        // fastest, because the slot states have left the CPU cache since the previous cycle.
         let states = self.slots.iter().enumerate().skip(first.into());
         let read = states.zip(bytes.chunks_exact(block_bytes));
         let wanted = cx.monitored_nodes();
@@ -315,7 +304,6 @@ impl RunningRegion {
         (Progress::Continue, false)
     }
 
-    /// Handles the completed write of the local node's block.
     fn on_write_done(
         &mut self,
         own_good: bool,
@@ -334,8 +322,8 @@ impl RunningRegion {
             // any time in between.
             self.diagnostics.record_success(self.last_good.map(|last| since.since(last)));
             self.last_good = Some(since);
-            // Arm the write timeout as soon as the region becomes steady, because no later heartbeat may
-            // succeed.
+            // This includes the heartbeat that made the region steady, because it may be the last one that
+            // succeeds.
             if self.steady() {
                 self.arm_write_timeout(since, cx);
             }
@@ -354,17 +342,15 @@ impl RunningRegion {
         cx.common.timers.bring_forward(DiskTimer::Negotiation, next);
     }
 
-    /// The time since the last successful heartbeat.
     pub(super) fn time_since_last_good(&self, now: Instant) -> Duration {
         self.last_good.map(|good| now.since(good)).unwrap_or_default()
     }
 
-    /// Returns whether a heartbeat became due during the cycle that has just finished, and clears that flag.
+    /// Whether a heartbeat became due during the cycle that has just finished.
     pub(super) fn take_overdue(&mut self) -> bool {
         self.cycle == CycleState::Idle && core::mem::take(&mut self.overdue)
     }
 
-    /// Marks all live nodes as having left this region.
     pub(super) fn leave_all(&mut self, cause: Cause, cx: &mut DiskContext<'_>) {
         for (num, slot) in self.slots.iter_mut().enumerate() {
             if let (true, Some(num)) = (slot.stop(), NodeNum::new(num as u64)) {
@@ -410,7 +396,7 @@ impl RunningRegion {
         own == Own::Good
     }
 
-    /// Checks a node's slot. Returns true if the node joined its first region or left its last one.
+    /// Returns true if the node joined its first region or left its last one.
     fn check_slot(&mut self, num: NodeNum, found: &Found, cx: &mut DiskContext<'_>) -> bool {
         let index = usize::from(num.get());
         if !found.good && self.slots.get(index).is_some_and(Slot::live) {

@@ -47,7 +47,7 @@ use crate::tree::{Kind, Stored};
 
 /// The heartbeat interval (`O2HB_REGION_TIMEOUT_MS`).
 pub const PERIOD: Duration = Duration::from_millis(2000);
-/// The maximum number of regions in global mode (`O2NM_MAX_REGIONS`).
+/// `O2NM_MAX_REGIONS` in the kernel.
 const MAX_GLOBAL_REGIONS: u32 = 32;
 /// A dead threshold less than or equal to this value is ignored (`O2HB_MIN_DEAD_THRESHOLD`).
 const DEAD_THRESHOLD_MIN: u32 = 2;
@@ -62,7 +62,6 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Handles the completion of a region's disk request.
     pub(crate) fn handle_completion(&mut self, cx: Context<'_>, id: ItemId, result: DiskResult<'_>) {
         let only_region = self.regions.len() == 1;
         let mut cx = DiskContext::new(&mut self.common, cx);
@@ -109,44 +108,40 @@ impl Disk {
         self.regions.get(&region).map_or(0, |region| region.num)
     }
 
-    /// The region's phase, or `None` for regions of other methods.
+    /// Returns `None` for regions of other methods.
     pub(crate) fn phase(&self, id: ItemId) -> Option<DiskPhase> {
         let region = self.regions.get(&id)?;
         Some(if self.stopping.contains_key(&id) { DiskPhase::Stopping } else { region.phase() })
     }
 
-    /// The region's status, once its device is open.
+    /// Returns `None` until the region's device is open.
     pub(crate) fn status(&self, id: ItemId) -> Option<DiskStatus> {
         self.regions.get(&id)?.status(&self.common)
     }
 
-    /// The region's heartbeat counters since it started.
     pub(crate) fn count(&self, id: ItemId) -> Option<BeatCount> {
         Some(self.regions.get(&id)?.count())
     }
 
-    /// The location of the region's slots on its device.
     pub(crate) fn extent(&self, id: ItemId) -> Option<Extent> {
         Some(self.regions.get(&id)?.extent)
     }
 
-    /// Name of a region's device, once it is open.
+    /// Returns `None` until the region's device is open.
     pub(crate) fn device(&self, id: ItemId) -> Option<&str> {
         Some(&self.regions.get(&id)?.device()?.name)
     }
 
-    /// The regions that are writing their final heartbeat block.
     pub(crate) fn stopping_regions(&self) -> impl Iterator<Item = StoppingStatus> {
         let status = |of: &Stopping| StoppingStatus { region: of.region.clone(), device: of.device.clone() };
         self.stopping.values().map(status)
     }
 
-    /// Sets of regions, for debugfs.
     pub(crate) fn region_sets(&self) -> RegionSets {
         self.common.sets
     }
 
-    /// The time since the region's last successful heartbeat. It is zero before the first one, and for
+    /// The time since the region's last successful heartbeat. It is zero if there has been none, and for
     /// regions of other methods.
     pub(crate) fn elapsed(&self, region: ItemId, now: Instant) -> Duration {
         let good = self.regions.get(&region).and_then(|region| region.running()?.last_good);
@@ -159,8 +154,7 @@ impl Disk {
         self.common.global().then(|| self.common.pinned.contains(&region))
     }
 
-    /// Returns the existing region whose o2net message key would collide with the key of a new region called
-    /// `name`.
+    /// Returns the region that already has the o2net message key that a new region called `name` would get.
     pub(crate) fn find_key_collision(&self, name: &Name) -> Option<ItemId> {
         let num = if self.common.global() { self.free_number()? } else { 0 };
         let key = timeout_negotiation::key(num, name);
@@ -184,8 +178,7 @@ impl Disk {
         }
     }
 
-    /// Stores an attribute of `heartbeat/`. As in the kernel, the write is ignored if a region exists, or if
-    /// it sets `dead_threshold` too low.
+    /// Stores an attribute of `heartbeat/`. The ignored writes are the same as in the kernel.
     fn store_group(&mut self, cx: Context<'_>, file: GroupFile, data: &[u8]) -> Result<Stored, Refusal> {
         let no_regions = self.regions.is_empty();
         match file {
@@ -489,7 +482,6 @@ impl Method for Disk {
     }
 }
 
-/// Pins every region for the consumers of global heartbeat, if pinning is currently required.
 fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, common: &mut SharedState, effects: &mut Effects) {
     if common.should_pin() {
         for id in regions.keys() {
@@ -501,7 +493,7 @@ fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, common: &mut SharedState, eff
     }
 }
 
-/// Handles expired write timeouts. Returns true if one of them fences this node.
+/// Returns true if an expired write timeout fences this node.
 fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut DiskContext<'_>) -> bool {
     let now = cx.now.mono;
     if !cx.common.timers.expired(DiskTimer::WriteTimeout, now) {

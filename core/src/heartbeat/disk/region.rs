@@ -26,7 +26,6 @@ const STEADY_ITERATIONS: u32 = slot_liveness::LIVE_THRESHOLD + 1;
 /// Used instead of `STEADY_ITERATIONS` in global mode when only one region exists.
 const STEADY_ITERATIONS_SINGLE_GLOBAL: u32 = slot_liveness::LIVE_THRESHOLD * 2 + 1;
 
-/// A disk region's configuration and current phase.
 #[derive(Debug)]
 pub(super) struct DiskRegion {
     id: ItemId,
@@ -57,7 +56,6 @@ pub(super) enum Stage {
 }
 
 impl DiskRegion {
-    /// Creates a region without a device, and registers its o2net message handlers under `key`.
     pub(super) fn new(id: ItemId, name: Name, num: u32, key: u32, effects: &mut Effects) -> Self {
         for message in [NEGO_TIMEOUT_MSG, NEGO_APPROVE_MSG] {
             effects.push(Effect::Handle(Kind { message, key }, 1, User::Region(id)));
@@ -79,7 +77,6 @@ impl DiskRegion {
         }
     }
 
-    /// The open device, if there is one.
     pub(super) fn device(&self) -> Option<&DiskInfo> {
         match &self.phase {
             Stage::Running(run) | Stage::Populating { run, .. } => Some(&run.info),
@@ -91,7 +88,6 @@ impl DiskRegion {
         cx.note(&self.name, self.device().map_or("(null)", |info| &info.name), note);
     }
 
-    /// Handles the result of opening the device.
     pub(super) fn opened(&mut self, result: Result<DiskInfo, Refusal>, cx: &mut DiskContext<'_>) {
         // A duplicate result must not close a device that is in use.
         let Stage::Opening { request } = self.phase else { return };
@@ -111,7 +107,6 @@ impl DiskRegion {
         }
     }
 
-    /// Validates the device and starts the baseline read of all slots.
     fn start_populating(
         &mut self,
         request: RequestId,
@@ -136,8 +131,7 @@ impl DiskRegion {
         Ok(())
     }
 
-    /// Handles the completion of slot I/O for the baseline read or a heartbeat cycle. `only_region` is true
-    /// if no other region exists.
+    /// `only_region` is true if no other region exists.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
@@ -188,7 +182,6 @@ impl DiskRegion {
         cx.complete_store(request, Err(refusal));
     }
 
-    /// Starts a heartbeat cycle, at the shared tick or, while the region is starting, on its own schedule.
     pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) {
         let Some(run) = self.running_mut() else { return };
         let outcome = run.tick(cx);
@@ -244,7 +237,6 @@ impl DiskRegion {
         }
     }
 
-    /// Whether `request` is the write to the attribute `dev` that is waiting for this region to start.
     pub(super) fn is_awaited_by(&self, request: RequestId) -> bool {
         match &self.phase {
             Stage::Opening { request: waiter } => *waiter == Some(request),
@@ -325,7 +317,7 @@ impl DiskRegion {
         Some(stopping)
     }
 
-    /// Handles the write timeout if it has expired. Returns the reason if this node must self-fence.
+    /// Returns the reason to self-fence, if an expired write timeout requires it.
     pub(super) fn check_write_timeout(&mut self, cx: &mut DiskContext<'_>) -> Option<FenceReason> {
         let num = self.num;
         let run = self.running_mut()?;
@@ -344,7 +336,6 @@ impl DiskRegion {
         Some(FenceReason::WriteTimeout { region: run.name.clone(), device: run.info.name.clone(), silent })
     }
 
-    /// Runs the next step of the timeout negotiation if it is due.
     pub(super) fn negotiate(&mut self, cx: &mut DiskContext<'_>) {
         let (id, key, num, now, timeout) =
             (self.id, self.key, self.num, cx.now.mono, cx.common.write_timeout());
@@ -380,7 +371,7 @@ impl DiskRegion {
         }
     }
 
-    /// Handles a negotiation message from another node.
+    /// Handles a timeout negotiation message from another node.
     pub(super) fn message(&mut self, message: u16, from: NodeNum, payload: &[u8], cx: &mut DiskContext<'_>) {
         if message != NEGO_TIMEOUT_MSG {
             self.note(DiskNote::TimeGiven, cx);
@@ -433,12 +424,10 @@ impl DiskRegion {
         }
     }
 
-    /// The region's heartbeat counters.
     pub(super) fn count(&self) -> BeatCount {
         self.running().map(|run| run.diagnostics.count).unwrap_or_default()
     }
 
-    /// The region's status, once its device is open.
     pub(super) fn status(&self, common: &SharedState) -> Option<DiskStatus> {
         let (info, run) = (self.device()?, self.running());
         let starting = run.filter(|run| !run.steady());
@@ -473,7 +462,6 @@ pub(super) struct Stopping {
     /// The rmdir that is waiting for the final block, if any.
     pub(super) request: Option<RequestId>,
     block: Block,
-    /// The disk request in flight.
     op: OpId,
     /// Whether `op` is the write of the final block. Otherwise it belongs to the preceding heartbeat cycle.
     is_final_write: bool,
@@ -492,7 +480,7 @@ impl Stopping {
         cx.disk(self.id, DiskRequest::Slots(self.op, write));
     }
 
-    /// Handles the completion of a disk request. Returns true if it was the final write.
+    /// Returns true if the completed request was the final write.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,

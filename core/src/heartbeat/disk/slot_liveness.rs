@@ -16,7 +16,7 @@ pub struct Slot {
     live: bool,
 }
 
-/// Why a node left a region.
+/// The reason that a node left a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Left {
     /// Its block did not change for `dead_threshold` samples.
@@ -152,8 +152,8 @@ mod tests {
         Found { block: Block { seq, node: 1, generation, dead_ms: 62_000 }, cksum: 0, good: true }
     }
 
-    /// Feeds in samples of generation 7 with these sequence numbers, and returns the last result. Asserts
-    /// that the earlier samples do not change the membership.
+    /// Feeds in samples with these sequence numbers, and returns the last verdict. The earlier samples must
+    /// not change the membership.
     fn feed_samples(slot: &mut Slot, seqs: &[u64]) -> SlotVerdict {
         let (last, before) = seqs.split_last().unwrap();
         for seq in before {

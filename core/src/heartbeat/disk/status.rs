@@ -178,15 +178,13 @@ pub struct OwnSlot {
     pub beats: u32,
 }
 
-/// Accumulates a region's findings and counters.
 #[derive(Debug)]
 pub(super) struct Diagnostics {
     /// The raw data from which `findings()` builds its result. Here `dead_ms` still includes nodes that have
     /// died, and `strangers` covers only the current window.
     findings: Findings,
     pub(super) count: BeatCount,
-    /// The unconfigured nodes that wrote heartbeats during the previous window of
-    /// `UNCONFIGURED_WINDOW_CYCLES` cycles.
+    /// The unconfigured nodes that wrote heartbeats during the previous window.
     previous_window: NodeSet,
     cycles_in_window: u32,
     /// The last valid sequence number seen in each slot whose node is neither configured nor live.
@@ -206,7 +204,7 @@ impl Diagnostics {
         }
     }
 
-    /// Records a successful heartbeat. `period` is the time since the previous one.
+    /// `period` is the time since the previous successful heartbeat.
     pub(super) fn record_success(&mut self, period: Option<Duration>) {
         self.count.good += 1;
         self.count.late += period.unwrap_or_default().saturating_sub(PERIOD);
@@ -222,28 +220,25 @@ impl Diagnostics {
         self.count.failed += 1;
     }
 
-    /// Records that a node joined. `other` is its dead threshold if that differs from the local one.
+    /// `other` is the node's dead threshold in milliseconds, if it differs from the local one.
     pub(super) fn record_join(&mut self, num: NodeNum, other: Option<u32>) {
         self.findings.dead_ms.retain(|(node, _)| *node != num);
         self.findings.dead_ms.extend(other.map(|theirs| (num, theirs)));
     }
 
-    /// Records a changed slot whose node is neither configured nor live.
     pub(super) fn record_unconfigured_writer(&mut self, num: NodeNum, slot: &[u8]) {
         let (Some(last_seq), Some((block, _))) =
             (self.seqs.get_mut(usize::from(num.get())), Block::fields(slot))
         else {
             return;
         };
-        // Compute the checksum only if the block has changed.
         if block.seq != *last_seq && block.generation != 0 && Block::decode(slot).good {
             *last_seq = block.seq;
             self.findings.strangers.insert(num);
         }
     }
 
-    /// Advances the window for unconfigured nodes. Call this once per cycle, after all slots have been
-    /// scanned.
+    /// Call this once per cycle, after all slots have been scanned.
     pub(super) fn end_cycle(&mut self) {
         self.cycles_in_window += 1;
         if self.cycles_in_window >= UNCONFIGURED_WINDOW_CYCLES {

@@ -37,18 +37,15 @@ pub(super) fn key(num: u32, name: &Name) -> u32 {
     !hasher.finalize()
 }
 
-/// The next step for a node whose write hangs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HangStep {
-    /// Wait for other nodes.
     Wait,
-    /// Ask the given master node for more time.
+    /// Ask this master node for more time.
     Ask(NodeNum),
     /// Restart the write timeout on every live node.
     Approve,
 }
 
-/// The local node's negotiation state for one region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Negotiation {
     /// The time at which the negotiation starts, or at which the master checks again.
@@ -73,13 +70,10 @@ impl Negotiation {
         half
     }
 
-    /// Returns whether the negotiation is due, and disarms it if so.
     pub(super) fn take_due(&mut self, now: Instant) -> bool {
         self.next.take_if(|next| *next <= now).is_some()
     }
 
-    /// Decides the next negotiation step while this node's write is hung. Also returns a log record, if there
-    /// is one.
     pub(super) fn on_hung_write(
         &mut self,
         now: Instant,
@@ -105,7 +99,6 @@ impl Negotiation {
         }
     }
 
-    /// Records another node's request for more time.
     pub(super) fn asked_by(&mut self, node: NodeNum) {
         self.asked.insert(node);
     }
@@ -161,7 +154,7 @@ mod tests {
         assert_eq!(step(&mut negotiation, 31), (None, HangStep::Wait));
         negotiation.asked_by(node(3));
         assert_eq!(step(&mut negotiation, 32), (None, HangStep::Approve));
-        // After a restart, every node has to ask again.
+        // After the write timeout is restarted, every node has to ask again.
         negotiation.restart(at(32), at(32), at(92));
         assert_eq!(step(&mut negotiation, 62), (Some(hung), HangStep::Wait));
         assert_eq!(

@@ -11,7 +11,7 @@ fn a_fence_may_come_before_the_death() {
     assert_eq!(feed(&mut group, 2000, members(&[1, 2], &[(3, Departure::Died)], &[])), gone);
 }
 
-/// Agents on all nodes report the same fence, some of them late.
+/// The fence agents on all nodes report the same fence, and some of the reports arrive late.
 #[test]
 fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
     let mut group = three_up(Fence::Confirm);
@@ -33,7 +33,7 @@ fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
     assert!(group.takes_fence_of(3));
 }
 
-/// A local fence confirmation is forwarded to the group, even if only other members are waiting for it.
+/// The confirmation is forwarded even though this node has no link for the fenced node.
 #[test]
 fn confirmation_is_forwarded_to_waiting_members() {
     let mut group = joining(Fence::Confirm);

@@ -3,8 +3,8 @@
 use super::*;
 
 /// Node 3 is up but hung, so the joining node 1 never receives its view. When node 3 dies, node 1 must not
-/// link itself until node 2 has reported the death. Otherwise node 2 would mistake the link of node 1 for a
-/// fence confirmation.
+/// link itself until node 2 has reported the death. Otherwise node 2 would see that node 1 is up without a
+/// link for node 3, and would conclude that node 3 was fenced.
 #[test]
 fn joining_node_waits_for_death_not_yet_reported() {
     let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 2, 3]);
@@ -31,7 +31,6 @@ fn fenced_node_is_not_linked_while_still_in_the_group() {
     assert_eq!(feed(&mut alive, 2, view(3, R1, &[1, 2, 3], &[])), both);
 }
 
-/// If an attempt to link a node fails and the node is then fenced, the attempt is not retried.
 #[test]
 fn failed_link_is_not_retried_after_the_fence() {
     let mut group = joining(Fence::Confirm);
@@ -115,7 +114,7 @@ fn member_up_before_an_outage_gets_time_to_give_up() {
     assert!(run(&mut group, 4000, 60_000).is_some_and(|up| (12_200..16_000).contains(&up)));
 }
 
-/// A node that rejoins after giving up must also wait, because other nodes may have only just given up.
+/// Other nodes may have only just given up the region, and may still be writing.
 #[test]
 fn node_rejoining_after_an_outage_waits() {
     let fence = Fence::Wait(Duration::from_secs(10));

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A two-node cluster (nodes 1 and 2) with Corosync's `two_node` option.
+/// Nodes 1 and 2, with Corosync's `two_node` option.
 struct TwoNodeCluster([Group; 2]);
 
 type Messages = Vec<(Member, Message)>;

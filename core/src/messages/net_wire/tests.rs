@@ -86,8 +86,7 @@ fn handshake_check_reports_first_mismatch_in_kernel_order() {
             "Advertised net protocol version 10 but 11 is required. Disconnecting.",
         ),
     ] {
-        // Each case adds one more mismatch to the same handshake. The newest mismatch must be the one that is
-        // reported.
+        // Each case adds one more mismatch to the same handshake, in a field that the kernel checks earlier.
         change(&mut theirs);
         assert_eq!(ours.check(&theirs).unwrap_err().to_string(), line);
     }

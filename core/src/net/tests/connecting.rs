@@ -219,7 +219,7 @@ fn a_node_that_is_down_is_closed_and_forgotten() {
     net.message(connection, Wire::KeepaliveRequest);
     net.wait(60_000);
     assert!(net.effects.is_empty());
-    // When the node is up again, it can connect as if nothing had happened.
+    // When the node is up again, it can connect immediately.
     net.up(2);
     let again = net.accept(2, 2);
     net.receive_handshake(again);

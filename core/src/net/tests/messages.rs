@@ -130,8 +130,7 @@ fn request_fails_without_a_peer_or_a_timely_connection() {
     assert_eq!(net.answers(), [Err(SendError::NotConnected)]);
 }
 
-/// A request fails only if it is made between the loss of a connection and the start of the next attempt.
-/// Once a new attempt has started, requests are queued.
+/// After the loss of a connection, requests fail only until the next attempt starts.
 #[test]
 fn request_is_queued_during_a_reconnect() {
     // The node with the lower number queues requests once it has accepted the peer's new connection.
@@ -156,7 +155,6 @@ fn request_is_queued_during_a_reconnect() {
     assert_eq!(net.sent(again)[HANDSHAKE_BYTES + 24..], *b"x");
 }
 
-/// Without quorum, userspace decides which nodes are down, so a lost connection does not fail requests.
 #[test]
 fn without_quorum_requests_wait_until_the_node_is_down() {
     let (mut net, connection) = Fixture::connected(1, 2);

@@ -11,7 +11,7 @@ use crate::time::Instant;
 use crate::tree::files;
 
 files! {
-    /// Files of o2net. The tree lists them from last to first, which is the kernel's order.
+    /// The tree lists these files from last to first, which gives the kernel's order.
     pub(super) enum File {
         SendTracking = file("send_tracking"),
         SockContainers = file("sock_containers"),
@@ -20,7 +20,6 @@ files! {
     }
 }
 
-/// Formats the contents of a file.
 pub(super) fn show(machines: &StateMachines, file: File, out: &mut Vec<u8>) {
     match file {
         File::ConnectedNodes => line(out, machines.net.connected()),

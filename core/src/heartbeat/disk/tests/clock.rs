@@ -32,7 +32,6 @@ fn seq_rises_whatever_the_wall_clock_does() {
         let mut last = 0;
         // The region is removed and immediately recreated. Its sequence number continues from the old block.
         for _ in 0..2 {
-            // The region starts whatever the clock does.
             let request = sim.start();
             for beat in 0..40 {
                 let seq = sim.slot(0).block.seq;

@@ -11,7 +11,6 @@ fn remaining_ms(sim: &Sim) -> Option<[u128; 2]> {
     Some([good.until, good.dead].map(|at| at.since(now).as_millis()))
 }
 
-/// Asserts that the node self-fences exactly at the predicted time.
 fn assert_fenced_at_deadline(sim: &mut Sim, case: &str) {
     let [until, _] = remaining_ms(sim).unwrap();
     sim.wait(until as u64 - 1);
@@ -50,7 +49,7 @@ fn each_successful_heartbeat_advances_the_deadline() {
         sim.wait(2000);
         assert_eq!(remaining_ms(&sim), Some([60_000, 62_000]));
     }
-    // A lone node would keep extending its own timeout, so add node 1.
+    // A node without live peers would grant itself timeout extensions forever, so add node 1.
     sim.peer_heartbeats('R', 1, 9, 1..4);
     sim.fault.insert('R', Fault::Hang);
     sim.wait(30_000);

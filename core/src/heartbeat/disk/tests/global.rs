@@ -86,7 +86,6 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     sim.wait(4000);
     assert_eq!(pinned(&mut sim, "ABEH"), "0000");
     sim.remove('A');
-    // The remaining three are pinned again.
     assert_eq!(pinned(&mut sim, "BEH"), "111");
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/E"), Err(Refusal::Depended));
     sim.harness.unsubscribe(1);
@@ -96,8 +95,7 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     sim.remove('E');
 }
 
-/// Unsubscribing must unpin the remaining regions even if the consumer's own region is gone. The kernel's
-/// `o2hb_unregister_callback` does the same.
+/// The kernel's `o2hb_unregister_callback` does the same.
 #[test]
 fn unsubscribe_unpins_after_region_was_removed() {
     let mut sim = Sim::quorum("ABEH");

@@ -22,18 +22,14 @@ mod status;
 mod stopping;
 mod timeout;
 
-/// The fault injected into a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
-    /// Requests succeed.
     None,
-    /// Reads fail.
     Read,
-    /// Writes fail.
     Write,
-    /// Reads and writes never complete.
+    /// Requests never complete.
     Hang,
-    /// Reads and writes succeed after this many milliseconds.
+    /// Requests succeed after this many milliseconds.
     Slow(u64),
 }
 
@@ -72,7 +68,6 @@ impl Sim {
         Self::with_threshold(31)
     }
 
-    /// Like `new`, but with the given dead threshold.
     fn with_threshold(dead_threshold: u32) -> Self {
         let mut sim = Self::local("n0", &[0, 1, 2, 3]);
         sim.harness.write("cluster/c/heartbeat/dead_threshold", &dead_threshold.to_string()).unwrap();
@@ -85,7 +80,7 @@ impl Sim {
         Self::new().run()
     }
 
-    /// Like `running`, but with a write timeout of 12 s.
+    /// The write timeout is 12 s.
     fn running_with_short_timeout() -> Self {
         Self::with_threshold(7).run()
     }
@@ -190,7 +185,6 @@ impl Sim {
         request
     }
 
-    /// Removes a region and asserts that the rmdir completes immediately.
     fn remove(&mut self, region: char) {
         let request = self.begin_remove(region);
         assert_eq!(self.harness.done(request), Some(Ok(())));
@@ -205,7 +199,6 @@ impl Sim {
         self.serve();
     }
 
-    /// The region whose device the engine has just asked to open.
     fn opening(&self) -> ItemId {
         match self.harness.log.last() {
             Some(Action::Disk(disk, DiskRequest::Open(_))) => *disk,
@@ -213,7 +206,6 @@ impl Sim {
         }
     }
 
-    /// Reports that the region's device was opened.
     fn opened(&mut self, disk: ItemId) {
         self.harness.input(Input::Disk(disk, DiskResult::Opened(Ok(self.info.clone()))));
     }
@@ -329,7 +321,6 @@ impl Sim {
         self.harness.log.iter().filter(|action| matches!(action, Action::Disk(_, DiskRequest::Close))).count()
     }
 
-    /// The log lines that contain `text`.
     fn log_lines(&self, text: &str) -> Vec<String> {
         let lines = self.harness.log_records().into_iter().map(ToString::to_string);
         lines.filter(|line| line.contains(text)).collect()

@@ -21,7 +21,6 @@ fn node_map_and_events_cover_all_regions() {
     }
     for (consumer, region) in [(1, None), (2, Some("R")), (3, Some("S")), (4, Some("T"))] {
         let up = sim.harness.subscribe(Registration { region, ..Registration::all(consumer) }).unwrap();
-        // Each node is listed once.
         assert_eq!(up, [0, 1, 2], "{region:?}");
     }
     let deliveries = |sim: &mut Sim| {

@@ -9,7 +9,7 @@
 
 use super::*;
 
-/// Removes a running region and recreates it after `pause` milliseconds.
+/// `pause` is in milliseconds.
 fn recreate(sim: &mut Sim, region: char, pause: u64) {
     sim.remove(region);
     sim.wait(pause);
@@ -126,7 +126,7 @@ fn steady_region_joins_shared_tick_after_one_short_period() {
         let short: Vec<_> = periods('S').into_iter().filter(|period| *period != 2000).collect();
         assert!(short.len() <= 1 && short.iter().all(|period| *period < 2000), "{after}: {beats:?}");
         assert_eq!(beats[&'R'].last(), beats[&'S'].last(), "{after}");
-        // The region has no timer of its own any more.
+        // Region S no longer has a timer of its own.
         assert_eq!(beats[&'R'].len(), 10);
     }
 }

@@ -45,8 +45,7 @@ fn short_or_unreadable_device_fails_immediately() {
             (sim.closed(), sim.log_lines("Cannot read the slots of region R (vda): EIO").len()),
             (1, 1)
         );
-        // The failed start leaves the region unchanged, so its attributes are writable and it can be started
-        // again.
+        // The failed start leaves the region unchanged, so it can be configured and started again.
         sim.harness.write(&alloc::format!("{REGION}/blocks"), "8").unwrap();
         sim.disks.insert('R', alloc::vec![0; BLOCKS * BLOCK_BYTES]);
         sim.fault.clear();

@@ -241,7 +241,7 @@ fn unconfigured_writer_is_detected_within_the_read_range() {
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
 }
 
-/// As in the kernel, samples taken before a node was configured must not count towards its joining.
+/// The kernel behaves the same way.
 #[test]
 fn samples_of_unconfigured_node_do_not_count_towards_joining() {
     let mut sim = Sim::local("n0", &[0, 5]);
@@ -274,13 +274,11 @@ fn peers_with_another_dead_threshold_are_named() {
     let status = sim.disk_status();
     assert_eq!(status.findings.dead_ms, [(NodeNum::new(2).unwrap(), 20_000)]);
     assert_eq!(status.dead_ms, 62_000);
-    // The threshold mismatch is no longer reported once node 2 is dead.
     sim.wait(2000 * 33);
     assert_eq!(sim.disk_status().findings.dead_ms, []);
 }
 
-/// The status reports the age of each node's last heartbeat. A silent node must be declared dead exactly when
-/// that age reaches the dead time.
+/// The dead time is the dead threshold in milliseconds (62 s here).
 #[test]
 fn heartbeat_age_reaches_dead_time_when_node_is_declared_dead() {
     let mut sim = Sim::new();

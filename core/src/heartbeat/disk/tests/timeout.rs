@@ -1,12 +1,12 @@
 //! Tests of the write timeout, which expires (`dead_threshold` - 1) x 2 s after the last successful
 //! heartbeat.
 //!
-//! In addition, the simulator (`tests/src/sim/negotiation_model.rs` and `fencing_invariants.rs`) checks the timeout and its
-//! negotiation against a separate specification. It uses disks of any speed.
+//! The simulator (`tests/src/sim/negotiation_model.rs` and `fencing_invariants.rs`) also checks the timeout
+//! and its negotiation, against a separate specification and with disks of any speed.
 
 use super::*;
 
-/// Returns a simulation in which node 1 is also live. A lone node would keep extending its own timeout.
+/// Node 1 is needed because a node without live peers would grant itself timeout extensions forever.
 fn with_live_peer() -> Sim {
     let mut sim = Sim::running_with_short_timeout();
     sim.peer_heartbeats('R', 1, 9, 1..4);
@@ -51,8 +51,8 @@ fn beats_that_find_the_own_slot_changed_do_not_count() {
     assert_eq!(sim.log_lines("generation mismatch").len(), 5);
 }
 
-/// A lone node with a hung write is not fenced. As in the kernel, it concludes that the writes of all live
-/// nodes hang, and extends its own timeout.
+/// As in the kernel, a lone node concludes that the writes of all live nodes hang, and extends its own
+/// timeout.
 #[test]
 fn lone_node_is_not_fenced_for_a_hang_or_an_overwritten_slot() {
     for hang in [true, false] {
@@ -105,8 +105,7 @@ fn node_resumed_after_timeout_fences_before_any_input() {
             _ => sim.harness.input(Input::Shutdown),
         }
         let written = sim.harness.log.iter().any(Action::writes);
-        // The only actions before the fence action are the log records that explain it. Watchers receive
-        // those records too.
+        // Only the log records that explain the fence may precede the fence action.
         let is_log_record = |action: &&Action| matches!(action, Action::Note(_) | Action::Watched(..));
         let records = sim.harness.log.iter().take_while(is_log_record).collect::<Vec<_>>();
         let fenced = matches!(sim.harness.log.get(records.len()), Some(Action::Fence { .. }));
