@@ -8,8 +8,8 @@ mod o2net_interop;
 mod partition;
 mod vm_failover;
 
-/// Downloads the kernels that guests boot. `tests/run` runs this test before the others, because the VM tests
-/// of the `uo2cb` command expect the kernels to be present and do not download them.
+/// `tests/run` runs this test first, because the VM tests of the `uo2cb` command do not download the kernels
+/// themselves.
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn fetch_kernels() {

@@ -9,8 +9,8 @@ use uo2cb_tests::{host_programs, skip};
 /// Set in the process that runs inside the namespaces.
 const INSIDE: &str = "UO2CB_TEST_IN_NAMESPACES";
 
-/// Runs `body` in new user and mount namespaces. A multithreaded process cannot enter a user namespace, so
-/// the test executable is started again and runs only the calling test. `test` must be that test's full name.
+/// A multithreaded process cannot enter a user namespace, so the test executable is started again and runs
+/// only the calling test. `test` must be that test's full name.
 pub(crate) fn run_as_mapped_root(test: &str, body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return match uo2cb::mountpoint::may_mount(false) {
@@ -27,8 +27,7 @@ pub(crate) fn run_as_mapped_root(test: &str, body: impl FnOnce()) {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     print!("{stdout}{stderr}");
     assert!(output.status.success() && stdout.contains(" 1 passed"), "{test} failed in its namespaces");
-    // The test harness captures the child's output that was printed above. Report the child's skipped tests
-    // again, so that they are visible.
+    // The test harness captures the output printed above, so report the child's skipped tests again.
     stderr.lines().filter_map(|line| line.strip_prefix("SKIPPED ")).for_each(skip);
 }
 

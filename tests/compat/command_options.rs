@@ -11,7 +11,7 @@ use uo2cb_tests::{host_programs, skip};
 use crate::compat::test_env::can_mount;
 use crate::compat::{RELEASED, lines, recorded};
 
-/// Returns the help text of a command, or `None` if the command does not exist.
+/// Returns `None` if the command does not exist.
 fn help(args: &[&str]) -> Option<String> {
     let output =
         Command::new(host_programs::uo2cb().unwrap()).args(args).arg("--help").env("COLUMNS", "100").output();
@@ -37,13 +37,13 @@ fn add(found: &mut BTreeSet<String>, args: &[&str]) {
             {
                 add(found, &[args, &[&first_token(line.trim())]].concat());
             }
-            // Descriptions are indented further, and may be wrapped so that a line begins with the name of an option.
+            // Skip descriptions, which are indented further. A wrapped description line may begin with an
+            // option name.
             "Options:" | "Arguments:" if !line.starts_with("       ") => {
                 let line = line.trim_start();
                 // Extract an option and its value name, such as `--log <FILE>`, without the help text.
                 let long = line.strip_prefix("-").and_then(|_| line.find("--")).map(|at| &line[at..]);
                 let entry = long.or_else(|| Some(line).filter(|line| line.starts_with(['<', '['])));
-                // Skip the annotations for defaults, environment variables and possible values.
                 let entry = entry.filter(|entry| {
                     !["[default", "[env", "[possible"].iter().any(|other| entry.starts_with(other))
                 });
@@ -58,7 +58,6 @@ fn add(found: &mut BTreeSet<String>, args: &[&str]) {
     found.insert(name);
 }
 
-/// Lists all commands with their options and arguments.
 pub(crate) fn options() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     add(&mut found, &[]);
@@ -73,21 +72,19 @@ fn commands_and_options_still_exist() {
         assert!(then.len() > 40, "{release}");
         // Do not compare positional arguments, because they may be renamed or become repeatable.
         let argument = |line: &&String| line.contains(['<', '[']);
-        // `lab check --dir` is hidden because it has no effect, but it is still accepted.
+        // `lab check --dir` is still accepted, but the help hides it because it has no effect.
         let kept = |line: &&String| !argument(line) && *line != "lab check --dir VALUE";
         let gone: Vec<_> = then.difference(&now).filter(kept).collect();
         assert!(gone.is_empty(), "{release} had these, too: {gone:#?}");
     }
 }
 
-/// Builds one standalone script per heartbeat mode from the README of the first release. That README's
-/// sections depend on each other, because the shell stays in the mounted tree and the node keeps running.
-/// Each script therefore starts its own node and then runs the section for its mode.
+/// Builds one standalone script per heartbeat mode from the README of the first release. The sections of that
+/// README depend on the node that an earlier section started, so each script starts its own node first.
 fn first_readme_scripts(readme: &str) -> Vec<String> {
     let section = |title: &str| {
         let section = readme.split("## ").find(|section| section.starts_with(title)).unwrap();
-        // Omit the README's `echo user` command, because it fails while a cluster exists. The README itself
-        // says so.
+        // Omit the `echo user` command. As the README says, it fails while a cluster exists.
         let lines = section
             .lines()
             .skip(1)
@@ -117,7 +114,6 @@ fn commands_of_the_readme_work() {
     run_sections(&sections);
 }
 
-/// Runs the README section that uses ocfs2-tools in the sandbox.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn sandbox_commands_of_the_readme_work() {

@@ -76,8 +76,7 @@ fn disks_are_read_and_used() {
     });
 }
 
-/// Checks that `timeline` can read the JSON log of each release. The first release is left out, because its
-/// logs contain no events.
+/// The first release is left out, because its logs contain no events.
 #[test]
 fn json_logs_make_a_timeline() {
     for release in &RELEASED[1..] {

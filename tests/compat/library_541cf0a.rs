@@ -146,7 +146,6 @@ fn running_nodes() {
     let [a, b] = ["a", "b"].map(|name| dir.join(name));
     fs::create_dir(&a).unwrap();
     fs::create_dir(&b).unwrap();
-    // Mount one tree at two mount points.
     let builder = Node::builder().mount(&a).mount(&b).control(control::new_socket().unwrap());
     let node = builder.start().unwrap();
     node.mkdir("cluster/c").unwrap();

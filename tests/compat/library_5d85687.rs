@@ -13,7 +13,6 @@ use uo2cb::mountpoint::{self, Place, Prepared};
 use uo2cb::setup::{Cluster, Member, Mistake, Mistakes, Settings};
 use uo2cb::{Entry, Error, FenceAction, LogFormat, LogTarget, Node, Refusal, Starting, UpIn};
 
-/// Matches every variant of `Error`, as a program's error handling might.
 fn advice(error: &Error) -> &'static str {
     match error {
         Error::Refused(_) | Error::Setup(_, _) | Error::Cluster(_) => "correct the cluster",
@@ -87,7 +86,6 @@ fn choices(format: LogFormat, target: &LogTarget, fence: &FenceAction, verdict: 
     ]
 }
 
-/// Destructures the types provided by `Node::status` and `Node::on_event`.
 fn state(status: Status, event: Event, phase: DiskPhase, view: View) -> usize {
     let Status { method, methods, cluster, regions, stopping, consumers, listens, peers, quorum } = status;
     let Event { number, edge, node: NodeName { num, name }, region, cause, at } = event;
@@ -127,7 +125,6 @@ fn state(status: Status, event: Event, phase: DiskPhase, view: View) -> usize {
     consumers + edge + cause + phase + view
 }
 
-/// Pins the signatures of the non-generic functions.
 #[test]
 fn function_signatures_are_unchanged() {
     let _: fn(&Path) -> Result<PathBuf, Error> = mountpoint::canonical;

@@ -65,7 +65,6 @@ use std::path::{Path, PathBuf};
 /// The commits that count as releases, oldest first.
 const RELEASED: [&str; 4] = ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a"];
 
-/// The path of a file recorded from a release.
 fn recorded(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(release).join(name)
 }
@@ -82,7 +81,7 @@ fn expected_keys(release: &str, name: &str) -> BTreeSet<String> {
     lines(&recorded(release, name)).into_iter().map(adjust).collect()
 }
 
-/// Records the output of the binary named by `UO2CB`. Called by the script `tests/compat/record`.
+/// Records the output of the binary named by `UO2CB`.
 #[test]
 #[ignore = "manual: tests/compat/record runs it"]
 fn record() {

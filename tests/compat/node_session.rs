@@ -41,14 +41,13 @@ const CHANGED: [&str; 4] = [
 /// Headings of the JSON reference that were renamed after a release, as (recorded, current).
 const RENAMED_HEADINGS: [(&str, &str); 1] = [("## Words for what happens", "## Message types")];
 
-/// Replaces the heading in a recorded `HEADING: KEY` line with its current name.
 fn with_current_heading(line: &str) -> String {
     let renamed = |(old, new): &(&str, &str)| line.strip_prefix(old).map(|key| format!("{new}{key}"));
     RENAMED_HEADINGS.iter().find_map(renamed).unwrap_or_else(|| line.to_owned())
 }
 
-/// Adds one line to `keys` for each value in the JSON. The line consists of the value's location and its
-/// type. `at` is the location of `value`: the source of the JSON, followed by the key path.
+/// Adds a line with the location and the type of each JSON value to `keys`. `at` is the location of `value`:
+/// the source of the JSON, followed by the key path.
 pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     let kind = match value {
         Value::Null => "null",
@@ -148,8 +147,8 @@ fn json_keys_are_unchanged() {
     }
 }
 
-/// Checks that the keys documented in each release are still in the first column of the tables in
-/// docs/control-socket-and-json.md. Another test compares that page with the actual output.
+/// Keys are read from the first column of the page's tables. Another test compares the page with the actual
+/// output.
 #[test]
 fn documented_keys_are_still_documented() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/control-socket-and-json.md");

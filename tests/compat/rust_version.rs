@@ -12,7 +12,6 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// Parses a version such as `1.85.0`.
 fn numbers(version: &str) -> Vec<u32> {
     let numbers = version.split('.').map(|number| number.parse().unwrap());
     numbers.chain([0, 0]).take(3).collect()
@@ -83,7 +82,7 @@ fn no_syntax_needs_a_newer_rust() {
     }
 }
 
-/// The Rust files below `directory`, except those in hidden directories and in cargo's target directories.
+/// Skips hidden directories and cargo's target directories.
 fn rust_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {

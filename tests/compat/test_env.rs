@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use uo2cb_tests::{host_programs, skip};
 
-/// Whether FUSE mounts work on this host. If not, reports the test as skipped.
+/// Reports the test as skipped if FUSE mounts do not work on this host.
 pub(crate) fn can_mount() -> bool {
     let result = uo2cb::mountpoint::may_mount(false);
     if let Err(why) = &result {
@@ -49,7 +49,6 @@ impl TestDir {
         self.command(arguments).output().unwrap()
     }
 
-    /// Runs the command, which must succeed, and returns its standard output.
     #[track_caller]
     pub(crate) fn ok(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
@@ -72,7 +71,6 @@ impl TestDir {
         UnixStream::connect(self.socket()).unwrap()
     }
 
-    /// Creates cluster `c` with the local node `n1`, the node `n2` and the region `R`.
     pub(crate) fn cluster(&self) {
         fs::create_dir(self.at("o/cluster/c")).unwrap();
         let port = uo2cb_tests::port::reserve();
@@ -101,7 +99,7 @@ impl TestDir {
 
 impl Drop for TestDir {
     fn drop(&mut self) {
-        // Ignore the result, because the command fails if the node has already exited.
+        // The command fails if the node has already exited.
         let _ = self.run(&["umount", "o"]);
     }
 }

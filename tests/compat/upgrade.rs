@@ -16,7 +16,6 @@ use crate::compat::test_env::TestDir;
 use crate::compat::{lines, recorded};
 use crate::namespaces::run_as_mapped_root;
 
-/// Proxies one client connection to the node, and imitates the old protocol.
 fn serve(client: UnixStream, node: &Path) {
     let node = UnixStream::connect(node).unwrap();
     let (mut to_client, mut to_node) = (client.try_clone().unwrap(), node.try_clone().unwrap());
@@ -46,7 +45,6 @@ fn serve(client: UnixStream, node: &Path) {
     responses.join().unwrap();
 }
 
-/// Starts a node behind the proxy.
 fn start_old_node() -> TestDir {
     let dir = TestDir::new();
     dir.ok(&["mount", "o", "--heartbeat-mode", "user"]);
@@ -71,12 +69,12 @@ fn nodes_of_the_first_state_are_found_and_ended() {
     });
 }
 
-/// Hides the mounts of other tests by covering them with tmpfs in this mount namespace. Otherwise `umount
-/// --all` would try to remove those mounts whose daemon has exited.
+/// Covers the mounts of other tests with tmpfs in this mount namespace. Otherwise `umount --all` would try to
+/// remove any of them whose daemon has exited.
 fn hide_other_trees() {
     for (point, _) in uo2cb::mountpoint::Tree::all() {
-        // Ignore the error. The call fails if the other test has removed its mount point, and its mount is
-        // then gone from this namespace too.
+        // The call fails if the other test has removed its mount point. The mount is then gone from this
+        // namespace too.
         let _ = mount("none", &point, "tmpfs", MountFlags::empty(), None);
     }
 }

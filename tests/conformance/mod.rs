@@ -54,7 +54,6 @@ fn with_kernel(series: &str, test: impl FnOnce() -> Result<bool, Error>) {
     assert!(passed, "see the lines above that begin with `failed: `");
 }
 
-/// The sessions whose results a recording contains.
 fn recorded_sessions(series: &str) -> Result<Vec<Session>, Error> {
     let mut sessions = conformance::full_sessions(series)?;
     let mut rootless = conformance::rootless_sessions()?;
@@ -93,7 +92,6 @@ fn check(series: &str) -> Result<bool, Error> {
     Ok(changes.is_empty())
 }
 
-/// Writes the recording, and prints which results have changed.
 fn record(series: &str) -> Result<bool, Error> {
     let release = guest::release(series)?;
     let old = Recording::load(series).unwrap_or_else(|_| Recording::new(release));
@@ -105,16 +103,14 @@ fn record(series: &str) -> Result<bool, Error> {
             (Ok(old), Ok(live)) => {
                 let changes = table.changes(list, old, live);
                 changes.iter().for_each(|change| println!("{change}"));
-                // If no result has changed significantly, keep the old recording. Values that vary between
-                // runs then do not show up in the diff.
+                // Prefer the old results, so that values that vary between runs do not show up in the diff.
                 if changes.is_empty() { old } else { live }
             }
             (Err(_), live) => live?,
             // The list was not selected.
             (Ok(old), Err(_)) => old,
         };
-        // Reject results that contain a timeout. `changes` reports every timeout, even when the results are
-        // compared with themselves.
+        // `changes` reports every timeout, even when results are compared with themselves.
         if let Some(timeout) = table.changes(list, results, results).first() {
             return Err(format!("a timeout cannot be recorded: {timeout}").into());
         }

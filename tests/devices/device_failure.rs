@@ -18,9 +18,8 @@ const TOLERANCE_MS: u32 = 4000;
 /// How long the process may take to exit after deciding to self-fence.
 const EXIT_GRACE_MS: u32 = 6000;
 
-/// Checks that a node self-fences in time when its device fails. The test polls the node's slot until a
-/// heartbeat appears, and then breaks the device. The time is measured from the last poll that did not yet
-/// show that heartbeat.
+/// The time until the node self-fences is measured from just before its last good heartbeat: from the last
+/// poll of the slot that did not yet show that heartbeat.
 fn check_self_fence(what: &str, break_device: fn(&Device)) {
     let device = Device::new(1 << 20, 512);
     let mut daemon = Daemon::new(1, DEAD_THRESHOLD);

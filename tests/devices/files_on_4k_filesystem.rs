@@ -6,7 +6,7 @@ use uo2cb_tests::loop_device::LoopDevice;
 
 use crate::devices::loop_device::output;
 
-/// The test script. It runs in its own mount namespace, so that it leaves no mounts behind.
+/// Runs in its own mount namespace, so that it leaves no mounts behind.
 const SCRIPT: &str = r#"
 mkfs.ext4 -q "$1"; mount "$1" "$2"; cd "$2"; mkdir tree lab
 trap '"$3" umount tree; "$3" lab down --dir lab; cd /; umount "$2"' EXIT

@@ -11,7 +11,6 @@ use uo2cb_test_support::fake_peer::FakePeer;
 use uo2cb_tests::loop_device::LoopDevice;
 use uo2cb_tests::slot_monitor::fake_peer;
 
-/// The position and size of a region on a device.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     pub(crate) start_block: u64,
@@ -19,15 +18,14 @@ pub(crate) struct Layout {
     pub(crate) blocks: u32,
 }
 
-/// A loop device. Writes of any size to the backing file are immediately visible on the device, and vice
-/// versa, because direct I/O bypasses the device's own page cache.
+/// Writes to the backing file are immediately visible on the device, and vice versa, because direct I/O
+/// bypasses the device's own page cache.
 pub(crate) struct Device {
     device: LoopDevice,
     pub(crate) file: NamedTempFile,
 }
 
 impl Device {
-    /// Creates a zeroed device of `bytes` bytes with a sector size of `sector`.
     pub(crate) fn new(bytes: u64, sector: u32) -> Self {
         let file = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         file.as_file().set_len(bytes).unwrap();
@@ -39,18 +37,15 @@ impl Device {
         self.device.path()
     }
 
-    /// The name of the device, as in /sys/block.
     pub(crate) fn name(&self) -> String {
         self.path().file_name().unwrap().to_string_lossy().into_owned()
     }
 
-    /// Opens the device, so that the descriptor number can be written to the configfs attribute `dev`. Read
-    /// access is sufficient.
+    /// Read access is sufficient for a descriptor whose number is written to the configfs attribute `dev`.
     pub(crate) fn open(&self) -> File {
         File::open(self.path()).unwrap()
     }
 
-    /// The content of a slot.
     pub(crate) fn slot(&self, layout: Layout, node: u64) -> Vec<u8> {
         let mut slot = vec![0; layout.block_bytes as usize];
         self.file.as_file().read_exact_at(&mut slot, offset(layout, node)).unwrap();
@@ -61,7 +56,7 @@ impl Device {
         Block::decode(&self.slot(layout, node))
     }
 
-    /// Starts a fake peer that heartbeats until the returned value is dropped. Requires 512-byte slots.
+    /// The peer heartbeats until it is dropped. Requires 512-byte slots.
     pub(crate) fn fake_peer(&self, layout: Layout, node: u8, dead_threshold: u32) -> FakePeer {
         fake_peer(self.file.path(), layout.start_block + u64::from(node), node, dead_threshold).unwrap()
     }
@@ -71,13 +66,11 @@ fn offset(layout: Layout, node: u64) -> u64 {
     (layout.start_block + node) * u64::from(layout.block_bytes)
 }
 
-/// Runs a program, which must succeed, and returns its standard output.
 #[track_caller]
 pub(crate) fn output(command: &mut Command) -> String {
     uo2cb_tests::host_programs::output(command).unwrap()
 }
 
-/// Builds a `uo2cb dump` command.
 pub(crate) fn dump(path: &Path, options: &[&str]) -> Command {
     let mut command = Command::new(crate::devices::test_daemon::program());
     command.arg("dump").arg(path).args(options);

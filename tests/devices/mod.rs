@@ -16,7 +16,6 @@ use std::process::{Command, Stdio};
 
 use uo2cb_tests::{parallel, skip};
 
-/// Whether these tests can run on this host. If not, reports them as skipped.
 fn can_run() -> bool {
     let why = if !rustix::process::geteuid().is_root() {
         "loop devices are for root".to_owned()
@@ -31,7 +30,6 @@ fn can_run() -> bool {
     false
 }
 
-/// Whether a program is installed. If not, reports the tests that need it as skipped.
 fn has(program: &str, package: &str) -> bool {
     let found = Command::new(program).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok();
     if !found {

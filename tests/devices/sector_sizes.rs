@@ -9,7 +9,6 @@ fn slots(sector: u32, own: u8) {
     let device = Device::new(1 << 20, sector);
     let daemon = Daemon::new(own, 3);
     let layout = Layout { start_block: 7, block_bytes: sector, blocks: 9 };
-    // The descriptor need not be open for writing.
     assert_eq!(daemon.start(layout, &device.open()), Ok(()));
     assert_eq!(fs::read_to_string(daemon.file("dev")).unwrap(), format!("{}\n", device.name()));
     daemon.until_up(&[own]);

@@ -12,9 +12,9 @@ const LAYOUT: Layout = Layout { start_block: 2, block_bytes: 512, blocks: 8 };
 
 const HALF_PERIOD: Duration = Duration::from_secs(1);
 
-/// Starts two daemons with the same node number. The first daemon loses the slot and self-fences, and the
-/// second daemon keeps the slot. The test also needs a fake peer. Without one, the first daemon would be the
-/// only live node and would keep extending its own write timeout, as kernels do.
+/// The first daemon loses the slot and self-fences, and the second daemon keeps the slot. Without the fake
+/// peer, the first daemon would be the only live node and would keep extending its own write timeout, as
+/// kernels do.
 pub(crate) fn duplicate_node_number() {
     let device = Device::new(1 << 16, 512);
     let (mut first, mut second) = (Daemon::new(1, 5), Daemon::new(1, 5));
@@ -29,9 +29,8 @@ pub(crate) fn duplicate_node_number() {
         std::mem::replace(&mut before, found) != before && beat - last < Duration::from_millis(200)
     });
     until("half an interval after it", || beat.elapsed() > HALF_PERIOD);
-    // Normally the first daemon self-fences before the second daemon gives up starting its region, which it
-    // does after several heartbeats. If either daemon is starved of CPU, the second daemon may give up too
-    // early. The start is then repeated.
+    // The second daemon gives up starting its region after several heartbeats. Normally the first daemon has
+    // self-fenced by then. CPU starvation can reverse that order, and the start is then repeated.
     let start = |monitor: &Monitor| {
         [&first, &second].iter().for_each(|daemon| monitor.watch(daemon.pid()));
         Ok(second.start(LAYOUT, &device.open()))

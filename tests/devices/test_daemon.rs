@@ -58,12 +58,11 @@ impl Daemon {
         self.mount.root().join(path)
     }
 
-    /// A file of the region.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.at(REGION).join(name)
     }
 
-    /// Starts the region on an open device. The error is an errno.
+    /// Starts the region. The error is an errno.
     pub(crate) fn start(&self, layout: Layout, device: &File) -> Result<(), i32> {
         fs::write(self.file("block_bytes"), layout.block_bytes.to_string()).unwrap();
         fs::write(self.file("start_block"), layout.start_block.to_string()).unwrap();
@@ -72,7 +71,6 @@ impl Daemon {
         started.map_err(|error| error.raw_os_error().unwrap())
     }
 
-    /// Numbers of the nodes that are up.
     pub(crate) fn up(&self) -> Vec<u8> {
         let status = Client::connect(&self.socket()).unwrap().state().unwrap();
         status.regions[0].up.iter().map(|node| node.num).collect()
@@ -87,12 +85,10 @@ impl Daemon {
         fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
-    /// How many lines of the log contain this text.
     pub(crate) fn lines(&self, with: &str) -> usize {
         self.log().lines().filter(|line| line.contains(with)).count()
     }
 
-    /// Waits until a log line contains this text.
     #[track_caller]
     pub(crate) fn until_line(&self, with: &str) {
         until(with, || self.lines(with) > 0);
@@ -102,7 +98,6 @@ impl Daemon {
         self.mount.try_wait().unwrap().is_none()
     }
 
-    /// Waits for the daemon to exit and returns its exit code.
     pub(crate) fn exit_status(&mut self) -> Option<i32> {
         until_some("the process has exited", || self.mount.try_wait().unwrap()).code()
     }

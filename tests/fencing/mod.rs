@@ -17,8 +17,8 @@ use uo2cb_tests::slot_monitor::fake_peer;
 const SCRIPT: &str = include_str!("fencing.scenario");
 const SHELL_VARIABLES: &str =
     "c=/o2cb/cluster/c; r=$c/heartbeat/R1 disk=/dev/vda watchdog=/sys/class/watchdog/watchdog0";
-/// The maximum number of scenarios that run at a time. With too many, each guest would get only a few percent
-/// of a CPU and spend all of that on timer interrupts.
+/// With more guests at a time, each would get only a few percent of a CPU and spend all of that on timer
+/// interrupts.
 const MAX_GUESTS: usize = 6;
 
 #[test]

@@ -33,8 +33,7 @@ fn corpus() {
     });
 }
 
-/// Runs random inputs from a fixed seed, so that the targets see more than the corpus even without the
-/// fuzzer.
+/// Exercises the targets beyond the corpus, even without the fuzzer.
 #[test]
 fn random_inputs() {
     let mut rng = uo2cb_tests::rng::Rng::new(7);

@@ -14,7 +14,6 @@ use uo2cb_tests::stress::{SHARED, SHARED_NODE as NODE};
 
 use crate::integration::test_env::{TestEnv, can_mount_as_root, ln};
 
-/// Waits for `child` to exit. Panics after a timeout.
 #[track_caller]
 fn wait_for_exit(what: &str, child: &mut Child) -> ExitStatus {
     until_some(what, || child.try_wait().unwrap())
@@ -114,8 +113,8 @@ fn long_writes_are_truncated_to_4095_bytes() {
     let Some(env) = TestEnv::mountable() else { return };
     let path = env.at("cluster/c/idle_timeout_ms");
     for (length, taken) in [(4094, 4094), (4095, 4095), (4096, 4095), (100_000, 4095), (1 << 20, 4095)] {
-        // The data is 40000 with leading zeros, so the parser reads it as octal, as the kernel does, and
-        // gets 16384. Any zeros after the number lie beyond the first 4095 bytes and must be ignored.
+        // As in the kernel, the leading zeros make 40000 an octal number (16384). Any zeros after the number
+        // lie beyond the first 4095 bytes and must be ignored.
         let mut data = vec![b'0'; length];
         data[taken - 5..taken].copy_from_slice(b"40000");
         let mut file = fs::File::options().write(true).open(&path).unwrap();
@@ -149,7 +148,6 @@ fn a_call_completes_after_its_caller_is_killed() {
     fs::remove_dir(env.at(NODE)).unwrap();
 }
 
-/// Callers in another mount namespace or with another root directory may use absolute targets.
 #[test]
 #[ignore = "host tier: needs root"]
 fn absolute_targets_work_from_other_mount_namespaces() {

@@ -10,7 +10,6 @@ use uo2cb::control::Client;
 /// Region and node.
 pub(crate) type Member = (String, String);
 
-/// Returns the region name and the node name from the path of a symlink in a region.
 pub(crate) fn member(path: &str) -> Option<Member> {
     let (region, node) = path.strip_prefix("cluster/c/heartbeat/")?.split_once('/')?;
     Some((region.to_owned(), node.to_owned()))
@@ -19,7 +18,6 @@ pub(crate) fn member(path: &str) -> Option<Member> {
 #[derive(Default)]
 pub(crate) struct EventLog {
     pub(crate) events: u64,
-    /// The members that are up.
     pub(crate) up: BTreeSet<Member>,
     /// How often each member has gone up (true) and down (false).
     pub(crate) changes: BTreeMap<(Member, bool), u64>,
@@ -41,7 +39,6 @@ impl EventLog {
     }
 }
 
-/// A consumer that runs in a background thread.
 pub(crate) struct Watcher {
     pub(crate) log: Arc<Mutex<EventLog>>,
     thread: JoinHandle<()>,
@@ -58,8 +55,8 @@ impl Watcher {
         let thread = std::thread::spawn(move || {
             while let Ok(line) = client.receive() {
                 let Some(event) = line.get("event") else { continue };
-                // Count the event before acknowledging it. The event is then counted before the file system
-                // call that caused it returns.
+                // Count the event before acknowledging it, so that it is counted before the file system call
+                // that caused it returns.
                 shared.lock().unwrap().event(event);
                 if client.send(&json!({"delivered": event["number"]})).is_err() {
                     break;

@@ -20,13 +20,11 @@ use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
 use crate::integration::test_env::{TestEnv, can_mount, can_mount_as_root, ln};
 
-/// Returns the standard error of `ln` and how long it took.
 fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
     let begin = Instant::now();
     (ln(cwd, target, link), begin.elapsed())
 }
 
-/// Checks that the tree still responds to other calls.
 fn assert_responsive(env: &TestEnv) {
     let dir = env.at("cluster/c/node/beside");
     fs::create_dir(&dir).unwrap();
@@ -126,9 +124,8 @@ fn two_trees_link_into_each_other() {
             });
         }
     });
-    // Two threads each create a symlink in one tree, with a target in the other tree. Each target passes
-    // through the directory that the other thread has locked. The lookups can therefore block each other, but
-    // both symlink(2) calls must still return.
+    // Each target now passes through the directory that the other thread has locked. The lookups can
+    // therefore block each other, but both symlink(2) calls must still return.
     std::thread::scope(|scope| {
         for (n, other) in [(0, 1), (1, 0)] {
             scope.spawn(move || {
@@ -193,8 +190,6 @@ fn a_target_on_a_hung_file_system_times_out() {
     });
 }
 
-/// If the caller's working directory is on a hung file system, absolute targets work and relative ones time
-/// out.
 #[test]
 fn a_hung_working_directory_affects_only_relative_targets() {
     let Some(env) = TestEnv::mountable() else { return };

@@ -19,13 +19,12 @@ fn mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// Runs a script as another user and returns its standard error. `$M` is the tree and `$O` its parent
+/// Returns the script's standard error. In the script, `$M` is the mount point and `$O` is its parent
 /// directory.
 fn as_other(env: &TestEnv, script: &str) -> String {
     stderr_under(env, &["setpriv", "--reuid=54321", "--regid=54321", "--clear-groups"], script)
 }
 
-/// Runs a script under the command `wrapper` and returns its standard error.
 fn stderr_under(env: &TestEnv, wrapper: &[&str], script: &str) -> String {
     let mut command = Command::new(wrapper[0]);
     command.args(&wrapper[1..]).args(["sh", "-c", script]).current_dir("/");
@@ -110,7 +109,6 @@ fn dev_requires_a_read_write_descriptor_from_other_users() {
     assert!(stderr.ends_with("Invalid argument"), "{stderr}");
     env.until_line("descriptor for /dev/null: not a block device or a regular file (EINVAL)");
     assert!(fs::read(&readable).unwrap().iter().all(|byte| *byte == 0));
-    // A file that the caller has opened for reading and writing is accepted.
     assert_eq!(dev(r#"<> "$O/his""#), "");
     assert_eq!(fs::read_to_string(region.join("dev")).unwrap(), "his\n");
     fs::remove_dir(&region).unwrap();
@@ -125,8 +123,7 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
     }
     let env = TestEnv::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
     env.fill();
-    // The caller is outside the daemon's PID namespace, so the daemon cannot find its working directory, and
-    // a relative target fails.
+    // The daemon cannot find the caller's working directory, because the caller is outside its PID namespace.
     let link = r#""$M/cluster/c/heartbeat/shared/x""#;
     let stderr = stderr_under(&env, &["env"], &format!(r#"cd "$M/cluster/c/node"; ln -sT s1 {link}"#));
     assert!(stderr.ends_with("Permission denied"), "{stderr}");

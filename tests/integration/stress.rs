@@ -15,15 +15,14 @@ use crate::integration::test_env::{TestEnv, can_mount};
 
 const PROCESSES: usize = 8;
 
-/// `UO2CB_STRESS_SECONDS` sets the duration of this test.
 #[test]
 fn tree_events_and_status_agree_after_many_processes() {
     let seconds = std::env::var("UO2CB_STRESS_SECONDS").ok().and_then(|text| text.parse().ok());
     stress(Duration::from_secs(seconds.unwrap_or(5)), 1);
 }
 
-/// This test runs for a minute, because a small leak needs many calls to exceed the limit for the daemon's
-/// memory growth.
+/// A small leak needs many calls before it exceeds the limit on memory growth, so this test runs for a
+/// minute.
 #[test]
 #[ignore = "host tier: takes a minute"]
 fn the_daemon_does_not_grow_under_sustained_load() {
@@ -37,8 +36,7 @@ fn stress(time: Duration, seed: u64) {
     let env = TestEnv::new();
     let watcher = Watcher::start(env.client());
     let mut workers = Workers::start(env.root(), PROCESSES, seed);
-    // Warm up for a quarter of the time before measuring memory, because buffers and caches still grow at the
-    // start.
+    // Warm up before measuring memory, because buffers and caches still grow at the start.
     workers.work(time / 4, &watcher);
     let start = env.memory();
     workers.work(time - time / 4, &watcher);

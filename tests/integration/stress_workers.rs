@@ -13,14 +13,14 @@ use uo2cb_tests::stress::is_below;
 
 use crate::integration::event_consumer::{Member, Watcher, member};
 
-/// How long one call may take. The limit is generous because the host may be busy.
+/// Generous, because the host may be busy.
 const MAX_CALL_TIME: Duration = Duration::from_secs(20);
 
 struct Worker {
     child: Child,
     input: Option<ChildStdin>,
-    /// The objects that this worker has created and not removed. The next field, `in_flight`, is the object
-    /// that the worker's current call may change.
+    /// The objects that this worker has created and not removed. The worker's current call may still change
+    /// the object named by `in_flight`.
     objects: BTreeSet<String>,
     in_flight: Option<String>,
     /// The objects that the worker found when it started.
@@ -40,7 +40,6 @@ impl Drop for Worker {
 
 type Line = (usize, Option<String>);
 
-/// The pool of worker processes.
 pub(crate) struct Workers {
     root: PathBuf,
     rng: Rng,
@@ -105,14 +104,13 @@ impl Workers {
         self.workers.iter().flat_map(|worker| worker.objects.iter().cloned()).collect()
     }
 
-    /// Whether the final line of every worker starts with `prefix`.
     pub(crate) fn all_finished_with(&self, prefix: &str) -> bool {
         let matches =
             |worker: &Worker| worker.final_line.as_ref().is_some_and(|line| line.starts_with(prefix));
         self.workers.iter().all(matches)
     }
 
-    /// Lets the workers run for this time, while killing and replacing them at random.
+    /// Lets the workers run, and kills and replaces them at random.
     pub(crate) fn work(&mut self, time: Duration, watcher: &Watcher) {
         let end = Instant::now() + time;
         let mut kill = Instant::now();
@@ -126,10 +124,9 @@ impl Workers {
         }
     }
 
-    /// Asks all workers to exit and waits for them.
     pub(crate) fn stop(&mut self, watcher: &Watcher) {
-        // Before stopping, wait until every killed worker has been replaced. The replacement checks the state
-        // that the killed worker left behind.
+        // Wait until every killed worker has been replaced, because the replacement checks the state that the
+        // killed worker left behind.
         let deadline = Instant::now() + TIMEOUT;
         while self.workers.iter().any(|worker| worker.killed) {
             assert!(Instant::now() < deadline, "a killed process does not end");
@@ -157,7 +154,6 @@ impl Workers {
         }
     }
 
-    /// Handles the lines of all processes until `end`.
     fn listen(&mut self, end: Instant, watcher: Option<&Watcher>) {
         loop {
             let remaining = end.saturating_duration_since(Instant::now());
@@ -211,8 +207,8 @@ impl Workers {
         }
     }
 
-    /// Checks the objects that a new worker has found at startup. They must match the objects of the killed
-    /// worker that it replaces, except for any that the interrupted call may have changed.
+    /// A new worker must find the objects of the killed worker that it replaces, except for any that the
+    /// interrupted call may have changed.
     fn check_initial_scan(&mut self, number: usize, watcher: Option<&Watcher>) {
         let worker = &mut self.workers[number];
         let (in_flight, found) = (worker.in_flight.take(), std::mem::take(&mut worker.found));
@@ -237,7 +233,7 @@ impl Workers {
         assert!(events >= *count, "{key:?}: {count} calls have returned, {events} events came");
     }
 
-    /// Handles the end of a worker's output. Replaces the worker if it was killed.
+    /// Replaces the worker if it was killed.
     fn on_exit(&mut self, number: usize) {
         let worker = &mut self.workers[number];
         worker.child.wait().unwrap();

@@ -20,7 +20,6 @@ pub(crate) struct TestEnv {
     inner: Option<u32>,
 }
 
-/// Whether FUSE mounts work on this host. If not, reports the test as skipped.
 pub(crate) fn can_mount() -> bool {
     let result = uo2cb::mountpoint::may_mount(false);
     if let Err(why) = &result {
@@ -29,7 +28,6 @@ pub(crate) fn can_mount() -> bool {
     result.is_ok()
 }
 
-/// Like [`can_mount`], but also requires root.
 pub(crate) fn can_mount_as_root(what: &str) -> bool {
     let root = geteuid().is_root();
     if !root {
@@ -38,7 +36,6 @@ pub(crate) fn can_mount_as_root(what: &str) -> bool {
     root && can_mount()
 }
 
-/// Runs a command and returns its standard error.
 #[track_caller]
 pub(crate) fn stderr_of(command: &mut Command) -> String {
     let mut child = command.env("LC_ALL", "C").stderr(Stdio::piped()).spawn().unwrap();
@@ -46,14 +43,13 @@ pub(crate) fn stderr_of(command: &mut Command) -> String {
     String::from_utf8_lossy(&child.wait_with_output().unwrap().stderr).trim().to_owned()
 }
 
-/// Runs `ln -s TARGET LINK` in `cwd` and returns its standard error, which is empty on success.
+/// Returns the standard error of `ln -s TARGET LINK`, which is empty on success.
 #[track_caller]
 pub(crate) fn ln(cwd: &Path, target: impl AsRef<Path>, link: &Path) -> String {
     stderr_of(Command::new("ln").args(["-sT", "--"]).args([target.as_ref(), link]).current_dir(cwd))
 }
 
 impl TestEnv {
-    /// Like [`new`](Self::new), but returns `None` if this host cannot mount.
     pub(crate) fn mountable() -> Option<Self> {
         can_mount().then(Self::new)
     }
@@ -76,8 +72,8 @@ impl TestEnv {
         env
     }
 
-    /// Starts a daemon with this heartbeat method and an empty tree. `wrapper` is an optional command that
-    /// runs the daemon. `inner` is the daemon's PID in the namespace that the wrapper creates.
+    /// Starts a daemon with an empty tree. `wrapper` is an optional command that runs the daemon. `inner` is
+    /// the daemon's PID in the namespace that the wrapper creates.
     pub(crate) fn start(method: &'static str, wrapper: &[&str], inner: Option<u32>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("config")).unwrap();
@@ -87,7 +83,6 @@ impl TestEnv {
         env
     }
 
-    /// Creates the cluster, node and region described at [`TestEnv::new`].
     pub(crate) fn fill(&self) {
         fs::create_dir(self.at("cluster/c")).unwrap();
         configfs_setup::node(&self.at(SHARED_NODE), 200, "10.0.1.1", 7777, false).unwrap();
@@ -103,7 +98,6 @@ impl TestEnv {
         });
     }
 
-    /// Starts a new daemon in the same directory.
     pub(crate) fn restart(&mut self) {
         self.daemon = spawn(self.dir.path(), "user", &[]);
         self.wait_until_mounted();
@@ -122,7 +116,6 @@ impl TestEnv {
         self.root().join(path)
     }
 
-    /// Kills the daemon with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.daemon.kill().unwrap();
         self.daemon.wait().unwrap();
@@ -148,7 +141,6 @@ impl TestEnv {
         fs::read_to_string(self.dir.path().join("log")).unwrap()
     }
 
-    /// Waits until the daemon's log contains this text.
     #[track_caller]
     pub(crate) fn until_line(&self, with: &str) {
         until_some(with, || self.log().contains(with).then_some(()));
@@ -187,7 +179,6 @@ fn spawn(dir: &Path, method: &str, wrapper: &[&str]) -> Child {
 
 impl Drop for TestEnv {
     fn drop(&mut self) {
-        // Ignore errors, because the daemon may have exited already.
         if let Some(pid) = Pid::from_raw(self.daemon.id() as i32) {
             if self.daemon.try_wait().is_ok_and(|status| status.is_none()) {
                 // unshare(1) ignores SIGTERM while it waits for its child.

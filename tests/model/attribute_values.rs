@@ -44,7 +44,6 @@ pub(crate) fn number(text: &[u8]) -> Result<u64, Errno> {
     digits(text, radix).map(|value| value as u64).ok_or(Errno::EINVAL)
 }
 
-/// Like [`number`], but always decimal.
 pub(crate) fn decimal(text: &[u8]) -> Result<u64, Errno> {
     digits(first_line(text), 10).map(|value| value as u64).ok_or(Errno::EINVAL)
 }

@@ -23,8 +23,7 @@ fn number(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
-/// Generates the sequence for a seed. Most sequences first create a cluster, because few operations work
-/// without one.
+/// Most sequences first create a cluster, because few operations work without one.
 fn list(seed: u64) -> Vec<Op> {
     let mut rng = Rng::new(seed);
     let length = 20 + rng.below(41) as usize;

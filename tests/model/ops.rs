@@ -14,11 +14,10 @@ use crate::model::shared_inputs::{Call, Resolution, Subscription, TreeCall};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Op {
-    /// Creates a cluster. The next two variants create a node and a region.
     Cluster(u8),
     Node(u8),
     Region(u8),
-    /// mkdir of any name anywhere.
+    /// Calls mkdir with an arbitrary name in an arbitrary directory.
     Mkdir(u8, u8),
     /// Calls rmdir on an arbitrary object.
     Rmdir(u8),
@@ -30,10 +29,10 @@ pub(crate) enum Op {
     Local(u8, bool),
     /// Writes all numeric attributes that a disk region needs, and then the attribute `dev`.
     Start(u8),
-    /// Writes any text to any attribute.
+    /// Writes an arbitrary text to an arbitrary attribute.
     Store(u16, u8),
     Mode(u8),
-    /// Links a node into a region. `LinkAny` creates a symlink between arbitrary objects.
+    /// Links a node into a region, whereas `LinkAny` links arbitrary objects.
     Link(u8, u8, u8),
     LinkAny(u8, u8, u8),
     Unlink(u8),
@@ -248,7 +247,6 @@ impl Op {
         })
     }
 
-    /// How much time passes before this operation.
     pub(crate) fn delay(self) -> Duration {
         match self {
             Wait(ms) => Duration::from_millis(u64::from(ms)),
@@ -257,7 +255,6 @@ impl Op {
     }
 }
 
-/// Ids of requests and consumers.
 #[derive(Default)]
 pub(crate) struct Ids {
     requests: u64,
@@ -276,7 +273,6 @@ impl Ids {
     }
 }
 
-/// Builds the calls that write these values to the attributes of a directory.
 fn stores(dir: &str, values: &[(&str, &str)]) -> Vec<(String, TreeCall)> {
     values.iter().map(|(name, value)| (join(dir, name), TreeCall::Store(value.as_bytes().to_vec()))).collect()
 }

@@ -18,7 +18,7 @@ use crate::model::ops::{Ids, Op};
 use crate::model::reference::{Reference, leaf, parent};
 use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL, refused, reply};
 
-/// Runs a sequence followed by a shutdown, and returns the number of calls. Panics at the first difference.
+/// Returns the number of calls. Panics at the first difference between the engine and the model.
 pub(crate) fn run(ops: &[Op]) -> u64 {
     let mut run = Run::new();
     ops.iter().chain([&Op::Shutdown]).for_each(|op| run.step(*op));
@@ -35,7 +35,6 @@ struct Run {
     objects: BTreeMap<String, Object>,
     /// The region whose device each request opens.
     opening: BTreeMap<u64, ItemId>,
-    /// Removed directories.
     removed: Vec<ItemId>,
     /// A simulated dentry cache, as (directory, name) pairs. Every change notification from the engine
     /// updates it.
@@ -167,8 +166,8 @@ impl Run {
         self.engine.handle(self.now(), Input::Tree { request, caller, view: View::Config, op });
     }
 
-    /// Returns the engine's next action. Every connection that the engine requests is refused here, because
-    /// networking is tested by the simulator instead.
+    /// Refuses every connection that the engine requests, because networking is tested by the simulator
+    /// instead.
     fn poll_action(&mut self) -> Option<Action> {
         loop {
             match self.engine.poll_action() {

@@ -10,17 +10,17 @@ use uo2cb_core::tree::Forbidden;
 /// The wall-clock time at which the monotonic clock starts.
 pub(crate) const WALL: Duration = Duration::from_secs(1_700_000_000);
 
-/// One input. It uses paths where the engine uses IDs.
+/// Uses paths where the engine uses IDs.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
-    /// An operation on a path: the request ID, the path and the operation.
+    /// The request ID, the path and the operation.
     Tree(u64, String, TreeCall),
     /// Completes or cancels a pending request.
     Resolve(u64, Resolution),
-    /// Registers a new consumer: the request ID, the consumer ID and the subscription.
+    /// The request ID, the consumer ID and the subscription.
     Subscribe(u64, u64, Subscription),
     Unsubscribe(u64),
-    /// A consumer acknowledges an event: the consumer ID and the event number.
+    /// An acknowledgment, with the consumer ID and the event number.
     Delivered(u64, u64),
     Tick,
     Shutdown,
@@ -51,7 +51,7 @@ pub(crate) enum TreeCall {
     /// The target is a path, or an errno from the driver's path resolution.
     Symlink(Result<String, Errno>),
     Store(Vec<u8>),
-    /// Opens for reading, for writing, or both.
+    /// Whether to open for reading, and whether to open for writing.
     Open(bool, bool),
     Chmod(u16),
     Forbidden(Forbidden),
@@ -62,10 +62,9 @@ pub(crate) enum TreeCall {
 /// The file type, permission bits, link count and size.
 pub(crate) type Attr = (char, u16, u32, u64);
 
-/// One entry of a tree snapshot, with its path, its attributes, and the content of a file or symlink.
+/// The path, the attributes, and the content of a file or symlink.
 pub(crate) type SnapshotEntry = (String, Attr, Option<String>);
 
-/// Formats the reply to a request.
 pub(crate) fn reply(request: u64, result: &Result<String, Errno>) -> String {
     format!("reply to {request}: {result:?}")
 }

@@ -1,5 +1,5 @@
-//! Tests how a real kernel or a daemon responds to well-behaved and misbehaving o2net peers. The scenarios
-//! check the log, the responses and the closed connections of this node under test, the subject.
+//! Tests how a real kernel or a daemon responds to well-behaved and misbehaving o2net peers. The node under
+//! test is called the subject. The scenarios check its log, its responses and the connections that it closes.
 //!
 //! The test acts as the peers. It writes their heartbeats to the shared disk, and connects from or listens on
 //! their addresses. The expected behavior is the kernel's. `UO2CB_SCENARIOS` selects the scenarios whose
@@ -20,8 +20,7 @@ use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::{self, Kind};
 use uo2cb_tests::parallel;
 
-/// How many subjects (nodes under test) run in parallel when many scenarios are selected. This saves time
-/// because scenarios mostly wait.
+/// Scenarios mostly wait, so running them on several subjects in parallel saves time.
 const MAX_SUBJECTS: usize = 4;
 /// Up to this many scenarios run on a single subject.
 const SHARDING_THRESHOLD: usize = 20;
@@ -46,7 +45,7 @@ fn two_daemons_send_what_two_kernels_sent() {
     });
 }
 
-/// Runs the chosen scenarios with subjects of one kind. Returns whether all passed.
+/// Returns whether all scenarios passed.
 fn run_chosen(kind: Kind, uo2cb: &Path) -> bool {
     let filters = parallel::selectors();
     let chosen = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
@@ -59,7 +58,6 @@ fn run_chosen(kind: Kind, uo2cb: &Path) -> bool {
     parallel::run_scenarios("o2net_interop", &[], jobs)
 }
 
-/// Runs the scenarios in order on one subject.
 fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<(), Error> {
     let letter = kind.letter();
     let mut env = TestEnv::new(kind, uo2cb)?;

@@ -33,13 +33,12 @@ impl Beats {
         Ok(Self { image, alive, _beats: PeriodicJob::every(INTERVAL, beat) })
     }
 
-    /// Starts a node's heartbeat with a new generation.
     pub(crate) fn up(&self, node: u8) {
         let generation = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64 | 1;
         self.alive.lock().insert(node, generation);
     }
 
-    /// Makes a node leave cleanly by writing a last block with generation 0.
+    /// Generation 0 marks a clean shutdown.
     pub(crate) fn leave(&self, node: u8) {
         let mut alive = self.alive.lock();
         if alive.remove(&node).is_some() {
@@ -47,7 +46,7 @@ impl Beats {
         }
     }
 
-    /// Stops a node's heartbeat as a crash would, without writing the block that marks a clean shutdown.
+    /// Simulates a crash, in which no final block is written.
     pub(crate) fn silence(&self, node: u8) {
         self.alive.lock().remove(&node);
     }

@@ -13,11 +13,9 @@ use uo2cb_tests::guest::Error;
 
 use crate::o2net_interop::test_env::TestEnv;
 
-/// A scenario's name and function. Before and after each scenario, the subject has no connection and node 6
-/// is the only live peer.
+/// Before and after each scenario, the subject has no connection and node 6 is the only live peer.
 pub(crate) type Scenario = (&'static str, fn(&mut TestEnv) -> Result<(), Error>);
 
-/// All scenarios, in the order in which they run.
 pub(crate) fn all() -> Vec<Scenario> {
     let basic = [
         accepting::ALL,

@@ -17,11 +17,10 @@ pub(crate) struct Peer {
     pub(crate) mute: bool,
 }
 
-/// The result of reading from the connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
     Message(Header, Vec<u8>),
-    /// The connection was closed, by FIN or by RST.
+    /// By FIN or by RST.
     Closed,
 }
 
@@ -34,12 +33,12 @@ impl Peer {
         Ok(Self { stream, port, mute: false })
     }
 
-    /// Sends `bytes`. Ignores errors, because the next read detects a closed connection.
+    /// Ignores errors, because the next read detects a closed connection.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// Receives the other side's handshake.
+    /// Reads and checks the subject's handshake.
     pub(crate) fn handshake(&mut self) -> Result<(), Error> {
         let mut bytes = [0; HANDSHAKE];
         self.stream.read_exact(&mut bytes).map_err(|error| format!("no handshake: {error}"))?;
@@ -74,7 +73,7 @@ impl Peer {
         }
     }
 
-    /// Answers keepalives for this time, during which the connection must stay open.
+    /// Checks that the connection keeps working for `duration`.
     pub(crate) fn stay_open(&mut self, duration: Duration) -> Result<(), Error> {
         let until = Instant::now() + duration;
         while Instant::now() < until {
@@ -117,7 +116,6 @@ impl Peer {
         }
     }
 
-    /// Checks that the connection still works, by sending a keepalive request and waiting for the response.
     pub(crate) fn ping(&mut self) -> Result<(), Error> {
         self.send(&keepalive(KEEP_REQUEST));
         self.keepalive_response()
@@ -165,7 +163,6 @@ impl Peer {
         Ok(())
     }
 
-    /// Shuts down the sending direction, which sends FIN.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
         Ok(self.stream.shutdown(std::net::Shutdown::Write)?)
     }

@@ -18,8 +18,7 @@ use uo2cb_tests::switch::{PORT, frame};
 use crate::o2net_interop::peer_heartbeats::Beats;
 use crate::o2net_interop::scripted_peer::Peer;
 
-/// The node number of the subject (the node under test). Peers with higher numbers connect to the subject.
-/// The subject connects to peers with lower numbers.
+/// Peers with higher node numbers connect to the subject. The subject connects to peers with lower numbers.
 pub(crate) const SUBJECT: u8 = 5;
 /// The nodes 1 to `NODES` are configured.
 const NODES: u8 = 9;
@@ -28,17 +27,15 @@ pub(crate) const UNKNOWN_NODE: u8 = 99;
 /// The switch port shared by all peers.
 const PEER_PORT: u8 = 100;
 
-/// How long to wait for an expected event.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct TestEnv {
-    /// Whether the subject is a kernel or a daemon.
     pub(crate) kind: Kind,
     pub(crate) subject: Box<dyn Node>,
     pub(crate) beats: Beats,
     pub(crate) blocks: SlotMonitor,
     netns: NetNamespace,
-    /// `begin` is the reference point for measured times. Log lines before `mark` are ignored.
+    /// The reference point for measured times.
     begin: Instant,
     mark: Instant,
     marks: u32,
@@ -64,7 +61,7 @@ impl TestEnv {
         Ok(Self { kind, subject, beats, blocks, netns, begin: now, mark: now, marks: 0, _cluster: cluster })
     }
 
-    /// Sets a mark. Later checks ignore the lines that were logged before it.
+    /// Makes later checks ignore everything that has been logged so far.
     pub(crate) fn mark(&mut self) {
         self.begin = Instant::now();
         // Earlier log lines may still be in transit. Flush them by making an invalid call and waiting for its
@@ -88,7 +85,6 @@ impl TestEnv {
         self.subject.lines().into_iter().filter(counts).collect()
     }
 
-    /// How many lines since the mark contain `text`.
     pub(crate) fn count(&self, text: &str) -> usize {
         self.lines().iter().filter(|line| line.text.contains(text)).count()
     }
@@ -101,7 +97,6 @@ impl TestEnv {
         })
     }
 
-    /// Checks that no line since the mark contains `text`.
     pub(crate) fn expect_no_line(&self, text: &str) -> Result<(), Error> {
         match self.lines().iter().find(|line| line.text.contains(text)) {
             Some(line) => Err(format!("a line that must not be: {:?}", line.text).into()),
@@ -148,20 +143,17 @@ impl TestEnv {
         Ok(peer)
     }
 
-    /// Listens at a node's address.
     pub(crate) fn listen(&self, node: u8) -> Result<TcpListener, Error> {
         let address = SocketAddr::from((frame::address(node), PORT));
         let listener = self.netns.run(move || TcpListener::bind(address))?;
         Ok(listener.map_err(|error| format!("{address}: {error}"))?)
     }
 
-    /// Starts a node's heartbeat, and waits until the subject lists it as alive.
     pub(crate) fn up(&mut self, node: u8) -> Result<(), Error> {
         self.beats.up(node);
         self.alive(node, true)
     }
 
-    /// Lets a node leave, and waits until the subject has noticed.
     pub(crate) fn leave(&mut self, node: u8) -> Result<(), Error> {
         self.beats.leave(node);
         self.alive(node, false)
@@ -189,8 +181,7 @@ impl TestEnv {
     }
 }
 
-/// Opens a TCP connection with the source address `from`. The standard library cannot bind a socket before
-/// connecting it.
+/// Uses rustix, because the standard library cannot bind a socket before connecting it.
 fn connect(from: Ipv4Addr, to: Ipv4Addr) -> std::io::Result<TcpStream> {
     // Without CLOEXEC, a child process spawned in the meantime would inherit the socket and keep the
     // connection open.

@@ -30,8 +30,8 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
         }
     }
     for side in daemons.iter().filter(|messages| messages.header.is_none()) {
-        // Identify each connection by both of its endpoints when counting keepalives. The listening endpoint
-        // alone is ambiguous, because an earlier attempt that carried no keepalives may have used it too.
+        // Identify a connection by both endpoints. An earlier attempt without keepalives may have used the
+        // same listening endpoint.
         let count = |ends, magic| {
             daemons
                 .iter()
@@ -48,7 +48,6 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Captures two daemons that connect and exchange keepalives until one of them leaves.
 fn capture_daemons(uo2cb: &Path) -> Result<Vec<CapturedMessage>, Error> {
     let cluster = Cluster::new(uo2cb, [1, 2])?;
     let mut nodes = Vec::new();

@@ -31,11 +31,11 @@ use uo2cb_tests::partition::{History, scenarios};
 /// The scenarios and clusters that run if `UO2CB_SCENARIOS` is empty.
 const DEFAULT_CASES: &[(&str, &str)] =
     &[("5", "oo"), ("4a", "ko"), ("4b", "ok"), ("2b", "ooo"), ("3a", "oooo"), ("1f", "oo"), ("u", "ooo")];
-/// The scenario that `on_the_fast_clock` runs only if it is selected. Its number of connection attempts depends on
-/// the TCP backoff of the host's kernel, and can exceed the number recorded on guests, on either clock.
+/// `on_the_fast_clock` runs this scenario only if it is selected by name. The number of connection attempts
+/// depends on the TCP backoff of the host's kernel. Even on the real clock, it can exceed the number recorded
+/// on guests.
 const HOST_DEPENDENT: &str = "7-reset";
-/// The limit for the summed CPU cost of the scenarios that run at the same time. It equals twelve guests,
-/// which two CPUs can run.
+/// The limit for the total CPU cost of concurrent scenarios. Two CPUs can run twelve guests.
 const MAX_COST: usize = 12 * GUEST_COST;
 /// The CPU cost of a guest. A daemon has a cost of 1.
 const GUEST_COST: usize = 4;
@@ -75,8 +75,8 @@ fn with_kernels() {
     parallel::run_group("partition", nodes::can_run(), |uo2cb| run_chosen(uo2cb, true));
 }
 
-/// Runs the selected cases, and returns whether all passed. If `with_kernel` is true, only the cases that
-/// include a kernel run. Otherwise only the cases without a kernel run.
+/// Runs the selected cases that include a kernel or, if `with_kernel` is false, those that include none.
+/// Returns whether all passed.
 fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
     let begin = Instant::now();
     let mut selectors = parallel::selectors();
@@ -112,7 +112,6 @@ fn kinds(letters: &str) -> Option<Vec<Kind>> {
     letters.chars().map(Kind::from_letter).collect()
 }
 
-/// Expands the selectors into cases.
 fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
     let find = |name: &str| {
         scenarios::all().find(|scenario| scenario.name == name).ok_or_else(|| format!("no run {name}"))

@@ -22,9 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(90);
 /// Seconds from starting the regions to the scenario's time 0. Used when disk faults must be scheduled in
 /// advance. The time is long enough for all nodes to connect, even on a busy host.
 const WARMUP_SECS: f64 = 40.0;
-/// How often to check whether all nodes are connected. Querying a guest is expensive.
+/// Long, because querying a guest is expensive.
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often to check whether a node has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Cluster {
@@ -32,9 +31,9 @@ struct Cluster {
     blocks: SlotMonitor,
     daemons: Vec<u8>,
     holders: Vec<u8>,
-    /// `None` on a fast clock, which waits for the disk.
+    /// `None` with a fast clock, which does not skip time while disk I/O is in progress.
     latency: Option<DiskLatency>,
-    /// Keeps a fast clock from skipping between the waits.
+    /// Allows a fast clock to skip time only while this runner is waiting.
     waiter: Waiter,
     // Dropped last, because the other fields use files in its directories.
     shared: cluster::Cluster,
@@ -116,7 +115,8 @@ impl Cluster {
         let Self { nodes, blocks, waiter, shared, .. } = self;
         let (hold, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
         let started = thread::scope(|scope| {
-            // A blocked write to `dev` skips time. Prevent that until every node has begun to heartbeat.
+            // A fast clock skips time while a write to `dev` blocks. Prevent that until every node has begun
+            // to heartbeat.
             scope.spawn(|| {
                 if hold.clock().is_some() && !scenario.user {
                     let have_begun = || Ok((1..=count).all(|node| blocks.last(node).is_some()).then_some(()));
@@ -130,7 +130,7 @@ impl Cluster {
         started.into_iter().try_for_each(|result| result.map(drop))
     }
 
-    /// Runs a call on a node's tree that blocks, and lets it skip time on a fast clock.
+    /// Runs a blocking call on a node's tree. A fast clock may skip time until the call returns.
     fn blocking(&mut self, node: u8, call: fn(&mut dyn Node) -> Result<(), Error>) -> Result<(), Error> {
         self.waiter = Waiter::new(None);
         let result = call(&mut **self.node(node)?);
@@ -138,7 +138,6 @@ impl Cluster {
         result
     }
 
-    /// Waits until every node lists all others as connected.
     fn connected(&mut self) -> Result<(), Error> {
         let all: Vec<u8> = (1..).take(self.nodes.len()).collect();
         for (node, own) in self.nodes.iter_mut().zip(1..) {
@@ -172,7 +171,7 @@ impl Cluster {
                     continue;
                 }
                 let exit = node.try_wait()?;
-                // A fast clock then skips nothing between a node's exit and its detection here.
+                // Keep a fast clock from skipping time between a node's exit and its detection here.
                 let pid = node.pid().filter(|_| exit.is_none());
                 self.waiter.clock().inspect(|clock| clock.supervise(number, pid, false));
                 exits.extend(exit.map(|exit| (seconds(zero, self.waiter.now()), number, exit)));
@@ -282,7 +281,7 @@ impl Cluster {
     }
 }
 
-/// Seconds from `from` to `to`. The result is negative if `to` is earlier.
+/// Negative if `to` is earlier than `from`.
 fn seconds(from: Instant, to: Instant) -> f64 {
     to.saturating_duration_since(from).as_secs_f64() - from.saturating_duration_since(to).as_secs_f64()
 }

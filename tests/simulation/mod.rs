@@ -15,7 +15,6 @@ fn number(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
 }
 
-/// Shrinks a failing configuration and formats the failure report.
 fn report(config: SimConfig, failure: &str) -> String {
     let seed = config.seed;
     let small = shrink::shrink(config, failure);
@@ -27,7 +26,6 @@ fn report(config: SimConfig, failure: &str) -> String {
     )
 }
 
-/// Runs a configuration, and panics with a report if it fails.
 fn check(config: SimConfig) -> Counters {
     event_loop::run(&config).unwrap_or_else(|failure| panic!("{}", report(config, &failure)))
 }

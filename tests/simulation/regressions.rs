@@ -121,9 +121,8 @@ fn idle_time_may_start_before_the_partition() {
     check(SimConfig { seed: 20_007_020, nodes: 2, global: true, dead_threshold: 6, buffer: 150, ..config });
 }
 
-/// Stale reads made a node appear silent in one region, and later in another region. In between, the earlier
-/// region showed only one new block from the node. One block is not enough to mark the node alive in that
-/// region again.
+/// Stale reads made a node appear silent in one region, and later in a second region. In between, the first
+/// region showed only one new block from the node, which is not enough to mark the node alive there again.
 #[test]
 fn stale_reads_may_affect_regions_in_succession() {
     let stale = |disk, at, end| Fault { node: ALL, at, end, kind: Disk(disk, DiskFault::StaleRead) };

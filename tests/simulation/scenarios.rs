@@ -12,7 +12,6 @@ use uo2cb_tests::sim::event_loop::Simulation;
 use uo2cb_tests::sim::run_config::{ALL, DiskFault, Fault, Filter, Kind, SimConfig};
 use uo2cb_tests::sim::{MS, SEC, Us};
 
-/// When the fault begins.
 const FAULT_START: Us = 60 * SEC;
 const SEEDS: u64 = 6;
 
@@ -24,7 +23,6 @@ struct Run {
 }
 
 impl Run {
-    /// The times at which a node logged lines that contain `text`.
     fn times(&self, node: usize, text: &str) -> Vec<f64> {
         let lines = self.log.iter().filter(|(at, n, line)| *at > 0.0 && *n == node && line.contains(text));
         lines.map(|(at, ..)| *at).collect()
@@ -73,12 +71,10 @@ fn simulate(nodes: u8, seconds: Us, faults: &[Fault], check: impl Fn(&Run)) {
     }
 }
 
-/// A fault of one node or of all nodes, starting at `FAULT_START`.
 fn fault(node: u8, seconds: Us, kind: Kind) -> Fault {
     Fault { node, at: FAULT_START, end: FAULT_START + seconds * SEC, kind }
 }
 
-/// Drops the traffic between two nodes in both directions.
 fn break_link(a: u8, b: u8, seconds: Us) -> [Fault; 2] {
     [fault(a, seconds, Kind::Blackhole(b)), fault(b, seconds, Kind::Blackhole(a))]
 }

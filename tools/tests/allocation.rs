@@ -12,8 +12,6 @@ use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::setup::Cluster;
 use uo2cb_test_support::poll::until;
 
-/// While `COUNTING` is set, `COUNT` and `BYTES` accumulate the number and size of all allocations in this
-/// process.
 static COUNTING: AtomicBool = AtomicBool::new(false);
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 static BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -51,11 +49,9 @@ unsafe impl GlobalAlloc for CountingAllocator {
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const REGIONS: usize = 3;
-/// The number of heartbeats to check.
 const BEATS: u64 = 2;
 
-/// Writes a block to a node's slot. A region becomes steady one heartbeat earlier if the local slot already
-/// has a block.
+/// A region becomes steady one heartbeat earlier if the local node's slot already has a block.
 fn write_block(disk: &File, seq: u64, node: u8) {
     let mut slot = [0; 512];
     Block { seq, node, generation: 7, dead_ms: 62_000 }.encode(&mut slot);

@@ -110,8 +110,8 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     let marker = labs.at("my check/power/notes");
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-shrink --keep"));
-        // Partition the network, as if the lab's switch were starved of CPU. Pacemaker has not started the resources
-        // yet, so Corosync loses its peer well before the check injects its own fault.
+        // Partition the network, as if the lab's switch were starved of CPU. Pacemaker has not started the
+        // resources yet, so Corosync loses its peer well before the check injects its own fault.
         poll::until("Corosync has formed a ring", || {
             checked.is_finished() || read("n1.out").contains("Members[2]: 1 2")
         });
@@ -179,8 +179,8 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     });
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
-    // Both nodes must be running resources at the same time for at least 4 s. The overlap would be shorter if
-    // each of the two resources needed only a second to stop.
+    // Both nodes must run resources at the same time for at least 4 s. A shorter overlap would mean that the
+    // two resources stop too quickly, in only a second each.
     assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
     assert!(
         checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/pause: ")),
@@ -201,7 +201,6 @@ fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, Che
     (status, checked, lines)
 }
 
-/// The rule of each violation, preceded by its scenario.
 fn rules(checked: &Checked) -> Vec<String> {
     checked
         .broken
@@ -210,7 +209,7 @@ fn rules(checked: &Checked) -> Vec<String> {
         .collect()
 }
 
-/// Adds XML to the example CIB before the end tag of `parent`.
+/// Inserts `xml` before the end tag of `parent`.
 fn cib_with(cib: &str, parent: &str, xml: &str) -> String {
     let end = format!("</{parent}>");
     let cib = cib.replace(&format!("<{parent}/>"), &format!("<{parent}>{end}"));
@@ -218,7 +217,7 @@ fn cib_with(cib: &str, parent: &str, xml: &str) -> String {
     cib.replacen(&end, &format!("{xml}{end}"), 1)
 }
 
-/// The example cluster with a service that stays where it is, and with a file of Corosync 2.
+/// Uses the example cluster with resource stickiness and a corosync.conf for Corosync 2.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
@@ -397,7 +396,7 @@ fn unusable_configurations_are_rejected_early() {
             "{status:?}: {errors}"
         );
     }
-    // The boot script of each node fails.
+    // Make the boot script of each node fail.
     fs::write(labs.at("cib.xml"), CIB).unwrap();
     fs::create_dir(labs.at("bin")).unwrap();
     create_executable::script(&labs.at("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");

@@ -21,11 +21,10 @@ use uo2cb::protocol::{BrokenRule, Checked};
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 
-/// The number of labs to run in parallel. They are mostly idle.
+/// The labs are mostly idle, so several can run in parallel.
 const PARALLEL_LABS: usize = 6;
 const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 
-/// Calls `work` for every item, on `jobs` threads.
 fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
     thread::scope(|scope| {
@@ -39,8 +38,8 @@ fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
     });
 }
 
-/// Creates a test environment for labs, and writes the example stack into its directory with `patch`
-/// [applied](buggy_stacks::apply_patch). Returns `None` if the test cannot run on this host.
+/// Writes the example stack with `patch` applied to `stack.py`. Returns `None` if the test cannot run on this
+/// host.
 fn labs_with_example(user: User, patch: &str) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(user))?;
     let stack = fs::read_to_string(EXAMPLE_STACK).unwrap();
@@ -48,8 +47,6 @@ fn labs_with_example(user: User, patch: &str) -> Option<Labs> {
     Some(labs)
 }
 
-/// Creates a test environment for the current user's labs, and writes `script` into its directory as
-/// `stack.sh`.
 fn labs_with_shell_stack(script: &str) -> Option<Labs> {
     let labs = Labs::of(User::Current).filter(|_| can_unshare(User::Current))?;
     create_executable::script(&labs.at("stack.sh"), &format!("#!/bin/sh\n{script}\n"));
@@ -110,7 +107,6 @@ fn region_is_released_while_its_node_is_not_a_member() {
     labs.ok("lab check --seed 1 --only none --within 10s --no-shrink -- ./stack.py");
 }
 
-/// A shutdown gives the stack time to exit, and the node boots again only after that.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn node_boots_only_after_its_shutdown_completes() {
@@ -124,9 +120,8 @@ fn node_boots_only_after_its_shutdown_completes() {
     labs.ok("lab check --seed 1 --faults stop --at-most 1 --no-shrink -- ./stack.py");
 }
 
-/// A run that ended in a violation.
 struct FailedRun {
-    /// The number of the run, counted from 1.
+    /// Counted from 1.
     run: u64,
     checked: Checked,
 }
@@ -180,8 +175,8 @@ fn wrong_stacks_are_found() {
     });
 }
 
-/// Checks that every patch still matches the example stack; [`buggy_stacks::apply_patch`] panics otherwise.
-/// This test is in the default tier, so an incompatible edit of the example is noticed early.
+/// `apply_patch` panics if a patch no longer matches. This test is in the default tier, so an incompatible
+/// edit of the example is noticed early.
 #[test]
 fn all_bug_patches_apply_to_the_example() {
     let stack = fs::read_to_string(EXAMPLE_STACK).unwrap();
@@ -228,8 +223,8 @@ fn some_faults_outlast_the_failure_detection_time() {
     assert!(checked.notice_ms > Some(4_000) && checked.longer > 0 && checked.longer < checked.faults);
 }
 
-/// If the stack exits with status 125, the check must report a violation. It must not take the status for the
-/// failure of a wrapper, although docker, env and timeout use 125 for that.
+/// docker, env and timeout exit with 125 when they fail themselves. The check must not mistake the stack's
+/// status for such a failure.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn stack_exit_with_status_125_is_a_violation() {
@@ -246,8 +241,7 @@ fn stack_exit_with_status_125_is_a_violation() {
     assert!(reproducer.faults.is_empty() && reproducer.breaks > 1, "{reproducer:?}");
 }
 
-/// The verdict must be written before the failed run is minimized, because the user may not want to wait for
-/// that.
+/// The user may not want to wait until the failed run has been shrunk.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn verdict_is_written_before_shrinking() {
@@ -385,8 +379,7 @@ fn missing_namespaces_are_not_blamed_on_the_stack() {
         printed.contains("cannot create namespaces") && !printed.contains("cluster did not form"),
         "{printed}"
     );
-    // The check must fail early, without starting the stack. If it had started the stack, it would have
-    // waited for the whole `--within` time.
+    // If the check had started the stack, it would have waited for the whole `--within` time.
     assert!(
         started_at.elapsed() < Duration::from_secs(500),
         "the stack is not even started: {:?}",

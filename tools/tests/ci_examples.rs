@@ -17,7 +17,6 @@ use uo2cb::protocol::LabNodeState;
 use uo2cb_test_support::create_executable::{copy, script};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/ci");
-/// The stack that the examples test.
 const STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 
 // Each Rust example is itself a `#[test]` function, but must run only if its preconditions are met. The next
@@ -42,12 +41,10 @@ fn the_example_with_a_lab_in_rust() -> Result<(), Box<dyn Error>> {
     example::a_node_dies_and_returns()
 }
 
-/// Whether a command runs and exits with 0.
 fn succeeds(command: &[&str]) -> bool {
     Command::new(command[0]).args(&command[1..]).output().is_ok_and(|output| output.status.success())
 }
 
-/// Copies the examples and the stack that they test into a new directory.
 fn copy_examples(env: &TestEnv) -> PathBuf {
     let job_dir = env.path("ci");
     fs::create_dir(&job_dir).unwrap();
@@ -66,8 +63,7 @@ fn copy_examples(env: &TestEnv) -> PathBuf {
     job_dir
 }
 
-/// Runs a CI job as the user `nobody`, in its own directory. `wrapper` is a command prefix that sets up the
-/// environment.
+/// Runs a CI job as the user `nobody`. `wrapper` is a command prefix that sets up the environment.
 fn run_job(wrapper: &[&str], job: &[&str]) {
     let env = TestEnv::owned_by_nobody();
     let job_dir = &copy_examples(&env);
@@ -99,7 +95,6 @@ fn run_job(wrapper: &[&str], job: &[&str]) {
 
 const PYTEST: [&str; 3] = [PYTHON, "-m", "pytest"];
 
-/// Whether pytest is installed. Reports a skip if not.
 fn has_pytest() -> bool {
     let has = succeeds(&[&PYTEST[..], &["--version"]].concat());
     if !has {
@@ -163,8 +158,7 @@ fn lab_can_be_controlled_from_rust() {
     assert_eq!(missing.to_string(), "/nowhere/uo2cb: No such file or directory");
 }
 
-/// After a rule violation, the `lab` fixture must fail the pytest test, even though the test function itself
-/// passes.
+/// The `lab` fixture must fail the pytest test, even though the test function itself passes.
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn violation_fails_a_pytest_test() {

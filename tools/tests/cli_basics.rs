@@ -100,8 +100,7 @@ fn usage_errors_exit_with_2() {
     }
 }
 
-/// `uo2cb format` must write the blocks and not just preallocate them. `SEEK_HOLE` would report unwritten
-/// blocks as holes.
+/// `SEEK_HOLE` reports blocks that were only preallocated as holes.
 #[test]
 fn format_writes_every_byte() {
     let env = TestEnv::new();
@@ -240,7 +239,6 @@ fn demo(env: &TestEnv, options: &str) -> Command {
     command
 }
 
-/// Checks that only the test's own mount point is left in its directory.
 #[track_caller]
 fn assert_no_files(env: &TestEnv) {
     assert!(!env.has_mounts() && fs::read_dir(env.dir.path()).unwrap().count() == 1);
@@ -455,7 +453,6 @@ fn fish_completes_options_regions_and_mounts() {
     completes_options_regions_and_mounts("fish");
 }
 
-/// On a terminal, a help page goes through the user's pager. A page can also be selected by its file name.
 #[test]
 fn help_pages_use_the_pager_on_a_terminal() {
     let env = TestEnv::new();
@@ -472,8 +469,6 @@ fn help_pages_use_the_pager_on_a_terminal() {
     fails(&mut full, 1, "standard output: No space left on device");
 }
 
-/// The node sends `READY=1` to `NOTIFY_SOCKET`, which may be a path or an abstract address, and exports
-/// Prometheus metrics.
 #[test]
 fn node_notifies_systemd_and_exports_metrics() {
     for is_file in [true, false] {
@@ -534,7 +529,7 @@ fn metrics_report_a_dead_or_unstarted_node_as_down() {
     until("a is dead", || write("a").ends_with(&up("a", 0)));
     assert!(write("b").contains(&up("b", 1)));
     assert!(env.ok("metrics --mount a").ends_with(&up("a", 0)));
-    // A pipe or a device is written to, and not replaced.
+    // `--output` must write to a pipe instead of replacing it.
     ok(env.external("mkfifo").arg("pipe"));
     let reader = env.external("cat").arg("pipe").stdout(Stdio::piped()).spawn().unwrap();
     env.ok("metrics --mount a --output pipe");

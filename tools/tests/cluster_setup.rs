@@ -8,8 +8,7 @@ use uo2cb::protocol::RegionPhase;
 use uo2cb::setup::{Cluster, Conf};
 use uo2cb_test_support::port::reserve;
 
-/// Builds an o2cb(8) command that uses the file cluster.conf. Reports a skip and returns `None` if o2cb is
-/// not installed.
+/// Returns `None` if o2cb(8) is not installed.
 fn o2cb(env: &TestEnv, arguments: &[&str]) -> Option<Command> {
     let mut o2cb = env.external("o2cb");
     o2cb.args(["--config-file=cluster.conf"]).args(arguments).env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin");
@@ -20,7 +19,7 @@ fn o2cb(env: &TestEnv, arguments: &[&str]) -> Option<Command> {
     Some(o2cb)
 }
 
-/// The region is on a regular file, from which its geometry is read.
+/// The region's geometry is read from its disk, which is a regular file.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn an_ordinary_user_has_a_steady_region_when_mount_returns() {
@@ -99,8 +98,8 @@ fn node_exits_with_its_parent() {
     }
 }
 
-/// Compares the cluster.conf parser with o2cb(8), on many edits of a valid file. If o2cb accepts a file,
-/// uo2cb must parse it and write it back with the same meaning. If o2cb rejects it, uo2cb must fail or warn.
+/// If o2cb(8) accepts an edited file, uo2cb must parse it and write it back with the same meaning. If o2cb
+/// rejects it, uo2cb must fail or warn.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
@@ -224,7 +223,6 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
     assert_eq!(text(&stdout), format!("{conf}1\n"));
 }
 
-/// o2cb(8) is the reference for matching a host name with a node.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn local_node_is_chosen_as_by_ocfs2_tools() {

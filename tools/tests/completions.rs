@@ -31,7 +31,6 @@ const NAMES: [&[u8]; 17] = [
     b"trailing ",
 ];
 
-/// An interactive shell with completions for `uo2cb`.
 struct Shell {
     name: &'static str,
     /// A file that exists if the shell is installed.
@@ -67,7 +66,6 @@ const FISH: Shell = Shell {
 };
 
 impl Shell {
-    /// Mounts a node and starts the shell on a terminal. Reports a skip if either is impossible.
     fn open(&self) -> Option<(TestEnv, Terminal)> {
         let env = TestEnv::mountable().filter(|_| has_file(self.requires, "completions in a shell"))?;
         env.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
@@ -102,8 +100,7 @@ fn recorded_args(env: &TestEnv, what: &str) -> Vec<u8> {
     args
 }
 
-/// Whether `name` is offered after the opening `quote`. Names that the shell itself would insert incorrectly
-/// are not offered.
+/// Completion omits the names that the shell would insert incorrectly after the opening `quote`.
 fn is_offered(shell: &str, quote: &str, name: &[u8]) -> bool {
     let is_hidden = name.contains(&0xff) || name.starts_with("\u{202e}".as_bytes());
     match shell {
@@ -119,7 +116,6 @@ fn assert_completions_are_quoted(shell: &Shell) {
     for name in NAMES {
         let region = env.at("cluster/c/heartbeat").join(OsStr::from_bytes(name));
         fs::create_dir(&region).unwrap();
-        // Also complete after an opening quote.
         for quote in ["", "'", "\""] {
             if !is_offered(shell, quote, name) {
                 continue;

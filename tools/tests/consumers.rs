@@ -11,8 +11,7 @@ use serde_json::{Value, json};
 use uo2cb::control::Failure;
 use uo2cb::protocol::{Edge, Word};
 
-/// The test deliberately reads the consumers' output right after each system call returns, without polling.
-/// The event must already be there.
+/// The consumers' output is deliberately read without polling.
 #[test]
 fn watch_has_written_each_event_once_before_its_call_returned() {
     let Some(env) = TestEnv::mounted("") else { return };
@@ -169,7 +168,8 @@ fn spawn_silent_client(env: &TestEnv, lines: &[&str]) -> Child {
     client.args(["-e", SILENT_CLIENT]).arg(env.socket().unwrap()).args(lines).stdout(Stdio::piped());
     let mut client = client.spawn().unwrap();
     let mut answers = BufReader::new(client.stdout.take().unwrap()).lines();
-    // Skip the response to `expect`, because the node may kill the client before it prints that line.
+    // Do not wait for the response to `expect`, because the node may kill the client before it prints that
+    // line.
     for line in lines.iter().filter(|line| !line.contains("expect")) {
         let answer = answers.next().unwrap().unwrap();
         assert!(!answer.starts_with("{\"error\""), "{line}: {answer}");
@@ -266,7 +266,7 @@ fn tie_accepts_only_valid_link_paths() {
     assert_eq!(untie(link), json!({"untied": link}));
     assert_eq!(untie(link), json!({"untied": link, "tied": false}));
 
-    // The number of ephemeral links is limited per client. A client at the limit stays usable.
+    // A client that has reached its limit of ephemeral links stays usable.
     let mut other = env.client();
     let mut ask_for = |request: &str, region: usize| {
         send_request(

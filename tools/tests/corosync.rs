@@ -15,11 +15,9 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/corosync.sh
 
 /// The state of n3 after a failure, which determines how it rejoins.
 enum FailedState {
-    /// The bridge is running but has given up the region.
+    /// The bridge is still running.
     RegionGivenUp,
-    /// The bridge has exited.
     BridgeExited,
-    /// The node is down, with all its processes.
     NodeDown,
 }
 
@@ -44,8 +42,7 @@ impl Cluster {
         // In `wait=12s` mode, n1 keeps its link to a lost n3 for 12 s, so that n3 has time to give up the
         // region. Require only 9 s, because on a busy host n1's bridge may log the loss late.
         assert!(self.fence == "confirm" || after >= 9000, "{why}: {after} ms");
-        // The consumers on the other nodes must have received alternating down and up events for n3, and no
-        // other events.
+        // The consumers on n1 and n2 must have received only alternating down and up events for n3.
         for node in [1, 2] {
             let events = self.events(node);
             let expected = ["down n3", "up n3"].into_iter().cycle().take(events.len());
@@ -94,9 +91,8 @@ impl Cluster {
     }
 }
 
-/// When a node leaves the region cleanly, the other nodes must remove its link immediately. The host may be
-/// busy, so only the fastest of several attempts counts. A node can leave only while no consumer uses the
-/// region.
+/// After a clean leave, the other nodes must remove the link immediately. The host may be busy, so only the
+/// fastest of several attempts counts.
 fn check_clean_leave(cluster: &mut Cluster) {
     assert_eq!(
         cluster.on(3, "uo2cb bridge leave R 2>&1"),
@@ -251,18 +247,18 @@ fn failures_with_confirmed_fencing() {
 #[ignore = "cluster tier: needs Corosync"]
 fn failures_without_fencing_and_without_root() {
     // The wait time must outlast the formation of a new Corosync ring, which takes 6.6 s with the timeouts
-    // for `User::Nobody`. A bridge counts the wait time from its last echoed message, which may already be
-    // 1.5 s old (an eighth of the wait time). The rest of the 12 s is a margin for a busy host.
+    // for `User::Nobody`. A bridge counts the wait time from the last echo message that it sent to itself
+    // through Corosync. That message may already be 1.5 s old (an eighth of the wait time). The rest of the
+    // 12 s is a margin for a busy host.
     run_failure_scenarios(User::Nobody, "wait=12s");
 }
 
-/// Runs `uo2cb lab check` on the example script that starts Corosync and the bridge.
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn bridge_example_passes_the_stack_check() {
     let Some(labs) = Labs::of(User::Current).filter(|_| cluster::can_run(User::Current)) else { return };
-    // `wait=6s` is safe only if no node is paused for longer than 6 s, so `--notice` limits the faults to 5
-    // s.
+    // `wait=6s` is safe only if no node is paused for longer than 6 s. Faults last up to about three times
+    // the `--notice` time, so 1500 ms keeps them below that limit.
     for (options, fence) in [("", "confirm"), ("--notice 1500ms", "wait=6s")] {
         let check =
             format!("lab check --runs 1 --within 120s --no-shrink {options} -- {EXAMPLE} --fence {fence}");

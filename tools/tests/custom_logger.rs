@@ -15,11 +15,10 @@ use serde_json::Value;
 use slog::{Drain, Logger, Never, OwnedKVList, Record, o};
 use uo2cb::{LogFormat, LogTarget, Node};
 
-/// This environment variable is set in the child process of a test.
+/// Set in the child process of a test.
 const CHILD_VAR: &str = "UO2CB_TEST_INSIDE";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Builds a command that runs the named test again in a child process.
 fn rerun_in_child(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command
@@ -52,7 +51,6 @@ fn the_example_prints_json_with_its_own_keys() {
     assert!(lines.iter().all(|line| line.get("message").is_none()), "the text is in `msg`");
 }
 
-/// A drain that passes each message to a closure.
 struct CallbackDrain<F>(F);
 
 impl<F: Fn(String)> Drain for CallbackDrain<F> {
@@ -69,7 +67,6 @@ fn logger(callback: impl Fn(String) + Send + 'static) -> Logger {
     Logger::root(Mutex::new(CallbackDrain(callback)).ignore_res(), o!())
 }
 
-/// Waits for a line that contains `text`.
 fn wait_for_line(lines: &Receiver<String>, text: &str) -> String {
     let deadline = Instant::now() + TIMEOUT;
     loop {

@@ -49,7 +49,7 @@ impl Daemon {
         configfs_setup::region(&self.at("cluster/c/heartbeat").join(name), 8).unwrap();
     }
 
-    /// Starts a region on a disk. Returns when it is steady.
+    /// Returns when the region is steady.
     #[track_caller]
     fn start_region(&self, region: &str, disk: &Path) {
         let disk = File::options().read(true).write(true).open(disk).unwrap();
@@ -58,8 +58,8 @@ impl Daemon {
     }
 }
 
-/// Creates a file that is large enough for a region, on tmpfs if possible. Other load could slow down a real
-/// disk so much that a node with a write timeout of a few seconds would rightly self-fence.
+/// Uses tmpfs if possible. Other load could slow down a real disk so much that a node with a write timeout of
+/// a few seconds would self-fence.
 fn disk() -> NamedTempFile {
     let memory = Path::new("/dev/shm");
     let disk = if memory.is_dir() { NamedTempFile::new_in(memory) } else { NamedTempFile::new() }.unwrap();

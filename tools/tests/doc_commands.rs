@@ -1,5 +1,5 @@
-//! Runs the commands of README.md and of the pages in docs/ as a reader would type them. Commands are the lines that are
-//! indented by four spaces; fenced code blocks are not run.
+//! Runs the commands of README.md and of the pages in docs/ as a reader would type them. Commands are the
+//! lines that are indented by four spaces; fenced code blocks are not run.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,6 @@ use crate::common::{
     AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, for_each_user, has_file, is_root, text,
 };
 
-/// A file of the repository.
 fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
@@ -98,9 +97,9 @@ for_each_user!(first_session);
 #[ignore = "host tier: needs root and pytest"]
 fn tutorial() {
     let Some(env) = TestEnv::for_nobody(TUTORIAL).filter(|_| has_file(PYTHON, TUTORIAL)) else { return };
-    // The page's stack fences a node after 1.5 s of silence. If a busy host starved a healthy node for that long, the
-    // commands that follow would fail. All processes of the session inherit this real-time policy, so other tests
-    // cannot starve them.
+    // The page's stack fences a node after 1.5 s of silence, so the commands would fail if a busy host
+    // starved a healthy node for that long. Real-time scheduling, which all processes of the session inherit,
+    // prevents that.
     let mut real_time: &[&str] = &["chrt", "--rr", "1"];
     if !env.external(real_time[0]).args(&real_time[1..]).arg("true").status().unwrap().success() {
         println!("real-time scheduling is not permitted here, so this test needs an idle host");
@@ -113,7 +112,7 @@ fn tutorial() {
     );
 }
 
-/// Runs all sections of a page in one shell, which is started through the command `prefix`. Returns their output.
+/// Runs all sections of a page in one shell, which is started through the command `prefix`.
 ///
 /// These pages are the first that a new user tries, so they must work unchanged while another program uses
 /// o2net's port.
@@ -153,7 +152,7 @@ fn run_sections(page: &str, files: &[&str]) {
     }
 }
 
-/// Runs commands in an empty directory. All must succeed, and they must leave nothing mounted. Returns their output.
+/// All commands must succeed and leave nothing mounted.
 fn run(env: &TestEnv, mut shell: Command, commands: &str, title: &str) -> String {
     let program = env.program();
     let path = format!("{}:/usr/bin:/bin:/usr/sbin:/sbin", program.parent().unwrap().display());

@@ -61,9 +61,7 @@ fn dump_samples_twice_and_ignores_clocks() {
     assert!(env.ok("dump disk").contains("0     silent"));
 }
 
-/// `dump` prints no slots for a corrupt volume, or for a file that neither `uo2cb format` nor mkfs.ocfs2
-/// created. It prints a one-line error instead. The error names the option with which the user can dump the
-/// file anyway.
+/// The error for a foreign file names the option that dumps the file anyway.
 #[test]
 fn dump_rejects_files_that_are_not_heartbeat_disks() {
     let env = TestEnv::new();

@@ -86,7 +86,6 @@ fn control_characters_are_escaped_in_all_output() {
     ok(env.command("umount").arg(&dir));
 }
 
-/// The file name of a disk can also contain any character.
 #[test]
 fn disk_name_cannot_forge_an_output_line() {
     let Some(env) = TestEnv::mountable() else { return };

@@ -48,7 +48,6 @@ fn minimal_example_agent_manages_links(user: User) {
 }
 for_each_user!(minimal_example_agent_manages_links);
 
-/// The unmodified ocfs2-tools start a heartbeat on a volume.
 #[test]
 #[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
 fn ocfs2_hb_ctl_starts_a_disk_heartbeat() {

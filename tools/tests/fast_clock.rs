@@ -1,5 +1,5 @@
-//! Tests of `--fast` and of the library's fast clock. Their scenarios would take minutes in real time, so each test
-//! checks that time was skipped. None of them limits the real time.
+//! Tests of `--fast` and of the library's fast clock. The scenarios would take minutes in real time, so each
+//! test checks that time was skipped. No test has a limit on its real duration.
 
 use std::error::Error;
 use std::fs;
@@ -18,7 +18,7 @@ use crate::common::{TestEnv, User, assert_contains_all, can_mount, for_each_user
 const O2CB_TIMEOUTS: &str = "--set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000";
 const OTHER_CLOCK: &str = "in use by a node on another clock";
 
-/// Starts three connected nodes with o2cb's default timeouts, on a network that can be impaired.
+/// Starts three connected nodes.
 fn start_lab(user: User) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| can_unshare(user))?;
     labs.ok(&format!("lab up --fast --net namespaces {O2CB_TIMEOUTS}"));
@@ -28,14 +28,14 @@ fn start_lab(user: User) -> Option<Labs> {
     Some(labs)
 }
 
-/// The time on the lab's clock, in seconds.
+/// In seconds.
 fn lab_time(labs: &Labs) -> f64 {
     let skipped = Duration::from_millis(labs.status("lab").clock.unwrap().skipped_ms);
     (std::time::UNIX_EPOCH.elapsed().unwrap() + skipped).as_secs_f64()
 }
 
-/// Runs lab commands, and asserts that they take at least `seconds` on the lab's clock. The phases of
-/// keepalives and heartbeats may add three periods, and real time passes, too.
+/// Asserts that the commands take at least `seconds` on the lab's clock. The upper bound allows for three
+/// keepalive or heartbeat periods, and for the real time that passes.
 #[track_caller]
 fn assert_takes(labs: &Labs, commands: &[&str], seconds: f64) {
     let (real, before) = (std::time::Instant::now(), lab_time(labs));
@@ -98,8 +98,8 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
     assert!(sandbox.wait().unwrap().success());
 }
 
-/// Each of these faults is harmless in real time. It would fence a node if the clock skipped while TCP, the switch
-/// or the disk was still at work.
+/// Each of these faults is harmless in real time. It would fence a node if the clock skipped time while TCP,
+/// the switch or the disk was still busy.
 #[test]
 fn transient_faults_fence_no_node() {
     let Some(labs) = start_lab(User::Current) else { return };
@@ -217,7 +217,7 @@ fn lab_sleep_and_wait_fenced_also_work_in_real_time() {
     assert!(labs.ok("lab wait fenced 3 --json").contains("n3 was fenced by n1"));
 }
 
-/// The arguments that mount one of three nodes on the directory with its name, with a region on the file `disk`.
+/// The arguments that mount `node` on the directory of the same name.
 fn mount(node: &str, port: u16, options: &str) -> String {
     let nodes = format!("n1=127.0.0.1:{port},n2=127.0.0.2:{port},n3=127.0.0.3:{port}");
     format!("mount {node} --nodes {nodes} --local {node} --region R=disk {options}")

@@ -23,7 +23,6 @@ use uo2cb_test_support::port::reserve;
 struct Printed(BTreeMap<&'static str, Keys>);
 
 impl Printed {
-    /// Adds the keys of `lines`, each of which is a JSON object.
     fn add_lines(&mut self, title: &'static str, lines: impl AsRef<str>) {
         for line in lines.as_ref().lines() {
             let value = serde_json::from_str(line).map_err(|error| format!("{line}: {error}")).unwrap();
@@ -43,7 +42,8 @@ impl Printed {
         missing
     }
 
-    /// Checks that every printed key is documented, and that every documented key of the `complete` sections was printed.
+    /// Checks that every printed key is documented, and that every documented key of the `complete` sections
+    /// was printed.
     #[track_caller]
     fn check(&self, complete: &[&str]) {
         // Some types of log record have extra keys, which the section "Message types" lists.
@@ -68,8 +68,7 @@ const STATUS: &str = "status --json";
 const WATCH: &str = "watch --json";
 const MKFS: &str = "/usr/sbin/mkfs.ocfs2";
 
-/// Collects the keys of a node with user heartbeat and all trees mounted, and of the commands that need no
-/// disk.
+/// Also collects the keys of the commands that need no disk.
 fn collect_user_heartbeat(printed: &mut Printed) {
     let env = TestEnv::new();
     for dir in ["sys", "debug"] {
@@ -120,7 +119,6 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     env.ok("umount config");
 }
 
-/// Collects the keys of a node that has a tree covered by another mount.
 fn collect_covered_mount(printed: &mut Printed) {
     let env = TestEnv::new();
     let debug = env.path("debug");
@@ -131,7 +129,6 @@ fn collect_covered_mount(printed: &mut Printed) {
     unmount(&debug, UnmountFlags::DETACH).unwrap();
 }
 
-/// Collects the keys of two partitioned nodes, one of which self-fences.
 fn collect_partition() -> Printed {
     let mut printed = Printed::default();
     let labs = Labs::of(User::Current).unwrap();
@@ -158,7 +155,6 @@ fn collect_partition() -> Printed {
     printed
 }
 
-/// Collects the keys of a node whose disk has conflicting writers and finally hangs.
 fn collect_disk_problems() -> Printed {
     let mut printed = Printed::default();
     let env = TestEnv::new();
@@ -220,7 +216,6 @@ fn collect_disk_problems() -> Printed {
     printed
 }
 
-/// Collects the additional keys that `dump` prints for an OCFS2 volume.
 fn collect_volume(printed: &mut Printed) {
     let env = TestEnv::new();
     fs::File::create(env.path("volume")).unwrap().set_len(32 << 20).unwrap();

@@ -29,7 +29,6 @@ use uo2cb::protocol::LabNodeState;
 use uo2cb_test_support::poll::until_some;
 use uo2cb_test_support::port::reserve;
 
-/// Checks the outcome of a partition between n1 and n2, the only running nodes.
 fn wait_until_n2_is_fenced(labs: &Labs) {
     // n2 cannot reach the lowest-numbered node, so it self-fences. n1 declares it dead when its heartbeats
     // stop.
@@ -50,7 +49,6 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
     wait_until_n2_is_fenced(&labs);
 }
 
-/// With disk heartbeat, one node is killed. Another is isolated, and then healed and restarted.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn one_node_is_killed_and_another_is_isolated() {
@@ -80,7 +78,7 @@ fn one_node_is_killed_and_another_is_isolated() {
     assert!(!page.contains("Skipped "), "all of their logs is understood");
 }
 
-/// Creates and removes links on each node, as the agent of a cluster stack would.
+/// Acts as the agent of a cluster stack.
 fn links_control_membership(user: User) {
     let Some(labs) = Labs::of(user) else { return };
     labs.ok("lab up --mode user");
@@ -111,8 +109,8 @@ fn links_control_membership(user: User) {
 }
 for_each_user!(links_control_membership);
 
-/// Finds the watcher of the `lab run` command with the arguments `args`. The watcher is the process that
-/// kills the command when its node stops, and it is a session leader.
+/// Finds the watcher of the `lab run` command with the arguments `args`. The watcher is a session leader that
+/// kills the command when its node stops.
 fn find_watcher(labs: &Labs, args: &str) -> i32 {
     let is_watcher = |pid: &i32| {
         let cwd = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
@@ -124,7 +122,7 @@ fn find_watcher(labs: &Labs, args: &str) -> i32 {
     until_some("the process that watches the command", || processes::all().find(is_watcher))
 }
 
-/// Commands are terminated with their node, even if their watcher process has been killed.
+/// This must work even if the command's watcher has been killed.
 #[test]
 fn commands_are_killed_with_their_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -158,7 +156,7 @@ fn labs_run_in_parallel() {
         let mut command = labs.command(&format!("lab --dir {dir} up --mode user"));
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
-    // Start four labs simultaneously, two of them in the same directory.
+    // Two of the labs have the same directory.
     let all = ["a", "b", "b", "c"].map(start).map(|child| child.wait_with_output().unwrap());
     let failed: Vec<_> = all.iter().filter(|output| !output.status.success()).collect();
     assert_eq!(failed.len(), 1, "{failed:?}");
@@ -178,7 +176,6 @@ fn labs_run_in_parallel() {
     assert!(!labs.at("b/n2.log").exists(), "removed by the next one");
 }
 
-/// With `--die-with-parent`, a lab stops when the job that started it exits.
 #[test]
 fn a_lab_dies_with_its_parent() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -189,7 +186,7 @@ fn a_lab_dies_with_its_parent() {
     labs.ok("lab down");
 }
 
-/// A lab whose directory was removed can no longer be reached, so it must stop by itself.
+/// Without its directory, a lab can no longer be reached.
 #[test]
 fn lab_stops_when_its_directory_is_removed() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -203,7 +200,6 @@ fn lab_stops_when_its_directory_is_removed() {
     labs.fails("lab disk 1 eio", "this lab has no disks");
 }
 
-/// `lab disk` injects a disk fault on one node. That node self-fences, and the other stays up.
 #[test]
 fn injected_disk_hang_fences_only_that_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -219,15 +215,14 @@ fn injected_disk_hang_fences_only_that_node() {
     assert_eq!(labs.node(1).0, "up");
 }
 
-/// Pausing a node suspends all its commands, including their child processes, without terminating them.
 #[test]
 fn pausing_a_node_pauses_its_commands() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
     let file = |name: &str| fs::read_to_string(labs.at(name)).unwrap_or_default().len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
-    // With `--plain`, the node controls only the command itself and not its children. So only the script
-    // without `--plain` runs its loop in a background process.
+    // With `--plain`, the node controls only the command itself and not its children, so that script does not
+    // run its loop in the background.
     let scripts = [("run 2 --plain", count("plain")), ("run 2", format!("({}) & wait", count("world")))];
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
@@ -251,8 +246,7 @@ fn pausing_a_node_pauses_its_commands() {
     }
 }
 
-/// Injects a one-way partition, a pause and a network delay. Each is healed before any node has to
-/// self-fence.
+/// Each fault is healed before any node has to self-fence.
 #[test]
 fn faults_can_be_injected_and_healed() {
     let Some(labs) = Labs::of(User::Current).filter(|_| can_unshare(User::Current)) else { return };
@@ -355,7 +349,6 @@ fn the_directory_of_another_user_is_refused() {
     labs.fails("lab --dir theirs down", "theirs: this lab belongs to another user (UID 65534)");
 }
 
-/// On a terminal, a slow command shows a progress line and erases it when it finishes.
 #[test]
 fn slow_commands_show_progress_on_a_terminal() {
     let Some(labs) =
@@ -375,11 +368,11 @@ fn slow_commands_show_progress_on_a_terminal() {
     }
 }
 
-/// State that a command creates on a node is visible to later commands, until the node stops.
 #[test]
 fn commands_on_a_node_share_its_state() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    // An ordinary user's node has an IPC namespace only if the lab runs in a user namespace, as it does with --net.
+    // An ordinary user's node has an IPC namespace only if the lab runs in a user namespace, as it does with
+    // `--net`.
     let net = if User::Current.is_root() { "" } else { "--net namespaces" };
     labs.ok(&format!("lab up --mode user --nodes 1 {net} --set idle_timeout_ms=7000"));
     let semaphores = || labs.ok("lab run 1 -- ipcs -s").lines().filter(|line| line.starts_with("0x")).count();

@@ -62,7 +62,7 @@ fn locked_kib(env: &TestEnv) -> u64 {
     sum
 }
 
-/// Starts a node that heartbeats on a file and therefore locks its memory. `wrapper` is a command prefix.
+/// A node that heartbeats on a disk locks its memory. `wrapper` is a command prefix.
 fn start_heartbeating_node(wrapper: &str) -> TestEnv {
     let env = TestEnv::new();
     env.ok("format disk");

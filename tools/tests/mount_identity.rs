@@ -23,10 +23,8 @@ use uo2cb_test_support::create_executable;
 const ATTEMPTS: usize = 150;
 
 /// Repeatedly exchanges the directory `dir` and the symlink `link`, until `stop` is set or one of them
-/// becomes a mount point.
-///
-/// Returns two values. The first is the longest time for which the path `dir` was the symlink. The second is
-/// the time of the last exchange if `dir` is still the symlink, and `None` otherwise.
+/// becomes a mount point. Returns the longest time for which the path `dir` was the symlink. If it still is
+/// the symlink, also returns the time of the last exchange.
 fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Option<Instant>) {
     let (mut longest, mut linked) = (Duration::ZERO, None::<Instant>);
     while !stop.load(Ordering::Relaxed) {
@@ -44,11 +42,10 @@ fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Opt
     (longest, linked)
 }
 
-/// Mounts on a directory that is constantly being exchanged with a symlink. The mount must never land on the
-/// symlink's target, and a rejected mount must leave nothing behind.
+/// The mount must never land on the symlink's target, and a rejected mount must leave nothing behind.
 ///
-/// `mount` is allowed to follow a symlink that stays in place for [`mountpoint::SETTLED`]. The symlink stays
-/// that long if this process is starved of CPU. Such an attempt is inconclusive and is repeated.
+/// `mount` is allowed to follow a symlink that stays in place for [`mountpoint::SETTLED`]. That can happen if
+/// this process is starved of CPU. Such an attempt is inconclusive and is repeated.
 fn race_mount_against_swaps(env: &TestEnv) {
     let (dir, link, elsewhere) = (&env.mount, env.path("link"), env.path("elsewhere"));
     fs::create_dir(&elsewhere).unwrap();
@@ -101,7 +98,7 @@ fn symlink_swap_cannot_redirect_a_mount_through_fusermount() {
     race_mount_against_swaps(&env);
 }
 
-/// Root does not follow a link that belongs to another user, who could change it at any time.
+/// The other user could change the symlink at any time.
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_link_of_another_user_is_not_followed() {
@@ -134,8 +131,7 @@ fn mounts_on_a_read_only_file_system() {
 }
 
 /// If the user has reached the limit of inotify instances, `mount` cannot watch the symlinks in the mount
-/// point's path. It must still follow them. It then detects a change by comparing the symlinks before and
-/// after it follows them.
+/// point's path. Instead, it detects a change by comparing them before and after it follows them.
 #[test]
 fn a_link_is_followed_without_inotify() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -216,7 +212,6 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
     holder.wait().unwrap();
 }
 
-/// A stopping node must not unmount a foreign mount at its original path.
 #[test]
 #[ignore = "host tier: needs root"]
 fn stopping_node_unmounts_only_its_own_mount() {
@@ -394,7 +389,7 @@ fn every_command_reports_a_stale_mount() {
     assert!(env.mounts().is_empty() && fs::read_dir(&env.mount).unwrap().count() == 0);
 }
 
-/// A second signal makes the daemon exit immediately, but it must still unmount.
+/// A second signal makes the daemon exit immediately.
 #[test]
 fn second_signal_still_unmounts() {
     let Some(env) = TestEnv::mountable() else { return };

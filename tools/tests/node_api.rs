@@ -23,7 +23,6 @@ use uo2cb::{Error, Node, Subscription};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts a node with the cluster `c`, the nodes n1 (local, on a free port) and n2, and the region `R`.
 fn start_node() -> Node {
     let node = Node::builder().user_heartbeat().start().unwrap();
     let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
@@ -102,7 +101,6 @@ fn a_subscription_pins_its_region_and_the_local_node() {
     assert!(watch.present().is_empty(), "it may outlive its node");
 }
 
-/// The library returns the same events and status as the control socket.
 #[test]
 fn library_and_control_socket_report_the_same() {
     let dir = tempfile::tempdir().unwrap();
@@ -167,7 +165,6 @@ fn callback_may_read_state_and_unsubscribe_itself() {
     assert_eq!(node.state().consumers, 0);
 }
 
-/// Runs `body` and returns its panic message, if it panics.
 fn catch_panic(body: impl FnOnce()) -> Option<String> {
     catch_unwind(AssertUnwindSafe(body)).err().map(panic_message)
 }
@@ -176,7 +173,6 @@ fn panic_message(payload: Box<dyn Any + Send>) -> String {
     payload.downcast().map_or_else(|text| (*text.downcast::<&str>().unwrap()).to_owned(), |text| *text)
 }
 
-/// The message of the assertion in `assert_down`.
 const CALLBACK_FAILURE: &str = "n1 must not be up";
 
 fn assert_down(event: &Event) {
@@ -242,7 +238,6 @@ fn wait_and_finish_propagate_a_callback_panic() {
     assert_eq!(catch_panic(|| drop(watch)), None);
 }
 
-/// With two mounts of one tree, each shows the changes made through the other mount and through the API.
 #[test]
 fn two_mounts_of_one_tree_stay_coherent() {
     if !can_mount() {

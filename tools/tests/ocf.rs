@@ -51,7 +51,7 @@ impl Node {
         })
     }
 
-    /// Runs the agent with `vars` added to its environment. Returns its exit status and its log output.
+    /// Returns the agent's exit status and log output. `vars` are added to its environment.
     fn call(&self, action: &str, vars: &[(&str, &str)]) -> (i32, String) {
         let tools = self.env.path("tools");
         let mut command = Command::new(AGENT);
@@ -64,13 +64,11 @@ impl Node {
         (output.status.code().unwrap(), text(&output.stderr))
     }
 
-    /// Runs the agent, which must succeed and log nothing.
     #[track_caller]
     fn ok(&self, action: &str, vars: &[(&str, &str)]) {
         assert_eq!(self.call(action, vars), (OCF_SUCCESS, String::new()), "{action} {vars:?}");
     }
 
-    /// Runs the agent and asserts that it exits with `status` and a one-line error that contains `why`.
     #[track_caller]
     fn fails(&self, action: &str, vars: &[(&str, &str)], status: i32, why: &str) {
         let (code, log) = self.call(action, vars);
@@ -94,7 +92,6 @@ impl Node {
         self.call("notify", &[&[(TYPE, kind), (OPERATION, operation)][..], &lists].concat())
     }
 
-    /// The nodes that are linked in the region.
     fn links(&self) -> String {
         let entries = fs::read_dir(self.env.at("cluster/c/heartbeat/R")).into_iter().flatten();
         let mut names: Vec<_> =
@@ -172,8 +169,8 @@ fn new_incarnation_of_a_node_is_detected() {
         log.contains("n3 died and restarted")
     };
     assert_eq!(["one", "one", "", "two", "two"].map(detects_restart), [false, false, false, true, false]);
-    // Once Pacemaker has reported that n3 stopped, a new incarnation of n3 is expected and does not count as
-    // an unnoticed restart.
+    // Once Pacemaker has reported that n3 stopped, a new incarnation of n3 does not count as an unnoticed
+    // restart.
     node.notify("post", "stop", "n3");
     assert!(!detects_restart("three"));
     node.ok("stop", &[]);
@@ -192,8 +189,9 @@ fn stale_links_are_removed_before_a_node_starts() {
     let hold = node.env.subscribe("hold R --json");
     let starts = [(START, "n3"), (STOP, " "), (ACTIVE, "n1"), (OPERATION, "start")];
     let and = |vars: &[(&'static str, &'static str)]| [&starts[..], vars].concat();
-    // Pacemaker also announces a start on n3 if only Pacemaker has restarted there and has not yet probed the
-    // resource. The resource is then still running on n3, so the agent must not remove any link.
+    // Pacemaker may announce a start on n3 although the resource still runs there. That happens if only
+    // Pacemaker has restarted on n3 and has not yet probed the resource. The agent must then not remove any
+    // link.
     let short_timeout = ("OCF_RESKEY_CRM_meta_timeout", "1250");
     node.ok("notify", &and(&[(TYPE, "pre"), ("RUNS", "n1 n2 n3")]));
     node.ok("notify", &and(&[(TYPE, "pre"), ("RUNS", "n1 n2"), ("UNSEEN", "n3"), short_timeout]));
@@ -330,7 +328,7 @@ fn output_of_all_pacemaker_versions_is_parsed() {
     }
 }
 
-/// Uses the real crm_mon to evaluate the properties. It reads them from a CIB file instead of a cluster.
+/// Uses the real crm_mon, which reads the properties from a CIB file instead of a cluster.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fencing_property_is_evaluated_as_by_pacemaker() {

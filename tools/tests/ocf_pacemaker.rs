@@ -17,7 +17,7 @@ const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ocf_pacemaker");
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/pacemaker.sh");
 
-/// The conditions here read the FUSE trees or start Pacemaker's tools, which is too expensive to do every 10 ms.
+/// Polling reads the FUSE trees or starts Pacemaker's tools, which is too expensive to do every 10 ms.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[track_caller]
@@ -49,7 +49,6 @@ impl NodeShell {
         Self { child, stdout: answers }
     }
 
-    /// Runs a command on the node, asserts that it succeeds, and returns its output.
     #[track_caller]
     fn run(&mut self, command: &str) -> String {
         writeln!(self.child.stdin.as_mut().unwrap(), "{command}").unwrap();
@@ -96,7 +95,6 @@ impl Cluster {
         Self { mode, shells, checked_events: [0; 3], labs, begin: Instant::now() }
     }
 
-    /// Restarts a killed node, with Corosync and Pacemaker.
     fn boot(&mut self, num: usize) {
         self.labs.ok(&format!("lab start {num}"));
         self.shells[num - 1] = NodeShell::new(&self.labs, num, self.mode);
@@ -114,7 +112,6 @@ impl Cluster {
         self.on(1, "crm_resource --wait");
     }
 
-    /// The nodes that are linked in a node's tree.
     fn links(&self, num: usize) -> String {
         let region = self.labs.at(&format!("lab/n{num}/cluster/c/heartbeat/R"));
         let entries = fs::read_dir(region).into_iter().flatten().flatten();
@@ -129,8 +126,7 @@ impl Cluster {
         fs::write(self.labs.at("delay"), "").unwrap();
     }
 
-    /// Waits until Pacemaker requests fencing, checks the state of all nodes, and then lets the fencing
-    /// proceed.
+    /// Checks the state of all nodes while the fence agent is blocked, and then lets the fencing proceed.
     #[track_caller]
     fn expect_before_fence(&mut self, what: &str, nodes: [Expected; 3]) {
         until(&format!("{what}: a fence"), || self.labs.at("delay.asked").exists());
@@ -167,7 +163,6 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
-            // Print the relevant log lines of Pacemaker, the agents and the bridges.
             let patterns = ["notice:", "warning:", "error:", "notify", "group(group)", " R: ", "uo2cb: "];
             for log in ["n1.pacemaker", "n2.pacemaker", "n3.pacemaker", "n1.bridge", "n2.bridge", "n3.bridge"]
             {
@@ -184,7 +179,6 @@ impl Drop for Cluster {
     }
 }
 
-/// Summarizes a line of `uo2cb hold --json`.
 fn summarize(line: Line) -> Option<String> {
     if let Some(holding) = line.holding {
         let names: Vec<_> = holding.up.into_iter().map(|up| up.node.name).collect();
@@ -198,7 +192,6 @@ fn summarize(line: Line) -> Option<String> {
     }
 }
 
-/// Returns a lab environment, or `None` if Pacemaker cannot run on this host.
 fn pacemaker_labs() -> Option<Labs> {
     let what = "the resource agent under Pacemaker";
     if !has_file("/usr/sbin/pacemakerd", what) || !has_file("/usr/sbin/corosync", what) || !is_root(what) {
@@ -207,7 +200,6 @@ fn pacemaker_labs() -> Option<Labs> {
     Labs::of(User::Current).filter(|_| can_unshare(User::Current))
 }
 
-/// Starts a cluster and waits until the resources run on all nodes.
 fn start_cluster(mode: &'static str) -> Option<Cluster> {
     let mut cluster = Cluster::start(pacemaker_labs()?, mode);
     cluster.wait_until_all_are_online();

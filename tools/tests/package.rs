@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{TestEnv, assert_contains_all, has_file, ok, program, text};
 
-/// Installs everything below `usr` in a new directory.
 fn stage() -> TestEnv {
     let env = TestEnv::new();
     ok(env.external(concat!(env!("CARGO_MANIFEST_DIR"), "/packages/stage")).arg("usr").arg(program()));

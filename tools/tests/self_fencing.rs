@@ -24,7 +24,6 @@ use uo2cb_test_support::port::reserve;
 /// Far longer than a self-fence takes on any host, but short enough to detect a self-fence that is blocked.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts a daemon that panics at the given failpoint.
 fn start_with_failpoint(failpoint: &str, options: &str, configure: impl FnOnce(&mut Command)) -> Daemon {
     let mut daemon = Daemon::spawn(TestEnv::new(), &format!("--panic-at {failpoint} {options}"), configure);
     if !["log", "control", "client"].contains(&failpoint) {
@@ -34,7 +33,6 @@ fn start_with_failpoint(failpoint: &str, options: &str, configure: impl FnOnce(&
 }
 
 impl Daemon {
-    /// Asserts that the daemon exits promptly with the status of a self-fence, and that its mount is gone.
     #[track_caller]
     fn assert_self_fenced(&mut self, what: &str) {
         let (begin, mut status) = (Instant::now(), None);
@@ -48,9 +46,8 @@ impl Daemon {
     }
 }
 
-/// Checks that a daemon has left no mount after it self-fenced and exited. A daemon that runs as root
-/// unmounts before it exits. An ordinary user's daemon starts fusermount3, which may finish after the daemon
-/// has exited.
+/// A daemon that runs as root unmounts before it exits. An ordinary user's daemon starts fusermount3, which
+/// may finish after the daemon has exited.
 #[track_caller]
 pub(crate) fn assert_unmounted(dir: &Path, what: &str) {
     if mountpoint::has_mount_right() {
@@ -60,7 +57,7 @@ pub(crate) fn assert_unmounted(dir: &Path, what: &str) {
     }
 }
 
-/// Creates a full FIFO. Writes to it block for as long as the returned file is open.
+/// Writes to the FIFO block for as long as the returned file is open.
 fn full_fifo(path: &Path) -> File {
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
     let fifo = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(path).unwrap();
@@ -71,15 +68,14 @@ fn full_fifo(path: &Path) -> File {
     fifo
 }
 
-/// Triggers the failpoint `fuse` with a mkdir in the mount. The call must fail instead of hanging.
+/// The call that reaches the failpoint must fail instead of hanging.
 fn trigger_fuse_panic(daemon: &Daemon) {
     let failed = fs::create_dir(daemon.env.at("cluster/c")).unwrap_err();
     let errno = failed.raw_os_error();
     assert!(matches!(errno, Some(libc::ENOTCONN | libc::ECONNABORTED)), "{failed}");
 }
 
-/// Covers three cases: stderr is a full pipe, the log file is a full pipe, or the log goes to a full stderr.
-/// In the last case, the blocked log thread also holds the standard library's stderr lock.
+/// If the log goes to a full stderr, the blocked log thread also holds the standard library's stderr lock.
 #[test]
 fn full_log_or_stderr_does_not_delay_a_fence() {
     if !can_mount() {
@@ -134,9 +130,8 @@ fn a_fence_unmounts_when_the_file_of_standard_error_hangs() {
     assert!(!stays, "the mount stays");
 }
 
-/// Tests a hung directory in `PATH`. If it hangs at startup, the daemon reports an error after a few seconds.
-/// If it hangs later, it must not delay a self-fence. So a self-fence must not search `PATH` for the fence
-/// program or for fusermount3, which an ordinary user needs to unmount.
+/// A self-fence must not search `PATH`, either for the fence program or for fusermount3. If a directory in
+/// `PATH` already hangs at startup, the daemon reports an error after a few seconds.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn hung_directory_in_path_does_not_delay_a_fence() {
@@ -193,7 +188,6 @@ fn a_fence_unmounts_a_mount_that_has_moved() {
     until("unmounted", || !mountpoint::ours(&after));
 }
 
-/// After a panic in any thread, the daemon prints the reason in one line and exits.
 #[test]
 fn panic_in_any_thread_fences_the_node() {
     if !can_mount() {
@@ -258,8 +252,8 @@ fn a_fence_unmounts_when_memory_is_exhausted() {
     fence_in_child("a_fence_unmounts_when_memory_is_exhausted", body, "received SIGABRT");
 }
 
-/// A self-fence must unmount even if reading /proc/self/mountinfo is slow, as it can be on an overloaded
-/// host. The test mounts a FIFO over the daemon's mountinfo, so that reading it blocks forever.
+/// Reading /proc/self/mountinfo can be slow on an overloaded host. The test mounts a FIFO over the daemon's
+/// mountinfo, so that reading it blocks forever.
 #[test]
 fn a_fence_unmounts_when_the_mount_table_hangs() {
     let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
@@ -277,8 +271,7 @@ fn a_fence_unmounts_when_the_mount_table_hangs() {
     assert_eq!(ok(command.arg(env.program()).arg(&env.mount)), "status 86\nunmounted\n");
 }
 
-/// If this process can no longer serve its mount, the node must self-fence. That is not the same as an
-/// external unmount.
+/// A failure of the FUSE server must not be mistaken for an external unmount.
 #[test]
 fn a_mount_that_cannot_be_served_is_a_fence() {
     let reason = "internal error: the FUSE server for ";
@@ -301,7 +294,6 @@ fn break_fuse_connection(dir: &Path) {
     std::thread::sleep(FENCE_TIMEOUT);
 }
 
-/// Makes the daemon reach the given failpoint.
 fn trigger_failpoint(daemon: &Daemon, failpoint: &str) {
     let env = &daemon.env;
     match failpoint {
@@ -324,7 +316,6 @@ fn trigger_failpoint(daemon: &Daemon, failpoint: &str) {
     }
 }
 
-/// With this option, the daemon panics when it receives SIGTERM.
 const PANIC_ON_SIGTERM: &str = "--panic-at main";
 
 /// Writes a fence program that records its `UO2CB_FENCE_*` variables and open descriptors in `result`, and
@@ -338,7 +329,6 @@ fn write_fence_program(path: &Path, result: &Path, then: &str) {
     create_executable::script(path, &text);
 }
 
-/// Starts a daemon whose fence action runs the script `fenced`. Returns `None` if mounting is not possible.
 fn start_with_fence_program(options: &str, then: &str) -> Option<Daemon> {
     let env = TestEnv::mountable()?;
     let program = env.path("fenced");
@@ -357,14 +347,13 @@ impl Daemon {
         self.env.path("result")
     }
 
-    /// Makes the daemon self-fence. It must have been started with [`PANIC_ON_SIGTERM`].
+    /// The daemon must have been started with [`PANIC_ON_SIGTERM`].
     #[track_caller]
     fn trigger_fence(&mut self) {
         kill(self.pid(), libc::SIGTERM);
         self.assert_self_fenced("a panic");
     }
 
-    /// Waits until the fence program has run, and returns the lines that it recorded.
     #[track_caller]
     fn fence_program_output(&self) -> Vec<String> {
         until("the program has run", || self.result_file().exists());
@@ -397,8 +386,8 @@ fn fence_program_receives_the_node_and_the_reason() {
     assert!(descriptors.len() <= 6 && highest < Some(12), "{descriptors:?}");
 }
 
-/// A heartbeat write timeout causes a self-fence. `uo2cb status` must report that fence later: in its error
-/// message while no daemon runs on the mount point, and in its normal output once a new daemon runs there.
+/// `uo2cb status` must report the fence in its error message while no daemon runs on the mount point, and in
+/// its normal output once a new daemon runs there.
 #[test]
 fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     let Some(mut daemon) = start_with_fence_program("--fault eio=write@9..", "") else { return };

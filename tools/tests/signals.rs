@@ -25,8 +25,8 @@ const FATAL_SIGNALS: [i32; 15] = [
     libc::SIGTRAP,
 ];
 
-/// Sends a signal and waits until it is delivered, so that signal handlers do not nest. The C library's
-/// handler for one of the signals runs on a small stack, which many nested handlers would overflow.
+/// Waits until the signal is delivered, so that signal handlers do not nest. The C library's handler for one
+/// of the signals runs on a small stack, which many nested handlers would overflow.
 fn send(pid: i32, signal: i32) {
     kill(pid, signal);
     let pending =
@@ -34,7 +34,6 @@ fn send(pid: i32, signal: i32) {
     until(&format!("signal {signal} is delivered"), pending);
 }
 
-/// All catchable signals that are not in `FATAL_SIGNALS`.
 fn nonfatal_signals() -> impl Iterator<Item = i32> {
     (1..=64)
         .filter(|signal| !FATAL_SIGNALS.contains(signal) && ![libc::SIGKILL, libc::SIGSTOP].contains(signal))

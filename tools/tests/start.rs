@@ -10,7 +10,6 @@ use crate::common::{TestEnv, User, configfs_setup, for_each_user, kill, ok, skip
 use uo2cb::protocol::{Dump, RegionPhase, Started, Status};
 use uo2cb_test_support::port::reserve;
 
-/// Mounts a single-node cluster with node number `num`, and formats the file `shared` with 9 slots.
 fn mount_node(num: u8) -> Option<TestEnv> {
     let env = TestEnv::mountable()?;
     env.ok("format shared --slots 9");
@@ -19,7 +18,6 @@ fn mount_node(num: u8) -> Option<TestEnv> {
     Some(env)
 }
 
-/// Creates a file system in an image file. Reports a skip and returns false if that fails.
 fn create_file_system(env: &TestEnv, name: &str, program: &str, options: &[&str]) -> bool {
     fs::File::create(env.path(name)).unwrap().set_len(64 << 20).unwrap();
     let mut mkfs = env.external(program);
@@ -31,7 +29,6 @@ fn create_file_system(env: &TestEnv, name: &str, program: &str, options: &[&str]
     made
 }
 
-/// Whether any region is in `phase`.
 fn has_region_in(status: &Status, phase: RegionPhase) -> bool {
     status.regions.iter().any(|region| region.phase.as_ref() == Some(&phase))
 }
@@ -61,8 +58,8 @@ fn start_shows_progress_and_returns_when_steady() {
     );
 }
 
-/// Two regions of one node in the same slots would overwrite each other until the node self-fences. Every way
-/// of starting a region must prevent that, under any name of the file.
+/// Two regions of one node in the same slots would overwrite each other until the node self-fences. This must
+/// be detected under any name of the file.
 #[test]
 fn overlapping_regions_are_rejected() {
     const TAKEN: &str = "uo2cb: region S: the slots overlap another region on this node: R";
@@ -101,8 +98,7 @@ fn overlapping_regions_are_rejected() {
     }
 }
 
-/// Device names differ between hosts. So a region that is named after a volume's UUID must not start on a
-/// different volume.
+/// Device names differ between hosts, so a region can easily be started on the wrong volume.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn region_named_after_a_uuid_starts_only_on_that_volume() {
@@ -170,7 +166,6 @@ fn other_data_is_not_overwritten() {
     }
 }
 
-/// Simulates Ctrl-C.
 fn signal_aborts_the_start(user: User) {
     let Some(env) = TestEnv::for_user(user) else { return };
     env.ok("format shared");

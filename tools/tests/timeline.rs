@@ -50,8 +50,7 @@ fn page_shows_the_events_of_a_log_or_watch() {
     }
 }
 
-/// Both nodes log the same connection, which lets the timeline compare their clocks. This test needs no
-/// mount.
+/// Both nodes log the same connection, which lets the timeline compare their clocks.
 #[test]
 fn clock_skew_is_detected_from_a_connection() {
     let dir = tempfile::tempdir().unwrap();
@@ -102,8 +101,7 @@ fn invalid_input_is_reported_in_one_line() {
     write("dull", br#"{"time":"2026-11-22T07:55:31Z","level":"INFO","message":"of another program"}"#);
     let good = br#"{"time":"2026-11-22T07:55:31.123Z","level":"WARN","message":"m"}"#;
     write("good", good);
-    // If the command fails, it removes an existing output file only if that file is an earlier timeline page
-    // or chart.
+    // A failed command removes an existing output file only if it is an earlier timeline page or chart.
     write("notes", b"<!doctype html>");
     ok(&mut timeline(dir.path(), &["good", "-o", "chart.svg"]));
     for (output, stays) in [("notes", true), ("good", true), ("chart.svg", false)] {
@@ -147,7 +145,6 @@ fn page_of(text: &[u8]) -> String {
     ok(timeline(Path::new("/"), &["-", "-o", "-"]).stdin(input))
 }
 
-/// A log that has passed through journald, Docker or another collector gives the same page as the raw log.
 #[test]
 fn collected_logs_are_unwrapped() {
     let log = include_str!("timeline/alpha.json");
@@ -269,7 +266,7 @@ struct LayoutReport {
     rows: usize,
 }
 
-/// Renders a page in a window of this width and asserts that nothing overlaps. Returns `None` without Chromium.
+/// Asserts that nothing on the page overlaps. Returns `None` without Chromium.
 fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);

@@ -13,13 +13,11 @@ fn top(env: &TestEnv, arguments: &str) -> Terminal {
     )
 }
 
-/// Waits until a line on the screen contains `expected`.
 #[track_caller]
 fn wait_for_text(terminal: &Terminal, expected: &str) {
     until(expected, || screen(&terminal.output()).iter().any(|line| line.contains(expected)));
 }
 
-/// Asserts that `top` exits successfully and restores the terminal.
 fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
     terminal.wait_for_exit();
     assert_eq!(env.read("code"), "0\n", "{:#?}", screen(&terminal.output()));
@@ -32,7 +30,7 @@ fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
     });
 }
 
-/// Emulates a terminal to reconstruct the screen. `top` sends only the changed cells and their positions.
+/// Emulates a terminal, because `top` sends only the changed cells and their positions.
 fn screen(sent: &str) -> Vec<String> {
     let mut screen = vec![vec![' '; 80]; 24];
     let (mut row, mut column) = (0, 0);

@@ -17,7 +17,7 @@ const PAGE: &str = include_str!("../docs/configfs-tree.md");
 
 /// A section of the page, and the directory that it describes.
 struct Section {
-    /// The beginning of its heading.
+    /// The beginning of the section's heading.
     title: &'static str,
     /// The described directory, relative to the parent of the three mount points. The test names its cluster,
     /// node and region like the page's placeholders: `CLUSTER`, `NODE` and `REGION`.
@@ -81,7 +81,7 @@ impl Fixture {
         Self { holders: Vec::new(), listeners: Vec::new(), starting: Vec::new(), dir, env }
     }
 
-    /// Runs steps that are separated by semicolons. All but the last must succeed; returns the result of the last.
+    /// All steps but the last must succeed. Returns the result of the last step.
     fn run(&mut self, steps: &str) -> io::Result<()> {
         let (setup, last) = steps.rsplit_once("; ").unwrap_or(("", steps));
         for step in setup.split("; ").filter(|step| !step.is_empty()) {
@@ -165,7 +165,6 @@ fn write_all(dir: &Path, attributes: &[(&str, &str)]) -> io::Result<()> {
     attributes.iter().try_for_each(|(name, value)| fs::write(dir.join(name), value))
 }
 
-/// Starts a region by writing a file descriptor of `disk` to the region's configfs attribute `dev`.
 fn start(region: &Path, disk: &Path) -> io::Result<()> {
     let disk = File::options().read(true).write(true).open(disk).unwrap();
     fs::write(region.join("dev"), disk.as_raw_fd().to_string())
@@ -216,8 +215,7 @@ fn attributes_have_the_documented_modes_and_defaults() {
                         .map(|(name, value)| (path.with_file_name(name), *value))
                         .collect(),
                     "empty" => vec![(path, "")],
-                    // The documented default is `disk`, but the fixture has selected the heartbeat method
-                    // `method`.
+                    // The fixture has replaced the default `disk` with `method`.
                     "disk" => vec![(path, *method)],
                     value => vec![(path, value)],
                 };

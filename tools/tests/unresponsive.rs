@@ -23,7 +23,6 @@ use uo2cb_test_support::create_executable;
 /// An upper bound for any command here. Each unresponsive node costs a few seconds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the command and asserts that it fails within [`TIMEOUT`], with a one-line error that contains `with`.
 fn fails_soon(env: &TestEnv, args: &str, with: &str) {
     let start = Instant::now();
     env.fails(args, 1, with);
@@ -77,7 +76,6 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     env.ok("umount a b c");
 }
 
-/// A hung daemon whose listen backlog is full must not be mistaken for a daemon that is not running.
 #[test]
 fn hung_node_with_a_full_backlog_is_still_found() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -110,7 +108,6 @@ fn hung_node_with_a_full_backlog_is_still_found() {
     env.ok("umount config");
 }
 
-/// Mounts whose control sockets are missing must be probed in parallel.
 #[test]
 fn unresponsive_mounts_are_probed_in_parallel() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -134,7 +131,6 @@ fn unresponsive_mounts_are_probed_in_parallel() {
     assert!(env.mounts().is_empty());
 }
 
-/// A file system that really hangs must be detected and reported, even while all CPUs are busy.
 #[test]
 #[ignore = "host tier: keeps all CPUs busy"]
 fn hung_directory_times_out_on_a_busy_host() {
@@ -196,8 +192,7 @@ fn proc_value(pid: i32, file: &str, key: &str) -> u64 {
     line.trim_start_matches(':').split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// Even when the control socket has its maximum number of subscribers, it keeps room for short requests such
-/// as `status` and `stop`. An idle client costs no thread and almost no memory.
+/// An idle client must also cost no thread and almost no memory.
 #[test]
 fn a_full_socket_still_answers_status_and_stop() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -206,8 +201,7 @@ fn a_full_socket_still_answers_status_and_stop() {
     let (threads, memory) = (proc_value(pid, "status", "Threads"), proc_value(pid, "status", "VmData"));
     let idle: Vec<_> = (0..63).map(|_| env.client()).collect();
     env.status();
-    // The thread count may have decreased, because a thread that runs only at startup may have exited in the
-    // meantime.
+    // The count may have decreased, because a startup thread may have exited in the meantime.
     assert!(proc_value(pid, "status", "Threads") <= threads);
     let grown = proc_value(pid, "status", "VmData").saturating_sub(memory);
     assert!(grown < 2048, "{grown} KiB for 63 clients");
@@ -231,7 +225,6 @@ fn a_full_socket_still_answers_status_and_stop() {
     drop(idle);
 }
 
-/// Pipelined requests are all answered in order, even if they arrive faster than the responses are read.
 #[test]
 fn pipelined_requests_are_all_answered() {
     let dir = tempfile::tempdir().unwrap();
@@ -258,7 +251,6 @@ fn pipelined_requests_are_all_answered() {
     assert_eq!(node.state().consumers, 0);
 }
 
-/// Only a socket may be removed as the leftover of a killed node.
 #[test]
 fn other_files_are_not_removed_as_stale_sockets() {
     let dir = tempfile::tempdir().unwrap();

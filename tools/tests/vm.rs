@@ -43,7 +43,6 @@ fn copy_library_under_another_name(env: &TestEnv) {
     symlink("libgcc_s-14.so.1", env.path("lib/libgcc_s.so.1")).unwrap();
 }
 
-/// Starts a shell script in a VM, with piped standard streams.
 fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
     let mut command = env.command(&format!("run --vm --kernel-from {} -- sh -c", kernel.display()));
     command.arg(script);
@@ -148,7 +147,6 @@ fn a_kernel_panic_is_reported_in_one_line() {
     assert!(env.read("vm.console").contains(panicked));
 }
 
-/// The number of kills. `UO2CB_TEST_KILLS` overrides it.
 const KILLS: usize = 2;
 /// The longest delay before a kill, which may come during or after the boot of the VMs.
 const MAX_DELAY_MS: u64 = 25_000;
@@ -157,8 +155,8 @@ const MAX_DELAY_MS: u64 = 25_000;
 /// program and its libraries again each time the program starts, which is slow.
 const NO_ASLR: &str = "--append norandmaps";
 
-/// Like `until`, but polls only once per second. Each `lab status` queries every guest, which is expensive
-/// under emulation.
+/// Polls only once per second, because each `lab status` queries every guest, which is expensive under
+/// emulation.
 #[track_caller]
 fn poll_lab(what: &str, mut condition: impl FnMut() -> bool) {
     until(what, || {
@@ -194,8 +192,6 @@ fn lab_cleans_up_after_any_kill() {
     }
 }
 
-/// VM nodes with disk heartbeat accept the same commands as process nodes. One node is killed from inside
-/// another, and one is isolated.
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn the_nodes_of_a_lab_are_machines() {
@@ -270,7 +266,7 @@ fn the_nodes_of_a_lab_are_machines() {
     assert!(vms.iter().all(has_exited));
 }
 
-/// Opens a pidfd for each running node. A PID could be reused by another process during a test of several minutes.
+/// Uses pidfds, because a PID could be reused during a test of several minutes.
 fn qemu_pidfds(labs: &Labs) -> Vec<OwnedFd> {
     let pids = labs.status("lab").nodes.into_iter().filter_map(|node| Pid::from_raw(node.lab.pid? as i32));
     pids.map(|pid| pidfd_open(pid, PidfdFlags::empty()).unwrap()).collect()
@@ -329,8 +325,7 @@ fn changed_programs_are_not_served_from_cache(labs: &Labs) {
     }
 }
 
-/// Files written to a command's working directory reach the host. `inner` is the directory in which the lab
-/// was started.
+/// `inner` is the directory in which the lab was started.
 fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     // A working directory in /dev/shm is a special case, because guests have their own /dev.
     let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();

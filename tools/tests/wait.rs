@@ -6,12 +6,10 @@ use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, program, text, until};
 use uo2cb::protocol::Waited;
 
-/// Starts `uo2cb wait` in the background.
 fn spawn_wait(env: &TestEnv, condition: &str) -> Child {
     env.command(&format!("wait {condition}")).stdout(Stdio::piped()).spawn().unwrap()
 }
 
-/// Waits for a command to exit, asserts that it succeeded, and returns its stdout.
 #[track_caller]
 fn expect_success(child: Child) -> String {
     let output = child.wait_with_output().unwrap();
@@ -60,7 +58,6 @@ fn waits_for_nodes_to_go_up_and_down() {
     assert_eq!(other.wait_with_output().unwrap().status.code(), Some(1));
 }
 
-/// On a terminal, the command shows the awaited condition and the current state.
 #[test]
 fn long_wait_shows_progress() {
     let Some(env) = TestEnv::mounted("") else { return };

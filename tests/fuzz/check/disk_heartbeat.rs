@@ -19,7 +19,6 @@ const REGIONS: [&str; 2] = ["A", "B"];
 const SLOTS: usize = 6;
 const NODES: u8 = 4;
 
-/// The result of a disk request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IoOutcome {
     Done,
@@ -28,7 +27,6 @@ enum IoOutcome {
     SilentlyFailed,
 }
 
-/// The reference model's state for one region.
 #[derive(Default)]
 struct Region {
     slots: [Slot; SLOTS],
@@ -37,12 +35,10 @@ struct Region {
     generation: u64,
     /// The last sequence number written or, before the first write, the one found in the local node's slot.
     seq: u64,
-    /// The start time of the last cycle that counted missed heartbeats, which are slots that have not
-    /// changed. The next field, `counts_misses`, is true if the current cycle counts them.
+    /// The start time of the last cycle in which an unchanged slot counted as a missed heartbeat.
     last_counted: Option<Duration>,
     counts_misses: bool,
-    /// Whether the current cycle read back the block that the local node last wrote to its slot. The next
-    /// field, `issued`, is the time at which the cycle issued its write.
+    /// Whether the current cycle read back the block that the local node last wrote to its slot.
     own_slot_intact: bool,
     issued: Duration,
     deadline: Option<Duration>,
@@ -52,7 +48,6 @@ struct Region {
 struct Harness {
     fixture: Fixture,
     bytes: [[u8; SLOT * SLOTS]; 2],
-    /// The directories of the regions.
     disks: [ItemId; 2],
     regions: [Region; 2],
     live_map: LiveMap,
@@ -60,14 +55,13 @@ struct Harness {
     delivered: Vec<(Edge, u8)>,
     /// For each region, the number of `OwnSlot` log records that the engine must emit.
     own_slot_warnings: [usize; 2],
-    /// Requests in flight, each with its region.
+    /// Requests in flight, each with the index of its region.
     requests: Vec<(usize, DiskRequest)>,
     next_event: Option<u64>,
     opened: u64,
     fenced: bool,
 }
 
-/// Runs one input: a sequence of operations on a node and its disks.
 pub fn fuzz_heartbeat(input: &[u8]) {
     let mut input = Bytes::new(input);
     let fixture = Fixture::new(0, NODES, [30_000, 2000, 2000], &REGIONS, SLOTS as u32);
@@ -167,7 +161,6 @@ impl Harness {
         self.check_actions();
     }
 
-    /// Stops a region in the model. Every live node leaves it.
     fn stop(&mut self, region: usize) {
         let Region { removed, seq, slots, .. } = std::mem::take(&mut self.regions[region]);
         for (num, _) in (0..).zip(slots).filter(|(_, slot)| slot.live) {
@@ -180,7 +173,6 @@ impl Harness {
         self.disks.iter().position(|other| *other == disk).expect("a region's disk")
     }
 
-    /// Completes one of the requests in flight.
     fn complete(&mut self, index: usize, outcome: IoOutcome) {
         if self.requests.is_empty() || self.fenced {
             return;
@@ -220,7 +212,8 @@ impl Harness {
                 // A write that exceeded the timeout does not count, because peers may already have declared
                 // this node dead.
                 if outcome != IoOutcome::Failed && state.own_slot_intact && steady && now < deadline {
-                    // Keep any extension that the lowest live node has granted in the meantime.
+                    // The lowest live node may have extended the deadline in the meantime. Keep that
+                    // extension.
                     state.deadline = state.deadline.max(Some(deadline));
                 }
             }
@@ -276,9 +269,9 @@ impl Harness {
                     lines[region_index(region.as_bytes())] += 1;
                 }
                 Action::Note(Note::Disk { region, note: DiskNote::AllHung, .. }) => {
-                    // The lowest live node extends the write timeout once all live nodes have requested an
-                    // extension. In this test, only the local node requests one. An extension therefore
-                    // implies that no other node is live.
+                    // The live node with the lowest number extends the write timeout once all live nodes have
+                    // requested an extension. In this test only the local node requests an extension, so no
+                    // other node can be live.
                     assert!(self.live_map.0.keys().eq([&0]), "gives time: {:?}", self.live_map);
                     let deadline = self.fixture.time + WRITE_TIMEOUT;
                     self.regions[region_index(region.as_bytes())].deadline = Some(deadline);
@@ -342,7 +335,6 @@ impl Harness {
             }
             DiskRequest::Slots(_, Access::Write { slot, block }) => {
                 let generation = if state.removed { 0 } else { state.generation };
-                // The sequence number is strictly increasing.
                 state.seq = now.unix.as_secs().max(state.seq + 1);
                 assert_eq!((slot, block.node, block.seq), (0, 0, state.seq), "the local node's block");
                 assert_eq!((block.generation, block.dead_ms), (generation, 6000), "the local node's block");

@@ -16,14 +16,13 @@ pub const DEAD_THRESHOLD: u32 = 3;
 pub struct Fixture {
     pub engine: Engine,
     pub time: Duration,
-    /// Actions that have not been performed yet.
     pub actions: VecDeque<Action>,
     requests: u64,
 }
 
 impl Fixture {
-    /// Creates a cluster of `nodes` nodes, with `own` as the local node, and regions of `blocks` slots each.
-    /// `times` holds the idle timeout, keepalive delay and reconnect delay.
+    /// `blocks` is the number of slots per region. `times` holds the idle timeout, keepalive delay and
+    /// reconnect delay in milliseconds.
     pub fn new(own: u8, nodes: u8, times: [u32; 3], regions: &[&str], blocks: u32) -> Self {
         let now = Now { mono: Instant::at(Duration::ZERO), unix: Duration::from_secs(EPOCH) };
         let engine = Engine::new(&Config::default(), uo2cb_core::heartbeat::methods(), now);
@@ -54,7 +53,6 @@ impl Fixture {
         self.drain();
     }
 
-    /// Advances the clock and runs the engine's timers.
     pub fn wait(&mut self, wait: Duration) {
         self.time += wait;
         self.engine.handle_timeout(self.now());
@@ -77,7 +75,6 @@ impl Fixture {
         self.tree(tree_setup::call(&self.engine, View::Config, path, text));
     }
 
-    /// Removes a directory.
     pub fn rmdir(&mut self, dir: &str, name: &str) {
         self.tree(Op::Rmdir { dir: tree_setup::dir(&self.engine, dir), name: name.as_bytes() });
     }
@@ -88,7 +85,6 @@ impl Fixture {
     }
 }
 
-/// Describes a successfully opened disk.
 pub fn disk_info(generation: u64) -> DiskInfo {
     DiskInfo { name: "vda".into(), sector_bytes: 512, regular_file: false, generation, pid: 7 }
 }

@@ -3,7 +3,7 @@
 
 use uo2cb_core::heartbeat::disk::{Block, Found};
 
-/// The size of a slot.
+/// The size of a slot in bytes.
 pub const SLOT: usize = 512;
 
 /// A cursor over the fuzzer input. Reading past the end yields zeros.
@@ -14,7 +14,6 @@ impl<'a> Bytes<'a> {
         Self(input)
     }
 
-    /// Returns the next operation code, or `None` at the end of the input.
     pub fn op(&mut self) -> Option<u8> {
         let (first, rest) = self.0.split_first()?;
         self.0 = rest;
@@ -44,7 +43,6 @@ pub const fn crc32_step(mut remainder: u32) -> u32 {
     remainder
 }
 
-/// The result of `crc32_step` for every byte value.
 const CRC32_TABLE: [u32; 256] = {
     let mut table = [0; 256];
     let mut at = 0;
@@ -106,7 +104,7 @@ pub fn corrupt(slot: &mut [u8], num: u8, input: &mut Bytes<'_>) {
             return;
         }
         10 => return slot.fill(input.byte()),
-        // Corrects the checksum, whatever else is in the slot.
+        // Make the checksum valid for the slot's current contents.
         _ => {
             let cksum = crc32_le(slot);
             slot[12..16].copy_from_slice(&cksum.to_le_bytes());

@@ -20,7 +20,6 @@ mod tree_setup;
 /// Runs one input, and panics if an invariant is violated.
 pub type Check = fn(&[u8]);
 
-/// The fuzz targets, by name.
 pub const CHECKS: [(&str, Check); 4] = [
     ("slots", slots::fuzz_slots),
     ("beats", disk_heartbeat::fuzz_heartbeat),

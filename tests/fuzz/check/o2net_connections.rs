@@ -23,12 +23,10 @@ const TIMEOUTS_MS: [u32; 3] = [5000, 1000, 1000];
 #[derive(Default)]
 struct Socket {
     peer: u8,
-    /// Whether it is connected, so that bytes can be sent and received.
     established: bool,
     /// All bytes passed to the engine from this connection.
     received: Vec<u8>,
-    /// The number of complete requests (including keepalives) received after the handshake, and the number of
-    /// responses sent.
+    /// The number of complete requests, including keepalives, received after the handshake.
     requests: usize,
     responses: usize,
 }
@@ -49,7 +47,6 @@ struct Harness {
     fenced: bool,
 }
 
-/// Runs one input: a sequence of operations on a node's disk and sockets.
 pub fn fuzz_peers(input: &[u8]) {
     Harness::run(input);
 }
@@ -100,7 +97,6 @@ impl Harness {
         harness
     }
 
-    /// Runs the operations in `input` on a new node.
     fn run(input: &[u8]) -> Self {
         let (mut input, mut harness) = (Bytes::new(input), Self::new());
         while let (false, Some(op)) = (harness.fenced, input.op()) {
@@ -156,7 +152,6 @@ impl Harness {
         }
     }
 
-    /// Injects the event selected by `byte` on a connection, if it is still open.
     fn inject_event(&mut self, connection: ConnectionId, byte: u8) {
         let Some(index) = self.sockets.keys().position(|other| *other == connection) else { return };
         let index = index as u8;
@@ -168,8 +163,7 @@ impl Harness {
         }
     }
 
-    /// Returns the node's state after 15 s without further network input: whether it has self-fenced, the
-    /// phase of each peer, and the quorum state.
+    /// Returns the node's state after 15 s without further network input.
     fn outcome(mut self) -> impl PartialEq + std::fmt::Debug {
         self.wait(15_000);
         let status = self.fixture.engine.overview();
@@ -264,7 +258,6 @@ impl Harness {
         self.sockets.insert(connection, Socket { peer, ..Socket::default() });
     }
 
-    /// The nodes that the engine considers live.
     fn live(&self) -> NodeSet {
         self.fixture.engine.overview().cluster.map(|cluster| cluster.up).unwrap_or_default()
     }
@@ -343,8 +336,7 @@ impl Harness {
         self.closing = None;
     }
 
-    /// Tries to remove a node. This must fail only for the local node and for a peer that is pinned by a
-    /// connection.
+    /// Removal must fail only for the local node and for a peer that is pinned by a connection.
     fn remove_node(&mut self, num: u8) {
         let exists = |harness: &Self| {
             let path = format!("cluster/c/node/n{num}");

@@ -19,8 +19,7 @@ fn message_end(stream: &[u8]) -> Result<Option<usize>, ProtocolError> {
     Ok((end <= stream.len()).then_some(end))
 }
 
-/// Runs one input. The first byte sets the size of the chunks in which the stream arrives, and the rest is
-/// the stream.
+/// The first byte of `input` sets the size of the chunks in which the stream arrives. The rest is the stream.
 pub fn fuzz_messages(input: &[u8]) {
     let Some((step, stream)) = input.split_first() else { return };
     let (mut begin, mut received) = (0, 0);

@@ -5,8 +5,7 @@ use uo2cb_core::heartbeat::disk::{Block, Found, Own, Slot, SlotVerdict};
 use super::input_decoding::{Bytes, SLOT, corrupt, decode};
 use super::slot_model;
 
-/// The expected result of checking the local node's slot. `last` is the previous (sequence number,
-/// generation). If several fields are wrong, the first matching arm below decides the result.
+/// `last` is the previous (sequence number, generation) of the local node's slot.
 fn expected_own_slot(last: (u64, u64), node: u8, found: &Found) -> Own {
     let Block { seq, node: other, generation, .. } = found.block;
     match () {
@@ -18,7 +17,7 @@ fn expected_own_slot(last: (u64, u64), node: u8, found: &Found) -> Own {
     }
 }
 
-/// Runs one input, which encodes the dead threshold and then the changes to the slot between samples.
+/// `input` encodes the dead threshold and then the changes to the slot between samples.
 pub fn fuzz_slots(input: &[u8]) {
     let mut input = Bytes::new(input);
     let dead_threshold = 3 + input.below(6) as u32;

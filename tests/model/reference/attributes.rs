@@ -6,7 +6,7 @@ use super::{Kind, Opening, Reference, Res};
 use crate::model::attribute_values;
 
 impl Reference {
-    /// Applies a write to an attribute. Returns false if the write has to wait for the driver.
+    /// Returns false if the write has to wait for the driver.
     pub(super) fn store(&mut self, request: u64, dir: &str, name: &'static str, value: &[u8]) -> Res<bool> {
         if self.attribute(dir, name).is_none_or(|(_, mode, _)| mode & 0o222 == 0) {
             return Err(Errno::EACCES);

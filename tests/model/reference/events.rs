@@ -16,7 +16,7 @@ impl Reference {
         self.next_event += 1;
     }
 
-    /// Registers a consumer. Returns the nodes that are up.
+    /// Returns the nodes that are up.
     pub(super) fn subscribe(&mut self, consumer: u64, subscription: &Subscription) -> Res<String> {
         let (mut pins, mut region) = (Vec::new(), None);
         if self.stopped {
@@ -54,8 +54,7 @@ impl Reference {
     }
 
     fn release(&mut self, consumer: &Consumer) {
-        // Only a consumer that holds a region in global mode has exactly one pin (on the local node). When
-        // the last such consumer is released, unpin all regions.
+        // A consumer has exactly one pin (on the local node) only if it holds a region in global mode.
         if consumer.pins.len() == 1 {
             self.users -= 1;
             if self.users == 0 {
@@ -71,7 +70,6 @@ impl Reference {
         self.acknowledge(consumer);
     }
 
-    /// Stops waiting for this consumer to acknowledge the current event.
     pub(super) fn acknowledge(&mut self, consumer: u64) {
         self.running.retain(|running| running.0 != consumer);
         if self.running.is_empty() {
@@ -93,9 +91,7 @@ impl Reference {
         self.consumers.iter().filter(wants).min_by_key(order)
     }
 
-    /// Whether the event may be delivered to the next consumer while slow consumers have not yet acknowledged
-    /// it. This is allowed if the next consumer and the slow ones all have the same priority and all have a
-    /// timeout.
+    /// Whether the next consumer may receive the event before the slow consumers have acknowledged it.
     pub(super) fn next_may_join(&self) -> bool {
         self.next_consumer().is_some_and(|next| {
             next.subscription.timeout.is_some()

@@ -33,7 +33,6 @@ pub(crate) enum Kind {
 type Attribute = (&'static str, u16, &'static str);
 
 impl Kind {
-    /// The attributes in the order of declaration.
     pub(crate) fn attributes(self) -> &'static [Attribute] {
         match self {
             Kind::Clusters => &[("heartbeat_mode", 0o644, ""), ("heartbeat_available_modes", 0o444, "")],
@@ -74,10 +73,10 @@ pub(crate) enum Content {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    /// The entry's position in creation order. A newer entry has a higher value.
+    /// The position in creation order. A newer entry has a higher value.
     pub(crate) age: u64,
     pub(crate) content: Content,
-    /// Attributes that were set, by name.
+    /// The attributes that have been written.
     texts: BTreeMap<&'static str, String>,
 }
 
@@ -127,10 +126,9 @@ pub(crate) struct Reference {
     local: Option<String>,
     starting: Option<(String, u64)>,
     pending: Vec<Pending>,
-    /// Devices that are being opened.
     opening: Vec<Opening>,
-    /// The number of consumers that hold a region in global mode. The next field, `pinned`, holds the regions
-    /// that are pinned for those consumers.
+    /// The number of consumers that hold a region in global mode. `pinned` has the regions that are pinned
+    /// for them.
     users: u32,
     pinned: BTreeSet<String>,
     /// Pending rmdir requests, as (directory, request).

@@ -39,7 +39,7 @@ impl Reference {
         }
     }
 
-    /// Carries out a call, and returns all outputs in order.
+    /// Returns the outputs of the call in order.
     pub(crate) fn apply(&mut self, now: Duration, call: &Call) -> Vec<String> {
         match call {
             Call::Tree(request, path, tree_call) => {
@@ -236,8 +236,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Completes a pending store. If no other store is pending in its directory, also completes an rmdir that
-    /// is waiting to remove that directory.
+    /// Completes a pending store. If an rmdir was waiting only for this store, completes the rmdir too.
     pub(super) fn finish(&mut self, request: u64, errno: Option<Errno>) {
         let Some(at) = self.pending.iter().position(|pending| pending.request == request) else { return };
         let Pending { dir, attribute, value, .. } = self.pending.remove(at);

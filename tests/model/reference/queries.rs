@@ -40,7 +40,6 @@ impl Reference {
         self.opening.iter().map(|opening| opening.request).collect()
     }
 
-    /// Requests that can be cancelled.
     pub(crate) fn cancelable(&self) -> Vec<u64> {
         self.parked.iter().map(|(_, request)| *request).chain(self.pending(false)).collect()
     }

@@ -11,7 +11,6 @@ use crate::model::reference::{join, leaf, parent};
 use crate::model::shared_inputs::SnapshotEntry;
 
 impl Run {
-    /// Makes a read-only call.
     fn query(&mut self, op: TreeOp<'_>) -> Answer {
         let (request, caller) = (RequestId(u64::MAX), Caller::default());
         self.engine.handle(self.now(), Input::Tree { request, caller, view: View::Config, op });

@@ -26,8 +26,7 @@ fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("Accepted")
 }
 
-/// A node that is not heartbeating connects and is rejected. By default, the kernel does not log the
-/// rejection.
+/// By default, the kernel does not log that it rejects a node without a heartbeat.
 fn not_beating(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(7)?;
     peer.closed_without_data()?;
@@ -48,10 +47,9 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
     peer.ping()
 }
 
-/// Checks that a requested quorum decision waits until a quorum hold is released. The peer disconnects, which
-/// starts the quorum delay, and then reconnects, which does not cancel the delay. When the delay expires, a
-/// decision is requested, but no hold exists. The decision is made only after the next hold has been set and
-/// released.
+/// Checks that a requested quorum decision is made only when a quorum hold is released. A disconnect starts
+/// the quorum delay, and reconnecting does not cancel it. The expired delay requests a decision, but no hold
+/// exists at that time. The decision therefore waits until the next hold has been set and released.
 fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     const DECISION: &str = "not fencing this node, heartbeating: 2, connected: 2, lowest: 5 (reachable)";
     for _ in 0..2 {

@@ -25,7 +25,7 @@ pub(super) const ALL: &[Scenario] = &[
 /// The value is above the reconnect delay (1 s), so that a retry after only that delay is detected. It is
 /// well below 5 s, because a busy host may accept the first attempt late.
 const MIN_RETRY_SECS: f64 = 2.5;
-/// The peer in these scenarios. Its node number is lower than the subject's, so the subject connects to it.
+/// A peer with a lower node number than the subject's, so the subject connects to it.
 const LOWER: u8 = 2;
 const CONNECTED: &str = "o2net: Connected to node n2 (num 2) at 10.9.0.2:7777";
 const LOST: &str = "o2net: No longer connected to node n2 (num 2) at 10.9.0.2:7777";
@@ -33,7 +33,6 @@ const NO_CONNECTION: &str = "o2net: No connection established with node 2 after 
 const STATE_7: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 7";
 const STATE_8: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shutdown, state 8";
 
-/// Accepts the next connection.
 fn accept(listener: &TcpListener) -> Result<Peer, Error> {
     let socket = listener.try_clone()?;
     let (sender, accepted) = std::sync::mpsc::channel();
@@ -45,7 +44,6 @@ fn accept(listener: &TcpListener) -> Result<Peer, Error> {
     Peer::new(accepted?.0)
 }
 
-/// Waits until the subject has logged this text twice.
 fn logged_twice(env: &TestEnv, text: &str) -> Result<(), Error> {
     uo2cb_tests::nodes::wait(&format!("two lines {text}"), WAIT_TIMEOUT, || Ok(env.count(text) > 1))
 }

@@ -31,11 +31,9 @@ pub(super) const ALL: &[Scenario] = &[
 const LOG_BURST: usize = 20;
 /// The longest allowed gap between heartbeats on a busy host. It is less than the write timeout of 12 s.
 const MAX_BEAT_GAP: Duration = Duration::from_secs(10);
-/// How much the daemon's memory may grow. This allows for queued data and for memory that the allocator
-/// retains.
+/// Allows for queued data and for memory that the allocator retains.
 const MAX_GROWTH_KIB: u64 = 24 * 1024;
 
-/// The resource usage of the daemon.
 #[derive(Clone, Copy)]
 struct Usage {
     resident: u64,
@@ -140,7 +138,7 @@ fn counted(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
     if few { Ok(()) } else { Err(format!("{logged} lines {of:?}").into()) }
 }
 
-/// The size of a flood. It is smaller for a kernel, which logs every occurrence to its console.
+/// The flood is smaller for a kernel, which logs every occurrence to its console.
 fn flood_size(env: &TestEnv, for_daemon: usize) -> usize {
     if env.kind == Kind::Kernel { 60 } else { for_daemon }
 }
@@ -256,7 +254,7 @@ fn busy<T>(peers: &mut [Peer], action: impl FnOnce() -> Result<T, Error>) -> Res
     })
 }
 
-/// Three peers send requests while an unknown node connects, for four heartbeat periods.
+/// A daemon is flooded for four heartbeat periods.
 fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
     let peers = [PEER, 7, 8];
     peers[1..].iter().try_for_each(|node| env.up(*node))?;

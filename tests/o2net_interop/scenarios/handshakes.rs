@@ -45,8 +45,6 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
     env.connected(PEER).map(drop)
 }
 
-/// Checks that the subject rejects a handshake, logs the reason, and never reports the connection as
-/// accepted.
 fn expect_rejected(env: &mut TestEnv, bytes: &[u8], reason: &str) -> Result<(), Error> {
     env.mark();
     env.greet(PEER, bytes)?.closed()?;

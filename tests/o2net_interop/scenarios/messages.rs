@@ -36,7 +36,6 @@ pub(super) fn expect_status(peer: &mut Peer, request: Header, sys: u32) -> Resul
     }
 }
 
-/// An invalid message makes the subject close the connection immediately and log one line.
 fn invalid(env: &mut TestEnv) -> Result<(), Error> {
     let long = u16::try_from(PAYLOAD_MAX + 1).unwrap_or(u16::MAX);
     for bytes in [
@@ -123,7 +122,7 @@ fn ignored(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("o2net:")
 }
 
-/// Negotiation messages are handled. The node number in the payload is not checked against the actual sender.
+/// The subject does not check the node number in the payload against the actual sender.
 fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
     let request = Header { magic: REQUEST, key: KEY, number: 9, ..Header::default() };
@@ -164,7 +163,6 @@ fn flood(env: &mut TestEnv) -> Result<(), Error> {
     for _ in 0..20 {
         peer.send(&keepalive(KEEP_REQUEST).repeat(500));
         for _ in 0..500 {
-            // Each call reads one response.
             peer.keepalive_response()?;
         }
     }

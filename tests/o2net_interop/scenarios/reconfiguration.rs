@@ -29,7 +29,7 @@ fn rmdir(node: u8) -> Call {
     Call::Rmdir(format!("cluster/c/node/n{node}"))
 }
 
-/// Calls that remove a node and recreate it with the IP address derived from `address`.
+/// `address` is the last octet of the node's new IP address.
 fn recreate(node: u8, address: u8) -> Vec<Call> {
     [vec![rmdir(node)], make_node(node, frame::address(address))].concat()
 }
@@ -89,8 +89,6 @@ fn renumbered(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line(LOST)
 }
 
-/// After a node is recreated with a new address, connections from its old address are rejected as coming from
-/// an unknown node.
 fn moved(env: &mut TestEnv) -> Result<(), Error> {
     env.subject.call(&recreate(PEER, UNKNOWN_NODE))?;
     env.mark();

@@ -17,12 +17,11 @@ pub(super) const ALL: &[Scenario] = &[
 ];
 
 const IDLE_MESSAGE: &str = "o2net: Connection to node n6 (num 6) at 10.9.0.6:7777 has been idle for ";
-/// The lower bound for the time from the peer's last message until the subject logs the connection as idle.
-/// The upper bound below is generous, because the log line may be late.
+/// Bounds for the time from the peer's last message until the subject logs the connection as idle. The upper
+/// bound is generous, because the log line may be late.
 const MIN_IDLE_SECS: f64 = 4.9;
 const MAX_IDLE_SECS: f64 = 10.0;
 
-/// Checks that the subject logs the connection as idle within the allowed time range.
 fn expect_idle(env: &TestEnv) -> Result<(), Error> {
     let at = env.expect_line(IDLE_MESSAGE)?;
     if !(MIN_IDLE_SECS..MAX_IDLE_SECS).contains(&at) {

@@ -38,7 +38,6 @@ fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
         }
     }
     env.expect_no_line("Heartbeat write timeout")?;
-    // A peer must still be able to come up and connect.
     env.up(PEER)?;
     env.connected(PEER).map(drop)
 }

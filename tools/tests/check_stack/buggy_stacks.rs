@@ -4,7 +4,6 @@
 /// A variant of the example stack with one bug.
 #[derive(Debug)]
 pub(crate) struct BuggyStack {
-    /// A description of the bug.
     pub name: &'static str,
     /// The guideline that the stack ignores, as worded in docs/writing-a-stack.md.
     pub guideline: &'static str,
@@ -17,8 +16,7 @@ pub(crate) struct BuggyStack {
     pub patch: &'static str,
 }
 
-/// Applies `patch` to the source of a stack. As in a diff, `-` marks removed lines and `+` added lines. Empty
-/// lines separate hunks.
+/// As in a diff, `-` marks removed lines and `+` added lines. Empty lines separate hunks.
 pub(crate) fn apply_patch(stack: String, patch: &str) -> String {
     let patch = patch.trim_matches('\n').split("\n\n").filter(|change| !change.is_empty());
     patch.fold(stack, |stack, change| {

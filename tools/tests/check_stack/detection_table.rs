@@ -9,7 +9,6 @@ use super::buggy_stacks::{self, BuggyStack};
 use super::{FailedRun, in_parallel, labs_with_example};
 use crate::common::User;
 
-/// The number of stacks to check in parallel.
 const PARALLEL_LABS: usize = 4;
 /// A bug counts as undetected after this many runs.
 const MAX_RUNS: u64 = 40;

@@ -14,8 +14,7 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Starts a daemon with `options` and redirects its stderr to the file `err`. `configure` can adjust the
-    /// command.
+    /// Redirects the daemon's stderr to the file `err`.
     pub fn spawn(env: TestEnv, options: &str, configure: impl FnOnce(&mut Command)) -> Self {
         let mut command = env.command(&format!("mount config --foreground {options}"));
         configure(command.stderr(File::create(env.path("err")).unwrap()));
@@ -23,7 +22,6 @@ impl Daemon {
         Self { env, child }
     }
 
-    /// Waits until the tree is mounted and the control socket exists.
     #[track_caller]
     pub fn wait_until_ready(&mut self) {
         until("mounted", || {
@@ -36,8 +34,8 @@ impl Daemon {
         self.child.id() as i32
     }
 
-    /// Returns what the daemon has written to stderr so far. After a self-fence, stderr may contain a last
-    /// line that the log file lacks, because the daemon waits only briefly for the log to be written.
+    /// After a self-fence, stderr may contain a last line that the log file lacks, because the daemon waits
+    /// only briefly for the log to be written.
     pub fn stderr(&self) -> String {
         self.env.read("err")
     }
@@ -53,7 +51,6 @@ impl Daemon {
 }
 
 impl Drop for Daemon {
-    /// Stops the daemon cleanly if possible, and otherwise kills it.
     fn drop(&mut self) {
         if self.child.try_wait().unwrap().is_none() {
             self.env.run("umount config");

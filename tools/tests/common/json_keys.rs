@@ -7,7 +7,6 @@ use serde_json::Value;
 
 pub type Keys = BTreeSet<String>;
 
-/// Returns the section of the page whose heading contains `title`.
 pub fn section(title: &str) -> String {
     let text = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/control-socket-and-json.md"))
         .unwrap();
@@ -15,7 +14,6 @@ pub fn section(title: &str) -> String {
     sections.find(|section| section.lines().next().unwrap().contains(title)).unwrap().to_owned()
 }
 
-/// Returns the keys listed in the tables of a section.
 pub fn documented_keys(title: &str) -> Keys {
     let section = section(title);
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());

@@ -11,7 +11,7 @@ use uo2cb::protocol::{Lab, LabNode, Status};
 
 use super::{TestEnv, User, ok, processes, skip, text, until};
 
-/// A node of a lab, with its own status report if it is running.
+/// `status` is `None` unless the node is running.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
@@ -20,26 +20,24 @@ pub struct Node {
     pub status: Option<Status>,
 }
 
-/// A test environment in which labs can be started. Dropping it shuts them down.
+/// Shuts down its labs when dropped.
 pub struct Labs {
     pub env: TestEnv,
 }
 
 impl Labs {
-    /// Labs that belong to `user`. Reports a skip if that user cannot mount or create namespaces.
+    /// Reports a skip if `user` cannot mount or create namespaces.
     pub fn of(user: User) -> Option<Self> {
         TestEnv::for_user(user).filter(|_| user.is_root() || can_unshare(user)).map(|env| Self { env })
     }
 
-    /// Runs a shell script on a node, in the cluster's configfs directory. Asserts success and returns
-    /// stdout.
+    /// Runs a shell script on a node, in the cluster's configfs directory, and returns its stdout.
     #[track_caller]
     pub fn sh(&self, node: u8, script: &str) -> String {
         let mut command = self.command(&format!("lab run {node} -- sh -ec"));
         ok(command.arg(format!("cd /sys/kernel/config/cluster/c; {script}")))
     }
 
-    /// Runs the command and asserts that it fails with a one-line error that contains `with`.
     #[track_caller]
     pub fn fails(&self, arguments: &str, with: &str) {
         let output = self.run(arguments);
@@ -53,7 +51,6 @@ impl Labs {
         serde_json::from_str(&self.ok(&format!("lab --dir {dir} status --json"))).unwrap()
     }
 
-    /// The PID of the lab's supervisor.
     #[track_caller]
     pub fn supervisor_pid(&self) -> i32 {
         self.status("lab").pid.try_into().unwrap()
@@ -68,9 +65,8 @@ impl Labs {
         (lab.state.to_string(), up.map(|node| node.name).collect())
     }
 
-    /// Causes an observation gap. Pauses the supervisor, creates a symlink on n1, and then resumes the
-    /// supervisor. In the meantime, n1 gives up waiting for the supervisor to acknowledge the symlink's
-    /// event. The lab must have been started with a short `UO2CB_PATIENCE`.
+    /// Pauses the supervisor until n1 gives up waiting for it to acknowledge an event. The lab must have been
+    /// started with a short `UO2CB_PATIENCE`.
     pub fn cause_observation_gap(&self) {
         let supervisor = self.supervisor_pid();
         processes::kill(supervisor, libc::SIGSTOP);
@@ -88,7 +84,7 @@ impl Labs {
         self.env.path(path)
     }
 
-    /// Returns the processes of a lab. They all have the lab's directory as standard input.
+    /// All processes of a lab have the lab's directory as standard input.
     pub fn processes(&self, dir: &str) -> Vec<i32> {
         let lab_dir = fs::metadata(self.at(dir)).unwrap();
         let input = |pid: &i32| fs::metadata(format!("/proc/{pid}/fd/0"));
@@ -114,7 +110,7 @@ impl Drop for Labs {
     }
 }
 
-/// Whether `user` can create the user and network namespaces that isolate nodes. Reports a skip if not.
+/// Reports a skip if `user` cannot create user and network namespaces.
 pub fn can_unshare(user: User) -> bool {
     let args = [user.prefix(), &["unshare", "--user", "--map-root-user", "--net", "true"]].concat();
     let able = Command::new(args[0]).args(&args[1..]).output().is_ok_and(|output| output.status.success());

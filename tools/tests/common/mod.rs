@@ -1,5 +1,8 @@
 //! Helpers for running the command in tests. [`TestEnv`] gives each test its own directory, mount point and
 //! control sockets.
+//!
+//! Helpers that check a precondition report the test as skipped if it is not met, and return `false` or
+//! `None`. Their argument `what` describes the test in that report.
 #![allow(clippy::unwrap_used, dead_code, unreachable_pub, missing_docs)]
 
 mod daemon;
@@ -35,10 +38,8 @@ use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{Event, Line, Status};
 use uo2cb_test_support::port::reserve;
 
-/// The command prefix that runs a program as the user `nobody`.
 pub const AS_NOBODY: [&str; 4] = ["/usr/bin/setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
-/// Whether the current user can mount FUSE file systems. Reports a skip if not.
 pub fn can_mount() -> bool {
     let able = uo2cb::mountpoint::may_mount(false);
     if let Err(why) = &able {
@@ -47,8 +48,7 @@ pub fn can_mount() -> bool {
     able.is_ok()
 }
 
-/// Whether the test can switch to the user `nobody` and mount as that user. If not, reports that the test
-/// described by `what` is skipped.
+/// Whether the test can switch to the user `nobody` and mount as that user.
 pub fn nobody_can_mount(what: &str) -> bool {
     let mode = fs::metadata("/dev/fuse").map_or(0, |fuse| fuse.permissions().mode());
     let missing = match () {
@@ -61,7 +61,6 @@ pub fn nobody_can_mount(what: &str) -> bool {
     false
 }
 
-/// Whether the current user is root. If not, reports that the test described by `what` is skipped.
 pub fn is_root(what: &str) -> bool {
     let root = rustix::process::geteuid().is_root();
     if !root {
@@ -70,7 +69,6 @@ pub fn is_root(what: &str) -> bool {
     root
 }
 
-/// Whether `file` exists. If not, reports that the test described by `what` is skipped.
 pub fn has_file(file: &str, what: &str) -> bool {
     let exists = Path::new(file).exists();
     if !exists {
@@ -81,13 +79,11 @@ pub fn has_file(file: &str, what: &str) -> bool {
 
 pub const PYTHON: &str = "/usr/bin/python3";
 
-/// The path of the `uo2cb` binary. The environment variable `UO2CB` overrides it.
 pub fn program() -> PathBuf {
     std::env::var_os("UO2CB").unwrap_or_else(|| env!("CARGO_BIN_EXE_uo2cb").into()).into()
 }
 
-/// The guest kernel that the `kernels` tests have downloaded into cargo's target directory. Reports a skip if
-/// VMs cannot run.
+/// The guest kernel that the `kernels` tests have downloaded, or `None` if VMs cannot run.
 pub fn kernel() -> Option<PathBuf> {
     let target = Path::new(env!("CARGO_BIN_EXE_uo2cb"));
     let target = target.ancestors().find(|dir| dir.join(".rustc_info.json").is_file());
@@ -104,7 +100,7 @@ pub fn kernel() -> Option<PathBuf> {
     None
 }
 
-/// Returns false if the program that gave this result is not installed. Panics if it failed in any other way.
+/// Panics if the program is installed but failed.
 #[track_caller]
 pub fn was_installed(result: io::Result<Output>) -> bool {
     if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
@@ -115,7 +111,6 @@ pub fn was_installed(result: io::Result<Output>) -> bool {
     true
 }
 
-/// Runs a command, asserts that it succeeds, and returns its stdout.
 #[track_caller]
 pub fn ok(command: &mut Command) -> String {
     let output = command.output().unwrap();
@@ -124,7 +119,7 @@ pub fn ok(command: &mut Command) -> String {
     out
 }
 
-/// Runs a command and asserts that it exits with `status` and a one-line error that contains `with`.
+/// Asserts that the command exits with `status` and a one-line error that contains `with`.
 #[track_caller]
 pub fn fails(command: &mut Command, status: i32, with: &str) {
     let output = command.output().unwrap();
@@ -141,13 +136,11 @@ pub struct TestEnv {
 }
 
 impl TestEnv {
-    /// Creates an environment if the current user can mount. Reports a skip if not.
     pub fn mountable() -> Option<Self> {
         can_mount().then(Self::new)
     }
 
-    /// Creates an environment, mounts a node in user heartbeat mode with the command-line `options`, and
-    /// creates a [cluster](Self::create_cluster) in its tree.
+    /// Mounts a node in user heartbeat mode and creates a [cluster](Self::create_cluster) in its tree.
     pub fn mounted(options: &str) -> Option<Self> {
         let env = Self::mountable()?;
         env.ok(&format!("mount config --heartbeat-mode user {options}"));
@@ -155,18 +148,14 @@ impl TestEnv {
         Some(env)
     }
 
-    /// Creates an environment for a test that needs root. Reports `what` as skipped otherwise.
     pub fn for_root(what: &str) -> Option<Self> {
         Self::mountable().filter(|_| is_root(what))
     }
 
-    /// Like [`owned_by_nobody`](Self::owned_by_nobody), but reports `what` as skipped if that user cannot
-    /// mount.
     pub fn for_nobody(what: &str) -> Option<Self> {
         nobody_can_mount(what).then(Self::owned_by_nobody)
     }
 
-    /// Creates an environment in which `user` runs the command. Reports a skip if that user cannot mount.
     pub fn for_user(user: User) -> Option<Self> {
         user.can_mount().then(if user == User::Current { Self::new } else { Self::owned_by_nobody })
     }
@@ -180,7 +169,7 @@ impl TestEnv {
         Self { dir, mount, user_prefix: &[] }
     }
 
-    /// Creates an environment in which the user `nobody` owns the directory and runs a copy of the binary.
+    /// The user `nobody` owns the directory and runs a copy of the binary.
     pub fn owned_by_nobody() -> Self {
         let mut env = Self::new();
         env.user_prefix = &AS_NOBODY;
@@ -191,7 +180,6 @@ impl TestEnv {
         env
     }
 
-    /// The path of `name` in the test directory.
     pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -234,7 +222,7 @@ impl TestEnv {
         command
     }
 
-    /// Builds a command that runs a shell script, in which `$0` is the `uo2cb` binary.
+    /// In `script`, `$0` is the `uo2cb` binary.
     pub fn shell(&self, script: &str) -> Command {
         let mut shell = self.external("sh");
         shell.args(["-c", script]).arg(program());
@@ -245,26 +233,24 @@ impl TestEnv {
         self.command(args).output().unwrap()
     }
 
-    /// Runs `uo2cb`, asserts that it succeeds, and returns its stdout.
     #[track_caller]
     pub fn ok(&self, args: &str) -> String {
         ok(&mut self.command(args))
     }
 
-    /// Runs `uo2cb` and asserts that it exits with `status` and a one-line error that contains `with`.
     #[track_caller]
     pub fn fails(&self, args: &str, status: i32, with: &str) {
         fails(&mut self.command(args), status, with);
     }
 
-    /// Mounts a tree in user heartbeat mode. Returns the daemon's PID.
+    /// Returns the daemon's PID.
     #[track_caller]
     pub fn mount(&self) -> i32 {
         self.ok("mount config --heartbeat-mode user");
         self.pid()
     }
 
-    /// Creates the named directories and mounts a tree on each. Returns the daemons' PIDs.
+    /// Returns the daemons' PIDs.
     #[track_caller]
     pub fn mount_at<const COUNT: usize>(&self, names: [&str; COUNT]) -> [i32; COUNT] {
         names.map(|name| {
@@ -274,7 +260,6 @@ impl TestEnv {
         })
     }
 
-    /// Creates the cluster `c` with the nodes n1 (local) and n2, and the region `R`.
     pub fn create_cluster(&self) {
         fs::create_dir(self.at("cluster/c")).unwrap();
         configfs_setup::node(&self.at("cluster/c/node/n1"), 1, "127.0.0.1", reserve(), true).unwrap();
@@ -282,9 +267,8 @@ impl TestEnv {
         fs::create_dir(self.at("cluster/c/heartbeat/R")).unwrap();
     }
 
-    /// Creates the cluster `c` with only the local node n0, and the disk heartbeat region `R` with 8 slots
-    /// and no device. Returns the node's port. Errors are returned because some tests make the daemon exit
-    /// during this call.
+    /// Creates a cluster with only the local node, and a region without a device. Returns the node's port.
+    /// Errors are returned because some tests make the daemon exit during this call.
     pub fn create_disk_region(&self) -> io::Result<u16> {
         let port = reserve();
         fs::create_dir(self.at("cluster/c"))?;
@@ -302,12 +286,10 @@ impl TestEnv {
         fs::remove_file(self.at(&format!("cluster/c/heartbeat/R/{node}"))).unwrap();
     }
 
-    /// The full path of `path` in the mounted tree.
     pub fn at(&self, path: &str) -> PathBuf {
         self.mount.join(path)
     }
 
-    /// Runs `uo2cb`, asserts that it succeeds, and parses its stdout as JSON.
     #[track_caller]
     pub fn json<T: DeserializeOwned>(&self, args: &str) -> T {
         serde_json::from_str(&self.ok(args)).unwrap()
@@ -328,7 +310,6 @@ impl TestEnv {
         self.json(&format!("status --json --mount {mount}"))
     }
 
-    /// The PID of the node that is mounted on `mount`.
     #[track_caller]
     pub fn pid_at(&self, mount: &str) -> i32 {
         self.status_at(mount).pid.try_into().unwrap()
@@ -393,12 +374,10 @@ impl Subscriber {
         fs::read_to_string(&self.path).unwrap().lines().map(str::to_owned).collect()
     }
 
-    /// Parses the output so far as a JSON stream.
     pub fn messages(&self) -> Vec<Line> {
         self.lines().iter().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// The events in the JSON stream so far.
     pub fn events(&self) -> Vec<Event> {
         self.messages().into_iter().filter_map(|line| line.event).collect()
     }
@@ -407,7 +386,6 @@ impl Subscriber {
         kill(self.child.id() as i32, signal);
     }
 
-    /// Waits for the process to exit and returns its exit code.
     pub fn wait_for_exit(&mut self) -> Option<i32> {
         until("the subscriber has exited", || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap().code()
@@ -421,14 +399,13 @@ impl Drop for Subscriber {
     }
 }
 
-/// The uo2cb trees that are mounted below `dir`.
 pub fn mounts_below(dir: &Path) -> Vec<PathBuf> {
     let dir = fs::canonicalize(dir).unwrap();
     let mounts = uo2cb::mountpoint::Tree::all();
     mounts.into_iter().map(|(point, _)| point).filter(|point| point.starts_with(&dir)).collect()
 }
 
-/// Receives the next response from a node. An error is returned as `{"error": message}`.
+/// A refused request is returned as `{"error": message}`.
 pub fn receive_response(client: &mut Client) -> Value {
     match client.receive() {
         Ok(answer) => answer,
@@ -437,13 +414,11 @@ pub fn receive_response(client: &mut Client) -> Value {
     }
 }
 
-/// Sends a request to a node and returns the response.
 pub fn send_request(client: &mut Client, request: Value) -> Value {
     client.send(&request).unwrap();
     receive_response(client)
 }
 
-/// Asserts that `text` contains all of `parts`.
 #[track_caller]
 pub fn assert_contains_all(text: &str, parts: &[&str]) {
     let missing: Vec<_> = parts.iter().filter(|part| !text.contains(**part)).collect();

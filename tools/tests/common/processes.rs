@@ -10,7 +10,6 @@ pub fn all() -> impl Iterator<Item = i32> {
     all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// The command line of a process, with spaces between the arguments.
 pub fn cmdline(pid: i32) -> String {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     super::text(&line).replace('\0', " ")
@@ -36,7 +35,7 @@ fn start_order(start_time: u64, pid: i32, newest: i32, pid_max: i32) -> (u64, Re
     (start_time, Reverse((newest - pid).rem_euclid(pid_max)))
 }
 
-/// The start time of a process in clock ticks. A process that has exited sorts last.
+/// In clock ticks. A process that has exited sorts last.
 fn start_time(pid: i32) -> u64 {
     stat(&pid.to_string()).and_then(|stat| stat.split(' ').nth(19)?.parse().ok()).unwrap_or(u64::MAX)
 }
@@ -58,8 +57,7 @@ pub fn session(pid: i32) -> Option<i32> {
     stat(&pid.to_string())?.split(' ').nth(3)?.parse().ok()
 }
 
-/// Sends a signal. For SIGSTOP, also waits until all threads have stopped, which can take a while on a busy
-/// host.
+/// For SIGSTOP, also waits until all threads have stopped, which can take a while on a busy host.
 pub fn kill(pid: i32, signal: i32) {
     // SAFETY: kill takes no pointers.
     assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
@@ -74,13 +72,12 @@ pub fn kill(pid: i32, signal: i32) {
     }
 }
 
-/// Sends SIGKILL to a process, which may already have exited.
 pub fn kill_if_running(pid: i32) {
     // SAFETY: kill(2) takes no pointers.
     unsafe { libc::kill(pid, libc::SIGKILL) };
 }
 
-/// Whether a process has exited. A zombie counts as exited.
+/// A zombie counts as terminated.
 pub fn has_terminated(pid: i32) -> bool {
     // A process whose main thread has exited is shown as a zombie even while its other threads still run.
     let threads = fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);

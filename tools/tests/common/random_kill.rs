@@ -15,8 +15,6 @@ use super::{TestEnv, processes};
 /// The environment variable that marks all processes of one test.
 pub const MARKER_VAR: &str = "UO2CB_TEST_KILLED";
 
-/// Returns the number of kills, which `UO2CB_TEST_KILLS` overrides, and a time-seeded generator for the
-/// delays.
 pub fn kill_count_and_rng(kills: usize) -> (usize, Rng) {
     let from_env = std::env::var("UO2CB_TEST_KILLS").ok().and_then(|kills| kills.parse().ok());
     let seed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
@@ -50,11 +48,10 @@ impl<'a> MarkedProcesses<'a> {
         processes::marked(&self.marker)
     }
 
-    /// Kills one of the marked processes. `oldest` is the number of candidates, which are the processes that
-    /// started first. Successive values of `round` cycle through the candidates.
+    /// Kills one of the `oldest` marked processes that started first. Successive values of `round` cycle
+    /// through them.
     pub fn kill(&mut self, round: usize, oldest: usize) {
-        // Retry until a marked process is found, because a process has no environment while it is in
-        // execve(2).
+        // Retry, because a process has no environment while it is in execve(2).
         let all = until_some("a process to kill", || Some(self.all()).filter(|all| !all.is_empty()));
         let target = all[round % all.len().min(oldest)];
         self.killed = format!("{} killed", processes::cmdline(target));
@@ -73,11 +70,10 @@ impl<'a> MarkedProcesses<'a> {
 }
 
 /// The namespaces of some processes, except the test's own namespaces.
-///
-/// The kernel reuses the inode number of a destroyed namespace immediately, often for another test.
 #[derive(Default)]
 struct Namespaces {
-    /// The open namespace files, by inode number. Keeping a namespace open prevents the reuse of its number.
+    /// The open namespace files, by inode number. They are kept open because the kernel immediately reuses
+    /// the inode number of a destroyed namespace, often for another test.
     held: BTreeMap<u64, File>,
     /// The PID and mount namespace inode of every process that was in one of the tracked mount namespaces.
     /// Mount namespaces are not kept open, because that would keep their mounts alive.
@@ -112,7 +108,6 @@ impl Namespaces {
     }
 }
 
-/// The inode number of a namespace of a process.
 fn namespace(pid: i32, kind: &str) -> Option<u64> {
     fs::metadata(format!("/proc/{pid}/ns/{kind}")).ok().map(|metadata| metadata.ino())
 }

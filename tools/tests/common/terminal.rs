@@ -16,7 +16,6 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// Runs a shell command in the test directory, on a new terminal.
     pub fn new(env: &TestEnv, command: &str) -> Self {
         // Restore SIGHUP. Under nohup(1), the command would otherwise not notice that its terminal was
         // closed.
@@ -35,7 +34,6 @@ impl Terminal {
         Self { child, keys, output, matched: 0 }
     }
 
-    /// Everything that the command has written to the terminal.
     pub fn output(&self) -> String {
         text(&self.output.lock().unwrap())
     }
@@ -55,15 +53,14 @@ impl Terminal {
         self.keys.write_all(keys.as_bytes()).unwrap();
     }
 
-    /// Waits for the command to exit.
     pub fn wait_for_exit(&mut self) {
         until("the process has exited", || self.child.try_wait().unwrap().is_some());
     }
 }
 
 impl Drop for Terminal {
-    /// After a test failure the command may still be running. Killing script(1) closes its terminal, which
-    /// terminates it.
+    /// After a test failure the command may still be running. Killing script(1) closes the terminal, which
+    /// terminates the command.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

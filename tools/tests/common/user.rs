@@ -6,7 +6,7 @@ use super::{AS_NOBODY, can_mount, nobody_can_mount};
 pub enum User {
     /// The user that runs the tests: root or an ordinary user.
     Current,
-    /// The user `nobody`. Switching to it needs root, so such a test is never in the default tier.
+    /// Switching to `nobody` needs root, so such a test is never in the default tier.
     Nobody,
 }
 
@@ -15,7 +15,6 @@ impl User {
         self == Self::Current && rustix::process::geteuid().is_root()
     }
 
-    /// Whether this user can mount a FUSE file system. Reports a skip if not.
     pub fn can_mount(self) -> bool {
         match self {
             Self::Current => can_mount(),

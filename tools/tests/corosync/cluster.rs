@@ -15,9 +15,9 @@ use crate::common::{User, has_file, text};
 pub(crate) const ALL_NODES: &str = "n1 n2 n3";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval for polling corosync-quorumtool. It is long because each poll makes Corosync set up several
-/// connections, with megabytes of shared memory. As root, Corosync does this work at real-time priority, so
-/// frequent polls would starve the Corosync daemons of other tests.
+/// Each run of corosync-quorumtool makes Corosync set up several connections, with megabytes of shared
+/// memory. As root, Corosync does this work at real-time priority, so frequent polls would starve the
+/// Corosync daemons of other tests.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Like [`poll::until_some`], but with at least `interval` between two calls of `find`.
@@ -42,7 +42,6 @@ pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     until_some(what, || condition().then_some(()));
 }
 
-/// A shell on a node.
 struct Shell {
     child: Child,
     stdin: ChildStdin,
@@ -56,7 +55,6 @@ pub(crate) struct Cluster {
     pub(crate) fence: &'static str,
 }
 
-/// Whether Corosync is installed and `user` can create network namespaces. Reports a skip if not.
 pub(crate) fn can_run(user: User) -> bool {
     has_file("/usr/sbin/corosync", "the Corosync bridge") && can_unshare(user)
 }
@@ -83,7 +81,6 @@ impl Cluster {
         }
     }
 
-    /// Starts a shell and Corosync on a node.
     pub(crate) fn set_up_node(&mut self, node: usize) {
         // The timeouts are in milliseconds. They are longer for an ordinary user, whose Corosync and lab
         // switch may be starved of CPU for seconds. As root, those processes have real-time priority.
@@ -128,7 +125,6 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         }
     }
 
-    /// Starts a bridge that joins region R.
     pub(crate) fn start_bridge(&mut self, node: usize) {
         let command = format!(
             "{} bridge corosync --region R --fence {} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!",
@@ -163,7 +159,6 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         self.on(node, list).replace('*', "")
     }
 
-    /// Waits until each of `nodes` has exactly `links`.
     #[track_caller]
     pub(crate) fn wait_for_links(&mut self, nodes: &[usize], links: &str) {
         for node in nodes {
@@ -183,8 +178,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
             .collect()
     }
 
-    /// Waits until a node's consumer has received the event `expected`. Returns the time of its last
-    /// occurrence.
+    /// Returns the time of the event's last occurrence.
     #[track_caller]
     pub(crate) fn wait_for_event(&mut self, node: usize, expected: &str) -> u64 {
         until_some(&format!("the holder on n{node} receives: {expected}"), || {
@@ -192,8 +186,8 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         })
     }
 
-    /// Waits until a node's bridge has logged a line that contains `expected`. Returns the time of that line,
-    /// or 0 for the bridge's final error message, which has no timestamp.
+    /// Returns the time of the last matching line in the bridge's log, or 0 for the bridge's final error
+    /// message, which has no timestamp.
     #[track_caller]
     pub(crate) fn wait_for_log(&mut self, node: usize, expected: &str) -> u64 {
         until_some(&format!("the bridge on n{node} logs: {expected}"), || {
@@ -204,28 +198,24 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         })
     }
 
-    /// Truncates the log of a node's bridge.
     pub(crate) fn clear_log(&mut self, node: usize) {
         self.on(node, ": >bridge$(hostname)");
     }
 
-    /// Runs a `uo2cb lab` subcommand, such as `cut 3`.
     pub(crate) fn lab_command(&self, order: &str) {
         self.labs.ok(&format!("lab {order}"));
     }
 
-    /// Waits until a node's shell has exited with its node.
     pub(crate) fn wait_for_shell_exit(&mut self, node: usize) {
         let mut shell = self.shells[node - 1].take().unwrap();
         assert!(!shell.child.wait().unwrap().success());
     }
 
-    /// The contents of a file in the test's directory, or nothing if the file does not exist yet.
+    /// Returns an empty string if the file does not exist yet.
     fn read(&self, name: &str) -> String {
         text(&std::fs::read(self.labs.at(name)).unwrap_or_default())
     }
 
-    /// The last lines of every log of every node, to print when a test fails.
     fn logs(&self) -> String {
         let mut logs = String::new();
         for pattern in ["bridgen#", "holdn#", "shell#", "lab/n#.log", "corosyncn#"] {

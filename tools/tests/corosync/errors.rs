@@ -5,7 +5,7 @@ use crate::common::json_keys::{self, Keys};
 use crate::common::{AS_NOBODY, TestEnv, User, text};
 
 impl Cluster {
-    /// Runs a command on n3 and asserts that it fails with a one-line error that contains `with`.
+    /// Runs `command` on n3.
     #[track_caller]
     fn fails(&mut self, command: &str, with: &str) {
         let out = self.on(3, &format!("{command} 2>&1; echo \"status $?\""));
@@ -96,11 +96,9 @@ fn errors_are_reported_in_one_line() {
         .fails("uo2cb bridge corosync", "Corosync is not running or not ready on this node; start it first");
 }
 
-/// The status of a bridge has exactly the keys that docs/control-socket-and-json.md lists.
 fn assert_status_keys_are_documented(status: &str) {
     let mut keys = Keys::new();
-    // Add an element to `unfenced`. The list is empty because no node is dead, and an empty list contributes
-    // no keys.
+    // An empty list contributes no keys, so add an element to `unfenced`.
     let status = status.replace(r#""unfenced":[]"#, r#""unfenced":["n2"]"#);
     json_keys::collect_keys(&mut keys, "", &serde_json::from_str(&status).unwrap());
     assert_eq!(keys, json_keys::documented_keys("bridge status --json"));
@@ -188,7 +186,6 @@ fn check_paused_corosync(cluster: &mut Cluster) {
     cluster.on(3, "uo2cb umount /run/tree; export UO2CB_MOUNT=/sys/kernel/config");
 }
 
-/// Checks the error for a user to whom Corosync denies access.
 fn check_access_denied(cluster: &mut Cluster) {
     let Some(env) = TestEnv::for_nobody("who may use Corosync") else { return };
     env.ok("mount config --heartbeat-mode user");

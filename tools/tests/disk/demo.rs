@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// Runs the demo and returns its output.
 fn run_demo(option: &str) -> String {
     let env = TestEnv::new();
     // Use tmpfs if possible. On a slow disk, a node with a dead threshold of four would self-fence.
@@ -49,8 +48,8 @@ fn disk_demo_shows_a_crash_and_a_clean_stop() {
     }
     let out = run_demo("--disk");
     let first = |needle: &str| out.find(needle).unwrap_or_else(|| panic!("{needle}: {out}"));
-    // A node is declared dead after 31 unchanged samples. Its last block, whose time the final dump shows in whole
-    // seconds, was read up to one heartbeat after the write.
+    // A node is declared dead after 31 unchanged samples. The dump shows the time of its last block in whole
+    // seconds, and the peers read that block up to one heartbeat period after it was written.
     let silence = timestamp(&out, "n3 (3) down") - timestamp(&out, "3     silent");
     assert!((61.9..65.0 + TOLERANCE_SECS).contains(&silence), "{silence}: {out}");
     let after_stop = &out[first("$ uo2cb lab stop 2")..];

@@ -25,16 +25,15 @@ fn assert_timeout_in_range(line: &str, prefix: &str) {
     assert!((6000..11_000).contains(&silent), "{line}");
 }
 
-/// A node survives the loss of one of four quorum regions, and self-fences when it loses a second.
 #[test]
 #[ignore = "host tier: takes a minute"]
 fn a_node_that_loses_half_of_its_regions_is_fenced() {
     if !can_mount() {
         return;
     }
-    // Each disk hangs after a fixed number of requests: one initial read, and two per heartbeat. So the
-    // regions fail in the order in which they start. R0 hangs 30 s after its start, and is marked as failed 4
-    // s later.
+    // Each disk hangs after a fixed number of requests: one initial read, and two per heartbeat. The regions
+    // therefore fail in the order in which they start. R0 hangs 30 s after its start, and is marked as failed
+    // four seconds later.
     let mut daemon = Daemon::new(DEAD_THRESHOLD, "--fault hang@32.. --debugfs debug");
     // The mode can only change while there is no region.
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();

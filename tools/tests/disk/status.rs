@@ -4,7 +4,6 @@ use super::*;
 use uo2cb::protocol::{self, RegionPhase, Word};
 
 impl Daemon {
-    /// Waits until a region is in `phase`, and returns the status of its disk.
     #[track_caller]
     fn wait_for_phase(&self, region: usize, phase: RegionPhase) -> protocol::Disk {
         let mut client = self.env.client();
@@ -75,7 +74,6 @@ fn follows_renamed_and_deleted_files() {
     assert_eq!(disk(1).1, elsewhere);
     let text = daemon.env.ok("status");
     assert!(text.contains(&format!(" of {} (deleted)\n", paths[0].display())), "{text}");
-    // A removed region is not shown any more.
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
     assert_eq!(daemon.env.status().regions.len(), 1);
 }

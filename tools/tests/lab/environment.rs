@@ -3,7 +3,7 @@
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, has_file, ok, text};
 
-/// Prints the lab's variables, and fails unless `uo2cb` is in `PATH`, as a stack needs it for fencing.
+/// Fails unless `uo2cb` is in `PATH`, because a stack needs it for fencing.
 const PRINT_ENV: &str =
     r#"echo "$UO2CB_LAB $UO2CB_NODE of $UO2CB_NODES in $UO2CB_REGION"; command -v uo2cb >&2"#;
 
@@ -44,7 +44,6 @@ fn like_option_applies_to_the_nodes() {
     assert_eq!(last(), "heartbeat_mode\n");
 }
 
-/// The data directory persists across a reboot, like the disk of a real host.
 #[test]
 fn data_directory_survives_a_node_restart() {
     let Some(labs) = Labs::of(User::Current) else { return };

@@ -20,15 +20,15 @@ fn files_of_the_user_survive() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "precious").unwrap();
     };
-    // The directory name starts with a dash on purpose. `lab run all` passes the name to child processes,
-    // which must not parse it as an option.
+    // The directory name starts with a dash, because `lab run all` passes it to child processes, which must
+    // not parse it as an option.
     labs.ok("lab --dir=-lab up --mode user --nodes 1 --log-format text");
     labs.ok("lab --dir=-lab run all --plain -- true");
     until("n1 has written to its log", || !labs.read("-lab/n1.log").is_empty());
     labs.fails("lab --dir=-lab down --timeline page", "started with --log-format text");
 
-    // The library fails to start a lab because another lab already runs in the directory. Its cleanup must
-    // not stop that other lab.
+    // `up` fails because a lab already runs in the directory. The cleanup after that failure must not stop
+    // the running lab.
     Lab::builder().program(program()).dir(labs.at("-lab")).up("--mode user").unwrap_err();
     labs.ok("lab --dir=-lab wait steady R --timeout 0");
 

@@ -6,7 +6,6 @@ use std::process::Stdio;
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{PYTHON, User, assert_contains_all, has_file, ok};
 
-/// The number of datagrams to send.
 const DATAGRAM_COUNT: usize = 1_000;
 
 /// Reads a TCP stream to its end and prints whether it is intact. Then prints the numbers of the datagrams

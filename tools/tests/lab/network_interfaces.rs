@@ -76,7 +76,6 @@ fn interface_behaves_like_a_real_one(user: User) {
 }
 for_each_user!(interface_behaves_like_a_real_one, ignore = "host tier: needs iproute2 and python3");
 
-/// Whether a node has the floating IP address.
 fn has_address(labs: &Labs, node: u8) -> bool {
     labs.ok(&format!("lab run {node} --plain -- ip address show dev eth0")).contains("10.9.0.200")
 }

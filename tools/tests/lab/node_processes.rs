@@ -7,9 +7,9 @@ use std::process::{Child, Stdio};
 use crate::common::labs::Labs;
 use crate::common::{AS_NOBODY, User, assert_contains_all, has_terminated, kill, ok, text, until};
 
-/// `lab run` must not start a command if it cannot create the watcher, the process that kills the command
-/// when the node stops. The test raises the process limit by one until the command starts. In the last
-/// failing attempt, the limit therefore prevents only the watcher.
+/// The watcher is the process that kills the command when the node stops. The test raises the process limit
+/// by one until the command starts. In the last failing attempt, the limit therefore prevents only the
+/// watcher.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn command_does_not_start_without_its_watcher() {
@@ -74,8 +74,7 @@ fn no_process_outlives_its_node_or_supervisor() {
     }
 }
 
-/// If a node is killed while a command is starting on it, the command must fail as if it had been killed with
-/// the node.
+/// The command must fail as if it had been killed with the node.
 #[test]
 fn a_node_is_killed_while_a_command_starts() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -98,8 +97,7 @@ fn a_node_is_killed_while_a_command_starts() {
     }
 }
 
-/// The supervisor removes the mounts of a dead node, but on an overloaded host the removal can time out. The
-/// node must still be able to start again.
+/// The supervisor removes the mounts of a dead node, but on an overloaded host the removal can time out.
 #[test]
 fn a_node_starts_on_top_of_a_stale_mount() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -113,7 +111,6 @@ fn a_node_starts_on_top_of_a_stale_mount() {
     assert_eq!(labs.mounts().len(), 3);
 }
 
-/// A subcommand accepts several nodes, separated by commas or spaces.
 #[test]
 fn commands_accept_lists_of_nodes() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -136,7 +133,7 @@ fn commands_accept_lists_of_nodes() {
     assert_contains_all(&labs.read("page"), &[killed[0], killed[1], "<td>lab</td><td>n1 started</td>"]);
 }
 
-/// A delayed kill takes effect even if the node that requested it dies first, as with a real power switch.
+/// A real power switch behaves the same way.
 #[test]
 fn delayed_kill_outlives_the_requesting_node() {
     let Some(labs) = Labs::of(User::Current) else { return };

@@ -5,8 +5,8 @@ use uo2cb_test_support::port::reserve;
 use crate::common::labs::Labs;
 use crate::common::{User, text};
 
-/// Runs the command `start` with an increasing descriptor limit until it succeeds. The command `query` must
-/// fail after each failed start, and succeed after the successful start. The command `stop` then cleans up.
+/// Runs `start` with an increasing descriptor limit until it succeeds. `query` must succeed exactly if
+/// `start` did.
 fn assert_start_result_is_accurate(labs: &Labs, start: &str, query: &str, stop: &str) {
     // With fewer descriptors, the binary cannot run at all.
     for files in 8.. {

@@ -6,8 +6,8 @@ use std::fs;
 use crate::common::labs::Labs;
 use crate::common::{User, for_each_user, ok, processes, until};
 
-/// A script that starts a background daemon, with `$0` in its command line so that the test can find it. On
-/// request, the daemon reports the file system type of /sys/kernel/config.
+/// Starts a background daemon, with `$0` in its command line so that the test can find it. On request, the
+/// daemon reports the file system type of /sys/kernel/config.
 const DAEMON: &str = r#"
 mkfifo /run/ask /run/answer
 echo 'while read line </run/ask; do stat -fc %t /sys/kernel/config >/run/answer; done' >/run/daemon

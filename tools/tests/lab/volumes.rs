@@ -12,7 +12,6 @@ use uo2cb_test_support::port::reserve;
 use crate::common::labs::Labs;
 use crate::common::{User, fails, has_terminated, is_root, kill, program, skip, text, until};
 
-/// Creates a volume with mkfs.ocfs2. Reports a skip and returns false if that fails.
 fn create_volume(path: &Path, options: &str) -> bool {
     File::create(path).unwrap().set_len(64 << 20).unwrap();
     let mut mkfs = Command::new("mkfs.ocfs2");
@@ -30,8 +29,7 @@ fn read_superblock(path: &Path) -> Superblock {
     superblock(|at, into| file.read_at(into, at)).unwrap()
 }
 
-/// The superblock records the options that were given to mkfs.ocfs2. `lab up` reads it to decide whether it
-/// can use the volume, before it starts any node.
+/// `lab up` must check the superblock before it starts any node.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn unsuitable_volumes_are_rejected_by_their_superblock() {
@@ -134,7 +132,6 @@ fn ocfs2_tools_are_found_outside_path() {
     }
 }
 
-/// Builds the command that mounts a standalone node on `dir`, with a region on the file `disk`.
 fn mount_command(labs: &Labs, dir: &str, nodes: &str, local: &str) -> Command {
     fs::create_dir_all(labs.at(dir)).unwrap();
     labs.command(&format!(
@@ -166,8 +163,8 @@ fn second_cluster_on_a_disk_is_rejected() {
     up("second", "b");
     let taken = "this node's slot is in use by another node 1 (last heartbeat at 20";
     fails(&mut mount_command(&labs, "other", &others, "x"), 1, taken);
-    // Node y of the second cluster has a free slot on the disk. It must still be rejected, because it would
-    // mistake the heartbeat of the first cluster's node a for its own peer x.
+    // Node `y` of the second cluster has a free slot on the disk. It must still be rejected, because it would
+    // mistake the first cluster's node `a` for its own peer `x`.
     let mut third = mount_command(&labs, "other", &others.replace("y=", "y:3="), "y");
     fails(&mut third, 1, "is heartbeating on this device for another cluster (its node 1 is at 127.0.0.1:");
     labs.fails("lab up --disk disk --nodes 1", "disk: device is in use by heartbeating node ");
@@ -226,7 +223,7 @@ fn second_lab_on_a_disk_is_rejected() {
     labs.ok("lab --dir two up --nodes 1 --disk disk");
 }
 
-/// A lab and QEMU use the same file lock, so neither opens a disk that the other is using.
+/// A lab and QEMU use the same file lock.
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn lab_and_qemu_exclude_each_other_from_a_disk() {
@@ -242,9 +239,8 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
     let Ok(mut running) = started else {
         return skip("disks of guests: there is no qemu-system-x86_64");
     };
-    // Wait until QEMU replies to a QMP command, which it does only after it has created all devices and taken
-    // all locks. Waiting for its first lock is not enough, because it locks several bytes of the image, and
-    // the byte for write access comes later.
+    // QEMU replies to a QMP command only after it has taken all its locks. Waiting for its first lock is not
+    // enough, because it locks the byte for write access later.
     writeln!(running.stdin.as_mut().unwrap(), r#"{{"execute": "qmp_capabilities"}}"#).unwrap();
     let mut replies = BufReader::new(running.stdout.as_mut().unwrap()).lines();
     assert!(replies.any(|reply| reply.unwrap().contains(r#""return""#)), "QEMU has exited");

@@ -46,7 +46,6 @@ fn page(journal: &[Value]) -> String {
     ok(&mut timeline(logs(journal).path(), &[&LAB[..], &["-o", "-"]].concat()))
 }
 
-/// A directory with the logs from which [`page`] is rendered.
 fn logs(journal: &[Value]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, entries: &[Value]| {
@@ -72,8 +71,7 @@ fn logs(journal: &[Value]) -> TempDir {
     dir
 }
 
-/// Runs a command, which must succeed, and returns the CPU time that it used. Unlike the elapsed time, the CPU time
-/// does not include waiting for a CPU on a busy host.
+/// Unlike elapsed time, CPU time does not include waiting for a CPU on a busy host.
 #[allow(clippy::zombie_processes, reason = "wait4 reaps the child")]
 fn cpu_time(command: &mut Command) -> Duration {
     let pid = command.spawn().unwrap().id() as i32;
@@ -87,7 +85,6 @@ fn cpu_time(command: &mut Command) -> Duration {
     duration(usage.ru_utime) + duration(usage.ru_stime)
 }
 
-/// An SVG element of the chart.
 #[derive(Debug)]
 struct Element {
     x: f64,
@@ -118,7 +115,7 @@ fn texts(page: &str, class: &str) -> Vec<String> {
     elements(page, class).into_iter().map(|element| element.text).collect()
 }
 
-/// Reads the time at position `x` off the axis, as a person would.
+/// Converts the position `x` to a time, using the labels of the axis.
 fn read_axis(page: &str, x: f64) -> String {
     let ticks = elements(page, "time");
     let [first, last] = [&ticks[0], ticks.last().unwrap()];

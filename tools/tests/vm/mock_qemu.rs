@@ -8,8 +8,8 @@ use uo2cb_test_support::create_executable::script;
 use crate::common::labs::can_unshare;
 use crate::common::{TestEnv, User, text};
 
-/// A script that replaces QEMU. It appends its accelerator to the file `starts`. Then it runs the shell
-/// commands in `$kvm` or `$tcg`, depending on that accelerator.
+/// Appends its accelerator to the file `starts`. Then runs the shell commands in `$kvm` or `$tcg`, depending
+/// on that accelerator.
 const QEMU: &str = r#"#!/bin/bash
 [[ $* =~ id=agent,fd=([0-9]+) ]] && agent=${BASH_REMATCH[1]}
 [[ $* =~ -initrd\ ([^ ]+) ]] && initrd=${BASH_REMATCH[1]}
