@@ -51,7 +51,8 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 const REGIONS: usize = 3;
 const BEATS: u64 = 2;
 
-/// A region becomes steady one heartbeat earlier if the local node's slot already has a block.
+/// Writes a heartbeat block into the slot of `node`. The test also fills the local node's slot in advance,
+/// because a region then becomes steady one heartbeat earlier.
 fn write_block(disk: &File, seq: u64, node: u8) {
     let mut slot = [0; 512];
     Block { seq, node, generation: 7, dead_ms: 62_000 }.encode(&mut slot);

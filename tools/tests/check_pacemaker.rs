@@ -64,8 +64,8 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     assert!(tests.contains("cause: no fence device has a delay"), "{tests}");
 }
 
-/// Each feature of this configuration can cause a false violation or an action on the host if the check
-/// mishandles it.
+/// The configuration in `grown.xml` and `grown.conf` is full of features that need special handling. A
+/// mistake in any of them can cause a false violation or run something on the host.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn complex_cluster_passes_and_does_not_affect_the_host() {
@@ -110,8 +110,8 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     let marker = labs.at("my check/power/notes");
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-shrink --keep"));
-        // Partition the network, as if the lab's switch were starved of CPU. Pacemaker has not started the
-        // resources yet, so Corosync loses its peer well before the check injects its own fault.
+        // Simulate a lab whose switch is starved of CPU, by partitioning the network. Do so before Pacemaker
+        // starts the resources, which is well before the check injects its own fault.
         poll::until("Corosync has formed a ring", || {
             checked.is_finished() || read("n1.out").contains("Members[2]: 1 2")
         });
@@ -128,8 +128,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
         modified(labs.at("my check/power/node.sh")) > modified(marker),
         "the first run was not discarded"
     );
-    // The check has repeated the scenario and kept the directory of the second run. That run had the crash,
-    // but not the partition that this test injected.
+    // The directory must hold the repeated run, which had the node crash but not this test's partition.
     let journal = read("lab/faults.log");
     assert!(journal.contains("killed") && !journal.contains("cut"), "{journal}");
 }
@@ -179,8 +178,8 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     });
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
-    // Both nodes must run resources at the same time for at least 4 s. A shorter overlap would mean that the
-    // two resources stop too quickly, in only a second each.
+    // The split brain must last at least 4 s. This shows that the mock agent delays its stop on the isolated
+    // node, because the two resources normally stop in a second each.
     assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
     assert!(
         checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/pause: ")),
@@ -314,7 +313,8 @@ fn diskless_sbd_needs_more_than_two_nodes() {
     );
 }
 
-/// The cluster survives the crash with the vote of its quorum device, but the check does not know its fence agent.
+/// The quorum device's vote lets the cluster survive the crash. The result is still inconclusive, because the
+/// check does not know the fence agent.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker and a quorum device"]
 fn unknown_fence_agent_makes_a_scenario_inconclusive() {

@@ -38,8 +38,8 @@ fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
     });
 }
 
-/// Writes the example stack with `patch` applied to `stack.py`. Returns `None` if the test cannot run on this
-/// host.
+/// Applies `patch` to the example stack and saves the result as `stack.py`. Returns `None` if the test cannot
+/// run on this host.
 fn labs_with_example(user: User, patch: &str) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(user))?;
     let stack = fs::read_to_string(EXAMPLE_STACK).unwrap();
@@ -89,8 +89,8 @@ fn example_stack_passes_without_root() {
     assert_example_passes(User::Nobody, "");
 }
 
-/// A stack can leave a region and join it again, because the lab's consumer on that node releases the region
-/// while the node is not a member.
+/// While a node is not a member of a region, the lab's consumer on the node must release the region.
+/// Otherwise a stack could not leave the region and join it again.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn region_is_released_while_its_node_is_not_a_member() {
@@ -203,8 +203,8 @@ exec sleep 1000"#;
     assert!(labs.read("check/1/timeline.html").contains(&checked.broken[0].text));
 }
 
-/// A stack that waits for a timeout instead of fencing is safe only as long as no fault outlasts that
-/// timeout.
+/// The stack waits for a timeout instead of fencing. Only a fault that outlasts the timeout exposes this bug,
+/// so the check must generate such faults.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn some_faults_outlast_the_failure_detection_time() {
@@ -223,8 +223,8 @@ fn some_faults_outlast_the_failure_detection_time() {
     assert!(checked.notice_ms > Some(4_000) && checked.longer > 0 && checked.longer < checked.faults);
 }
 
-/// docker, env and timeout exit with 125 when they fail themselves. The check must not mistake the stack's
-/// status for such a failure.
+/// Status 125 usually means that a wrapper, such as `uo2cb lab run`, docker or timeout(1), has failed. If the
+/// stack itself exits with 125, the check must still blame the stack.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn stack_exit_with_status_125_is_a_violation() {
@@ -355,9 +355,8 @@ fn error_of_a_crashed_stack_is_quoted() {
     assert!(fs::read_to_string(labs.at("tests.xml")).unwrap().contains("it cannot read x.conf"));
 }
 
-/// Runs the check in a chroot, where user namespaces cannot be created. The lab's nodes still start, because
-/// they share the host's network. The stack's commands need user namespaces and fail. The error must name the
-/// namespaces as the cause.
+/// The check runs in a chroot, where user namespaces cannot be created. The nodes still start, because they
+/// share the host's network, but the stack's commands do not. The error must blame the namespaces.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {

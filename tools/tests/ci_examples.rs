@@ -1,5 +1,5 @@
-//! Runs the CI examples unchanged, in two settings: as an ordinary user with fusermount3, and as in a
-//! container, which has no setuid helpers and a read-only root file system.
+//! Runs the CI examples unchanged, in two environments. One is an ordinary user with fusermount3. The other
+//! is a simulated container, with no setuid helpers and a read-only root file system.
 
 use std::error::Error;
 use std::fs;
@@ -117,7 +117,7 @@ fn run_all_jobs(wrapper: &[&str]) {
 
 /// Makes n1 declare n2 down although n2 is alive.
 const EVICT_LIVE_NODE: &str = "run 1 -- rm /sys/kernel/config/cluster/c/heartbeat/R/n2";
-/// Links all nodes in the tree of the node that runs this script.
+/// A script that makes the local node declare all nodes up.
 const LINK_ALL: &str = "cd /sys/kernel/config/cluster/c; for n in $UO2CB_NODES; do ln -s $PWD/node/$n heartbeat/$UO2CB_REGION/$n; done";
 
 #[test]

@@ -100,7 +100,7 @@ fn usage_errors_exit_with_2() {
     }
 }
 
-/// `SEEK_HOLE` reports blocks that were only preallocated as holes.
+/// The file must have no holes. For `SEEK_HOLE`, a preallocated block that was never written is a hole.
 #[test]
 fn format_writes_every_byte() {
     let env = TestEnv::new();
@@ -111,8 +111,8 @@ fn format_writes_every_byte() {
         file.sync_all().unwrap();
         rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).unwrap()
     };
-    // Compare with a file of explicitly written zeros, because some file systems turn those into holes as
-    // well.
+    // Some file systems turn even written zeros into holes. Detect that with a file of zeros, and skip the
+    // comparison there.
     fs::write(env.path("zeros"), vec![0; 101 * 1024]).unwrap();
     if hole("zeros") == 101 * 1024 {
         assert_eq!(hole("disk"), 101 * 1024);

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use uo2cb::control::Failure;
 use uo2cb::protocol::{Edge, Word};
 
-/// The consumers' output is deliberately read without polling.
+/// The consumers must have printed an event by the time `link` or `unlink` returns. The test therefore reads
+/// their output without polling.
 #[test]
 fn watch_has_written_each_event_once_before_its_call_returned() {
     let Some(env) = TestEnv::mounted("") else { return };
@@ -72,7 +73,7 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     assert!(start.elapsed() >= Duration::from_millis(3900), "{:?}", start.elapsed());
     assert_eq!(other.lines().len(), 2);
     until("logged", || env.log(env.pid()).contains("timed out on event 0"));
-    // The stopped watcher is gone, so it cannot delay the next event.
+    // The node has evicted the stopped watcher, so the next event is not delayed.
     assert_eq!(env.status().consumers, 1);
     env.unlink("n1");
     assert_eq!(other.lines().len(), 3);
@@ -194,7 +195,7 @@ fn ephemeral_links_are_removed_with_their_client() {
     until("n1 is down", || hold.events().len() == 3);
     let last = &hold.events()[2];
     assert_eq!((&last.edge, last.pid), (&Edge::Down, Some(killed.id())));
-    // Consumers receive the event before the link is removed.
+    // The link may still exist, because consumers receive the event before the link is removed.
     until("its link goes", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
 
     // A client that meets its `expect` deadline is left alone. A client that misses it is killed.

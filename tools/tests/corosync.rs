@@ -15,7 +15,7 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/corosync.sh
 
 /// The state of n3 after a failure, which determines how it rejoins.
 enum FailedState {
-    /// The bridge is still running.
+    /// The bridge has given up the region but is still running.
     RegionGivenUp,
     BridgeExited,
     NodeDown,
@@ -246,10 +246,11 @@ fn failures_with_confirmed_fencing() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn failures_without_fencing_and_without_root() {
-    // The wait time must outlast the formation of a new Corosync ring, which takes 6.6 s with the timeouts
-    // for `User::Nobody`. A bridge counts the wait time from the last echo message that it sent to itself
-    // through Corosync. That message may already be 1.5 s old (an eighth of the wait time). The rest of the
-    // 12 s is a margin for a busy host.
+    // The wait of 12 s consists of:
+    // - 6.6 s to form a new Corosync ring, with the timeouts for `User::Nobody`.
+    // - 1.5 s (an eighth of the wait) for the age of the last echo. The echo is a message that a bridge sends
+    //   to itself through Corosync, and the wait is counted from it.
+    // - A margin for a busy host.
     run_failure_scenarios(User::Nobody, "wait=12s");
 }
 

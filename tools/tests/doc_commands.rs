@@ -17,7 +17,7 @@ fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// The title and the commands of each section of a page that has commands.
+/// The title and the commands of each section of `page`. Sections without commands are omitted.
 fn sections(page: &str) -> Vec<(String, String)> {
     let page = fs::read_to_string(repository(page)).unwrap();
     let mut sections = vec![(String::new(), String::new())];

@@ -103,8 +103,8 @@ fn disk_name_cannot_forge_an_output_line() {
     assert!(listed.path.unwrap().ends_with("/a\\\\b\\nforged"));
     let again = env.command("start R").arg(disk).output().unwrap();
     let same_slots = env.command("start S").arg(disk).output().unwrap();
-    // A second `mount` on the same disk must find the node that already uses it. To do so, it compares its
-    // disk path with the path in that node's status.
+    // A second `mount` on the same disk must find the node that already uses it, although that node's status
+    // shows the disk's path in escaped form.
     fs::create_dir(env.path("other")).unwrap();
     let other = mount("other", "n2").output().unwrap();
     assert!(crate::common::text(&other.stderr).contains("is at 127.0.0.1:"), "{other:?}");

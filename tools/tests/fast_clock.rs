@@ -98,8 +98,8 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
     assert!(sandbox.wait().unwrap().success());
 }
 
-/// Each of these faults is harmless in real time. It would fence a node if the clock skipped time while TCP,
-/// the switch or the disk was still busy.
+/// The fast clock must not skip time while TCP, the switch or the disk is still busy. Otherwise the faults
+/// below, which are harmless in real time, would fence a node.
 #[test]
 fn transient_faults_fence_no_node() {
     let Some(labs) = start_lab(User::Current) else { return };
@@ -122,7 +122,8 @@ fn transient_faults_fence_no_node() {
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
 }
 
-/// A sandbox has its own time namespace, in which the time since boot differs from the nodes'.
+/// The commands must see the lab's time, although their sandbox has its own time namespace with a different
+/// time since boot.
 fn a_command_on_a_node_skips_time_like_any_other(user: User) {
     let Some(labs) = start_lab(user) else { return };
     assert_takes(&labs, &["run 1 -- uo2cb lab sleep 100s"], 100.0);

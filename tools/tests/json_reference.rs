@@ -68,7 +68,7 @@ const STATUS: &str = "status --json";
 const WATCH: &str = "watch --json";
 const MKFS: &str = "/usr/sbin/mkfs.ocfs2";
 
-/// Also collects the keys of the commands that need no disk.
+/// Collects the keys that a node with user heartbeat prints, and those of the commands that need no disk.
 fn collect_user_heartbeat(printed: &mut Printed) {
     let env = TestEnv::new();
     for dir in ["sys", "debug"] {
@@ -100,7 +100,8 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     printed.add_lines(WATCH, refused);
 
     printed.add_lines(STATUS, env.ok("status --json"));
-    // Only a host with the kernel modules prints these keys. The VM tests of `mount --kernel` cover that.
+    // Add the keys below `kernel` by hand, because only a host with the kernel modules prints them. The VM
+    // tests of `mount --kernel` cover the real output.
     let (live, recoveries) = (vec![Member::default()], vec![Recovery::default()]);
     let followed = make!(Followed { live, recoveries });
     printed.add_lines(STATUS, json!({"kernel": [followed]}).to_string());
@@ -224,7 +225,7 @@ fn collect_volume(printed: &mut Printed) {
     printed.add_lines("dump --json", env.ok("dump --json volume"));
 }
 
-/// The status of the individual nodes is omitted, because the other tests check its keys.
+/// Ignores the keys inside each node's `status`, because the other tests check them.
 #[test]
 #[ignore = "host tier: needs root"]
 fn keys_of_a_lab_match_the_documentation() {

@@ -122,7 +122,7 @@ fn find_watcher(labs: &Labs, args: &str) -> i32 {
     until_some("the process that watches the command", || processes::all().find(is_watcher))
 }
 
-/// This must work even if the command's watcher has been killed.
+/// A command must die with its node even if the command's watcher has been killed.
 #[test]
 fn commands_are_killed_with_their_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -221,8 +221,8 @@ fn pausing_a_node_pauses_its_commands() {
     labs.ok("lab up --mode user --nodes 2");
     let file = |name: &str| fs::read_to_string(labs.at(name)).unwrap_or_default().len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
-    // With `--plain`, the node controls only the command itself and not its children, so that script does not
-    // run its loop in the background.
+    // The script for `--plain` runs its loop in the foreground, because the node then controls only the
+    // command itself and not its children.
     let scripts = [("run 2 --plain", count("plain")), ("run 2", format!("({}) & wait", count("world")))];
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
@@ -278,7 +278,7 @@ fn errors_are_reported_in_one_line() {
     labs.fails("lab status", "lab: no lab found; start one with `uo2cb lab up`");
     labs.fails("lab --dir . up", "directory is not empty");
     labs.fails("lab up --disk none", "none: no such file; create it with: uo2cb format none");
-    // Such a file may be left by a lab that was interrupted while it started. It does not count as a lab.
+    // An interrupted `lab up` may leave `lab.json.new` behind. That file does not count as a lab.
     fs::create_dir_all(labs.at("begun")).unwrap();
     fs::write(labs.at("begun/lab.json.new"), "{").unwrap();
     let before = fs::metadata(labs.at("begun")).unwrap().permissions().mode() & 0o7777;

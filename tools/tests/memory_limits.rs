@@ -101,6 +101,7 @@ fn little_memory_is_locked() {
     }
     assert!(alone <= 8 << 10, "{alone} kB");
     assert!(with_clients <= alone + (6 << 10), "{with_clients} kB");
-    // `RLIMIT_MEMLOCK` does not apply to root, except in some containers.
+    // The value of `RLIMIT_MEMLOCK` must make no difference, because a node locks memory only if it is exempt
+    // from the limit. Root is exempt, except in some containers.
     assert_eq!(locked_kib(&high) > 0, locked_kib(&low) > 0);
 }

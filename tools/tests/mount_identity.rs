@@ -130,8 +130,8 @@ fn mounts_on_a_read_only_file_system() {
     assert!(gone.status.success(), "{}", text(&gone.stderr));
 }
 
-/// If the user has reached the limit of inotify instances, `mount` cannot watch the symlinks in the mount
-/// point's path. Instead, it detects a change by comparing them before and after it follows them.
+/// Once the user's inotify instances are used up, `mount` cannot watch the symlinks in the mount point's
+/// path. It then detects a change by comparing the symlinks before and after it resolves the path.
 #[test]
 fn a_link_is_followed_without_inotify() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -147,8 +147,8 @@ fn a_link_is_followed_without_inotify() {
     assert!(output.status.success(), "{stderr}");
 }
 
-/// Another file system covers the mount of one node, and a second node is mounted on top. Their FUSE
-/// connections distinguish the two nodes.
+/// Three mounts are stacked on one path: a node, a tmpfs and a second node. Commands must tell the nodes
+/// apart by their FUSE connections.
 #[test]
 #[ignore = "host tier: needs root"]
 fn two_nodes_at_one_path_are_distinguished() {
@@ -258,8 +258,8 @@ fn paths_and_the_current_directory_choose_the_node() {
     assert_eq!(env.pid(), pid, "the only one is chosen");
 }
 
-/// A shell whose current directory becomes a mount point stays in the covered directory. So `.` must be
-/// resolved by its path.
+/// After a mount on a shell's current directory, `.` still refers to the covered directory. Commands must
+/// therefore turn `.` into a path and look that path up again.
 #[test]
 fn mounts_on_the_current_directory() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -281,7 +281,7 @@ fn mounts_on_the_current_directory() {
         ok(&mut from_below("umount ."));
         assert!(!env.at("cluster").exists(), "{path}");
     }
-    // A shell inside the stale mount of a killed daemon must be asked to change directory.
+    // If `mount .` runs inside the stale mount of a killed daemon, it must ask the user to change directory.
     let pid = env.mount();
     let mut shell = env.shell("read line; \"$0\" mount . 2>&1");
     let mut shell =
@@ -328,7 +328,7 @@ fn mount_points_may_have_any_name() {
     assert!(env.mounts().is_empty());
 }
 
-/// Runs `uo2cb umount --all` so that it cannot remove the stale mounts of tests that run at the same time.
+/// Runs `uo2cb umount --all`, but keeps it from removing the stale mounts of concurrent tests.
 pub(crate) fn umount_all(env: &TestEnv) -> Output {
     if rustix::process::geteuid().is_root() {
         let mut command = env.external("unshare");
@@ -389,7 +389,7 @@ fn every_command_reports_a_stale_mount() {
     assert!(env.mounts().is_empty() && fs::read_dir(&env.mount).unwrap().count() == 0);
 }
 
-/// A second signal makes the daemon exit immediately.
+/// A second signal makes the daemon exit immediately, but the daemon must still unmount.
 #[test]
 fn second_signal_still_unmounts() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -430,7 +430,7 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
     fails(&mut command, 1, "add an entry for uid 3999999 to /etc/passwd");
 }
 
-/// Simulates `fusermount3 -u` on a host without /etc/mtab.
+/// A wrapper makes `fusermount3 -u` fail as it does on a host without /etc/mtab.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn failed_unmount_is_reported() {

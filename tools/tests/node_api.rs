@@ -323,8 +323,8 @@ fn connecting_to_a_starting_node_does_not_remove_its_socket() {
         });
         let start = || Node::builder().control(&socket).start();
         let started = (0..300).try_for_each(|_| start().map(drop));
-        // Keep a final node running until a connection succeeds, to prove that the other thread is connecting
-        // at all.
+        // Prove that the other thread does connect: start one more node, and keep it running until a
+        // connection has succeeded.
         let last = start();
         let until = Instant::now() + Duration::from_secs(60);
         while last.is_ok() && connections.load(Ordering::Relaxed) == 0 && Instant::now() < until {

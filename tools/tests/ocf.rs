@@ -169,7 +169,7 @@ fn new_incarnation_of_a_node_is_detected() {
         log.contains("n3 died and restarted")
     };
     assert_eq!(["one", "one", "", "two", "two"].map(detects_restart), [false, false, false, true, false]);
-    // Once Pacemaker has reported that n3 stopped, a new incarnation of n3 does not count as an unnoticed
+    // If Pacemaker has reported the stop of n3, the agent must not log the next incarnation as an unnoticed
     // restart.
     node.notify("post", "stop", "n3");
     assert!(!detects_restart("three"));
@@ -310,7 +310,8 @@ fn output_of_all_pacemaker_versions_is_parsed() {
             assert_eq!((status == OCF_SUCCESS, log.contains(FENCING_IS_OFF)), (on, !on), "{property}: {log}");
         }
         node.ok("start", &[version, (ACTIVE, "n2 n3"), (START, "n1"), (STOP, " ")]);
-        // n3 has stopped, but no notification was sent.
+        // n3 has stopped without a notification. The monitor action must remove its link, but only if
+        // Pacemaker is known to be idle and to have fencing enabled.
         let asks = [version, RECURRING, ("QUORUM", "1"), ("RUNS", "n1 n2")];
         let monitor = |vars: &[(&str, &str)]| node.call("monitor", &[&asks[..], vars].concat());
         for unclear in [("STATE", "S_TRANSITION_ENGINE"), ("STONITH", "false"), ("STONITH", ""), ("DC", "")] {
@@ -371,7 +372,7 @@ fn fencing_property_is_evaluated_as_by_pacemaker() {
     node.fails("validate-all", &[file], OCF_ERR_GENERIC, "cannot determine whether fencing is enabled");
 }
 
-/// Pacemaker passes these booleans to the agent without normalizing them.
+/// Pacemaker accepts many spellings of true and false, and passes them to the agent unchanged.
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn booleans_are_parsed_as_by_pacemaker() {
@@ -472,7 +473,7 @@ fn agent_forwards_notifications_to_the_bridge() {
     node.ok("start", &[&start[..], &[("RUNS", "n2")]].concat());
     node.ok("monitor", &with);
     node.ok("notify", &and(&[(TYPE, "pre"), (OPERATION, "start"), (START, "n3")]));
-    // n2 has started, but its bridge has since died, so its link stays until it is fenced.
+    // The bridge on n2 died right after the resource started there. n2 must stay linked until it is fenced.
     node.ok("notify", &and(&[(TYPE, "post"), (OPERATION, "start"), (START, "n2")]));
     assert!(node.env.at("cluster/c/heartbeat/R/n2").is_symlink());
     let stopped = [(TYPE, "post"), (OPERATION, "stop"), (STOP, "n2 n3"), ("RUNS", "n1")];
@@ -481,9 +482,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     // Corosync has not yet detected the loss of n3, so the bridge does not list it as unfenced.
     node.env.link("n3");
     node.ok("notify", &and(&stopped));
-    // n3 has joined the region manually, without Pacemaker, and is alive. The agent's monitor action must not
-    // tell the bridge that n3 was fenced. The bridge would remember that, and would not wait for fencing if
-    // n3 died later.
+    // n3 is alive and has joined the region manually, without Pacemaker. The monitor action must not report
+    // n3 to the bridge as fenced. The bridge would remember the report and not wait for fencing when n3 dies.
     node.env.link("n3");
     node.ok("monitor", &and(&[RECURRING, ("RUNS", "n1"), ("QUORUM", "1")]));
     node.env.unlink("n3");
@@ -505,8 +505,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     node.fails("stop", &with, OCF_ERR_GENERIC, "the bridge that joined the region has exited");
     fs::write(at("pid"), "7").unwrap();
     node.ok("stop", &with);
-    // The bridge has joined the region without the agent, and then a start action fails. The stop action that
-    // follows must make the bridge leave the region before the links are removed.
+    // After a failed start, the stop action must make the bridge leave the region before the links are
+    // removed. This applies even if the bridge joined the region without the agent.
     assert!(!node.env.at("cluster/c/heartbeat/R").exists());
     fs::create_dir(node.env.at("cluster/c/heartbeat/R")).unwrap();
     node.env.link("n1");

@@ -31,7 +31,7 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
     });
 }
 
-/// A shell on a lab node that runs Corosync and Pacemaker.
+/// A shell on one node of the Pacemaker cluster.
 struct NodeShell {
     child: Child,
     stdout: BufReader<ChildStdout>,
@@ -235,8 +235,8 @@ fn nodes_leave_and_rejoin() {
     cluster.on(3, "start_pacemaker");
     cluster.expect_state("Pacemaker starts on n3", [N3_JOINED, N3_JOINED, ALL]);
 
-    // Make the agent's notify action fail on n1, which does not stop Pacemaker. The next monitor action on n1
-    // must correct the links, and n3 may mount only after that.
+    // Make the agent's notify action fail on n1. Pacemaker continues anyway, so the next monitor action on n1
+    // must correct the links. Only then may n3 mount.
     cluster.on(1, "cd /usr/lib/ocf/resource.d/uo2cb; mv group agent");
     cluster.on(
         1,
@@ -248,8 +248,8 @@ fn nodes_leave_and_rejoin() {
     cluster.expect_state("n3 is allowed again, and n1 not notified", [N3_JOINED, N3_JOINED, ALL]);
     cluster.on(1, "mv agent group");
 
-    // Kill pacemaker-controld on the DC. If it were killed on another node, the DC would fence that node
-    // unless the daemon restarted immediately.
+    // Kill pacemaker-controld. Choose the DC, because the DC fences any other node whose controller does not
+    // restart immediately.
     cluster.on(1, "crm_resource --wait");
     let dc = cluster.on(1, "crmadmin --dc_lookup --quiet");
     let dc = (1..=3).find(|num| dc.contains(&format!("n{num}"))).unwrap();
@@ -275,7 +275,8 @@ fn nodes_leave_and_rejoin() {
         cluster.on(1, "crm_mon --one-shot").contains("this resource must be a clone with notify=true")
     });
     cluster.on(1, "crm_resource --wait");
-    // The monitors on the other nodes may or may not have seen n2's failed start.
+    // Do not expect exact events, because the monitor actions on the other nodes may have missed n2's failed
+    // start.
     assert!(!cluster.new_events(1).contains(&"unmounted".into()), "the other nodes keep their mounts");
 }
 

@@ -26,7 +26,7 @@ use crate::common::{TestEnv, User, for_each_user, has_file, has_terminated, is_r
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::create_executable;
 
-/// Reports a skip if `user` cannot mount or cannot create namespaces.
+/// Whether `user` can mount and create namespaces. Reports a skip if not.
 fn can_run(user: User) -> bool {
     user.can_mount() && can_unshare(user)
 }
@@ -285,7 +285,7 @@ fn disk_appears_under_its_given_name(user: User) {
         ("cat /sys/block/sdx/size /sys/class/block/sdx/size", "4096 4096"),
         ("readlink -f /sys/dev/block/$(cat /sys/block/sdx/dev)", "/sys/devices/virtual/block/sdx"),
         ("grep DEVNAME /sys/block/sdx/uevent", "DEVNAME=sdx"),
-        // The loop device must not be listed as well.
+        // The loop device behind sdx must not be listed.
         ("grep -h -s -x -F \"$PWD/disk\" /sys/block/loop*/loop/backing_file", ""),
         ("for disk in /sys/block/*; do test -e /dev/${disk##*/} || echo $disk; done", ""),
     ];
@@ -349,7 +349,7 @@ fn root_without_capabilities_gets_useful_advice() {
     for args in ["demo", "run -- true", "lab up --nodes 1"] {
         let script = "exec setpriv --bounding-set -all --inh-caps -all \"$@\"";
         let output = wrap_in_shell(script, &env.command(args)).output().unwrap();
-        // The demo prints everything to one stream.
+        // Search both streams, because `uo2cb demo` does not separate errors from other output.
         let err = text(&output.stdout) + &text(&output.stderr);
         assert!(
             !output.status.success() && err.contains("allow the container to create namespaces"),
@@ -533,8 +533,8 @@ fn warns_if_yama_prevents_statfs_emulation() {
     assert!(err.contains(why) && err.lines().count() == 1, "{err}");
 }
 
-/// In a chroot, / need not be a mount point. No mount of the sandbox may propagate to the host. The test
-/// ignores mounts that disappear, because other tests may unmount theirs in the meantime.
+/// The sandbox must work in a chroot, where / need not be a mount point, and none of its mounts may propagate
+/// to the host. The test looks only for new mounts, because other tests may unmount theirs in the meantime.
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn works_in_a_chroot() {

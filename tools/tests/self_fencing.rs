@@ -21,7 +21,7 @@ use uo2cb::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::port::reserve;
 
-/// Far longer than a self-fence takes on any host, but short enough to detect a self-fence that is blocked.
+/// A self-fence that takes longer than this counts as blocked. A working one is far faster on any host.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn start_with_failpoint(failpoint: &str, options: &str, configure: impl FnOnce(&mut Command)) -> Daemon {
@@ -57,7 +57,7 @@ pub(crate) fn assert_unmounted(dir: &Path, what: &str) {
     }
 }
 
-/// Writes to the FIFO block for as long as the returned file is open.
+/// Creates a FIFO and fills it. As long as the returned file is open, every write to the FIFO blocks.
 fn full_fifo(path: &Path) -> File {
     assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
     let fifo = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(path).unwrap();
@@ -75,7 +75,8 @@ fn trigger_fuse_panic(daemon: &Daemon) {
     assert!(matches!(errno, Some(libc::ENOTCONN | libc::ECONNABORTED)), "{failed}");
 }
 
-/// If the log goes to a full stderr, the blocked log thread also holds the standard library's stderr lock.
+/// The hardest case is a log on a full stderr, because the blocked log thread then holds the standard
+/// library's stderr lock.
 #[test]
 fn full_log_or_stderr_does_not_delay_a_fence() {
     if !can_mount() {
@@ -105,8 +106,8 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
     }
 }
 
-/// A self-fence must unmount even if the daemon's log thread is blocked in a write to stderr. The blocked
-/// thread holds the kernel's lock on the file position of stderr.
+/// A self-fence must unmount even if the daemon's log thread is blocked in a write to stderr. Any other write
+/// to stderr then blocks too, because that thread holds the kernel's lock on the file position.
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_fence_unmounts_when_the_file_of_standard_error_hangs() {
@@ -130,8 +131,8 @@ fn a_fence_unmounts_when_the_file_of_standard_error_hangs() {
     assert!(!stays, "the mount stays");
 }
 
-/// A self-fence must not search `PATH`, either for the fence program or for fusermount3. If a directory in
-/// `PATH` already hangs at startup, the daemon reports an error after a few seconds.
+/// A directory in `PATH` may hang, so a self-fence must not search there for the fence program or for
+/// fusermount3. If the directory already hangs at startup, the daemon reports an error after a few seconds.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn hung_directory_in_path_does_not_delay_a_fence() {
@@ -297,7 +298,8 @@ fn break_fuse_connection(dir: &Path) {
 fn trigger_failpoint(daemon: &Daemon, failpoint: &str) {
     let env = &daemon.env;
     match failpoint {
-        // These are reached at startup, when the daemon logs and queries its own control socket.
+        // The daemon reaches these failpoints by itself at startup, when it logs and queries its own control
+        // socket.
         "log" | "control" | "client" => {}
         "fuse" => trigger_fuse_panic(daemon),
         "main" => kill(daemon.pid(), libc::SIGTERM),
@@ -386,8 +388,8 @@ fn fence_program_receives_the_node_and_the_reason() {
     assert!(descriptors.len() <= 6 && highest < Some(12), "{descriptors:?}");
 }
 
-/// `uo2cb status` must report the fence in its error message while no daemon runs on the mount point, and in
-/// its normal output once a new daemon runs there.
+/// `uo2cb status` must report the fence in two situations: in its error message while no daemon runs on the
+/// mount point, and in its normal output after a new daemon has started there.
 #[test]
 fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     let Some(mut daemon) = start_with_fence_program("--fault eio=write@9..", "") else { return };

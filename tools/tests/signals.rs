@@ -25,8 +25,8 @@ const FATAL_SIGNALS: [i32; 15] = [
     libc::SIGTRAP,
 ];
 
-/// Waits until the signal is delivered, so that signal handlers do not nest. The C library's handler for one
-/// of the signals runs on a small stack, which many nested handlers would overflow.
+/// Sends a signal and waits until it is delivered, so that signal handlers do not nest. Many nested handlers
+/// would overflow the small stack on which the C library runs one of its own handlers.
 fn send(pid: i32, signal: i32) {
     kill(pid, signal);
     let pending =
@@ -56,7 +56,8 @@ fn node_survives_a_signal_or_unmounts() {
     }
 }
 
-/// Simulates logrotate, with a symlink in the log's path and with the default log next to the control socket.
+/// Simulates logrotate on two kinds of log: one with a symlink in its path, and the default log next to the
+/// control socket.
 #[test]
 fn sighup_reopens_the_log() {
     let Some(env) = TestEnv::mountable() else { return };

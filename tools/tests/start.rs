@@ -58,8 +58,8 @@ fn start_shows_progress_and_returns_when_steady() {
     );
 }
 
-/// Two regions of one node in the same slots would overwrite each other until the node self-fences. This must
-/// be detected under any name of the file.
+/// Two regions of one node in the same slots would overwrite each other until the node self-fences. The
+/// overlap must be detected even if the regions use different names for the file.
 #[test]
 fn overlapping_regions_are_rejected() {
     const TAKEN: &str = "uo2cb: region S: the slots overlap another region on this node: R";

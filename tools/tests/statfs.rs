@@ -23,7 +23,8 @@ const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/statfs/ask");
 /// A mounted node whose trees get an emulated statfs(2). Its directory contains a copy of [`PROBE`].
 struct Fixture {
     env: TestEnv,
-    /// Looked up only once, because the lookup can block if a test has stopped the daemon.
+    /// The node's trees. They are looked up only once, because the lookup can block if a test has stopped the
+    /// daemon.
     trees: Vec<TypedTree>,
 }
 

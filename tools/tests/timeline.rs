@@ -249,11 +249,11 @@ for (const [index, element] of all.entries()) {
             wrong.push(`${texts[index]} and ${texts[next]} overlap`);
     }
 }
-// A picture that is wider than the window scrolls by itself; the page does not.
+// The page must not scroll sideways. Only a chart that is wider than the window may scroll.
 if (document.documentElement.scrollWidth > WIDTH) wrong.push("the page scrolls");
 const count = selector => document.querySelectorAll(selector).length;
 const seen = { texts, wrong, marks: count("svg .mark"), rows: count("tr") };
-// Nothing that the browser would write in another way.
+// Escape the characters that the browser would turn into HTML entities.
 const plain = JSON.stringify(seen).replace(/[<>&]/g, letter => "\\u00" + letter.charCodeAt().toString(16));
 document.documentElement.innerHTML = "<pre>" + plain + "</pre>";
 }</script>"#;

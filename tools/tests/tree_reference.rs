@@ -22,7 +22,7 @@ struct Section {
     /// The described directory, relative to the parent of the three mount points. The test names its cluster,
     /// node and region like the page's placeholders: `CLUSTER`, `NODE` and `REGION`.
     dir: &'static str,
-    /// The heartbeat methods with which the directory has the documented attributes.
+    /// The heartbeat methods that the section applies to.
     methods: &'static [&'static str],
 }
 
@@ -62,7 +62,7 @@ struct Fixture {
     holders: Vec<Subscriber>,
     listeners: Vec<TcpListener>,
     starting: Vec<thread::JoinHandle<io::Result<()>>>,
-    /// The directory to which the paths of steps are relative.
+    /// The base directory for relative paths in steps.
     dir: PathBuf,
     env: TestEnv,
 }

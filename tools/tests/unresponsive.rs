@@ -126,7 +126,7 @@ fn unresponsive_mounts_are_probed_in_parallel() {
         until("the process has exited", || has_terminated(*pid));
     }
     assert!(text(&status.stderr).contains("no uo2cb node is running"), "{}", text(&status.stderr));
-    // Probed sequentially, the five mounts would take three seconds each.
+    // Each probe takes 3 s, so five sequential probes would exceed this limit.
     assert!(took < Duration::from_secs(12), "{took:?}");
     assert!(env.mounts().is_empty());
 }
@@ -192,7 +192,7 @@ fn proc_value(pid: i32, file: &str, key: &str) -> u64 {
     line.trim_start_matches(':').split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// An idle client must also cost no thread and almost no memory.
+/// Also checks that an idle client costs no thread and almost no memory.
 #[test]
 fn a_full_socket_still_answers_status_and_stop() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -239,7 +239,7 @@ fn pipelined_requests_are_all_answered() {
         writer
             .write_all(b"{\"request\":\"watch\"}\n{\"request\":\"release\"}\n{\"request\":\"node\"}")
             .unwrap();
-        // The last line needs no newline.
+        // The last request has no newline, and must still be answered.
         writer.shutdown(std::net::Shutdown::Write).unwrap();
     });
     let lines: Vec<String> = BufReader::new(stream).lines().map(Result::unwrap).collect();
@@ -310,7 +310,8 @@ fn mount_does_not_wait_for_a_log_without_a_reader() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
     let Some(env) = TestEnv::for_nobody("a helper that is killed or hangs") else { return };
-    // This helper starts another daemon of the same user and stops it, so that its mounts hang.
+    // This mock fusermount3 starts another daemon of the same user and sends it SIGSTOP, so that the other
+    // daemon's mounts hang.
     let stopped = "cd ${0%/*}; mkdir other other.sys other.debug; unset FUSERMOUNT_PATH _FUSE_COMMFD
         ./uo2cb mount other --sysfs other.sys --debugfs other.debug | sed -n '1s/.*pid //p' > left
         kill -STOP $(cat left); echo no such luck >&2; exit 1";

@@ -96,7 +96,7 @@ fn vm_options_take_effect() {
     // dlmfs with that recording.
     assert_eq!(env.read("dlmfs.txt"), include_str!("run/dlm/kernel.txt"));
     if has_file("/sbin/modprobe", "modules in a VM") {
-        // The same kernel, with another copy of one module in updates/.
+        // Create a variant of the kernel that has a second copy of the module nbd in updates/.
         let rebuilt = r#"set -e; cd "$1"/lib/modules/*; stock=$PWD; new=$2/lib/modules/${stock##*/}
             mkdir -p "$new/updates"; ln -s "$1/boot" "$2"; ln -s "$stock"/* "$new"
             cp kernel/drivers/block/nbd.ko* "$new/updates""#;
@@ -335,8 +335,8 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     for dir in [&later, in_memory.path()] {
         std::os::unix::fs::chown(dir, Some(65534), Some(65534)).unwrap();
     }
-    // `outer`, the test directory, is a special case because it also contains the files that the node itself
-    // needs.
+    // `outer`, the test directory, is a special case because it contains the lab's directory, which the node
+    // itself needs.
     for dir in [inner, &later, in_memory.path(), outer] {
         let mut command = labs.command(&format!("lab --dir {} run 2 -- sh -c", lab.display()));
         let output = ok(command.arg("echo $UO2CB_NODE >made; ls $UO2CB_MOUNT").current_dir(dir));
@@ -366,7 +366,8 @@ fn a_stack_that_does_not_fence_loses_files() {
     fs::write(labs.at("stack.py"), stack).unwrap();
     let mut check = labs
         .command(&format!("lab check --vm {NO_ASLR} --nodes 2 --seed 2 --notice 4s --faults cut --only 6"));
-    // The files must still be copied if the output directory has a space in its name.
+    // The check copies the files out of the volume to find lost data. That must also work if the output
+    // directory has a space in its name.
     check.args(["--output", "my check", "--", "python3", "stack.py"]);
     let output = check.env("UO2CB_KERNEL_FROM", kernel).output().unwrap();
     let printed = text(&output.stdout);

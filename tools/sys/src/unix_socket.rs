@@ -15,8 +15,8 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connec
 /// The size of `sun_path` minus the terminating NUL.
 const MAX_SOCKET_PATH_LEN: usize = 107;
 
-/// Calls `operation` with a path to the socket that fits into `sun_path`. A longer path is shortened through
-/// `/proc/self/fd`.
+/// Calls `operation` with a form of `path` that fits into `sun_path`. A path that is too long is shortened
+/// through `/proc/self/fd`.
 pub fn with_short_path<T>(path: &Path, operation: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     if path.as_os_str().as_bytes().len() <= MAX_SOCKET_PATH_LEN {
         return operation(path);

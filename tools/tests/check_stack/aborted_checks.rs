@@ -120,8 +120,8 @@ fn command_line_mistakes_are_reported_before_any_run() {
     assert_eq!(labs.read("check/20/n1.out"), "mine");
 }
 
-/// On each node, the stack exits twice before its first successful start, which is legitimate. After a
-/// reboot, it always exits with status 9.
+/// On each node, the first two starts of the stack fail, which the check must tolerate. The third start
+/// succeeds. Every start after a reboot fails with status 9.
 #[test]
 #[ignore = "host tier: takes 20 s"]
 fn a_stack_that_crashes_only_after_a_reboot_fails_with_its_exit_status() {

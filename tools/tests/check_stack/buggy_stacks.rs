@@ -7,10 +7,12 @@ pub(crate) struct BuggyStack {
     pub name: &'static str,
     /// The guideline that the stack ignores, as worded in docs/writing-a-stack.md.
     pub guideline: &'static str,
-    /// The checker rules that the stack may violate. Most bugs can also violate `rest` and `dead`.
+    /// The checker rules that the stack may violate. The test also accepts the rules `rest` and `dead`, which
+    /// most bugs can violate.
     pub violates: Vec<&'static str>,
-    /// The fault kinds that expose the bug quickly, or one of two special values. `death` means that the final node
-    /// crash, which every run has, exposes the bug. `luck` means that no fault kind exposes it quickly.
+    /// The fault kinds that expose the bug quickly. There are two special values:
+    /// - `death`: the node crash at the end of every run exposes the bug.
+    /// - `luck`: no fault kind exposes the bug quickly.
     pub faults: &'static str,
     /// The difference from the example, in the format of [`apply_patch`].
     pub patch: &'static str,

@@ -26,7 +26,7 @@ pub struct Labs {
 }
 
 impl Labs {
-    /// Reports a skip if `user` cannot mount or create namespaces.
+    /// Returns `None` and reports a skip if `user` cannot mount or cannot create namespaces.
     pub fn of(user: User) -> Option<Self> {
         TestEnv::for_user(user).filter(|_| user.is_root() || can_unshare(user)).map(|env| Self { env })
     }
@@ -110,7 +110,7 @@ impl Drop for Labs {
     }
 }
 
-/// Reports a skip if `user` cannot create user and network namespaces.
+/// Whether `user` can create user and network namespaces. Reports a skip if not.
 pub fn can_unshare(user: User) -> bool {
     let args = [user.prefix(), &["unshare", "--user", "--map-root-user", "--net", "true"]].concat();
     let able = Command::new(args[0]).args(&args[1..]).output().is_ok_and(|output| output.status.success());

@@ -100,7 +100,7 @@ pub fn kernel() -> Option<PathBuf> {
     None
 }
 
-/// Panics if the program is installed but failed.
+/// Whether the program that produced `result` is installed. Panics if it is installed but failed.
 #[track_caller]
 pub fn was_installed(result: io::Result<Output>) -> bool {
     if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {

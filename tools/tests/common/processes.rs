@@ -35,7 +35,7 @@ fn start_order(start_time: u64, pid: i32, newest: i32, pid_max: i32) -> (u64, Re
     (start_time, Reverse((newest - pid).rem_euclid(pid_max)))
 }
 
-/// In clock ticks. A process that has exited sorts last.
+/// The start time in clock ticks. A process that has exited gets `u64::MAX`, so that it sorts last.
 fn start_time(pid: i32) -> u64 {
     stat(&pid.to_string()).and_then(|stat| stat.split(' ').nth(19)?.parse().ok()).unwrap_or(u64::MAX)
 }

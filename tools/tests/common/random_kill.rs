@@ -48,8 +48,8 @@ impl<'a> MarkedProcesses<'a> {
         processes::marked(&self.marker)
     }
 
-    /// Kills one of the `oldest` marked processes that started first. Successive values of `round` cycle
-    /// through them.
+    /// Kills one marked process. The candidates are the processes that started first, and `oldest` is their
+    /// number. Successive values of `round` cycle through the candidates.
     pub fn kill(&mut self, round: usize, oldest: usize) {
         // Retry, because a process has no environment while it is in execve(2).
         let all = until_some("a process to kill", || Some(self.all()).filter(|all| !all.is_empty()));

@@ -6,7 +6,7 @@ use super::{AS_NOBODY, can_mount, nobody_can_mount};
 pub enum User {
     /// The user that runs the tests: root or an ordinary user.
     Current,
-    /// Switching to `nobody` needs root, so such a test is never in the default tier.
+    /// The user `nobody`. Switching to it needs root, so its tests are never in the default tier.
     Nobody,
 }
 

@@ -48,8 +48,8 @@ fn errors_are_reported_in_one_line() {
 
     let c = "/sys/kernel/config/cluster/c";
     cluster.on(3, &format!("uo2cb bridge leave R; ln -s {c}/node/n1 {c}/heartbeat/R/other"));
-    // Simulate a stale bridge record. A killed bridge could have left it for an earlier daemon that had the
-    // same PID as the current daemon.
+    // Simulate a record that a killed bridge has left behind. The record belongs to an earlier daemon with
+    // the same PID as the current one.
     let record = r#"{"since":"2026-01-01T00:00:00.000Z","regions":["R"]}"#;
     cluster
         .on(3, &format!("for node in /run/uo2cb/*.sock; do echo '{record}' >${{node%.sock}}.regions; done"));
@@ -61,7 +61,7 @@ fn errors_are_reported_in_one_line() {
     cluster.wait_for_links(&[1, 2], "n1 n2");
     cluster.on(1, &format!("rmdir {c}/node/n3"));
     cluster.fails(
-        // After 8 s, n2 has certainly linked n3, so the error names only n1.
+        // The timeout of 8 s gives n2 enough time to link n3, so the error names only n1.
         "uo2cb bridge join R --timeout 8s",
         "region R: waiting for n1 to link this node or to be fenced",
     );
@@ -79,7 +79,7 @@ fn errors_are_reported_in_one_line() {
     cluster
         .fails("uo2cb bridge corosync --region R", "this node is named n3 in Corosync, but no node in /sys/");
 
-    // Stop the bridge on n1, which could not link n3 because n3 is no longer in its tree.
+    // Stop the bridge on n1. It cannot link n3, which was removed from n1's tree above.
     cluster.on(1, "kill $BRIDGE; wait $BRIDGE");
     check_bad_libraries(cluster);
     check_daemon_loss(cluster);

@@ -30,8 +30,8 @@ fn partition_demo_matches_kernel_timing() {
     let cut = timestamp(second_cut.split_inclusive("has been idle").next().unwrap(), "has been idle") - 5.0;
     let fence = timestamp(&out, "not fencing this node") - cut;
     assert!((20.4..25.4 + TOLERANCE_SECS).contains(&fence), "{fence}: {out}");
-    // n2 is declared dead 14 to 16 s after its last heartbeat, which it wrote at most 2 s before it
-    // self-fenced.
+    // Expect 12 to 16 s more than `fence`. n2 writes its last heartbeat up to 2 s before it self-fences, and
+    // is declared dead 14 to 16 s after that heartbeat.
     let dead = timestamp(&out, "n2 (2) down") - cut;
     assert!((32.3..41.9 + TOLERANCE_SECS).contains(&dead), "{fence}, {dead}: {out}");
     crate::common::assert_contains_all(
@@ -48,8 +48,8 @@ fn disk_demo_shows_a_crash_and_a_clean_stop() {
     }
     let out = run_demo("--disk");
     let first = |needle: &str| out.find(needle).unwrap_or_else(|| panic!("{needle}: {out}"));
-    // A node is declared dead after 31 unchanged samples. The dump shows the time of its last block in whole
-    // seconds, and the peers read that block up to one heartbeat period after it was written.
+    // Expect 62 to 65 s. A node is declared dead after 31 unchanged samples, which take 62 s. The peers read
+    // its last block up to 2 s late, and the dump rounds the block's time down to a whole second.
     let silence = timestamp(&out, "n3 (3) down") - timestamp(&out, "3     silent");
     assert!((61.9..65.0 + TOLERANCE_SECS).contains(&silence), "{silence}: {out}");
     let after_stop = &out[first("$ uo2cb lab stop 2")..];

@@ -31,9 +31,9 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     if !can_mount() {
         return;
     }
-    // Each disk hangs after a fixed number of requests: one initial read, and two per heartbeat. The regions
-    // therefore fail in the order in which they start. R0 hangs 30 s after its start, and is marked as failed
-    // four seconds later.
+    // The regions fail in the order in which they start, because each disk hangs at its 32nd request. A
+    // region makes one initial read and then two requests per heartbeat. R0 therefore hangs 30 s after its
+    // start, and is marked as failed 4 s later.
     let mut daemon = Daemon::new(DEAD_THRESHOLD, "--fault hang@32.. --debugfs debug");
     // The mode can only change while there is no region.
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
@@ -45,7 +45,7 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
         let used = slot(&Block { seq: 1, ..Block::default() });
         disk.as_file().write_all_at(&used, 512).unwrap();
     }
-    // Add a peer, because a lone node would extend its own write timeout.
+    // Add a peer. A lone node would extend its write timeout instead of self-fencing.
     let dead_ms = DEAD_THRESHOLD * 2000;
     let other = move |seq| slot(&Block { seq, node: 1, generation: 1, dead_ms });
     let _peer = FakePeer::on(disks.iter().map(NamedTempFile::path), 2, other).unwrap();

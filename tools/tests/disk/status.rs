@@ -31,7 +31,7 @@ fn shows_a_hung_disk() {
         start.join().unwrap();
     });
     let status = daemon.wait_for_phase(0, RegionPhase::Silent);
-    // The status shows whole milliseconds, rounded down.
+    // The value can be exactly 3000, because the status rounds down to whole milliseconds.
     assert!(status.silent_in_ms.unwrap() >= 3000, "{status:?}");
     assert_eq!((status.steady, status.write_timeout_in_ms), (true, 60_000));
     let text = daemon.env.ok("status");

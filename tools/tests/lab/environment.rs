@@ -3,7 +3,8 @@
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, has_file, ok, text};
 
-/// Fails unless `uo2cb` is in `PATH`, because a stack needs it for fencing.
+/// A script that prints the lab's variables. It fails if `uo2cb`, which a stack needs for fencing, is not in
+/// `PATH`.
 const PRINT_ENV: &str =
     r#"echo "$UO2CB_LAB $UO2CB_NODE of $UO2CB_NODES in $UO2CB_REGION"; command -v uo2cb >&2"#;
 

@@ -64,7 +64,7 @@ fn a_service_account_reaches_only_its_data() {
     let Some(labs) = Labs::of(User::Current).filter(|_| is_root("a service account in a lab")) else {
         return;
     };
-    // The test's directory has mode 0700, like /root.
+    // The account must reach its data even though the lab is inside a directory with mode 0700, like /root.
     labs.ok("lab up --mode user --nodes 1");
     let as_nobody = AS_NOBODY.join(" ");
     for option in ["", "--join"] {

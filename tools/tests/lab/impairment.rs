@@ -57,8 +57,8 @@ fn frames_are_lost_and_reordered() {
     // Nothing listens on this port, but the attempt fills the ARP caches of both nodes.
     assert!(!labs.run("lab run 1 -- bash -c :</dev/tcp/n2/1").status.success());
 
-    // A TCP transfer needs at least three one-way trips, so it finishes after every datagram sent before it
-    // has arrived.
+    // The sender's final TCP transfer needs at least three one-way trips. With these delays, no datagram is
+    // still in flight when the transfer finishes.
     labs.ok("lab delay 50ms --jitter 100ms 1 2");
     labs.ok("lab lose 30% 1 2 --one-way");
     let status = labs.ok("lab status");

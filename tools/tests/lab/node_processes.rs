@@ -8,7 +8,7 @@ use crate::common::labs::Labs;
 use crate::common::{AS_NOBODY, User, assert_contains_all, has_terminated, kill, ok, text, until};
 
 /// The watcher is the process that kills the command when the node stops. The test raises the process limit
-/// by one until the command starts. In the last failing attempt, the limit therefore prevents only the
+/// one step at a time until the command starts. One step earlier, there is room for everything but the
 /// watcher.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
@@ -38,7 +38,7 @@ fn command_does_not_start_without_its_watcher() {
     until("the command ends with its node", || running.try_wait().unwrap().is_some());
 }
 
-/// The children of a command are also killed with the node, even if it is paused. Killing a node or the
+/// Killing a node also kills the children of its commands, even if the node is paused. A killed node or
 /// supervisor leaves only files behind, which `lab down` or the next `lab up` removes.
 #[test]
 fn no_process_outlives_its_node_or_supervisor() {
@@ -97,7 +97,8 @@ fn a_node_is_killed_while_a_command_starts() {
     }
 }
 
-/// The supervisor removes the mounts of a dead node, but on an overloaded host the removal can time out.
+/// A dead node can leave a stale mount behind, because the supervisor's unmount can time out on an overloaded
+/// host.
 #[test]
 fn a_node_starts_on_top_of_a_stale_mount() {
     let Some(labs) = Labs::of(User::Current) else { return };
@@ -133,7 +134,7 @@ fn commands_accept_lists_of_nodes() {
     assert_contains_all(&labs.read("page"), &[killed[0], killed[1], "<td>lab</td><td>n1 started</td>"]);
 }
 
-/// A real power switch behaves the same way.
+/// A real power switch also completes a request after the requesting node has died.
 #[test]
 fn delayed_kill_outlives_the_requesting_node() {
     let Some(labs) = Labs::of(User::Current) else { return };

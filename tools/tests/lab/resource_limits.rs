@@ -5,10 +5,10 @@ use uo2cb_test_support::port::reserve;
 use crate::common::labs::Labs;
 use crate::common::{User, text};
 
-/// Runs `start` with an increasing descriptor limit until it succeeds. `query` must succeed exactly if
-/// `start` did.
+/// Runs `start` with an increasing descriptor limit until it succeeds. `query` must fail after each failed
+/// start, and succeed after the successful one.
 fn assert_start_result_is_accurate(labs: &Labs, start: &str, query: &str, stop: &str) {
-    // With fewer descriptors, the binary cannot run at all.
+    // With fewer than 8 descriptors, the binary cannot run at all.
     for files in 8.. {
         let started = labs.shell(&format!("ulimit -n {files}; exec \"$0\" {start}")).output().unwrap();
         let stderr = text(&started.stderr);

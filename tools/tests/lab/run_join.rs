@@ -1,5 +1,5 @@
-//! Tests `lab run --join` and name resolution. A real stack needs both, because its daemon and its CLI are
-//! started by separate commands and it addresses nodes by name.
+//! Tests `lab run --join` and name resolution. A real stack needs `--join`, because separate commands start
+//! its daemon and its CLI. It also addresses nodes by name.
 
 use std::fs;
 
@@ -35,7 +35,8 @@ fn daemons_are_found_by_later_commands(user: User) {
     assert_eq!(mode, "5\nuser\n");
     let alive = ["sh", "-c", "kill -0 $(cat /run/daemon.pid) && ls /run/also && hostname"];
     assert_eq!(ok(&mut run("1 --join", &alive)), "/run/also\nn1\n");
-    // statfs(2) must return the configfs magic, even after the command that started the daemon has exited.
+    // The daemon's statfs(2) must still return the configfs magic, although the `lab run` that started the
+    // daemon has exited.
     assert_eq!(ok(&mut run("1 --join", &["sh", "-c", TOOL])), "62656570\n");
     assert_eq!(run("1 --join", &["sh", "-c", "exit 7"]).status().unwrap().code(), Some(7));
     let here = fs::canonicalize(labs.at(".")).unwrap();

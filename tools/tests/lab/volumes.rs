@@ -88,7 +88,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         ("--disk folder", "is a directory, not a disk"),
         ("--disk /dev/null", "not a regular file or block device"),
     ] {
-        // The kernel path is invalid, so the error must come before any VM starts.
+        // The kernel path is invalid, so getting `why` proves that the disk is checked before any VM starts.
         let nodes = if options.contains("--nodes") { "" } else { "--nodes 2" };
         labs.fails(&format!("lab up --vm --kernel-from /none {nodes} {options}"), why);
         assert!(!at("lab").exists(), "{options}");
@@ -239,8 +239,8 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
     let Ok(mut running) = started else {
         return skip("disks of guests: there is no qemu-system-x86_64");
     };
-    // QEMU replies to a QMP command only after it has taken all its locks. Waiting for its first lock is not
-    // enough, because it locks the byte for write access later.
+    // Wait for a QMP reply, which QEMU sends only after it has taken all its locks on the disk. Waiting for
+    // the first lock is not enough, because the lock for write access comes later.
     writeln!(running.stdin.as_mut().unwrap(), r#"{{"execute": "qmp_capabilities"}}"#).unwrap();
     let mut replies = BufReader::new(running.stdout.as_mut().unwrap()).lines();
     assert!(replies.any(|reply| reply.unwrap().contains(r#""return""#)), "QEMU has exited");

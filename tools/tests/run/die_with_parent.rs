@@ -1,5 +1,5 @@
-//! With `--die-with-parent`, a node exits together with the job that uses it. A wrapper such as timeout(1),
-//! which only starts the node, does not count as the parent.
+//! With `--die-with-parent`, a node exits together with its parent, which is the job that uses the node. A
+//! wrapper such as timeout(1) only starts the node and does not count as the parent.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -6,7 +6,8 @@ use super::{can_run, run_scripts};
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};
 
-/// Each entry is a path and a harmless value. The host's values are restored if a change does reach the host.
+/// The settings that the test changes, each with a harmless value. If a change leaks to the host, the test
+/// restores the host's value.
 const FILES: [(&str, &str); 4] = [
     ("/proc/sys/kernel/panic", "30"),
     ("/proc/sys/vm/swappiness", "17"),
@@ -71,13 +72,13 @@ fn kernel_settings_are_private_to_the_sandbox(user: User) {
 }
 for_each_user!(kernel_settings_are_private_to_the_sandbox, ignore = "host tier: needs procps");
 
-/// The probes would be harmless if access were allowed.
+/// The steps only inspect the interfaces, so a failure does not harm the host.
 fn interfaces_without_a_namespace_are_denied(user: User) {
     if !can_run(user) {
         return;
     }
     let steps = [
-        // `CAP_SYS_TIME` (bit 25) and `CAP_SYS_MODULE` (bit 16).
+        // The bounding set must lack `CAP_SYS_TIME` (bit 25) and `CAP_SYS_MODULE` (bit 16).
         ("echo $((0x$(sed -n 's/^CapBnd:\\t//p' /proc/self/status) & 0x2010000))", "0"),
         ("ls /dev/watchdog* /dev/initctl 2>/dev/null | wc -l", "0"),
         ("find /proc/irq /proc/fs -maxdepth 1 -writable | wc -l", "0"),
@@ -92,7 +93,8 @@ fn interfaces_without_a_namespace_are_denied(user: User) {
 }
 for_each_user!(interfaces_without_a_namespace_are_denied);
 
-/// No namespace covers the clock or swap. Both calls would be harmless if they were allowed.
+/// No namespace covers the clock or swap. A failure does not harm the host, because the test only sets the
+/// clock to the current time and calls swapoff(2) on a missing file.
 fn system_calls_that_change_the_host_are_refused(user: User) {
     if !can_run(user) || !has_file(PYTHON, "system calls that change the host") {
         return;
@@ -157,8 +159,8 @@ fn node_has_its_own_machine_id_and_boot_id(user: User) {
     labs.ok("lab kill 1");
     labs.ok("lab start 1");
     let next = identity("1");
-    // The last line is the uptime, which changes. The line before it counts the uo2cb mounts. Without root,
-    // that count includes the mounts of other labs, which may disappear at any time.
+    // Do not compare the last line, which is the uptime. Without root, also skip the line before it. That
+    // line counts the uo2cb mounts, including those of other labs, which may disappear at any time.
     let same = first.len() - if private { 2 } else { 1 };
     assert_eq!(first[..same], again[..same], "private: {private}");
     assert!(joined.starts_with(&first[..4].join("\n")), "{joined} {first:?}");

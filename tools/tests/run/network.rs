@@ -6,9 +6,10 @@ use std::process::Stdio;
 use super::{can_run, check_table, root_can_run, wrap_in_shell};
 use crate::common::{User, fails, for_each_user};
 
-/// `SCRIPT => OUTPUT` rows. The first row checks that the network namespace is private, before later rows
-/// send any packet. The `timeout 20` row checks that unreachable hosts fail quickly. With the kernel's
-/// default ARP settings, its ten connection attempts would take 30 s.
+/// `SCRIPT => OUTPUT` rows.
+/// - The first row checks that the network namespace is private, before later rows send any packet.
+/// - The `timeout 20` row checks that connections to unreachable hosts fail quickly. With the kernel's
+///   default ARP settings, its ten attempts would take 30 s.
 const ROWS: &str = r#"
 test -d /sys/class/net/uo2cb-peer || kill -KILL $$; ls /sys/class/net => eth0 lo uo2cb-peer
 cat /sys/kernel/config/cluster/c/node/n1/local; bash -c ': </dev/tcp/192.0.2.21/7777' && echo connected => 1 connected
@@ -46,7 +47,7 @@ fn nodes_with_real_addresses_share_a_network(user: User) {
 }
 for_each_user!(nodes_with_real_addresses_share_a_network);
 
-/// The outer `unshare` simulates the host.
+/// A network namespace from unshare(1) acts as the host's network.
 #[test]
 #[ignore = "host tier: needs root and iproute2"]
 fn no_address_is_added_to_the_hosts_network() {

@@ -6,9 +6,10 @@ use crate::common::labs::Labs;
 use crate::common::{User, for_each_user, has_file, ok};
 
 /// A script that simulates a host with the configuration files and service links of Debian, Red Hat, SUSE,
-/// Alpine and Gentoo. A symlink and an optional bind mount lead out of /etc. The script works on copies of
-/// the real host's /etc, /var/lib/systemd and /var/cache/debconf, and exits with 99 if the command has
-/// changed them.
+/// Alpine and Gentoo. Some files are stored outside /etc, behind a symlink or an optional bind mount.
+///
+/// The script works on copies of the real host's /etc, /var/lib/systemd and /var/cache/debconf. It exits with
+/// 99 if the command has changed the copies.
 const MOCK_HOST: &str = r#"unshare --mount sh -ec '
     rm -rf etc lib cache spool boot elsewhere; mkdir -p lib cache spool/cron/crontabs boot/grub elsewhere; cp -a /etc etc; cp -a /var/lib/systemd/. lib; cp -a /var/cache/debconf/. cache
     mkdir -p etc/default etc/sysconfig/scripts etc/conf.d etc/runlevels/default etc/rc3.d etc/systemd/system
@@ -40,7 +41,7 @@ const CHANGES: [&str; 16] = [
     "echo '/dev/sdx /mnt ocfs2 _netdev 0 0' >>/etc/fstab && grep ocfs2 /etc/fstab",
     "mkdir -p /var/lib/systemd/deb-systemd-helper-enabled && touch /var/lib/systemd/deb-systemd-helper-enabled/o2cb",
     "echo '@reboot root x' >/var/spool/cron/crontabs/root && ls /var/spool/cron/crontabs/root",
-    // An ordinary user cannot write to /boot.
+    // This step does nothing for an ordinary user, who cannot write to /boot.
     "test ! -w /boot || echo panic=30 >/boot/grub/grub.cfg && test ! -w /boot || grep panic /boot/grub/grub.cfg",
     "mkdir /etc/new && echo x >/etc/new/x && touch /var/cache/debconf/x",
 ];

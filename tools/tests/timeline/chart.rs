@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::{LAB, in_browser, timeline};
 use crate::common::{assert_contains_all, ok};
 
-/// The timestamp `ms` milliseconds after the start of the run, which is not on a whole second.
+/// The timestamp `ms` milliseconds after the start of the run. The run does not start on a whole second.
 fn time(ms: u64) -> String {
     uo2cb::utc(Duration::from_millis(1_767_225_600_370 + ms))
 }

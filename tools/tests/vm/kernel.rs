@@ -4,8 +4,8 @@ use std::fs;
 
 use crate::common::{TestEnv, assert_contains_all, has_file, ok, text};
 
-/// Creates an archive in which the newest kernel is split across several packages. Its package lists are not
-/// yet downloaded.
+/// A script that creates an apt repository, in which the newest kernel is split across several packages. The
+/// script does not download the package lists.
 const ARCHIVE: &str = r#"
 mkdir -p archive lists/partial
 package() {

@@ -105,7 +105,7 @@ pub(super) fn close_spans_of_killed_nodes(logs: &mut [History]) {
     }
 }
 
-/// After a clean shutdown, the node logs its own exit.
+/// Whether the fault is a clean shutdown. Unlike a killed node, a stopped node logs its own exit.
 fn is_stop(details: Option<&protocol::Fault>) -> bool {
     details.is_some_and(|fault| fault.kind == FaultKind::Stop)
 }

@@ -98,8 +98,7 @@ impl Page<'_> {
             instantaneous.map(|fault| (fault.from, fault.text.as_str())).collect();
         let mut events: Vec<_> =
             logs.iter().flat_map(|log| log.events.iter().map(move |event| (log, event))).collect();
-        // Omit the heal entry of a fault that is healed at the instant it starts, so that the fault takes
-        // only one table row.
+        // An instantaneous fault gets only one table row, so omit its heal entry.
         events.retain(|(_, event)| {
             !matches!(event.kind, EntryKind::Fault { healed: true, .. })
                 || !instantaneous.contains(&(event.at, event.text.as_str()))

@@ -54,8 +54,8 @@ struct CriLineJoiner<R> {
     /// The current line, or a chunk of a long line. The first `consumed` bytes have already been returned.
     line: Vec<u8>,
     consumed: usize,
-    /// Whether the next chunk of input starts a new line. `is_continued` is set if the current line is a `P`
-    /// part.
+    /// `at_line_start` is set if the next chunk of input starts a new line. `is_continued` is set if the
+    /// current line is a `P` part.
     at_line_start: bool,
     is_continued: bool,
 }
@@ -214,7 +214,7 @@ impl Scanner {
         self.next().or_else(|| self.end_line(true))
     }
 
-    /// Returns the next record that further input cannot change.
+    /// Returns the next record, unless further input could still change it.
     fn pop_record(&mut self) -> Option<Record> {
         let next = self.ready.front().copied();
         let until = next.or_else(|| self.open.front().copied()).map_or(self.scanned, |extent| extent.start);
@@ -302,8 +302,8 @@ impl Scanner {
 
     /// Abandons the outermost open object, and moves the complete objects inside it to `ready`.
     ///
-    /// Objects on the first line of the abandoned object are dropped, because that line is considered
-    /// malformed. They are kept if the line is merely longer than `MAX_OBJECT_BYTES`.
+    /// The objects on its first line are normally dropped, because that line counts as malformed. The
+    /// exception is a line that is merely longer than `MAX_OBJECT_BYTES`.
     fn abandon_outermost(&mut self) {
         let Some(outer) = self.open.pop_front() else { return };
         let next = self.open.front().map_or(usize::MAX, |next| next.start);
@@ -385,7 +385,7 @@ mod tests {
             scan_all(b"if (x) { {\"c\":1}\n} else {\n{\"d\":1}"),
             ["{\"c\":1}", "(} else {)", "{\"d\":1}"]
         );
-        // An array of any length in one line.
+        // An array on a single line may have any length.
         let array = format!("[{}]", vec!["{\"a\":1}"; 50_000].join(","));
         assert_eq!(scan_all(array.as_bytes()).len(), 50_000);
     }

@@ -9,8 +9,8 @@ use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 
 use super::log_entry::{EntryKind, LogEntry};
 
-/// The mock agent prefixes the region name with this character if the resource is promoted. No ID in a CIB
-/// can start with it, so the name cannot collide with another resource.
+/// The mock agent prefixes the region name with this character if the resource is promoted. The prefixed name
+/// cannot collide with another resource, because no ID in a CIB can start with `+`.
 const PROMOTED_PREFIX: char = '+';
 /// Pacemaker warnings that occur only because of how the lab writes the CIB and forms the cluster.
 const LAB_INDUCED_WARNINGS: [&str; 2] =

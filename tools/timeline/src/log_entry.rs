@@ -49,8 +49,8 @@ pub(super) enum EntryKind {
     Disconnected(NodeId),
     /// A connection has carried no traffic for this duration.
     Silent(NodeId, Duration),
-    /// A quorum hold on the node was set (`true`) or released. A hold means that it is unclear whether the
-    /// node is alive.
+    /// A quorum hold on a node was set (`true`) or released. During a hold, it is unclear whether that node
+    /// is alive.
     Held(NodeId, bool),
     /// A quorum decision. `true` means that the local node must self-fence.
     Decision(bool),
@@ -77,7 +77,7 @@ pub(super) enum EntryKind {
     Fault { healed: bool, details: Option<Box<protocol::Fault>>, number: Option<usize> },
     /// `uo2cb lab check` found a violation.
     Violation(Box<protocol::Broken>),
-    /// Marks the instant from which the console output of a check counts seconds.
+    /// Marks time zero of a check. The check's console output gives times in seconds since this instant.
     TimeZero(TimeZero),
     /// Fault injection was enabled on a disk of the local node.
     FaultyDisk(String),
@@ -207,8 +207,8 @@ fn from_log_line(line: LogLine) -> Option<LogEntry> {
     Some(LogEntry { at: Some(timestamp(time)?), origin, text: message, kind: what })
 }
 
-/// Classifies a log record about a node, connection, hold, decision, heartbeat or fence. Logs and watches use
-/// the same keywords.
+/// Classifies a record from a log or from `uo2cb watch`, which use the same keywords. `about` is the record's
+/// topic, such as `node` or `connection`.
 fn classify(about: &str, facts: Facts) -> EntryKind {
     let Facts { peer, peer_num, region, silent_ms, took_ms, what, .. } = facts;
     let peer = peer_num.map(|num| NodeId { num, name: peer });

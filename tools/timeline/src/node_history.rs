@@ -40,13 +40,13 @@ pub(super) struct History {
     /// Fault, heal and violation entries. They are stored separately so that they never evict other events,
     /// and are appended to `events` by [`Self::finish`].
     faults: VecDeque<Event>,
-    /// Whether a node wrote at least one entry, as opposed to a file that contains only faults.
+    /// Whether a node wrote at least one entry. False for a file that contains only faults.
     pub(super) is_node_log: bool,
     pub(super) handshakes: VecDeque<Handshake>,
     /// The earliest and the latest timestamp.
     pub(super) range: Option<(Duration, Duration)>,
-    /// The instant from which the console output of a check counts seconds, and the event that defines this
-    /// instant. Set only if this log is the fault journal of a check.
+    /// Time zero of a check's console output, and the event that defines it. Set only if this log is the
+    /// fault journal of a check.
     pub(super) time_zero: Option<(Duration, TimeZero)>,
     previous_time: Option<Duration>,
     /// The history is incomplete before this time, because old entries were evicted.
@@ -147,15 +147,16 @@ impl History {
         let Some(at) = at.or(self.range.map(|(_, last)| last)) else { return };
         let (first, last) = self.range.unwrap_or((at, at));
         let previous = self.previous_time.unwrap_or(at);
-        // Entries of these kinds may be out of order, so they do not indicate a clock jump. `uo2cb watch`
-        // receives a node event only after the consumers of higher priority have handled it. That takes 10 s
-        // if the host's kernel is such a consumer. A violation may be logged only at the end of a run.
+        // Entries of these kinds may be out of order, so they do not indicate a clock jump:
+        // - A node event reaches `uo2cb watch` only after the consumers of higher priority have handled it.
+        //   If one of them is the host's kernel, that takes 10 s.
+        // - A violation may not be logged until the end of a run.
         let late = matches!(
             kind,
             EntryKind::Node { .. } | EntryKind::Violation(_) | EntryKind::TimeZero(_) | EntryKind::Ignored
         );
-        // Any entry in a check's journal may be out of order, because the Pacemaker check records some faults
-        // only after it has healed them.
+        // In a check's journal, any entry may be out of order. The Pacemaker check does not record some
+        // faults until they are over.
         let late = late || self.time_zero.is_some();
         self.previous_time = Some(if late { at.max(previous) } else { at });
         if !late && at + CLOCK_JUMP_THRESHOLD < previous {
@@ -284,8 +285,8 @@ impl History {
             }
             EntryKind::Disconnected(node) => {
                 let row = self.register_node(node);
-                // Extend the last silent span up to this loss of the connection, but only if the gap to be
-                // filled is shorter than the span itself.
+                // Assume that the last silence continued until the connection was lost. Extend its span only
+                // if that less than doubles the span.
                 let silent = self
                     .rows
                     .get_mut(&row)
@@ -361,7 +362,8 @@ impl History {
 
     fn open_span(&mut self, key: RowKey, state: RowState, at: Duration, text: &str) {
         let Some(row) = self.row(key) else { return };
-        // If the span is already open, this entry is a duplicate, or the entry that closed the span was lost.
+        // Keep a span that is already open. In that case this entry is a duplicate, or the entry that closed
+        // the span was lost.
         if !row.iter().rev().any(|span| span.state == state && span.to.is_none()) {
             row.push_back(Span::new(state, at, None, text));
         }
@@ -460,8 +462,8 @@ impl History {
         true
     }
 
-    /// With user heartbeat, returns the region's name if the log shows nodes as up in exactly one region.
-    /// Returns `None` otherwise, and also if the log shows disk heartbeat.
+    /// The region's name, if the log shows nodes as up in exactly one region with user heartbeat. `None` for
+    /// a log that shows disk heartbeat.
     pub(super) fn only_region(&self) -> Option<&String> {
         let mut regions = self.rows.iter().filter_map(|(key, spans)| match key {
             RowKey::Node(region, _) if spans.iter().any(|span| span.state == RowState::Up) => Some(region),
@@ -633,7 +635,7 @@ mod tests {
         assert_eq!(texts, ["no (last line 4 times more)", "other", "third"]);
         assert_eq!(history.notices.len(), 1);
         assert!(history.notices[0].starts_with("The clock jumped back by 30 s"), "{:?}", history.notices);
-        // An event that reached a watch late is not a clock jump.
+        // A node event can reach `uo2cb watch` late, so its older timestamp is not a clock jump.
         let event = r#"{"event":{"time":"T:20Z","edge":"up","node":{"name":"n1","num":1},"text":"t"}}"#;
         let history = history_of(&[refused, event, again]);
         assert_eq!(history.notices, [""; 0]);

@@ -167,8 +167,8 @@ impl Timeline {
     }
 }
 
-/// Whether `path` is a page or chart that `uo2cb timeline` wrote. No other file may be deleted as stale
-/// output, because the user may have swapped the log and output arguments.
+/// Whether `path` is a page or chart that `uo2cb timeline` wrote. Only such a file may be deleted as stale
+/// output. Any other file could be a log that the user gave as the output by mistake.
 fn is_timeline(path: &Path) -> bool {
     let mut head = Vec::new();
     let read =

@@ -134,8 +134,8 @@ fn draw_log(
 }
 
 fn row_name(log: &History, key: &RowKey, max_width: f64) -> String {
-    // Shorten a long region name, such as a UUID, before the rest of the row name. The rest distinguishes the
-    // rows and must stay visible.
+    // If the row name is too long, shorten only the region name, which may be a UUID. The rest distinguishes
+    // the rows and must stay visible.
     let in_region = |name: &str, region: &str| {
         format!("{name} in {}", ellipsize(region, max_width - width(name) - width(" in ")))
     };

@@ -30,7 +30,7 @@ use uo2cb_sys::unix_socket;
 /// How long the lab supervisor may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs commands in a VM until the VM exits. Clones refer to the same VM.
+/// Runs commands in a VM until the VM exits. A cloned `Agent` refers to the same VM.
 #[derive(Clone, Debug)]
 pub struct Agent {
     port: Arc<Port>,
@@ -101,8 +101,8 @@ impl Agent {
         Self::new(stream.into(), drop)
     }
 
-    /// Relays a connection from another process (see [`reach`](Self::reach)), so that it can run a command in
-    /// the VM. The command is killed when that process disconnects.
+    /// Lets another process run a command in the VM, by relaying its connection (see [`reach`](Self::reach)).
+    /// The command is killed when that process disconnects.
     ///
     /// # Errors
     /// A thread cannot be started.

@@ -16,16 +16,16 @@ use super::{Initramfs, Kernel};
 
 /// The initramfs directory that holds the index files.
 const INDEX_DIR: &str = "lists";
-/// Index files have this prefix. Every other file in [`INDEX_DIR`] contains the host path of one directory of
-/// modules.
+/// The name prefix of index files. Each file in [`INDEX_DIR`] without this prefix contains the host path of
+/// one directory of modules.
 const INDEX_PREFIX: &str = "modules.";
 const STOCK_DIR: &str = "kernel";
 /// If this file exists, the other index files are assumed to exist too.
 const MAIN_INDEX: &str = "modules.dep.bin";
 
-/// Adds the kernel's module index to the initramfs. Adds nothing if the guest will find a current index in
-/// the host's /lib/modules, as it does for an installed kernel. Also adds nothing if the index would have to
-/// be generated and depmod is not installed, because modprobe is then missing too.
+/// Adds the kernel's module index to the initramfs, except in two cases:
+/// - The host's /lib/modules already has a current index, as it does for an installed kernel.
+/// - There is no current index, and depmod is not installed. modprobe is then missing too.
 pub(super) fn add(image: &mut Initramfs, kernel: &Kernel) -> io::Result<()> {
     let Some(tree) = &kernel.tree else { return Ok(()) };
     let existing = tree.parent().filter(|dir| has_current_index(dir, kernel));
@@ -145,7 +145,8 @@ pub(super) fn install(index_dir: &File) -> io::Result<()> {
             let target = PathBuf::from(OsString::from_vec(content));
             // The modules of a kernel that is installed on the host are already in place.
             if !is_same_dir(&destination, &target) {
-                // Remove the modules of an older kernel with the same release.
+                // The host may have modules of another build with the same release. Remove them from the
+                // guest's view.
                 let _ = fs::remove_dir_all(&destination).or_else(|_| fs::remove_file(&destination));
                 symlink(target, destination)?;
             }

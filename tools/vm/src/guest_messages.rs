@@ -27,7 +27,7 @@ pub struct Identity {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GuestConfig {
     pub(super) identity: Identity,
-    /// Not `PathBuf`s, because serde requires paths to be UTF-8.
+    /// The paths are `OsString`s, because serde requires a `PathBuf` to be UTF-8.
     #[serde(rename = "folders")]
     pub(super) shared_dirs: Vec<OsString>,
     /// Whether the guest may cache reads and writes in the shared directories.
@@ -56,12 +56,12 @@ pub struct Task {
 /// How long the processes that a command has started may keep running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum KillScope {
-    /// They are killed when the command exits.
+    /// The processes are killed when the command exits.
     #[default]
     Command,
-    /// They run until the guest begins to shut down.
+    /// The processes run until the guest begins to shut down.
     Users,
-    /// They are part of the system and run until the VM exits.
+    /// The processes are part of the system and run until the VM exits.
     System,
 }
 

@@ -31,7 +31,8 @@ pub(super) mod kind {
     pub(crate) const START: u8 = b'C';
     /// To the guest: the path of a host directory to share read-write.
     pub(crate) const SHARE: u8 = b'F';
-    /// To the guest: the path of a host directory that only this guest writes to, a NUL, and its mount point.
+    /// To the guest: a host directory to share, which only this guest writes to. The data is the host path, a
+    /// NUL and the mount point.
     pub(crate) const SHARE_EXCLUSIVE: u8 = b'X';
     /// In both directions: the path of a socket on the receiving side, which is to be connected to streams 0
     /// and 1.
@@ -47,13 +48,13 @@ pub(super) mod kind {
     pub(crate) const ACK: u8 = b'T';
     /// The wait status of a command that has exited, or 0 for a closed connection or a completed share.
     pub(crate) const EXITED: u8 = b'E';
-    /// The errno with which starting a command, sharing a directory or connecting to a socket failed.
+    /// The errno of a request that failed to start a command, share a directory or connect to a socket.
     pub(crate) const FAILED: u8 = b'R';
 }
 
 const WINDOW_BYTES: usize = 256 << 10;
 const CHUNK_BYTES: usize = 32 << 10;
-/// Exceeds the kernel's limit for a command's arguments and environment.
+/// Large enough for any command, because the kernel's limit for arguments and environment is lower.
 const MAX_FRAME_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]

@@ -75,8 +75,8 @@ impl Initramfs {
 }
 
 struct Library {
-    /// The path by which the loader opened the object. Unlike the path in /proc/self/maps, it has no symlinks
-    /// resolved, so its file name is the one that the loader searches for.
+    /// The path that the loader opened. Its file name is the name that the loader searches for. The path in
+    /// /proc/self/maps may have another file name, because symlinks are resolved there.
     path: String,
     is_loader: bool,
 }

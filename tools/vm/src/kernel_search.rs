@@ -354,7 +354,8 @@ mod tests {
                         lacks 9p, 9pnet_virtio, overlay, virtio_console, configfs, ocfs2; /boot/vmlinuz-6.9.0-2-amd64 lacks ocfs2";
         assert_eq!(message, expected);
 
-        // Some packages install the image next to the modules.
+        // Modules alone are not a kernel. The image may be in the modules' directory, where some packages
+        // install it.
         let mut files: Vec<_> = split.iter().map(String::as_str).collect();
         let without = root(&files);
         let message = found(without.path(), &[]).unwrap_err().to_string();

@@ -13,12 +13,12 @@ use super::kernel::normalize_module_name;
 /// The configuration directories of depmod. A file hides files of the same name in later directories.
 const CONFIG_DIRS: [&str; 5] =
     ["etc/depmod.d", "run/depmod.d", "usr/local/lib/depmod.d", "usr/lib/depmod.d", "lib/depmod.d"];
-/// The entry of a search order that stands for all directories that the order does not name.
+/// In a search order, this keyword stands for all unlisted directories.
 const OTHER_DIRS: &str = "built-in";
 /// The order of preference for directories that depmod's search order ranks equally. depmod itself would
 /// choose arbitrarily. This order prefers a rebuilt module to a stock one.
 const TIE_BREAKERS: [&str; 3] = ["updates", "extra", "kernel"];
-/// Links to the kernel's source tree, which depmod does not search.
+/// These symlinks lead to the kernel's source tree, so depmod does not search them.
 const SKIPPED_DIRS: [&str; 2] = ["build", "source"];
 
 /// The name of the module in this file, or `None` if it is not a plain or compressed module.

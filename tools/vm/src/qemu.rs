@@ -29,7 +29,7 @@ use super::{Agent, Error, Identity, Initramfs, Kernel, depmod_index};
 use crate::guest::init::{ERROR_PREFIX, MODULES_DIR};
 
 const QEMU: &str = "qemu-system-x86_64";
-/// The programs of some distributions require x86-64-v2 or v3.
+/// Enables all CPU features, because the programs of some distributions require x86-64-v2 or v3.
 const CPU_MODEL: &str = "max";
 /// The modules that the guest's init process needs.
 pub(super) const REQUIRED_MODULES: [&str; 6] =
@@ -170,7 +170,8 @@ pub(super) enum Origin<'a> {
 }
 
 impl Machine {
-    /// Does not wait for the boot. Also returns the host's end of the network interface, if there is one.
+    /// Starts QEMU without waiting for the boot. Returns the VM and the host's end of its network interface,
+    /// if it has one.
     pub(super) fn start(
         config: &VmConfig,
         hardware: &Hardware,
@@ -200,8 +201,8 @@ impl Machine {
                 qemu.args(["-append", &format!("{KERNEL_PARAMETERS} {LIBRARY_PATH} {}", hardware.words)]);
             }
             Origin::Snapshot(state, _) => {
-                // QEMU reads the snapshot through a `cat` process, which does not inherit QEMU's descriptors.
-                // So give `cat` the /proc path of this process's descriptor for the snapshot.
+                // QEMU runs `cat` to read the snapshot. `cat` does not inherit QEMU's descriptors, so it must
+                // open the snapshot through this process's /proc directory.
                 let state = format!("/proc/{}/fd/{}", std::process::id(), state.as_raw_fd());
                 qemu.args(["-incoming", &format!("exec:cat {state}")]);
             }
@@ -339,14 +340,15 @@ const OOPS_PATTERNS: [&str; 5] =
 fn find_crash(console: &str) -> Option<String> {
     let lines: Vec<_> = console.lines().collect();
     let find = |line: &str, pattern: &str| line.find(pattern).map(|at| line[at..].trim().to_owned());
-    // The header of an oops has a counter, as in "Oops: 0002 [#1] SMP". A panic follows only with panic_on_oops.
+    // Look for an oops as well as a panic, because an oops causes a panic only with panic_on_oops. The header
+    // of an oops has a counter, as in "Oops: 0002 [#1] SMP".
     let oops = |line: &str| line.contains(" [#1]").then(|| without_timestamp(line).to_owned());
     let (end, fatal) = lines
         .iter()
         .enumerate()
         .find_map(|(at, line)| Some((at, find(line, "Kernel panic - ").or_else(|| oops(line))?)))?;
-    // Only a register dump and a stack trace lie between a panic and its cause. A message more than
-    // `MAX_OOPS_LINES` lines earlier is from a problem that the kernel survived.
+    // Search only the last `MAX_OOPS_LINES` lines for the cause, because only a register dump and a stack
+    // trace separate it from the panic. An earlier message is from a problem that the kernel survived.
     let first = end.saturating_sub(MAX_OOPS_LINES);
     let cause = (first..=end)
         .find_map(|at| Some((at, OOPS_PATTERNS.iter().find_map(|pattern| find(lines[at], pattern))?)));
@@ -418,8 +420,8 @@ impl ConsoleBuffer {
         }
     }
 
-    /// Whether the `count` bytes that were just pushed complete one of the messages that a kernel prints when
-    /// it halts, or waits to reboot, after a panic.
+    /// Whether the last `count` bytes complete a panic's final message. The kernel prints that message when
+    /// it halts or starts waiting to reboot.
     fn has_halted(&self, count: usize) -> bool {
         ["---[ end Kernel panic", "Rebooting in "].iter().any(|message| {
             let start = self.bytes.len().saturating_sub(count + message.len() - 1);

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use super::Error;
 
-/// In bytes per second, and effectively unlimited. QEMU's default is throttled for a network.
+/// The speed limit for saving a snapshot, in bytes per second. It is effectively unlimited, whereas QEMU's
+/// default is meant for a network.
 const MIGRATION_BANDWIDTH: u64 = 100 << 30;
 
 pub(super) struct Monitor {

@@ -14,15 +14,15 @@ use super::{Error, Hardware, Identity, Machine, VmConfig};
 
 const EMULATED: &str = "tcg";
 const KVM: &str = "kvm";
-/// How much longer to wait for the KVM guest once the emulated guest has exited. The period is short because
-/// a working KVM guest boots much faster than an emulated one, and a hung KVM guest never exits.
+/// How much longer to wait for the KVM guest after the emulated guest has exited. Working KVM is much faster
+/// than emulation, so a KVM guest that has not booted by then is assumed to hang.
 const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// How much longer to wait for the KVM guest if QEMU rejected emulation at startup. In that case the KVM
-/// guest has only just begun to boot.
+/// Replaces `SHORT_GRACE_PERIOD` if QEMU refused to start the emulated guest. That happens at once, so the
+/// KVM guest still needs time for its whole boot.
 const KVM_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// How long the guest that tests KVM runs before an emulated guest is started too. With working KVM, the test
-/// guest normally boots within this time. The user's debugger then cannot attach to an emulated guest that is
-/// about to be discarded.
+/// How long the KVM probe guest runs before an emulated guest is started too. With working KVM, the probe
+/// normally boots within this time, and no emulated guest starts. This keeps the user's debugger from
+/// attaching to a guest that is about to be discarded.
 const PROBE_HEAD_START: Duration = Duration::from_secs(3);
 
 /// A VM that has booted but has no identity yet.
@@ -125,7 +125,8 @@ fn names_accelerator(error: &Error) -> bool {
         && [KVM, EMULATED, "accel", "hardware virt"].iter().any(|name| message.contains(name))
 }
 
-/// The result of booting several guests concurrently, with the index of the guest that decided it.
+/// The result of booting several guests concurrently. The index identifies the guest that booted first or, if
+/// none booted, the guest that exited last.
 #[derive(Debug, PartialEq, Eq)]
 enum BootResult {
     Booted(usize),
@@ -133,8 +134,8 @@ enum BootResult {
     TimedOut,
 }
 
-/// Each element of `guests` holds a guest's channel of control frames and its accelerator. The channel closes
-/// when the guest exits.
+/// Waits until one of the guests has booted. Each guest is given as its channel of control frames and its
+/// accelerator. The channel closes when the guest exits.
 ///
 /// If the emulated guest exits, `kvm_grace_period` is called with that guest's index. It returns how much
 /// longer to wait for the KVM guest.

@@ -21,8 +21,8 @@ const STEPS: [u64; 17] =
 pub(crate) struct Axis {
     pub from: Duration,
     pub to: Duration,
-    /// The instant from which the console output of a check counts seconds, and the event that defines this
-    /// instant. If `None`, times are shown in UTC.
+    /// Time zero of a check's console output, and the event that defines it. If `None`, times are shown in
+    /// UTC.
     pub(crate) zero: Option<(Duration, TimeZero)>,
 }
 

@@ -8,7 +8,7 @@ use super::super::labels::Subject;
 use super::super::log_entry::EntryKind;
 use super::super::node_history::RowState;
 
-/// An element of the chart. Later shapes are drawn on top of earlier ones.
+/// An element of the chart. Within a layer, later shapes are drawn on top of earlier ones.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Shape {
     /// A rectangle, typically for a period of time.

@@ -73,8 +73,8 @@ pub(super) fn serve(port: Port, shares: Shares, sockets: Vec<PathBuf>) -> io::Re
             dispatch_frame(&mut sessions.lock(), id, frame, data);
             continue;
         }
-        // Each request gets its own thread, because it can block for a long time. For example, it may wait
-        // for an OCFS2 lock that a dead node holds, until a later request removes that node's heartbeat
+        // Each request gets its own thread, because one request may wait for a later one. For example, a
+        // request for an OCFS2 lock of a dead node blocks until another request removes that node's heartbeat
         // symlink.
         sessions.lock().insert(id, Entry::Pending(Vec::new()));
         let fail = {
@@ -233,11 +233,11 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     Ok(status)
 }
 
-/// Starts a command from a thread that has a private descriptor table with only the command's streams.
+/// Starts a command from a thread whose private descriptor table has only the command's streams.
 ///
-/// A child that blocks in chdir(2) or execve(2) keeps all inherited descriptors open, including close-on-exec
-/// ones. If it inherited the agent's whole descriptor table, it would hold the pipes of other commands open.
-/// Those commands would not see the end of their input, and a concurrent spawn would not return.
+/// The private table keeps the child from inheriting the pipes of other commands. Close-on-exec is not
+/// enough, because a child can block in chdir(2) or execve(2) with all inherited descriptors open. The other
+/// commands would then not see the end of their input, and a concurrent spawn would not return.
 fn spawn(
     mut command: Command,
     stdio: [BorrowedFd<'_>; 3],
@@ -248,7 +248,8 @@ fn spawn(
         // SAFETY: this thread uses no descriptor of the shared table except `stdio`, and passes none to other threads.
         unsafe { unshare_unsafe(UnshareFlags::FILES) }?;
         dup2_stdin(stdio[0]).and(dup2_stdout(stdio[1])).and(dup2_stderr(stdio[2]))?;
-        // SAFETY: this closes only this thread's copies. Before Linux 5.9 it fails, and execve(2) closes them instead.
+        // SAFETY: close_range(2) closes only this thread's copies of the descriptors. Before Linux 5.9 the
+        // call fails, and execve(2) closes the copies instead.
         unsafe {
             libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint)
         };
@@ -396,8 +397,8 @@ mod tests {
         assert_eq!(earlier.wait(), Some(Exit::Exited(0)));
         let later = start(&agent, "true", File::open("/dev/null").unwrap().into());
         assert_eq!(later.wait(), Some(Exit::Exited(0)));
-        // This fails if the lease has timed out, which would mean that the other commands waited for the
-        // blocked one.
+        // The lease must still be held. If it has timed out, the other commands have waited for the blocked
+        // one.
         assert_eq!(fcntl(libc::F_SETLEASE, libc::F_UNLCK), 0);
         assert_eq!(blocked.wait(), Some(Exit::Exited(7)));
     }

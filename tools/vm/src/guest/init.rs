@@ -27,8 +27,8 @@ pub(crate) const MODULES_DIR: &str = "modules";
 /// The prefix of the console line that reports why the guest failed.
 pub(crate) const ERROR_PREFIX: &str = "uo2cb: ";
 const PORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The guest repeats `BOOTED` until it receives its identity. The host takes a snapshot after the first
-/// frame, and each clone of that snapshot must send the frame again.
+/// How often the guest sends `BOOTED` until it receives its identity. The frame is repeated because the host
+/// takes a snapshot after the first one, and each clone must announce itself too.
 const ANNOUNCE_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// If this program was started as PID 1 of a [`Machine`](crate::Machine), runs the guest's init process and
@@ -96,8 +96,8 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
             if !is_script {
                 return fs::write(&path, content);
             }
-            // The host's file at this path may be a symlink to another program, which must not be
-            // overwritten.
+            // Remove the old file first. It comes from the host's root and may be a symlink, whose target
+            // must not be overwritten.
             let _ = fs::remove_file(&path);
             fs::write(&path, content)?;
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755))
@@ -211,8 +211,8 @@ fn mount_fs(
     })
 }
 
-/// Replaces /etc/shadow with a stub if it is unreadable, as when an unprivileged user runs the VM. Without
-/// that file, not even root can switch to another user.
+/// Replaces an unreadable /etc/shadow with a stub, because not even root can switch to another user without
+/// it. The file is unreadable if an unprivileged user runs the VM.
 fn ensure_shadow_file() -> io::Result<()> {
     if fs::read("/etc/shadow").is_err() {
         let users = fs::read_to_string("/etc/passwd")?;

@@ -19,9 +19,9 @@ const STAGING_DIR: &str = "/run/shared";
 /// The statfs(2) magic numbers of the guest's root file system (overlayfs) and of tmpfs.
 const OVERLAYFS_MAGIC: i64 = 0x794c_7630;
 const TMPFS_MAGIC: i64 = 0x0102_1994;
-/// Directories that only one guest writes to are mounted with `cache=mmap`, which since Linux 6.4 also
-/// buffers write(2). The mount is therefore synchronous, so that written data reaches the host even if the
-/// guest is killed.
+/// The mount flags for directories that only one guest writes to. Written data must reach the host even if
+/// the guest is killed. That needs a synchronous mount, because `cache=mmap` also buffers write(2) since
+/// Linux 6.4.
 pub(super) const EXCLUSIVE_FLAGS: MountFlags = MountFlags::SYNCHRONOUS;
 
 /// The guest's mounts of the host's root file system: two writable ones, and the read-only lower layer of the
@@ -46,8 +46,8 @@ impl Shares {
         Ok(Self { writable, exclusive, lower: open(lower)?, mounting: Mutex::new(()) })
     }
 
-    /// Makes the guest see changes on the host. Disabling the cache would be too slow: an uncached file
-    /// access takes several milliseconds, and a program makes hundreds of accesses.
+    /// Makes the guest see changes on the host. Running without the 9p cache would be too slow, because a
+    /// program makes hundreds of file accesses, and an uncached access takes several milliseconds.
     pub(super) fn drop_dentry_cache(&self) {
         // A remount drops the unused dentries and changes nothing else. If it fails, the guest may see stale
         // files.
