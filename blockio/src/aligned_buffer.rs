@@ -32,8 +32,8 @@ impl AlignedBuf {
         Ok(Self { start: NonNull::new(start).ok_or(Errno::NOMEM)?, layout })
     }
 
-    /// Creates no reference to the bytes, so the pointer can be used for a request during which only the
-    /// kernel accesses the buffer.
+    /// Returns a pointer to the bytes without creating a reference to them. The pointer can therefore be used
+    /// for a request during which only the kernel accesses the buffer.
     pub(crate) fn start(&self) -> *mut u8 {
         self.start.as_ptr()
     }

@@ -16,9 +16,9 @@ use crate::waker::Waker;
 pub struct Best {
     /// Runs requests on any device.
     pub queue: Box<dyn Queue>,
-    /// The reason why io_uring is not used, or `None` if it is used: ENOSYS (not built into the kernel),
-    /// EPERM (blocked, as in many containers), ENOMEM (locked memory limit) or EOPNOTSUPP (kernel older than
-    /// 5.11).
+    /// `None` if io_uring is used. Otherwise the reason why it is unavailable: ENOSYS (not built into the
+    /// kernel), EPERM (blocked, as in many containers), ENOMEM (locked memory limit) or EOPNOTSUPP (kernel
+    /// older than 5.11).
     pub without_uring: Option<Errno>,
 }
 
@@ -40,7 +40,8 @@ pub fn best() -> Result<Best, Errno> {
 /// `DiskKey::backend` for disks that are served by threads. Disks that are served by io_uring have 0.
 const THREAD_BACKEND: u8 = 1;
 
-/// Combines an io_uring with a thread queue for devices that have no file descriptor. Both share one waker.
+/// A queue that uses io_uring for devices with a file descriptor, and threads for all other devices. Both
+/// backends share one waker.
 #[derive(Debug)]
 struct HybridQueue {
     ring: Uring,

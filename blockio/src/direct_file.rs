@@ -154,7 +154,7 @@ fn block_name(number: u64) -> String {
     let number = format!("{}:{}", major(number), minor(number));
     let sysfs_dir = std::fs::read_link(format!("/sys/dev/block/{number}"));
     match sysfs_dir.as_deref().map(Path::file_name) {
-        // sysfs has an exclamation mark where a device node has a slash (cciss/c0d0).
+        // This is the name in sysfs, which has `!` where the device node has `/` (`cciss!c0d0`).
         Ok(Some(name)) => name.to_string_lossy().into_owned(),
         _ => number,
     }
@@ -189,9 +189,8 @@ fn direct_sector_size(file: &OwnedFd) -> Option<u32> {
     if reported == Some(FILE_SECTOR_SIZE) {
         return reported;
     }
-    // The file system may report an alignment above 512 bytes that it prefers but does not require. Find the
-    // required alignment with test reads. They must read data, because reading a hole does not reach the
-    // disk.
+    // Find the required alignment with test reads, because the file system may report a larger, preferred
+    // alignment. Read where the file has data, because reading a hole does not reach the disk.
     match (seek(file, SeekFrom::Data(0)), reported) {
         (Err(_), Some(reported)) => (reported <= MAX_SECTOR_SIZE).then_some(reported),
         (data_offset, _) => probe_sector_size(file, data_offset.unwrap_or(0)),

@@ -22,7 +22,8 @@ pub use script::{Script, ScriptError, duration};
 /// The time source of a [`Faulty`] device. The device also tells the clock when a fault blocks a request, so
 /// that a simulated clock can skip the idle time. These notifications assume one request at a time.
 pub trait FaultClock: fmt::Debug + Send + Sync {
-    /// The current time. It may jump forward if [`Faulty::clock_jumped`] is then called.
+    /// The current time. A clock may jump forward, but [`Faulty::clock_jumped`] must be called after each
+    /// jump.
     fn now(&self) -> Instant;
 
     /// Called when a request begins.

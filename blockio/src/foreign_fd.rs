@@ -25,7 +25,7 @@ pub struct Holder {
     pub uid: u32,
 }
 
-/// A duplicate of the holder's file descriptor, or an `O_PATH` descriptor for the same file.
+/// A duplicate of a `Holder`'s file descriptor, or an `O_PATH` descriptor for the same file.
 #[derive(Debug)]
 pub(crate) struct DuplicatedFd {
     pub(crate) fd: OwnedFd,
@@ -37,8 +37,8 @@ impl Holder {
     /// Duplicates the file descriptor. All checks use the duplicate, so the holder cannot swap the file after
     /// a check.
     ///
-    /// The holder counts as the same user only if all its UIDs equal the effective UID of this process.
-    /// Otherwise another user could gain access by tricking a set-user-ID program into making the request.
+    /// The holder counts as the same user only if all its UIDs equal the effective UID of this process. This
+    /// keeps another user from gaining access by tricking a set-user-ID program into making the request.
     ///
     /// A holder that runs as another user gains no new access, because its descriptor must already be open
     /// for reading and writing.
@@ -71,7 +71,7 @@ impl Holder {
     }
 }
 
-/// Detects that a thread has exited, after which its ID may be reused.
+/// A handle that detects whether a thread has exited. After the exit, the thread's ID may be reused.
 struct ThreadHandle {
     /// A pidfd for the thread or its process, or `None` if pidfds are unavailable. Without a pidfd, reuse of
     /// the thread ID cannot be detected, and the code relies on the thread staying blocked in its system

@@ -17,7 +17,7 @@ use crate::io_priority::IoPriority;
 use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
 use crate::waker::Waker;
 
-/// Far above the number of disks on which one host heartbeats.
+/// This limit is far above the number of heartbeat disks that one host has.
 const MAX_DISKS: usize = 4096;
 const STACK_SIZE: usize = 128 * 1024;
 

@@ -16,13 +16,14 @@ use crate::device::Device;
 use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
 use crate::waker::Waker;
 
-/// With this limit the ring is never full: it has space for two requests per disk and the waker's poll.
+/// The disk limit keeps the ring from filling up. The ring needs two entries per disk, and one to poll the
+/// waker.
 const MAX_DISKS: usize = 1000;
 const RING_ENTRIES: u32 = 2048;
 /// The limit on io-wq kernel threads, which run blocking requests. It is high enough for all disks to hang
 /// simultaneously.
 const MAX_IOWQ_WORKERS: u32 = 1024;
-/// Applies while the kernel has no memory for requests.
+/// How long to wait before submitting again when the kernel cannot accept requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const WAKER_USER_DATA: u64 = u64::MAX;
 
@@ -109,8 +110,9 @@ impl Uring {
             return Err(Errno::OPNOTSUPP);
         }
         let submitter = ring.submitter();
-        // The `register_*` calls below can fail on older kernels or because of a resource limit. That is
-        // harmless: they only make the ring faster, or keep many hung disks from delaying the others.
+        // The queue also works if the `register_*` calls below fail, as they can on older kernels or at a
+        // resource limit. Registered files and buffers only make I/O faster. The worker limit keeps many hung
+        // disks from delaying the others.
         let fixed_files = submitter.register_files_sparse(MAX_DISKS as u32).is_ok();
         // Register buffers only for root or if locked memory is unlimited. Registered buffers count as locked
         // memory, and all processes of an unprivileged user share one small limit.
@@ -263,7 +265,8 @@ impl Uring {
         calls
     }
 
-    /// Registration saves the kernel from pinning the buffer's pages for each request.
+    /// Registers a buffer with the ring if possible, so that the kernel need not pin its pages for each
+    /// request.
     fn register(&self, request: &mut RequestBuffer, index: usize) {
         if self.fixed_buffers {
             let entry =

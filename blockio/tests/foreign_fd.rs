@@ -21,7 +21,7 @@ const UID: u32 = 54_321;
 type Opens<'a> = &'a [(&'a Path, libc::c_int)];
 
 const FIRST_FD: i32 = 40;
-/// A descriptor number that the other user's process keeps redirecting to each of its open files in turn.
+/// The other user's process keeps changing which of its open files this descriptor refers to.
 const SWAPPED_FD: i32 = 60;
 
 struct OtherUserProcess(libc::pid_t);
@@ -152,7 +152,7 @@ fn pid_reused_by_another_user_is_rejected() {
     }
 }
 
-/// As in a set-user-ID program, only some of the calling thread's UIDs equal the UID of this process.
+/// The calling thread imitates a set-user-ID program: only some of its UIDs equal the UID of this process.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn setuid_caller_counts_as_another_user() {

@@ -218,7 +218,8 @@ impl Device for Broken {
     }
 }
 
-/// If the panic were lost, the disk would appear to hang and the program would keep running.
+/// A panic in a device must not be lost, because it would then look like a hung disk and the program would
+/// keep running.
 #[test]
 fn a_panic_in_a_device_reaches_the_owner_of_the_queue() {
     for mut queue in queues() {

@@ -22,11 +22,12 @@ pub(crate) struct Consumers {
     pub(crate) delivery: Delivery,
     /// The pins of each consumer that subscribed to a single region.
     pins: BTreeMap<ConsumerId, Pin>,
-    /// The number of consumers that subscribed to each region.
+    /// For each region, the number of consumers that hold it.
     held: BTreeMap<ItemId, u32>,
 }
 
-/// The region and the local node that a consumer holds, that is, keeps in use like a mounted file system.
+/// The region and the local node that a consumer holds. Holding keeps them in use, as a mounted file system
+/// does.
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     region: ItemId,
@@ -37,7 +38,8 @@ struct Pin {
 }
 
 impl Consumers {
-    /// Returns the nodes that are currently up. Later changes are delivered as events.
+    /// Registers a consumer, and returns the nodes that are currently up. Later changes are delivered as
+    /// events.
     pub(crate) fn subscribe(
         &mut self,
         subscribe: &Subscribe<'_>,

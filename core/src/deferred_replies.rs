@@ -7,7 +7,7 @@ use crate::driver_interface::{Action, Reply};
 use crate::error::Refusal;
 use crate::ids::{Caller, ItemId, RequestId};
 
-/// A write to a configfs attribute whose state machine has not yet reported the result.
+/// A write to a configfs attribute that is waiting for a state machine to report its result.
 #[derive(Debug)]
 pub(crate) struct PendingStore {
     pub(crate) item: ItemId,
@@ -20,8 +20,8 @@ pub(crate) struct PendingStore {
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     pub(crate) stores: BTreeMap<RequestId, PendingStore>,
-    /// The removal of an item waits until the stores on the item have finished. The removal of a region also
-    /// waits for the current heartbeat cycle.
+    /// The rmdir calls that are waiting, by item. An rmdir waits for the pending writes to the item's
+    /// attributes. For a region, it also waits for the current heartbeat cycle.
     pub(crate) removals: BTreeMap<ItemId, (RequestId, Caller)>,
     /// Results that are known but not yet sent, each with an event number. A result is sent once all events
     /// with a lower number have been delivered.
@@ -40,7 +40,7 @@ impl Pending {
         self.removals.remove(&item).map(|(_, caller)| (item, caller))
     }
 
-    /// Records that the region which `request` removes has written its final block.
+    /// Records that the rmdir `request` no longer waits for its region to write the final block.
     pub(crate) fn stopped(&mut self, request: RequestId) {
         self.stopping.retain(|stopping| *stopping != request);
     }

@@ -20,8 +20,8 @@ use crate::tree::{Answer, Change, Op};
 pub enum Input<'a> {
     /// A call on a tree. Answered by [`Action::Reply`] with [`Reply::Tree`].
     Tree { request: RequestId, caller: Caller, view: View, op: Op<'a> },
-    /// The caller of a pending request was killed. The request gets its reply now if it can still be
-    /// canceled.
+    /// Cancel a pending request, because its caller was killed. If canceling is still possible, the request
+    /// gets its reply now.
     Cancel(RequestId),
     /// Result of [`Action::Listen`].
     Listening {
@@ -149,6 +149,6 @@ pub struct Up {
     pub region: Option<ItemId>,
     /// The node.
     pub node: NodeName,
-    /// The wall-clock time at which the node came up, since the epoch.
+    /// The wall-clock time (since the epoch) at which the node came up.
     pub since: Duration,
 }

@@ -103,7 +103,7 @@ impl Effects {
         core::mem::take(&mut self.0)
     }
 
-    /// Reuses the buffer of executed effects, so that heartbeat cycles do not allocate.
+    /// Takes back the buffer that `take` returned and reuses it, so that heartbeat cycles do not allocate.
     pub(crate) fn restore(&mut self, mut buffer: Vec<Effect>) {
         buffer.clear();
         if self.0.capacity() < buffer.capacity() {

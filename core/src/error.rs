@@ -57,7 +57,7 @@ refusals! {
     /// The item can no longer be used. Its removal has started and is waiting for a pending write to one of
     /// its attributes.
     BeingRemoved: ENOENT, "the item is being removed once a pending write completes";
-    /// The name already exists. Attributes, default groups, `.` and `..` also count.
+    /// The name already exists, possibly as an attribute, a default group, `.` or `..`.
     NameExists: EEXIST, "the name already exists";
     /// A name of more than 255 bytes.
     NameTooLong: ENAMETOOLONG, "the name is longer than 255 bytes";
@@ -93,8 +93,8 @@ refusals! {
     NotEmpty: ENOTEMPTY, "the directory is not empty";
     /// The caller was interrupted while its rmdir was waiting.
     Interrupted: EINTR, "interrupted while waiting";
-    /// mkdir of a region whose o2net key for timeout negotiation equals the key of an existing region
-    /// (`o2net_register_handler`).
+    /// The new region would get the same o2net message key as an existing region (`o2net_register_handler`).
+    /// Regions use this key for the timeout negotiation.
     KeyTaken: EEXIST, "choose a different name; its o2net message key collides with another region";
     // Links
     /// symlink(2) was called in a directory whose type has no `allow_link` (`configfs_symlink`).
@@ -120,8 +120,8 @@ refusals! {
     /// The attribute has no store method, or its mode has no write bit. This also applies to root
     /// (`__configfs_open_file`).
     ReadOnly: EACCES, "the attribute is not writable";
-    /// Write to a sysfs file that has no store method, but could be opened for writing after a chmod
-    /// (`kobj_attr_store`).
+    /// Write to a sysfs file that has no store method (`kobj_attr_store`). Opening the file for writing
+    /// succeeds only after a chmod.
     NoStore: EIO, "the file does not support writes";
     /// The attribute has no show method, or its mode has no read bit.
     WriteOnly: EACCES, "the attribute is not readable";
@@ -202,8 +202,7 @@ refusals! {
     BlocksRange: ERANGE, "blocks must be between 1 and 255";
     /// Write to an attribute of a region that has already been started.
     RegionStarted: EINVAL, "the region has already been started";
-    /// There is no local node. One is required to write the attribute `dev` and for a consumer to hold a
-    /// region.
+    /// No local node is configured. Writing the attribute `dev` requires one, and so does holding a region.
     NoLocalNode: EINVAL, "no local node is configured";
     /// `dev` written with something that is not the number of an open descriptor (`o2hb_region_dev_store`).
     BadDescriptor: EINVAL, "expected the number of a file descriptor that is open in the writing process";
@@ -221,8 +220,8 @@ refusals! {
     /// The region is named after the UUID of an ocfs2 volume, but the device contains a different volume. The
     /// field is the UUID found on the device.
     OtherVolume(Uuid): EINVAL, "the region name does not match the UUID of the ocfs2 volume on the device";
-    /// The device is used by a node that runs on another clock, and one of the two clocks is a fast clock (a
-    /// simulated clock that skips idle time).
+    /// Another node uses the device, and the two nodes run on different clocks. At least one of them is a
+    /// fast clock (a simulated clock that skips idle time).
     OtherClock: EBUSY, "the device is in use by a node on another clock; all nodes on a disk must share one fast clock, or all run in real time";
     /// The node runs on a fast clock (a simulated clock that skips idle time), but its disk is a block
     /// device, which other hosts could use in real time.
@@ -231,8 +230,7 @@ refusals! {
     Unreadable: EIO, "cannot read the heartbeat slots";
     /// The region could not become steady.
     Unstable: EIO, "the region did not become steady";
-    /// A process was interrupted while its write to the attribute `dev` waited for the region to become
-    /// steady.
+    /// A write to the attribute `dev` was interrupted while it waited for the region to become steady.
     StartInterrupted: EIO, "interrupted before the region became steady";
     /// The local node was cleared, or the stack shut down, while a write to the attribute `dev` waited for
     /// the region to become steady.
@@ -243,12 +241,13 @@ refusals! {
     LinkNotToNode: EPERM, "the target is not a node of this cluster";
     /// The symlink's target node has no number, so an event could not identify it.
     NodeUnnumbered: EINVAL, "the target node has no number yet";
-    /// A second symlink to the same node. Removing one of the two would be ambiguous.
+    /// A second symlink to the same node in one region. Removing either symlink would report the node as down
+    /// while it is still linked.
     NodeLinked: EEXIST, "the node is already linked in this region";
     // Others
     /// An unknown value written to a logmask file.
     BadMask: EINVAL, "a logmask value must be allow, deny or off";
-    /// `cluster_stack` written with something other than four letters.
+    /// `cluster_stack` written with a value that is not four characters long.
     BadStackLabel: EINVAL, "cluster_stack must be four characters long";
     /// `cluster_stack` changed while the stack is in use.
     StackInUse: EBUSY, "cluster_stack cannot be changed while a region is in use";

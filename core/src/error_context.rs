@@ -38,8 +38,8 @@ pub(crate) fn error_context(
         },
         Op::Symlink { dir, name, target } => match target {
             Ok(Object::Dir(target)) => (dir, name, Some(target)),
-            // The driver could not resolve the symlink's target. Use its explanation only if that is why the
-            // call failed, because one of the tree's own checks may have failed first.
+            // The driver could not resolve the symlink's target. Use the driver's explanation only if the
+            // call failed for that reason. One of the tree's own checks may have failed first.
             Err(no_target) if no_target.refusal == refusal => return no_target.detail.map(Into::into),
             Ok(Object::Attribute(..) | Object::Link(_)) | Err(_) => (dir, name, None),
         },
@@ -166,8 +166,8 @@ pub(crate) fn error_context(
             let Node { address, port, .. } = node?;
             Some(not_bound(errno, &address.as_ref()?.to_string(), (*port)?))
         }
-        // On a region, only a write to `dev` needs a system call, so the error must come from opening the
-        // device.
+        // The error must come from opening the device. That is the only system call that an operation on a
+        // region needs.
         Refusal::System(_) if machines.heartbeat.layer.by_id(item).is_some() => {
             Some("cannot open the device".into())
         }

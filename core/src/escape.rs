@@ -42,7 +42,8 @@ pub fn unescape_bytes(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Decodes the escape sequence that follows a backslash into `bytes`. Returns the remaining text.
+/// Decodes one escape sequence and appends the result to `bytes`. `escape` is the text after the backslash.
+/// Returns the remaining text.
 fn decode_escape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     let (kind, rest) = escape.split_at_checked(1)?;
     bytes.push(match kind {

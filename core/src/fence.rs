@@ -41,8 +41,9 @@ pub enum FenceReason {
         /// The time since the last successful heartbeat.
         silent: Duration,
     },
-    /// o2net has failed, so peers see this node's heartbeat but cannot reach it. This node fences itself so
-    /// that a peer running the kernel's o2cb with a mounted file system does not self-fence instead.
+    /// o2net has failed, so peers see this node's heartbeat but cannot reach it. If this node kept running, a
+    /// peer could self-fence instead. That applies to peers that run the kernel's o2cb and have a file system
+    /// mounted.
     Network { what: String },
     /// This node lost its connections to too many live nodes.
     Quorum(Decision),

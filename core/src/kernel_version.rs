@@ -40,9 +40,9 @@ const V6_14: KernelBehavior = KernelBehavior { strict: true, ..V6_13 };
 const V7_2: KernelBehavior =
     KernelBehavior { overflow: Overflow::Saturates, can_set_local_again: true, ..V6_14 };
 
-/// The kernel's behavior by release, oldest first. Each entry applies until the next one. A change that was
-/// backported to a stable series needs an extra entry, which restores the old behavior at the start of the
-/// next series.
+/// The kernel's behavior by release, oldest first. Each entry applies until the next one. A backport needs
+/// two entries: one for the stable release that got the change (6.1.191), and one that restores the old
+/// behavior for the next series (6.2.0).
 const HISTORY: &[(Release, KernelBehavior)] = &[
     (Release::new(6, 1, 0), V6_1),
     (Release::new(6, 1, 191), V6_1_191),

@@ -2,7 +2,7 @@
 
 use crate::error::Refusal;
 
-/// How a kernel's non-[strict] parser treats a number that does not fit in 64 bits.
+/// How the kernel's `simple_strtoul` treats a number that does not fit in 64 bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Overflow {
     Wraps,

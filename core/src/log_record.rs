@@ -29,7 +29,7 @@ pub enum Level {
     Warning,
 }
 
-/// The topic of a log record that is sent to the clients that watch the node.
+/// The topic of a log record. Records that have a topic are sent to the clients that watch the node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topic {
     /// A change in an o2net connection.

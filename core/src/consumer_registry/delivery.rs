@@ -111,13 +111,13 @@ pub(crate) struct Delivery {
     /// The time at which the running consumer starts to count as slow. `None` if no consumer is running, if
     /// it has no timeout, or if it already counts as slow.
     slow_at: Option<Instant>,
-    /// Whether `remaining` has been filled for the event at the head of the queue.
+    /// Whether delivery of the event at the head of the queue has begun, so that `remaining` is filled.
     head_started: bool,
     next_number: u64,
 }
 
 impl Delivery {
-    /// The caller is responsible for taking the consumer's pins.
+    /// Adds a callback. This pins nothing, so the caller must pin the items that the consumer holds.
     pub(crate) fn register(&mut self, callback: Callback) {
         let index = self.callbacks.partition_point(|other| other.priority <= callback.priority);
         self.callbacks.insert(index, callback);
@@ -137,8 +137,10 @@ impl Delivery {
         self.callbacks.iter().any(|callback| callback.scope == Scope::EachRegion)
     }
 
-    /// Queues the event for an up/down transition. If `wants_copy` is set and callbacks with
-    /// [`Scope::Everything`] would receive the event, returns it in the form that they would see.
+    /// Queues the event for an up/down transition.
+    ///
+    /// If `wants_copy` is set, returns the event as a callback with [`Scope::Everything`] sees it. The result
+    /// is `None` if that scope does not include the event.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
         let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
         let reporting = (whole || telling == Telling::Regions).then_some(telling);
@@ -149,8 +151,8 @@ impl Delivery {
         self.next_number += 1;
         let queued = Queued { event, reporting };
         let reported = reporting.filter(|_| wants_copy).map(|_| queued.for_scope(Scope::Everything));
-        // Without callbacks the event can be dropped, because a callback never receives events from before
-        // its registration.
+        // Drop the event if no callback is registered. A callback that registers later would not receive it
+        // anyway.
         if !self.callbacks.is_empty() {
             self.queue.push_back(queued);
         }
@@ -249,8 +251,8 @@ impl Delivery {
         }
     }
 
-    /// The earliest time at which a consumer's timeout expires or the next callback starts concurrently with
-    /// a slow one.
+    /// The time of the next timer. A timer either ends a consumer's timeout, or starts the next callback
+    /// while a slow consumer is still running.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let deadlines = self.running.iter().filter_map(|running| running.deadline);
         let slow = self.slow_at.filter(|_| self.next_may_run_concurrently());

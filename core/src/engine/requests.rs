@@ -113,9 +113,9 @@ impl Engine {
             views.finish_removal(machines, effects, consumers, item, Call { now, caller, request });
             Some(request)
         });
-        // If an rmdir has just finished, attribute the tree changes to it, so that the driver does not
-        // invalidate the kernel's caches. The kernel already knows about these changes, and an invalidation
-        // would block on the locks that the rmdir holds.
+        // If an rmdir has just finished, report the tree changes as made by that rmdir. The driver then does
+        // not invalidate the kernel's caches. The kernel already knows about these changes, and an
+        // invalidation would block on the locks that the rmdir holds.
         self.drain_effects(now, removal);
         let result = result.map(|()| Reply::Tree(Answer::Stored(length)));
         if self.consumers.delivery.has_each_region_callback() {
@@ -152,7 +152,8 @@ impl Engine {
     ) {
         let queued = self.consumers.delivery.next_number();
         if queued > events {
-            // `deliver` drops the events that have no consumer, so that the call does not wait for them.
+            // Start the delivery now. That drops the events that have no consumer, so the call does not wait
+            // for them.
             self.deliver(now);
         }
         let delivered = queued == events || self.consumers.delivery.delivered() >= queued;

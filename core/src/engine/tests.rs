@@ -153,7 +153,8 @@ fn mainline_shows_no_choice_of_methods() {
     harness.mkdir("cluster/c").unwrap();
 }
 
-/// The equivalent in the kernel is a mounted file system. See `active_stack` in the kernel's stack glue.
+/// A held region marks the cluster stack as in use, as a mounted file system does in the kernel
+/// (`active_stack` in the stack glue).
 #[test]
 fn a_held_region_uses_the_cluster_stack() {
     let mut harness = Harness::user();
@@ -228,8 +229,8 @@ fn direct_show_matches_show_input() {
                         let answer = harness.tree(view, Op::Show { item, attribute });
                         match text {
                             Some(text) => assert_eq!(answer, Ok(Answer::Text(text))),
-                            // `show` may decline debugfs files, because they depend on the time. It must
-                            // return every other readable attribute.
+                            // `show` may return `None` for a debugfs file, whose text depends on the time. It
+                            // must return every other readable attribute.
                             None => assert!(view == View::Debugfs || answer.is_err(), "{answer:?}"),
                         }
                         checked += 1;

@@ -80,10 +80,10 @@ pub trait Method: AsAny + Debug + Send {
     /// Which up/down transitions the method reports to consumers.
     fn telling(&self) -> Telling;
 
-    /// The kind of the directory `cluster/C/heartbeat`.
+    /// The configfs item type of the directory `cluster/C/heartbeat`.
     fn group(&self) -> &'static Kind;
 
-    /// The kind of a region's directory below `heartbeat`.
+    /// The configfs item type of a region's directory, `cluster/C/heartbeat/R`.
     fn region(&self) -> &'static Kind;
 
     /// The time without a successful heartbeat after which a node self-fences. Zero means never. o2net
@@ -132,7 +132,7 @@ pub trait Method: AsAny + Debug + Send {
     }
 
     /// Handles the creation of a symlink from a region to a node of the same cluster. It is called only if
-    /// the region's kind allows links.
+    /// the `Kind` that `region` returns allows symlinks.
     fn allow_link(
         &mut self,
         cx: Context<'_>,
@@ -192,7 +192,8 @@ pub trait Method: AsAny + Debug + Send {
         false
     }
 
-    /// Runs the timers that are due at the time returned by [`next_timeout`](Self::next_timeout).
+    /// Runs the timers that are due. It is called at the time that [`next_timeout`](Self::next_timeout)
+    /// returns.
     fn timeout(&mut self, cx: Context<'_>) {}
 
     /// The time at which to call [`timeout`](Self::timeout) next.

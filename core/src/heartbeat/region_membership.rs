@@ -66,7 +66,7 @@ struct UpNode {
     /// The node's name is copied when it joins, because the node's directory may be removed while it is up.
     node: NodeName,
     since: Duration,
-    /// The number of regions in which the node is up. It is always 1 in the set of a single region.
+    /// The number of regions in which the node is up. In a region's own `UpNodes`, it is always 1.
     regions: u32,
 }
 
@@ -146,9 +146,9 @@ impl Layer {
 
     /// The nodes to report as up to a new consumer of `region`, or of all regions if `region` is `None`.
     ///
-    /// Some methods, such as `disk`, send an up event only when a node joins its first region. For such a
-    /// method, the result lists every node that is up in any of the method's regions. Otherwise the consumer
-    /// would never learn of a node that joins `region` while it is already up elsewhere.
+    /// Some methods, such as `disk`, send an up event only when a node joins its first region. A node that is
+    /// already up elsewhere then joins `region` without an event. So for these methods, the result lists the
+    /// nodes that are up in any of their regions.
     pub(crate) fn initial_node_map(&self, region: Option<ItemId>) -> Vec<Up> {
         let wanted = || self.regions().filter(|of| region.is_none_or(|region| region == of.id));
         let (mut up, mut whole) = (Vec::new(), false);
@@ -171,7 +171,7 @@ impl Layer {
         up
     }
 
-    /// The wall-clock time (since the epoch) from which a node has been up in at least one region.
+    /// The wall-clock time (since the epoch) at which the node joined its first region.
     pub fn live_since(&self, node: NodeNum) -> Option<Duration> {
         self.live.get(node).map(|member| member.since)
     }
@@ -214,7 +214,7 @@ impl Layer {
         self.regions.insert(region.id, region);
     }
 
-    /// All nodes should already have left the region. Any remaining nodes are dropped without an event.
+    /// Removes a region. All nodes should have left it already. Any that remain are dropped without an event.
     pub(super) fn remove(&mut self, id: ItemId) {
         let Some(region) = self.regions.remove(&id) else { return };
         self.names.remove(&region.name);

@@ -2,7 +2,8 @@
 //! The kernel heartbeats on a private disk that no other node uses. This module generates the peers' blocks
 //! for that disk, so that the kernel's live nodes are exactly the nodes that are up in the tree.
 //!
-//! The kernel checks slots as [`Slot`](super::disk::Slot) does. Those rules have three pitfalls:
+//! A node goes down by way of its final block, which has generation 0 and marks a clean stop. The kernel
+//! checks slots as [`Slot`](super::disk::Slot) does. Those rules have three pitfalls:
 //!
 //! - Writing a node's final block twice makes the node live again.
 //! - A single final block has the same effect if the node has just joined and the kernel has not read its
@@ -18,21 +19,22 @@ use core::time::Duration;
 use super::disk::{Block, Found, PERIOD, next_seq};
 use crate::ids::{NodeNum, NodeSet};
 
-/// The dead threshold to configure in the kernel. The kernel counts missed heartbeats in 16 bits, so it never
-/// reaches this value. Peers therefore survive a pause in the synthetic heartbeats, and the kernel never
-/// self-fences on a write timeout or a quorum decision.
+/// The dead threshold to configure in the kernel. The kernel's 16-bit counter of missed heartbeats never
+/// reaches it, so peers stay live during a pause in the synthetic heartbeats. The write timeout and the
+/// quorum delay grow with the threshold, so in practice neither makes the kernel self-fence.
 pub const DEAD_THRESHOLD: u32 = 1_000_000;
 /// [`DEAD_THRESHOLD`] in milliseconds, as stored in the blocks.
 const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
-/// The interval at which to call [`SyntheticHeartbeat::step`]. It is a fraction of the kernel's period, so
+/// The interval at which to call [`SyntheticHeartbeat::step`]. It is a quarter of the heartbeat period, so
 /// that the kernel finds new blocks in every cycle.
 pub const STEP: Duration = Duration::from_millis(PERIOD.as_millis() as u64 / 4);
-/// The number of kernel heartbeats to wait after a node becomes live before its final block may be written.
-/// The kernel must read the node's slot once more in that time. One heartbeat is not enough, because it may
-/// have started before the node became live.
+/// How many kernel heartbeats must pass between a node becoming live and the write of its final block. The
+/// kernel must read the node's slot once more in between. One heartbeat is not enough, because it may have
+/// started before the node became live.
 const MIN_KERNEL_BEATS_BEFORE_LEAVE: u32 = 2;
 
-/// The observed state of the kernel's heartbeat. `live` must be read before `seq`.
+/// The observed state of the kernel's heartbeat. Read `live` before `seq`, so that no heartbeat from before a
+/// node became live is counted as one after it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Kernel {
     /// The nodes that are live in the region, from `livenodes` in its debugfs directory.
@@ -46,7 +48,8 @@ pub struct Kernel {
 pub struct SyntheticHeartbeat {
     /// The kernel's own node. Only the kernel writes its slot.
     own: NodeNum,
-    /// The slots that are in use. Every other slot has its original contents or its node's final block.
+    /// The slots of the peers that are heartbeating or leaving. Every other slot has its original contents or
+    /// its node's final block.
     slots: BTreeMap<NodeNum, Phase>,
     /// The last sequence number written to any slot.
     seq: u64,
@@ -184,8 +187,8 @@ mod tests {
             }
         }
 
-        /// Advances the kernel by one step. It reads the slots, then writes its own block and checks the
-        /// others in either order.
+        /// Advances the kernel's heartbeat cycle by one step. A cycle first reads the slots. It then writes
+        /// the kernel's block and checks the slots, in the order that `writes_first` selects.
         fn kernel(&mut self, writes_first: bool) {
             let (read, written) = &mut self.beat;
             if *written && read.is_empty() {
@@ -222,8 +225,8 @@ mod tests {
             }
         }
 
-        /// Restarts the daemon, possibly before it has written all blocks of its current step. The new daemon
-        /// marks the nodes that it finds heartbeating on the disk as up in the tree.
+        /// Restarts the daemon, which loses the unwritten blocks of its current step. The new daemon rebuilds
+        /// the tree from the disk: a node is up if its slot shows a heartbeat.
         fn restart(&mut self) {
             self.daemon_step = Default::default();
             let kernel = Kernel { live: self.live, seq: self.disk[usize::from(OWN)].seq };
@@ -285,8 +288,8 @@ mod tests {
         assert_eq!(sim.disk[2], last);
     }
 
-    /// Whatever links, unlinks, restarts and pauses occur, the kernel must see only up/down changes that
-    /// occurred in the tree, and must end with the same live nodes as the tree.
+    /// The kernel must see only up/down changes that occurred in the tree, and must end with the same live
+    /// nodes as the tree. This must hold for any sequence of symlink changes, restarts and pauses.
     #[test]
     fn kernel_mirrors_the_tree_under_random_interleavings() {
         for seed in 0..10_000 {

@@ -43,7 +43,7 @@ impl Method for User {
     }
 
     fn drop_region(&mut self, _: Context<'_>, _: ItemId) {
-        // A region that contains links cannot be removed, so no node is up in this region.
+        // There is nothing to do. rmdir fails while a region contains symlinks, so no node is up in this one.
     }
 
     fn allow_link(

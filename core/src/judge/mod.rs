@@ -76,11 +76,13 @@ pub struct Verdict {
 pub enum Violation {
     /// Member `by` removed its link for `of`, although `of` is still a live member.
     Alive { by: NodeNum, of: NodeNum },
-    /// Node `came` joined while node `by` had no link for node `of`. Either the joining node lacked a link
-    /// for an existing member, or an existing member lacked a link for the joining node.
+    /// A link was missing when a node joined: either the joining node had no link for a member, or a member
+    /// had no link for the joining node. `came` is the joining node, `by` is the node that lacked the link,
+    /// and `of` is the link's target.
     Unknown { came: NodeNum, by: NodeNum, of: NodeNum },
-    /// Node `came` joined while node `by` still had a stale link for node `of`, that is, a link created
-    /// before `of` last booted. This is a violation only if `of` was a member before that boot.
+    /// A link was stale when a node joined: it was created before its target last booted. This is a violation
+    /// only if the target was a member before that boot. `came` is the joining node, `by` is the node that
+    /// has the link, and `of` is the link's target.
     FormerLife { came: NodeNum, by: NodeNum, of: NodeNum },
     /// A liveness goal was not reached in time. The list has the unmet conditions.
     Late(Aim, Vec<Lack>),
@@ -132,7 +134,7 @@ impl Violation {
         }
     }
 
-    /// The node responsible for the violation, as far as the links show.
+    /// The node that appears to be responsible for the violation.
     pub fn by(&self) -> Option<NodeNum> {
         match self {
             Self::Alive { by, .. } | Self::FormerLife { by, .. } => Some(*by),
@@ -168,9 +170,9 @@ pub enum Aim {
     Start,
     /// The same condition as `Start`, after all faults have healed.
     Rest,
-    /// This node stays down, and no node has a link for it any more.
+    /// The given node stays down, and no node has a link for it any more.
     Dead(NodeNum),
-    /// This node stays down, and all other nodes are members and have linked each other.
+    /// The given node stays down, and all other nodes are members and have linked each other.
     Survivors(NodeNum),
 }
 
@@ -186,13 +188,13 @@ impl Aim {
 /// An unmet condition of an [`Aim`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Lack {
-    /// This node is not running.
+    /// The given node is not running.
     Off(NodeNum),
-    /// This node is not a member.
+    /// The given node is not a member.
     Out(NodeNum),
     /// The first node has not linked the second one.
     Missing(NodeNum, NodeNum),
-    /// The first node still has a link for the second, which is dead.
+    /// The second node is dead, but the first node still has a link for it.
     Left(NodeNum, NodeNum),
 }
 
@@ -306,7 +308,7 @@ impl Checker {
         }
     }
 
-    /// The time at which the last goal was reached, or `None` if it was not.
+    /// The time at which the latest goal was reached, or `None` if that goal is pending or was missed.
     pub fn reached(&self) -> Option<Instant> {
         self.reached
     }

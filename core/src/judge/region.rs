@@ -8,7 +8,8 @@ use crate::ids::NodeNum;
 
 #[derive(Debug, Default)]
 pub(super) struct Region {
-    /// Maps each link (`on`, `of`) to the incarnation of `of` at the time when the link was created.
+    /// The links, keyed by (owning node, target node). The value is the incarnation that the target had when
+    /// the link was created.
     links: BTreeMap<(NodeNum, NodeNum), u32>,
     /// The incarnation in which each node first became a member.
     first_joined: BTreeMap<NodeNum, u32>,
@@ -34,7 +35,9 @@ impl Region {
         pairs.filter_map(|(by, of)| self.check_link_on_join(on, by, of, incarnations)).collect()
     }
 
-    /// Called when node `came` joins. Returns a violation if node `by` has no valid link for node `of`.
+    /// Checks one link at the moment when a node joins. `came` is the joining node, `by` is the node that
+    /// must have the link, and `of` is the link's target. Returns a violation if the link is missing or
+    /// stale.
     fn check_link_on_join(
         &self,
         came: NodeNum,
@@ -46,8 +49,8 @@ impl Region {
             return Some(Violation::Unknown { came, by, of });
         };
         let current = incarnations.of(of);
-        // A link from before the last boot of `of` is a violation only if `of` was a member before that boot.
-        // Otherwise `of` has left nothing to recover.
+        // A link that predates its target's last boot is a violation only if the target was a member before
+        // that boot. A node that was never a member has left nothing to recover.
         let was_in = self.first_joined.get(&of).is_some_and(|first| *first < current);
         (*linked_incarnation < current && was_in).then_some(Violation::FormerLife { came, by, of })
     }

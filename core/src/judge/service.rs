@@ -52,7 +52,8 @@ pub enum Event {
     Demoted(NodeNum, Instance),
     /// The fault begins.
     Fault(Fault),
-    /// The fault has healed, or a fenced node may boot again. Services must have failed over by now.
+    /// The time allowed for failover is over, because the fault has healed or a fenced node is allowed to
+    /// boot again.
     Healed,
 }
 
@@ -83,16 +84,16 @@ pub enum Violation {
     /// Split brain. These services were active, or promoted, on more nodes than allowed. `since` is the start
     /// of the first overlap and `time` is the total duration.
     Twice { services: Vec<usize>, promoted: bool, on: NodeSet, since: Instant, time: Duration },
-    /// The isolated node `by` fenced the nodes `of`. This is ranked as worse than `AllDead`, because only
-    /// timing decides whether such a fence also leaves all nodes powered off.
+    /// The isolated node (`by`) fenced other nodes (`of`). With different timing, the same fence could have
+    /// left all nodes powered off. This violation is ranked as worse than `AllDead`.
     Minority { by: NodeNum, of: NodeSet },
     /// A fencing race left all nodes powered off at the same time.
     AllDead(Vec<Fence>),
     /// A fencing loop, in which a fenced node rebooted and fenced another node.
     Loop(Vec<Fence>),
-    /// No failover. These services ran before the fault, but were down either when the fault healed or when
-    /// the cluster had stabilized afterwards. `promoted` is true if the missing role is the promoted one.
-    /// `back` is true if the services were running in the end.
+    /// No failover. These services ran before the fault, but were down at one of two checks: when the fault
+    /// healed, or once the cluster had stabilized. `promoted` is true if the missing role is the promoted
+    /// one. `back` is true if the services were running in the end.
     Nobody { services: Vec<usize>, promoted: bool, back: bool },
     /// The cluster did not stabilize after the fault.
     Rest,
@@ -138,17 +139,17 @@ pub struct Checker {
     /// The fault, and whether it began before any node booted.
     fault: Option<(Fault, bool)>,
     fences: Vec<Fence>,
-    /// The fences up to the first moment at which all nodes were powered off.
+    /// Set when a fencing race first leaves all nodes powered off. It lists the fences until then.
     fencing_race: Option<Vec<Fence>>,
     /// The split brains so far. The key is the service's index and whether the role is promoted. The value is
     /// the nodes involved, the start of the first overlap, and the total duration.
     split_brain: BTreeMap<(usize, bool), (NodeSet, Instant, Duration)>,
-    /// The roles that were running before the fault. The key is the service's index and whether the role is
-    /// promoted. The value is the start of the current outage, or `None` while the role is running.
+    /// For each role that was running before the fault, the start of its current outage, or `None` while it
+    /// is running. The key is the service's index and whether the role is promoted.
     down_since: BTreeMap<(usize, bool), Option<Instant>>,
     /// The longest completed outage of each service.
     downtime: BTreeMap<usize, Duration>,
-    /// The roles that were down when the fault healed, as keys of `down_since`.
+    /// The roles that were down when the fault healed. Each entry is a key of `down_since`.
     not_failed_over: BTreeSet<(usize, bool)>,
 }
 

@@ -31,24 +31,25 @@ pub struct Group {
     ring: Option<Ring>,
     nodes: BTreeSet<u32>,
     ring_has_all_nodes: bool,
-    /// The time at which this node entered a quorate ring or at which a member last died, whichever is later.
-    /// It is `None` in a ring without quorum.
+    /// The time of the last disturbance: this node entered a quorate ring, or a member died. `None` in a ring
+    /// without quorum.
     stable_since: Option<Instant>,
     /// The last notification from the quorum service: a ring, and whether that ring is quorate.
     quorum: Option<(Ring, bool)>,
     /// Each member with the last [`View`] that it has sent.
     members: BTreeMap<Member, Option<View>>,
-    /// Members that joined as new processes within this node's ring and have not yet sent a view. They cannot
+    /// The members that have not yet sent a view and that started on a node already in this ring. They cannot
     /// have evicted this node.
     newcomers: BTreeSet<Member>,
     links: BTreeMap<u32, Link>,
     dead: BTreeSet<Incarnation>,
     /// Fence confirmations, with their arrival times. Each is kept for `FENCE_RETENTION_TIME`.
     fenced: BTreeMap<Incarnation, Instant>,
-    /// Incarnations that other members have reported as dead and unfenced, each with the time of the first
-    /// report. An entry stays until the incarnation is fenced, even if no remaining member knows of it.
+    /// The dead incarnations whose fence other members are waiting for, each with the time of the first
+    /// report. An entry stays until the incarnation is fenced, even if the members that reported it have
+    /// left.
     awaiting_fence: BTreeMap<Incarnation, Instant>,
-    /// Whether a node may have been up until recently without this node having a link for it.
+    /// Whether some node that this node has not linked may have been up until recently.
     may_have_unknown_members: bool,
     /// The members that have stayed in the same ring as this node ever since they sent their view. They
     /// cannot have evicted this node.
@@ -132,9 +133,8 @@ impl Group {
         }
     }
 
-    /// Marks this `Group` as a rejoin after this node gave up the region. Other nodes may have given up only
-    /// moments ago and may still be writing, so this node must wait for them although it has no record of
-    /// them.
+    /// Declares that this node is rejoining after it gave up the region. Other nodes may have given up only
+    /// moments ago and may still be writing. This node has no record of them, but must still wait for them.
     #[must_use]
     pub fn after_giving_up(mut self) -> Self {
         self.may_have_unknown_members = true;
@@ -212,7 +212,7 @@ impl Group {
         left: &[(Member, Departure)],
         joined: &[(Member, bool)],
     ) {
-        // A node that joins or drops out implies a new ring, whose id is not yet known.
+        // The ring changes when a node joins it or drops out of it. The new ring's id is not yet known.
         if left.iter().any(|(_, how)| *how == Departure::NodeDown) || joined.iter().any(|(_, node)| *node) {
             self.ring = None;
         }
@@ -227,7 +227,7 @@ impl Group {
             }
         }
         let mut views = core::mem::take(&mut self.members);
-        // Discard the view of a departed member, even if the member has rejoined.
+        // Discard the view of every member that left, even if the same change shows it joining again.
         views.retain(|member, _| !left.iter().any(|(gone, _)| gone == member));
         self.never_separated.retain(|member| views.contains_key(member));
         self.members = members.into_iter().map(|member| (member, views.remove(&member).flatten())).collect();
@@ -248,9 +248,10 @@ impl Group {
         match message {
             Message::View(view) => {
                 let sender = Incarnation { node: from.node, number: view.number };
-                // With Corosync's `two_node` option, both nodes keep quorum in a partition, and each declares
-                // the other dead. After the merge, the node whose view is delivered first survives. Both
-                // nodes agree on the survivor, because they receive the views in the same order.
+                // A view cannot evict anyone if an earlier view in the same ring declared its sender dead.
+                // This decides who survives a partition under Corosync's `two_node` option, where both nodes
+                // keep quorum and declare each other dead. Both receive the views in the same order, so they
+                // agree that the first view wins.
                 let mut earlier = self.members.values().flatten().filter(|other| other.ring == view.ring);
                 // Ignore the deaths listed in a view from an earlier ring. Its sender will send a new view in
                 // the current ring.
@@ -259,9 +260,9 @@ impl Group {
                 if !self.members.contains_key(&from) {
                     return;
                 }
-                // If the fence policies differ, the member that joined later gives up. That is this node if
-                // it is still joining and the sender is not a newcomer. A newcomer detects the mismatch
-                // itself.
+                // If the fence policies differ, the member that joined later gives up. This node is the later
+                // one if it is still joining and the sender is not in `newcomers`. A sender in `newcomers`
+                // detects the mismatch itself.
                 if view.fence != self.fence && self.phase == Phase::Joining && !self.newcomers.contains(&from)
                 {
                     return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
@@ -307,8 +308,8 @@ impl Group {
     /// incarnation is already known to be dead.
     ///
     /// A confirmation can arrive before the cluster engine detects the failure. Such an early confirmation is
-    /// rejected if a previous incarnation of the node was recently fenced, because it may be a late duplicate
-    /// of the confirmation for that incarnation.
+    /// rejected if the node's previous incarnation was recently fenced. It may be a late duplicate for that
+    /// earlier fence.
     fn record_fence(&mut self, incarnation: Incarnation, dead: bool, now: Instant) -> bool {
         let applies = (dead || !self.was_fenced_before(incarnation)) && self.fenced.len() < MAX_INCARNATIONS;
         if applies {
@@ -357,14 +358,14 @@ impl Group {
     fn decide(&mut self, now: Instant) {
         match self.phase {
             Phase::Joining | Phase::Up => {}
-            // In a new ring the others wait for every member's view, including the view of a departing
-            // member.
+            // A departing node still sends its view, because in a new ring the other members wait for every
+            // view.
             Phase::Ending(_) => return self.send_view(),
             Phase::Ended(_) => return,
         }
         if self.lease.is_some_and(|lease| now >= lease.end()) && self.links.contains_key(&self.own.node) {
-            // The lease has expired, so give up. An unanswered echo shows that the cluster engine is not
-            // delivering messages (`Silent`). `Unheard` means that a member did not send its view.
+            // The lease has expired, so give up. The reason is `Unheard` if a member's missing view kept the
+            // lease from being renewed. Otherwise it is `Silent`, which blames the cluster engine.
             let waits = self.lease.is_some_and(|lease| lease.next_echo().is_none());
             let engine_silent = waits || self.is_surely_not_evicted() || self.ring().is_none();
             return self.begin_departure(Some(if engine_silent { Reason::Silent } else { Reason::Unheard }));
@@ -455,9 +456,9 @@ impl Group {
         view.link_state(self.incarnation) == Some(Seen::Up)
     }
 
-    /// Restarts the wait for dead incarnations when dropped nodes return to the ring. An incarnation that
-    /// this node considers dead may have stayed up in a separate ring with the returning nodes until now. It
-    /// then needs the full `Fence::Wait` time to give up.
+    /// Restarts the `Fence::Wait` time of every dead incarnation when dropped nodes return to the ring. A
+    /// supposedly dead incarnation may have been up until now, in a separate ring with those nodes. So it
+    /// needs the full time to give up.
     fn restart_waits_after_merge(&mut self, now: Instant) {
         let missed = core::mem::take(&mut self.dropped_nodes);
         if missed.iter().any(|node| self.nodes.contains(node)) {
@@ -475,7 +476,8 @@ impl Group {
                 // member's view.
                 Some(view) => view.as_ref().is_none_or(|view| view.number == link.incarnation.number),
             };
-            // Other members may have detected the death earlier.
+            // A death that another member has reported also counts, because that member may have noticed it
+            // first.
             if !is_alive || self.dead.contains(&link.incarnation) {
                 link.dead = Some(now);
                 self.dead.insert(link.incarnation);
@@ -490,8 +492,8 @@ impl Group {
         // member may have learned of the fence while this node was partitioned.
         let up_views: Vec<_> =
             if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
-        // The `Fence::Wait` time counts only up to the last lease renewal. This node may have been
-        // partitioned since then, and a partitioned node cannot conclude that other nodes are gone.
+        // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
+        // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
         let lease_start = self.lease.map(|lease| lease.since());
         let (fence, fenced, actions) = (self.fence, &self.fenced, &mut self.actions);
         let before = self.links.len();
@@ -542,8 +544,8 @@ impl Group {
         }
     }
 
-    /// Forgets the dead incarnations that cannot return. An incarnation cannot return if its node is in the
-    /// ring but the incarnation is not among the members.
+    /// Forgets the dead incarnations that can no longer reappear in the group. An incarnation cannot reappear
+    /// once its node is in the ring without that incarnation being a member.
     fn forget_dead(&mut self) {
         let incarnations: Vec<_> = self.member_incarnations().map(|(_, incarnation)| incarnation).collect();
         let (nodes, links) = (&self.nodes, &self.links);
@@ -569,7 +571,7 @@ impl Group {
     }
 
     fn link_others(&mut self) {
-        // Skip fenced incarnations. The cluster engine may detect the failure only after the fence.
+        // Do not link a fenced incarnation. It stays a member until the cluster engine detects its failure.
         let new: Vec<_> = self
             .member_incarnations()
             .filter(|(_, incarnation)| !self.fenced.contains_key(incarnation))
@@ -585,8 +587,8 @@ impl Group {
     fn link_self(&mut self, now: Instant) {
         let waits =
             !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
-        // A node without its own link does not give up when its lease expires, so the expiry must be checked
-        // here.
+        // Do not link this node on an expired lease. `decide` checks the lease only once this node has its
+        // own link.
         let lease_expired = self.lease.is_some_and(|lease| now >= lease.end());
         if self.phase != Phase::Joining || waits || lease_expired || self.unknown_nodes_may_be_up() {
             return;
@@ -594,9 +596,9 @@ impl Group {
         self.link(self.incarnation, self.own.pid);
     }
 
-    /// Whether this node must still wait for nodes that it has no record of to give up the region. The wait
-    /// ends at the first lease renewal after the `Fence::Wait` time has passed. The renewal shows that this
-    /// node was not partitioned, and so would have noticed other nodes joining.
+    /// Whether nodes that this node has no record of may still be up. This node gives them the `Fence::Wait`
+    /// time to give up the region, and then waits for one more lease renewal. The renewal shows that this
+    /// node was not partitioned, so it has not missed any node that joined.
     fn unknown_nodes_may_be_up(&self) -> bool {
         let (Fence::Wait(time), Some(lease), Some(since)) = (self.fence, self.lease, self.stable_since)
         else {
@@ -607,7 +609,7 @@ impl Group {
             && lease.since() < since.after(time)
     }
 
-    /// Does nothing if the node is already linked, even as an earlier incarnation.
+    /// Requests a link for the incarnation, unless its node already has one, even for an earlier incarnation.
     fn link(&mut self, incarnation: Incarnation, pid: u32) {
         if let Entry::Vacant(entry) = self.links.entry(incarnation.node) {
             entry.insert(Link { incarnation, pid, state: LinkState::Requested, dead: None, left: false });
@@ -646,8 +648,8 @@ impl Group {
 /// Tracks the deaths of members that this node has not linked. This node must wait until those members are
 /// fenced before it links itself.
 impl Group {
-    /// Starts waiting for the fence of each member that died before this node linked it, if that member's own
-    /// view showed it as up or joining. Call this before the views of the dead members are discarded.
+    /// Starts waiting for the fence of dead members that had linked themselves, or had begun to, but that
+    /// this node never linked. Call this before the views of the dead members are discarded.
     fn await_fence_of_self_reported(&mut self, left: &[(Member, Departure)], now: Instant) {
         let own = self.own;
         for (gone, _) in left.iter().filter(|(gone, how)| *how != Departure::Left && *gone != own) {
@@ -659,10 +661,11 @@ impl Group {
         }
     }
 
-    /// Starts waiting for the fence of each process that died before this node linked it, if another member
-    /// has linked that process. The other member reports the death only in its next view, and this node must
-    /// not link itself before then. If this node were up without a link for the dead process, the other
-    /// member would conclude that the process had been fenced (see `remove_links`).
+    /// Starts waiting for the fence of dead processes that another member has linked but this node has not.
+    ///
+    /// The other member reports the death only in its next view, and this node must not link itself before
+    /// then. The reason is that `remove_links` treats a missing link on a member that is up as proof of a
+    /// fence.
     fn await_fence_of_peer_reported(&mut self, left: &[(Member, Departure)], now: Instant) {
         let died = |node: u32| left.iter().any(|(gone, how)| gone.node == node && *how == Departure::Died);
         let incarnations =
@@ -700,9 +703,8 @@ impl Group {
         self.quorum.filter(|(ring, _)| Some(*ring) == self.ring)
     }
 
-    /// The time until which this node's own link may stay without further news from the group. After that,
-    /// other nodes may evict this node. Returns `None` if the others wait for a fence confirmation instead,
-    /// or if this node has not linked itself.
+    /// The end of this node's lease. Unless the lease is renewed, other nodes may evict this node after that
+    /// time. Returns `None` with `Fence::Confirm`, which has no lease, or if this node has not linked itself.
     pub fn good_until(&self) -> Option<Instant> {
         let linked = self.links.contains_key(&self.own.node) || matches!(self.phase, Phase::Ending(_));
         self.lease.filter(|_| linked).map(|lease| lease.end())
@@ -721,7 +723,7 @@ impl Group {
 
     /// The nodes that this node is waiting for before it links itself:
     ///
-    /// - members that have not yet reported a link for this node;
+    /// - members whose view does not yet show this node as up;
     /// - nodes that this node or another member considers dead and unfenced;
     /// - fenced nodes that are still in the group, until the cluster engine drops them or they prove to be
     ///   alive.
@@ -746,8 +748,9 @@ impl Group {
         self.links.iter().filter(|(_, link)| link.state != LinkState::Created).map(|(node, _)| *node)
     }
 
-    /// Whether a fence confirmation for `node` would be accepted. A confirmation is ignored as a duplicate if
-    /// an earlier incarnation was recently fenced and the current incarnation is not known to be dead.
+    /// Whether a fence confirmation for `node` would be accepted rather than ignored as a duplicate. It
+    /// counts as a duplicate if an earlier incarnation was recently fenced and the current one is not known
+    /// to be dead.
     pub fn takes_fence_of(&self, node: u32) -> bool {
         let targets = self.fence_targets(node);
         targets.is_empty()
@@ -764,9 +767,9 @@ impl Group {
         self.fenced.keys().any(|other| other.node == incarnation.node && *other != incarnation)
     }
 
-    /// The incarnations to which a fence confirmation for `node` applies, each with whether it is known to be
-    /// dead. These are the node's dead incarnations that await a fence or, if there are none, its linked
-    /// incarnation.
+    /// The incarnations to which a fence confirmation for `node` applies. If dead incarnations of the node
+    /// await a fence, returns those, each with `true`. Otherwise returns the node's linked incarnation, with
+    /// `false`.
     fn fence_targets(&self, node: u32) -> Vec<(Incarnation, bool)> {
         let unfenced =
             self.unfenced().chain(self.unfenced_elsewhere()).filter(|incarnation| incarnation.node == node);

@@ -1,5 +1,6 @@
-//! A lease that is renewed by echo messages through the cluster engine. If the engine stops delivering
-//! messages, the other nodes eventually declare this node dead.
+//! The lease that limits how long this node stays up without hearing from the cluster engine. The node renews
+//! it by sending echo messages to itself. A limit is needed because the other nodes eventually declare a
+//! silent node dead.
 
 use core::time::Duration;
 
@@ -9,11 +10,11 @@ use crate::time::Instant;
 const ECHOES_PER_LEASE: u32 = 8;
 
 impl Fence {
-    /// The shortest safe time for [`Fence::Wait`]. With a shorter time, all nodes would give up when one node
-    /// dies.
+    /// The shortest safe time for [`Fence::Wait`]. With a shorter time, the death of one node would make the
+    /// leases of all other nodes expire.
     ///
-    /// `ring` is how long the cluster engine takes to form a new ring. No echo returns during that time, so
-    /// the result is `ring` plus the interval between two echoes.
+    /// `ring` is how long the cluster engine takes to form a new ring. No echo can renew a lease during that
+    /// time, so the result is `ring` plus the interval between two echoes.
     pub fn least_wait(ring: Duration) -> Duration {
         ring * ECHOES_PER_LEASE / (ECHOES_PER_LEASE - 1)
     }
@@ -62,8 +63,8 @@ impl Lease {
         }
     }
 
-    /// The time at which to send the next echo, or `None` while one is in flight. If the last echo did not
-    /// renew the lease, the next one is due immediately.
+    /// The time at which to send the next echo, or `None` while one is in flight. The interval runs from the
+    /// last renewal, so an echo that did not renew the lease is repeated immediately.
     pub(super) fn next_echo(&self) -> Option<Instant> {
         self.echo.returned.then(|| self.since.after(self.length / ECHOES_PER_LEASE))
     }

@@ -12,10 +12,10 @@
 //!   milliseconds. So every decision waits until the group and the quorum service report the same ring, and
 //!   that ring is quorate.
 //! - **A link is removed immediately only if its node left cleanly.** A node that died or was partitioned may
-//!   still be writing. Its link stays until its fence is confirmed, or until the node must have given up on
-//!   its own (see [`Fence`]).
-//! - **Eviction is final.** Each membership of a node is a separate [`Incarnation`]. An evicted incarnation
-//!   is never linked again, even if it has not noticed its eviction. After each change, every member sends a
+//!   still be writing. Its link stays until its fence is confirmed, or until the node has had enough time to
+//!   give up on its own (see [`Fence`]).
+//! - **Eviction is final.** Each time a node joins, it is a new [`Incarnation`]. An evicted incarnation is
+//!   never linked again, even if it has not noticed its eviction. After each change, every member sends a
 //!   [`View`] with its linked and dead incarnations. A member that finds itself among the dead gives up the
 //!   region.
 //! - **Giving up is not a clean leave.** The local users of the region are notified that the node is down,
@@ -23,9 +23,9 @@
 //! - **A node without quorum never declares other nodes dead.** It gives up the region by removing its own
 //!   link and leaving the group.
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
-//!   outstanding. If no other member is up, the joining node cannot know whether an absent node is still up.
-//!   With [`Fence::Wait`], the absent node is given time to give up. With [`Fence::Confirm`], the cluster
-//!   manager has already fenced the absent node during startup.
+//!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
+//!   still up. With [`Fence::Wait`], it waits long enough for that node to give up. With [`Fence::Confirm`],
+//!   it relies on the cluster manager, which fences absent nodes during startup.
 
 mod group;
 mod lease;
@@ -42,7 +42,7 @@ use core::time::Duration;
 pub use group::{Group, Phase};
 pub use message::{Message, Seen, View};
 
-/// The id of a ring of Corosync. The same id means the same members.
+/// The id of a Corosync ring. Rings with the same id have the same members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ring {
     /// The ring's representative node.
@@ -60,13 +60,13 @@ pub struct Member {
     pub pid: u32,
 }
 
-/// One membership of a node, from joining until it leaves, gives up or dies. Process ids cannot distinguish
-/// incarnations, because in containers they may all be equal.
+/// One period of a node's membership, from joining until the node leaves, gives up or dies. Process ids
+/// cannot distinguish incarnations, because in containers they may all be equal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Incarnation {
     /// The node id in the cluster engine.
     pub node: u32,
-    /// A number that the node never uses again.
+    /// A number that differs for each incarnation of the node.
     pub number: u64,
 }
 
@@ -75,9 +75,9 @@ pub struct Incarnation {
 pub enum Fence {
     /// Remove the link once the node's fence has been confirmed.
     Confirm,
-    /// Remove the link after this time. A member that receives no messages for this long gives up on its own,
-    /// so all members must use the same value. The value must exceed the time that the cluster engine takes
-    /// to form a new ring.
+    /// Remove the link after this time. A member that receives no messages for this long gives up the region
+    /// by itself, so all members must use the same value. The value must exceed the time that the cluster
+    /// engine takes to form a new ring.
     Wait(Duration),
 }
 
@@ -120,9 +120,9 @@ pub enum Input {
         /// Whether the ring contains all nodes of the cluster.
         whole: bool,
     },
-    /// Whether a ring has quorum.
+    /// A report from the quorum service. The flag is true if the ring is quorate.
     Quorum(Ring, bool),
-    /// A message from this member to the group. All members get all messages in the same order.
+    /// A message to the group, with the member that sent it. All members get all messages in the same order.
     Message(Member, Message),
     /// A node's fence is confirmed.
     Fenced(u32),
@@ -171,7 +171,8 @@ pub enum Reason {
     Evicted(u32),
     /// The cluster engine delivered no message for so long that other nodes may have evicted this node.
     Silent,
-    /// A member has sent no view since the last ring change, so it may have evicted this node.
+    /// The lease expired while a member had sent no view in the new ring. That member may have evicted this
+    /// node.
     Unheard,
     /// Another process on this node, with the given pid, is already in the group.
     Twice(u32),
@@ -179,7 +180,7 @@ pub enum Reason {
     EngineLost,
     /// The node with this id uses the given [`Fence`] policy, which differs from the local node's policy.
     OtherFence(u32, Fence),
-    /// The bridge on this node had to exit while the region was in use.
+    /// This node had to leave while a local process was still using the region.
     InUse,
     /// Another process removed links from the region.
     LinksRemoved,
@@ -222,7 +223,7 @@ impl fmt::Display for Reason {
 pub enum Note {
     /// The node died or was partitioned. Its link stays until it is fenced.
     Died(u32),
-    /// The node's fence is confirmed, or it must have given up by now.
+    /// The node counts as fenced. Either its fence is confirmed, or the node has had enough time to give up.
     Fenced(u32),
     /// The node's fence was confirmed, but the node is alive, so the confirmation is discarded.
     Alive(u32),

@@ -112,7 +112,7 @@ fn drop_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], gone: u32) 
     form_ring(group, now, next, nodes);
 }
 
-/// Installs a new ring into which node `back` has merged from another ring.
+/// Installs the ring `next`, in which node `back` has returned from a separate ring.
 fn merge_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], back: u32) {
     feed(group, now, members(nodes, &[], &[(back, true)]));
     form_ring(group, now, next, nodes);
@@ -127,7 +127,7 @@ fn newcomer(fence: Fence, nodes: &[u32], there: &[u32]) -> Group {
     group
 }
 
-/// Returns the group of node 1 while it is joining nodes 2 and 3, which are up. Node 3 has not linked node 1
+/// Returns the `Group` of node 1 in the joining phase. Nodes 2 and 3 are up, but node 3 has not linked node 1
 /// yet.
 fn joining(fence: Fence) -> Group {
     let mut group = newcomer(fence, &[1, 2, 3], &[1, 2, 3]);
@@ -151,9 +151,8 @@ fn three_up(fence: Fence) -> Group {
     group
 }
 
-/// Nodes 1 and 2 join while node 3 is absent, so they must wait in case node 3 is up. If node 1 is
-/// partitioned during that wait, it must not link itself, because other nodes may have joined without its
-/// knowledge.
+/// Nodes 1 and 2 join while node 3 is absent, so they must wait in case node 3 is up. Node 1 is partitioned
+/// during the wait. It must then not link itself, because it may have missed other nodes joining.
 #[test]
 fn node_partitioned_while_waiting_does_not_link_itself() {
     for partitioned in [false, true] {
@@ -262,8 +261,8 @@ fn newcomer_with_other_fence_policy_does_not_affect_members() {
     assert_eq!(group.phase(), Phase::Joining);
 }
 
-/// A process may start to use the region while this node is leaving, so the other nodes must wait for a
-/// fence.
+/// A process may start to use the region while this node is leaving. The node then departs as `Died`, so that
+/// the other nodes wait for a fence.
 #[test]
 fn leaving_while_region_is_in_use_counts_as_death() {
     let mut group = three_up(Fence::Confirm);

@@ -8,7 +8,8 @@ use crate::address::Address;
 use crate::error::Errno;
 use crate::ids::{ConnectionId, ItemId, NodeNum};
 
-/// A socket operation for the driver. It must not block, and its results are reported as [`NetEvent`]s.
+/// A socket operation for the driver. The driver performs it without blocking, and reports the results as
+/// [`NetEvent`]s.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NetRequest {
     /// Connect to another node from this node's address and an ephemeral port. Completes with
@@ -132,7 +133,7 @@ pub struct Outgoing {
 /// match arm where the engine dispatches messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum User {
-    /// A region of disk heartbeat that negotiates its write timeout.
+    /// A disk heartbeat region, which exchanges messages to negotiate its write timeout.
     Region(ItemId),
 }
 

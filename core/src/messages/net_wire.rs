@@ -29,7 +29,7 @@ pub struct Handshake {
     pub heartbeat_timeout_ms: u32,
     /// The milliseconds without a complete message after which a connection is idle.
     pub idle_timeout_ms: u32,
-    /// Milliseconds without a whole message until a keepalive is sent.
+    /// The milliseconds without a complete message after which a keepalive is sent.
     pub keepalive_delay_ms: u32,
     /// The milliseconds between two connection attempts. Nodes need not agree on this value.
     pub reconnect_delay_ms: u32,
@@ -228,9 +228,9 @@ pub enum Message<'a> {
     Status {
         /// The kind of the request.
         kind: Kind,
-        /// The ticket of the request.
+        /// The ticket copied from the request, by which the sender matches this reply to it.
         ticket: Ticket,
-        /// Whether a handler was called.
+        /// The transport-level status: `Ok` if a handler was called, otherwise the reason why not.
         system: SystemStatus,
         /// The return value of the handler on the replying node.
         status: i32,
@@ -368,7 +368,8 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Returns zeros if the range is out of bounds. No caller passes such a range.
+/// Returns the `N` bytes at offset `at`, or zeros if that range is out of bounds. No caller passes such a
+/// range.
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
 }

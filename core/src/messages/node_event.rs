@@ -73,8 +73,8 @@ pub struct NodeName {
     pub name: Name,
 }
 
-/// A node joined or left a region. If `whole` is set, the engine notifies quorum and o2net before the
-/// consumers.
+/// A node joined or left a region. If that was its first or last region (`whole`), the engine notifies quorum
+/// and o2net before it notifies the consumers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeEdge {
     /// Whether the node went up or down.
@@ -89,7 +89,7 @@ pub struct NodeEdge {
     pub telling: Telling,
     /// The cause of the transition.
     pub cause: Cause,
-    /// The wall-clock time of the transition, since the epoch.
+    /// The wall-clock time (since the epoch) of the transition.
     pub at: Duration,
 }
 
@@ -116,7 +116,7 @@ pub struct Event {
     pub region: Option<RegionName>,
     /// The cause of the event.
     pub cause: Cause,
-    /// The wall-clock time at which the event was queued, since the epoch.
+    /// The wall-clock time (since the epoch) at which the event was queued.
     pub at: Duration,
 }
 

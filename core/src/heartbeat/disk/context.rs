@@ -22,7 +22,7 @@ use crate::nodeman::NodeManager;
 use crate::time::Now;
 use crate::timers::Timers;
 
-/// In global mode, regions are pinned for consumers only while there are at most this many quorum regions
+/// The largest number of quorum regions at which consumers still pin the regions in global mode
 /// (`O2HB_PIN_CUT_OFF`).
 const PIN_CUT_OFF: u32 = 3;
 
@@ -81,14 +81,16 @@ impl core::fmt::Display for RegionSet {
 pub(crate) struct RegionSets {
     /// Regions that are steady.
     pub live: RegionSet,
-    /// Steady regions in which all live nodes were seen heartbeating at some point.
+    /// Regions that count towards the region quorum. A steady region is added once all live nodes heartbeat
+    /// in it.
     pub quorum: RegionSet,
     /// Quorum regions whose write timeout has expired.
     pub failed: RegionSet,
 }
 
 impl RegionSets {
-    /// The node self-fences when half of the quorum regions have failed. Zero means that it must do so now.
+    /// Returns how many more quorum regions must fail before this node self-fences, which it does when half
+    /// of them have failed. Zero means that it must self-fence now.
     pub(super) fn failures_until_fence(&self) -> u32 {
         self.quorum.len().div_ceil(2).saturating_sub(self.failed.len())
     }

@@ -44,8 +44,8 @@ pub(super) struct RunningRegion {
     pub(super) name: Name,
     extent: Extent,
     pub(super) info: DiskInfo,
-    /// The pending write to the configfs attribute `dev`. It is completed when the region becomes steady, and
-    /// is `None` afterwards.
+    /// The write to the configfs attribute `dev` that is waiting for the region to become steady. `None` once
+    /// the region is steady.
     pub(super) waiter: Option<RequestId>,
     /// `own` is the local node's number, and `local` is its pinned configfs directory.
     pub(super) own: NodeNum,
@@ -56,13 +56,13 @@ pub(super) struct RunningRegion {
     /// node's slot.
     pub(super) seq: u64,
     clock_reported: bool,
-    /// The time of the next heartbeat while the region runs on its own schedule. `None` once it has joined
-    /// the shared tick.
+    /// The time of the next heartbeat while the region runs on its own schedule. `None` once the region uses
+    /// the tick that all steady regions share.
     pub(super) next: Option<Instant>,
     /// Whether the next heartbeat became due while the current cycle was still in progress.
     overdue: bool,
-    /// The start time of the last sample, which is a cycle that counts towards the dead threshold.
-    /// `is_sample` says whether the current cycle counts. See [`tick`](Self::tick).
+    /// The start time of the last sample. A sample is a cycle that counts towards the dead threshold (see
+    /// [`tick`](Self::tick)). `is_sample` says whether the current cycle is one.
     pub(super) last_sample: Option<Instant>,
     is_sample: bool,
     pub(super) steady_left: u32,
@@ -116,10 +116,10 @@ impl RunningRegion {
         }
     }
 
-    /// Records the baseline of all slots. The region then heartbeats on its own schedule until `steady`
-    /// cycles have succeeded without a membership change.
+    /// Records the baseline of all slots. The region then heartbeats on its own schedule until it is steady.
+    /// `steady` is the number of cycles that must succeed without a membership change.
     ///
-    /// If the sequence number in the local node's slot is too large to continue from, returns it for logging.
+    /// If the local node's slot has a sequence number that is too large, returns that number for logging.
     pub(super) fn populate(
         &mut self,
         bytes: &[u8],
@@ -182,9 +182,8 @@ impl RunningRegion {
         Block { seq: self.seq, node: self.own.get(), generation: 0, dead_ms: cx.common.dead_ms() }
     }
 
-    /// Moves a steady region from its own schedule to the shared tick. The gap between two heartbeats must
-    /// never grow. So if the region's next heartbeat is due before the shared tick, the region keeps its own
-    /// schedule for one more heartbeat.
+    /// Moves a steady region from its own schedule to the shared tick, unless that would delay its next
+    /// heartbeat. In that case the region keeps its own schedule for one more heartbeat.
     pub(super) fn join_shared_tick(&mut self, timers: &mut Timers<TIMER_COUNT>) {
         let Some(next) = self.next else { return };
         if timers.get(DiskTimer::Tick).is_none() {
@@ -227,8 +226,8 @@ impl RunningRegion {
         Progress::Continue
     }
 
-    /// Returns the progress and whether a heartbeat succeeded, or `None` if `op` is not the request in
-    /// flight.
+    /// Handles a completed read or write. Returns how the start of the region progressed, and a flag that is
+    /// true if a heartbeat succeeded. Returns `None` if `op` is not the request in flight.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
@@ -274,8 +273,8 @@ impl RunningRegion {
         let op = cx.next_op();
         cx.disk(self.id, DiskRequest::Slots(op, Access::Write { slot: own.into(), block }));
         let written = Found { block, cksum: 0, good: true };
-        // Most slots are unchanged, so first find the few that need a check. A single sequential pass is
-        // fastest, because the slot states have left the CPU cache since the previous cycle.
+        // Most slots are unchanged, so first find the few that need a check. The slot states are no longer in
+        // the CPU cache after a whole period, so one sequential pass over them is fastest.
         let states = self.slots.iter().enumerate().skip(first.into());
         let read = states.zip(bytes.chunks_exact(block_bytes));
         let wanted = cx.monitored_nodes();
@@ -322,8 +321,8 @@ impl RunningRegion {
             // any time in between.
             self.diagnostics.record_success(self.last_good.map(|last| since.since(last)));
             self.last_good = Some(since);
-            // This includes the heartbeat that made the region steady, because it may be the last one that
-            // succeeds.
+            // Arm the write timeout even for the heartbeat that made the region steady, because it may be the
+            // last one that succeeds.
             if self.steady() {
                 self.arm_write_timeout(since, cx);
             }

@@ -2,8 +2,8 @@
 //! disk (the kernel's fs/ocfs2/cluster/heartbeat.c).
 //!
 //! All steady regions heartbeat at one shared tick, but their I/O is independent, so a slow disk does not
-//! delay the other regions. A starting region heartbeats every two seconds on its own schedule. That makes a
-//! write to the configfs attribute `dev` block for as long as it does in the kernel.
+//! delay the other regions. A starting region heartbeats every two seconds on its own schedule, so that a
+//! write to the configfs attribute `dev` takes as long as in the kernel.
 
 mod attributes;
 mod context;
@@ -87,9 +87,9 @@ impl Disk {
             DiskResult::Opened(result) => region.opened(result, &mut cx),
             DiskResult::Done(op, result) => {
                 region.handle_completion(op, result, only_region, &mut cx);
-                // If the local node's slot contains a generation that another region writes, both regions use
-                // the same slots, so abort the start. The driver misses this case when both regions start at
-                // the same time through different paths to one disk.
+                // Abort the start if another region uses the same slots. The local node's slot then contains
+                // that region's generation. The driver cannot detect the overlap if both regions start at the
+                // same time through different paths to one disk.
                 let starting = region.running().filter(|run| run.waiter.is_some());
                 let Some(found) = starting.map(|run| run.own_slot_generation) else { return };
                 let writes =
@@ -148,13 +148,14 @@ impl Disk {
         good.map(|good| now.since(good)).unwrap_or_default()
     }
 
-    /// Whether global heartbeat pins the region. Returns `None` in local mode, where only the consumers that
-    /// hold a region pin it.
+    /// In global mode, whether the region is pinned for consumers. Returns `None` in local mode, where each
+    /// consumer pins only the region that it holds.
     pub(crate) fn pinned(&self, region: ItemId) -> Option<bool> {
         self.common.global().then(|| self.common.pinned.contains(&region))
     }
 
-    /// Returns the region that already has the o2net message key that a new region called `name` would get.
+    /// Computes the o2net message key for a new region called `name`. Returns the existing region with the
+    /// same key, if any.
     pub(crate) fn find_key_collision(&self, name: &Name) -> Option<ItemId> {
         let num = if self.common.global() { self.free_number()? } else { 0 };
         let key = timeout_negotiation::key(num, name);
@@ -165,11 +166,11 @@ impl Disk {
         (0..MAX_GLOBAL_REGIONS).find(|num| !self.regions.values().any(|region| region.num == *num))
     }
 
-    /// Forgets the expired write timeouts of stopping regions if another region is still steady. Call this
-    /// before a region stops.
+    /// Forgets the expired write timeouts of stopping regions, provided that another region is still steady.
+    /// Call this before a region stops.
     ///
-    /// Such a timeout is harmless, because peers still see this node in the steady region. If it were kept,
-    /// it would become this node's fence deadline as soon as the last steady region stops.
+    /// Those timeouts are harmless, because peers still see this node in the steady region. They must not
+    /// become this node's fence deadline when the last steady region stops.
     fn drop_expired_stopping_deadlines(&mut self, now: Instant) {
         if self.regions.values().any(|region| region.running().is_some_and(|run| run.deadline.is_some())) {
             for region in self.stopping.values_mut() {
@@ -178,7 +179,7 @@ impl Disk {
         }
     }
 
-    /// Stores an attribute of `heartbeat/`. The ignored writes are the same as in the kernel.
+    /// Stores an attribute of `heartbeat/`. As in the kernel, some writes succeed but have no effect.
     fn store_group(&mut self, cx: Context<'_>, file: GroupFile, data: &[u8]) -> Result<Stored, Refusal> {
         let no_regions = self.regions.is_empty();
         match file {
@@ -282,13 +283,14 @@ impl Method for Disk {
         if let Some(stopping) = region.stop(Some(request), &mut cx) {
             self.stopping.insert(id, stopping);
         } else if let Some(stopping) = self.stopping.get_mut(&id) {
-            // The region was already stopped when the local node was cleared, but its final block is not yet
-            // written.
+            // Clearing the local node has already stopped the region. The rmdir must still wait for the final
+            // block.
             stopping.request = Some(request);
             cx.effects.push(Effect::Stopping(request));
         }
         cx.common.pinned.retain(|pinned| *pinned != id);
-        // With one quorum region fewer, the remaining regions may have to be pinned.
+        // Regions are pinned only while there are few quorum regions, so removing one may require pinning the
+        // rest.
         if quorum {
             pin_all(&self.regions, cx.common, cx.effects);
         }
@@ -446,9 +448,12 @@ impl Method for Disk {
         self.common.timers.next()
     }
 
-    /// Returns the time at which this node self-fences if no further heartbeat succeeds. If no region is
-    /// steady but some are still writing their final block, returns the time at which peers will time this
-    /// node out. Returns `None` if no peer relies on this node.
+    /// Returns the deadlines that apply if no further heartbeat succeeds, or `None` if no peer relies on this
+    /// node.
+    ///
+    /// Normally the write timeouts of the steady regions set the deadlines. If no region is steady, the
+    /// regions that are still writing their final block set them, because peers can still time this node out
+    /// there.
     fn good(&self) -> Option<Good> {
         let Self { regions, stopping, common } = self;
         let deadlines = || regions.values().filter_map(|region| Some((region, region.running()?.deadline?)));

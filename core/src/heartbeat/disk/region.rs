@@ -23,7 +23,7 @@ use crate::time::Instant;
 
 /// A region is steady after this many successful heartbeats without a membership change.
 const STEADY_ITERATIONS: u32 = slot_liveness::LIVE_THRESHOLD + 1;
-/// Used instead of `STEADY_ITERATIONS` in global mode when only one region exists.
+/// The number of heartbeats until a region is steady, if it is the only region in global mode.
 const STEADY_ITERATIONS_SINGLE_GLOBAL: u32 = slot_liveness::LIVE_THRESHOLD * 2 + 1;
 
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl DiskRegion {
     }
 
     pub(super) fn opened(&mut self, result: Result<DiskInfo, Refusal>, cx: &mut DiskContext<'_>) {
-        // A duplicate result must not close a device that is in use.
+        // Ignore a duplicate result. Handling it would close a device that is in use.
         let Stage::Opening { request } = self.phase else { return };
         self.phase = Stage::Idle;
         let open = result.is_ok();
@@ -131,7 +131,7 @@ impl DiskRegion {
         Ok(())
     }
 
-    /// `only_region` is true if no other region exists.
+    /// Handles a completed read or write. `only_region` is true if no other region exists.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
@@ -412,8 +412,8 @@ impl DiskRegion {
         }
     }
 
-    /// The region's phase. It is never [`DiskPhase::Stopping`], because `Disk` tracks stopping regions
-    /// separately.
+    /// The region's phase. It is never [`DiskPhase::Stopping`], because stopping regions are tracked
+    /// separately, in `Disk::stopping`.
     pub(super) fn phase(&self) -> DiskPhase {
         match &self.phase {
             Stage::Idle => DiskPhase::NoDevice { numbered: self.extent.complete() },

@@ -6,7 +6,7 @@ use crate::messages::heartbeat_block::{Block, Found, Own};
 /// A node joins after this many changed samples (`O2HB_LIVE_THRESHOLD`).
 pub(super) const LIVE_THRESHOLD: u32 = 2;
 
-/// The state of a slot that is kept between heartbeat cycles.
+/// The state that is kept for each slot between heartbeat cycles.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Slot {
     last_seq: u64,
@@ -86,12 +86,12 @@ impl Slot {
         found.good && (found.block.seq, found.block.generation) != (self.last_seq, self.last_generation)
     }
 
-    /// Whether the slot needs no check in this cycle, not even of its checksum. That is the case if its node
-    /// is not live and its contents are unchanged, which holds for most slots.
+    /// Whether this cycle can skip the slot without even verifying its checksum. A slot can be skipped if its
+    /// node is not live and its contents are unchanged, which is true of most slots.
     pub fn idle(&self, slot: &[u8]) -> bool {
         let last = (self.last_seq, self.last_generation);
-        // A node that has just restarted is not live, but its `changed` count is still high enough to rejoin
-        // at the next sample. Its slot must be checked even if the contents are unchanged.
+        // Do not skip the slot of a node that has just restarted. That node is not live, but it already has
+        // enough changed samples to rejoin at the next sample, even an unchanged one.
         let cannot_join = !self.live && self.changed < LIVE_THRESHOLD;
         cannot_join && Block::fields(slot).is_some_and(|(block, _)| (block.seq, block.generation) == last)
     }
@@ -126,7 +126,7 @@ impl Slot {
             return SlotVerdict::Joined;
         }
         if let Some(left) = restarted {
-            // A restarted node is still writing, so keep `changed` and let the node rejoin soon.
+            // A restarted node is still writing. Keep its count of changed samples, so that it rejoins soon.
             self.live = false;
             return SlotVerdict::Left(left);
         }

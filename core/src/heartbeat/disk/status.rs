@@ -68,11 +68,11 @@ pub struct DiskStatus {
     pub blocks: u32,
     /// Whether the region is steady. The write to the configfs attribute `dev` blocks until then.
     pub steady: bool,
-    /// While starting, the number of successful heartbeats without a membership change that are still needed.
+    /// While starting, how many more heartbeats must succeed without a membership change.
     pub beats_left: u32,
     /// While starting, the number of heartbeat cycles left before the start is aborted.
     pub beats_limit: u32,
-    /// While starting, the time of the next heartbeat. `None` means the next shared tick.
+    /// While starting, the time of the next heartbeat. `None` means the next tick of the steady regions.
     pub next_beat: Option<Instant>,
     /// Whether a heartbeat cycle is in progress.
     pub beating: bool,
@@ -181,7 +181,7 @@ pub struct OwnSlot {
 #[derive(Debug)]
 pub(super) struct Diagnostics {
     /// The raw data from which `findings()` builds its result. Here `dead_ms` still includes nodes that have
-    /// died, and `strangers` covers only the current window.
+    /// died, and `strangers` covers only the current window of `UNCONFIGURED_WINDOW_CYCLES` cycles.
     findings: Findings,
     pub(super) count: BeatCount,
     /// The unconfigured nodes that wrote heartbeats during the previous window.
@@ -238,7 +238,8 @@ impl Diagnostics {
         }
     }
 
-    /// Call this once per cycle, after all slots have been scanned.
+    /// Advances the window in which writes by unconfigured nodes are tracked. Call this once per cycle, after
+    /// all slots have been scanned.
     pub(super) fn end_cycle(&mut self) {
         self.cycles_in_window += 1;
         if self.cycles_in_window >= UNCONFIGURED_WINDOW_CYCLES {

@@ -22,9 +22,9 @@ pub(super) const NEGO_APPROVE_MSG: u16 = 2;
 const KEY_SEED_OFFSET: u32 = 32;
 /// A write counts as hung only if the last successful heartbeat began at least this long ago (1.5 periods).
 ///
-/// This minimum matters only at the lowest dead threshold, where half of the write timeout is one period. The
-/// kernel has no such minimum, so at that threshold it mistakes healthy writes for hung ones and extends its
-/// timeout on every heartbeat.
+/// The minimum matters only at the lowest dead threshold. There, half of the write timeout is just one
+/// period, so a healthy write would look hung. The kernel has no minimum, and at that threshold it extends
+/// its timeout on every heartbeat.
 const MIN_HANG_TIME: Duration = Duration::from_millis(3000);
 /// How often the master checks whether all live nodes have asked for more time.
 const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,9 +61,10 @@ impl Negotiation {
         self.next
     }
 
-    /// Resets the negotiation after the write timeout was restarted at `from` to expire at `deadline`.
-    /// Returns the time at which to start negotiating. That time is halfway from `now` to `deadline`, so that
-    /// a slow write does not count as hung right after it has completed.
+    /// Resets the negotiation after a restart of the write timeout, which now runs from `from` to `deadline`.
+    ///
+    /// Returns the time at which to start negotiating. It is halfway between `now` and `deadline`, so that a
+    /// slow write does not count as hung right after it has completed.
     pub(super) fn restart(&mut self, now: Instant, from: Instant, deadline: Instant) -> Instant {
         let half = now.after(deadline.since(now) / 2).max(from.after(MIN_HANG_TIME));
         (self.next, self.asked) = (Some(half), NodeSet::EMPTY);
@@ -125,7 +126,7 @@ mod tests {
 
     #[test]
     fn key_matches_the_kernel() {
-        // The key of a region R1 in local mode, from a capture of a kernel's messages.
+        // The expected key was captured from a real kernel, for a region named R1 in local mode.
         assert_eq!(key(0, &Name::new(b"R1").unwrap()), 0x4cd7_1b4e);
         assert_ne!(key(1, &Name::new(b"R1").unwrap()), 0x4cd7_1b4e);
     }

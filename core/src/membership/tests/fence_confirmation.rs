@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// The cluster manager may know that a node is powered off before the cluster engine detects it.
+/// The cluster manager (Pacemaker) may confirm a fence before the cluster engine (Corosync) detects the
+/// death.
 #[test]
 fn a_fence_may_come_before_the_death() {
     let mut group = three_up(Fence::Confirm);
@@ -43,7 +44,8 @@ fn confirmation_is_forwarded_to_waiting_members() {
     assert_eq!(group.poll_action(), Some(Action::Send(Message::Fenced(incarnation(4), true))));
 }
 
-/// Node 1 failed to link itself, and a member died before the retry.
+/// Node 1 fails to link itself, and node 3 dies before the retry. The retry must wait for the fence of node
+/// 3.
 #[test]
 fn retry_of_own_link_waits_for_fences() {
     let mut group = joining(Fence::Confirm);
@@ -73,8 +75,8 @@ fn confirmation_is_resent_in_a_new_ring() {
     assert!(actions.contains(&Action::Send(Message::Fenced(incarnation(3), true))), "{actions:?}");
 }
 
-/// Resending a confirmation must not extend its lifetime of 60 s. Otherwise an early confirmation for the
-/// node's next incarnation would still be ignored as a duplicate.
+/// Resending a confirmation must not extend its lifetime of 60 s. While it is kept, an early confirmation for
+/// the node's next incarnation is ignored as a duplicate.
 #[test]
 fn resent_confirmation_keeps_its_original_time() {
     let mut group = three_up(Fence::Confirm);
@@ -98,8 +100,9 @@ fn resent_confirmation_keeps_its_original_time() {
     assert!(group.takes_fence_of(3));
 }
 
-/// Corosync delivers no messages until it has detected a dead node, so this node does not receive its own
-/// updated view. Its earlier view still lists node 3 as unfenced, but that must not keep this node waiting.
+/// A fence confirmation must end the wait even if no message is delivered, as happens until Corosync has
+/// detected a dead node. The last view that this node received from itself then still lists node 3 as
+/// unfenced.
 #[test]
 fn confirmation_applies_without_message_delivery() {
     let mut group = three_up(Fence::Confirm);

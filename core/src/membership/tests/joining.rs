@@ -3,8 +3,8 @@
 use super::*;
 
 /// Node 3 is up but hung, so the joining node 1 never receives its view. When node 3 dies, node 1 must not
-/// link itself until node 2 has reported the death. Otherwise node 2 would see that node 1 is up without a
-/// link for node 3, and would conclude that node 3 was fenced.
+/// link itself until node 2 has reported the death. Node 1 has no link for node 3, and once node 1 is up,
+/// node 2 takes that as proof of a fence.
 #[test]
 fn joining_node_waits_for_death_not_yet_reported() {
     let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 2, 3]);
@@ -48,7 +48,7 @@ fn failed_link_is_not_retried_after_the_fence() {
     );
 }
 
-/// A joining node has not linked itself, so it has no deadline for removing that link.
+/// A joining node has no link of its own yet, so it has no deadline for giving up.
 #[test]
 fn lease_applies_only_once_linked() {
     let fence = Fence::Wait(Duration::from_secs(10));
@@ -56,8 +56,8 @@ fn lease_applies_only_once_linked() {
     assert!(three_up(fence).good_until().is_some());
 }
 
-/// Node 3 joined first and is hung, so node 1 cannot tell whether it is up. When node 3 dies, node 1 must
-/// allow it the full wait time to give up.
+/// Node 3 joined first and is hung, so node 1 cannot tell whether node 3 is up. When node 3 dies, node 1 must
+/// wait for the full `Fence::Wait` time.
 #[test]
 fn silent_member_is_assumed_to_have_been_up() {
     let fence = Fence::Wait(Duration::from_secs(10));
@@ -79,8 +79,8 @@ fn members_that_die_while_joining_are_not_waited_for() {
     assert_eq!(group.phase(), Phase::Up);
 }
 
-/// Node 3 reports itself as up and dies before node 1 has linked it, because node 1 is still waiting for the
-/// view of node 2.
+/// Node 3 reports itself as up and then dies. Node 1 never linked it, because the view of node 2 was still
+/// missing. Node 1 must wait for the fence of node 3 anyway.
 #[test]
 fn member_that_was_up_is_waited_for_even_if_never_linked() {
     for (how, now) in [(Departure::Died, R1), (Departure::NodeDown, R2)] {

@@ -71,8 +71,8 @@ fn first_view_delivered_wins_after_two_node_partition() {
     }
 }
 
-/// If a member sends no view, the reason for giving up must be `Unheard`, not `Silent`. `Silent` blames the
-/// cluster engine, and so also affects this node's other regions.
+/// If a member sends no view, the reason for giving up must be `Unheard`, not `Silent`. On `Silent`, the
+/// bridge considers the cluster engine lost, which affects all regions of this node.
 #[test]
 fn silent_member_is_distinguished_from_silent_engine() {
     let mut group = three_up(Fence::Wait(Duration::from_secs(10)));
@@ -115,8 +115,8 @@ fn stale_view_does_not_confirm_a_fence() {
     assert!(group.waits_for().contains(&4));
 }
 
-/// Node 1 considers node 3 dead, and then the cluster engine of node 1 is paused. During the pause, node 2
-/// may have formed a ring with node 3. So node 1 must restart its wait for node 3.
+/// Node 1 must restart its wait for the dead node 3 after its own cluster engine was paused. During the
+/// pause, node 3 may have been up in a ring with node 2.
 #[test]
 fn wait_for_dead_node_restarts_after_a_pause() {
     let fence = Fence::Wait(Duration::from_secs(10));
@@ -133,8 +133,8 @@ fn wait_for_dead_node_restarts_after_a_pause() {
     assert_eq!(group.unfenced().count(), 0);
 }
 
-/// Node 3 returns from a partition that outlasted the wait time, unaware that it was evicted. Its old
-/// incarnation must not be linked again, although the other members have already removed its link.
+/// Node 3 returns from a partition, unaware that it was evicted. The wait time has passed, so its link is
+/// already gone. Its old incarnation must not be linked again.
 #[test]
 fn returning_dead_incarnation_is_not_linked() {
     let fence = Fence::Wait(Duration::from_secs(10));

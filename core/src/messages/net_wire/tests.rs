@@ -86,7 +86,8 @@ fn handshake_check_reports_first_mismatch_in_kernel_order() {
             "Advertised net protocol version 10 but 11 is required. Disconnecting.",
         ),
     ] {
-        // Each case adds one more mismatch to the same handshake, in a field that the kernel checks earlier.
+        // The mismatches accumulate. Each case changes a field that the kernel checks before the fields of
+        // the previous cases, so the newest mismatch is reported.
         change(&mut theirs);
         assert_eq!(ours.check(&theirs).unwrap_err().to_string(), line);
     }

@@ -69,7 +69,7 @@ fn oldest_heartbeat_sets_deadline_until_its_region_is_removed() {
     sim.wait(20_000);
     let [silent, _] = remaining_ms(&sim).unwrap();
     assert!((38_000..=42_000).contains(&silent), "{silent}");
-    // The final block of S is lost too. Peers declare this node dead in S, but it stays live in R.
+    // Writing the final block of S also fails. Peers declare this node dead in S, but it stays live in R.
     sim.remove('S');
     assert!(remaining_ms(&sim).unwrap()[0] > 58_000);
     sim.wait(100_000);
@@ -160,7 +160,7 @@ fn remaining_regions_set_deadline_after_one_of_three_fails() {
     sim.wait(30_000);
     let [silent, _] = remaining_ms(&sim).unwrap();
     assert!((28_000..=32_000).contains(&silent), "{silent}");
-    // Region A recovers, so a later failure of A counts again.
+    // Region A recovers, which postpones the deadline. When A fails again, the node is fenced.
     sim.fault.remove(&'A');
     sim.wait(4000);
     assert!(remaining_ms(&sim).unwrap()[0] > 57_000);
@@ -181,8 +181,8 @@ fn a_region_outside_the_quorum_does_not_count() {
     assert_eq!((sim.fences(), sim.debug("failed_regions")), (0, "\n".into()));
 }
 
-/// After the healthy regions are removed, only the failed region A remains. Peers declared this node dead in
-/// A long ago, so there is no deadline.
+/// There is no deadline once the healthy regions B and E are removed. Only the failed region A remains, and
+/// peers declared this node dead there long ago.
 #[test]
 fn no_deadline_when_only_failed_regions_remain() {
     let mut sim = Sim::quorum("ABE");

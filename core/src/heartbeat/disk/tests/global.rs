@@ -80,7 +80,7 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     sim.harness.subscribe(Registration::of(2, "B")).unwrap();
     assert_eq!(pinned(&mut sim, "ABE"), "111");
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/A"), Err(Refusal::Depended));
-    // With a fourth quorum region, no region is pinned any more.
+    // A fourth quorum region exceeds `PIN_CUT_OFF`, so all regions are unpinned.
     sim.region('H');
     sim.steady('H');
     sim.wait(4000);
@@ -95,7 +95,8 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     sim.remove('E');
 }
 
-/// The kernel's `o2hb_unregister_callback` does the same.
+/// Unsubscribing unpins the other regions even if the held region is gone, as in the kernel
+/// (`o2hb_unregister_callback`).
 #[test]
 fn unsubscribe_unpins_after_region_was_removed() {
     let mut sim = Sim::quorum("ABEH");
@@ -119,7 +120,8 @@ fn pin_applies_after_pending_rmdir_is_canceled() {
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/B"), Err(Refusal::Depended));
 }
 
-/// This matches `o2hb_region_inc_user` and `o2hb_heartbeat_group_drop_item`.
+/// As in the kernel, a second consumer does not pin regions that were created later (`o2hb_region_inc_user`).
+/// Only the removal of a quorum region pins them (`o2hb_heartbeat_group_drop_item`).
 #[test]
 fn later_regions_are_pinned_only_when_a_quorum_region_is_removed() {
     let mut sim = Sim::quorum("AB");

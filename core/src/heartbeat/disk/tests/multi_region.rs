@@ -3,9 +3,8 @@
 use super::*;
 use crate::heartbeat::Edge;
 
-/// A consumer's node map contains the nodes that are live in any region, even if the consumer holds only one
-/// region. Otherwise the consumer could miss a node, because a node causes an up event only when it joins its
-/// first region.
+/// A node causes an up event only when it joins its first region. So that no consumer misses a node, every
+/// node map lists the live nodes of all regions, even if the consumer holds only one region.
 #[test]
 fn node_map_and_events_cover_all_regions() {
     let mut sim = Sim::new();

@@ -1,5 +1,5 @@
-//! Tests that a write to the configfs attribute `dev` blocks for as long as it does in the kernel, apart from
-//! scheduling delays (`o2hb_region_dev_store`).
+//! Tests that a write to the configfs attribute `dev` takes as long as in the kernel
+//! (`o2hb_region_dev_store`), apart from scheduling delays.
 //!
 //! A start needs three successful heartbeats during which no node goes up or down. The first cycle runs
 //! immediately. Two kinds of cycle do not count:
@@ -16,8 +16,8 @@ fn recreate(sim: &mut Sim, region: char, pause: u64) {
     sim.region(region);
 }
 
-/// Returns a simulation 700 ms after a heartbeat of the steady region R. `region` is configured but not
-/// started.
+/// Returns a simulation in which region R is steady and last heartbeated 700 ms ago. `region` is configured
+/// but not started.
 fn with_second_region(region: char) -> Sim {
     let mut sim = Sim::new();
     sim.steady('R');
@@ -54,7 +54,8 @@ fn start_time_of_second_region() {
         assert_eq!(sim.steady('S'), 6000, "{pause}");
         for _ in 0..3 {
             recreate(&mut sim, 'S', pause);
-            // The local node is already up and its slot is not empty, so every cycle counts.
+            // The local node is already up and its slot is not empty, so the first three cycles make the
+            // region steady.
             assert_eq!(sim.steady('S'), 4000, "{pause}");
         }
         // Recreate the other region while the node stays up.
@@ -126,7 +127,7 @@ fn steady_region_joins_shared_tick_after_one_short_period() {
         let short: Vec<_> = periods('S').into_iter().filter(|period| *period != 2000).collect();
         assert!(short.len() <= 1 && short.iter().all(|period| *period < 2000), "{after}: {beats:?}");
         assert_eq!(beats[&'R'].last(), beats[&'S'].last(), "{after}");
-        // Region S no longer has a timer of its own.
+        // Region R heartbeated exactly once per period during these 20 s.
         assert_eq!(beats[&'R'].len(), 10);
     }
 }

@@ -187,7 +187,7 @@ fn a_caller_may_be_killed_in_every_phase() {
         assert_eq!(sim.harness.done(request), Some(Err(Refusal::StartInterrupted)), "{slow} {wait}");
         assert_eq!((sim.closed(), sim.harness.read(&alloc::format!("{REGION}/pid"))), (1, String::new()));
         sim.wait(10_000);
-        // No final block is written. The slot contains at most a regular heartbeat.
+        // An aborted start writes no final block. If a regular heartbeat was written, it stays in the slot.
         assert_eq!(sim.slot(0).block.generation != 0, wait == 4000);
         sim.fault.clear();
         assert!(matches!(sim.steady('R'), 6000 | 8000));

@@ -153,7 +153,8 @@ fn heartbeat_counters_track_failures_and_lateness() {
     assert_eq!(sim.beat_count(), BeatCount { good: before.good + 1, failed: 2, late });
 }
 
-/// The messages match the kernel's, and distinguish a second writer from a lost write.
+/// The log messages for a mismatch are the same as the kernel's. They distinguish a second writer from a lost
+/// write.
 #[test]
 fn own_slot_mismatch_is_logged_with_both_values() {
     let mut sim = Sim::new();
@@ -241,7 +242,7 @@ fn unconfigured_writer_is_detected_within_the_read_range() {
     assert_eq!(sim.disk_status().findings.strangers, nodes(&[]));
 }
 
-/// The kernel behaves the same way.
+/// As in the kernel, a node's heartbeats count towards joining only once the node is configured.
 #[test]
 fn samples_of_unconfigured_node_do_not_count_towards_joining() {
     let mut sim = Sim::local("n0", &[0, 5]);

@@ -239,7 +239,7 @@ fn stale_completions_are_ignored() {
     sim.in_flight.clear();
     sim.fault.clear();
     sim.serve();
-    // The cycle's write was submitted before the rmdir, and has now completed.
+    // The rmdir had to wait for the write of the current cycle. That write has now completed.
     assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
     let log = sim.harness.log.len();
     sim.complete_io(&in_flight);

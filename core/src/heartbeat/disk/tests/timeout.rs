@@ -6,7 +6,8 @@
 
 use super::*;
 
-/// Node 1 is needed because a node without live peers would grant itself timeout extensions forever.
+/// Returns a simulation in which node 1 is live too. Without a live peer, this node would grant itself
+/// timeout extensions forever.
 fn with_live_peer() -> Sim {
     let mut sim = Sim::running_with_short_timeout();
     sim.peer_heartbeats('R', 1, 9, 1..4);
@@ -51,8 +52,8 @@ fn beats_that_find_the_own_slot_changed_do_not_count() {
     assert_eq!(sim.log_lines("generation mismatch").len(), 5);
 }
 
-/// As in the kernel, a lone node concludes that the writes of all live nodes hang, and extends its own
-/// timeout.
+/// A node without live peers keeps extending its own timeout, as in the kernel. If its own write hangs, then
+/// the writes of all live nodes hang.
 #[test]
 fn lone_node_is_not_fenced_for_a_hang_or_an_overwritten_slot() {
     for hang in [true, false] {
