@@ -279,7 +279,7 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        // If this fails, either the lab never started, or it stops when this process exits.
+        // Ignore a failure of `lab down`. If the lab is running, it stops anyway when this process exits.
         if self.started || self.temporary.is_some() {
             let _ = self.call(if self.temporary.is_some() { "down" } else { "down --keep" });
         }

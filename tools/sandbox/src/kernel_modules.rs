@@ -73,7 +73,8 @@ impl Module {
     }
 }
 
-/// Adds the modules to a text in the format of /proc/modules, in place of the host's modules of the same names.
+/// Adds the emulated modules to `host`, a text in the format of /proc/modules. Removes the host's modules
+/// that have the same names.
 pub(super) fn proc_modules(host: &str) -> String {
     let line = |module: &Module| {
         let holders = module.holders().filter(|holder| holder.is_loaded());

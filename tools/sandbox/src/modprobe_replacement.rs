@@ -1,4 +1,5 @@
-//! Replacements for modprobe, rmmod, lsmod and modinfo. Requests for other modules go to the host's programs.
+//! Replacements for modprobe, rmmod, lsmod and modinfo. Requests for modules that the sandbox does not
+//! emulate go to the host's programs.
 
 use std::fs;
 
@@ -52,8 +53,8 @@ fn run_on_host(program: &str, arguments: impl Iterator<Item = impl AsRef<str>>) 
     Ok(status.code().map_or(1, |code| code as u8))
 }
 
-/// Passes a request to load or remove modules that are not emulated to the host's program. The sandbox cannot
-/// change the kernel's modules, so the request succeeds only if there is nothing to do.
+/// Runs the host's `program` to load or remove real modules. The sandbox cannot change the kernel's modules,
+/// so this succeeds only if there is nothing to do.
 fn change_on_host(
     program: &str,
     arguments: impl Iterator<Item = impl AsRef<str>>,

@@ -81,7 +81,7 @@ fn remount_all(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
     for inner in
         points.map(|inner| Path::new(OsStr::from_bytes(inner))).filter(|inner| inner.starts_with(point))
     {
-        // A hidden or inaccessible mount cannot be remounted.
+        // Ignore errors, because a hidden or inaccessible mount cannot be remounted.
         let _ = remount(inner);
     }
     remount(point).map_err(with_path(point))
@@ -222,8 +222,8 @@ pub(super) fn with_path<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> io
     }
 }
 
-/// Makes all mounts slave mounts. New mounts then do not propagate to the host, but the host's unmounts
-/// propagate here.
+/// Sets the propagation type of all mounts to slave. New mounts then do not propagate to the host, but the
+/// host's unmounts still propagate to this namespace.
 ///
 /// This function only makes system calls, so it is safe after fork(2). Fails with ENOENT in a chroot that has
 /// no /proc.

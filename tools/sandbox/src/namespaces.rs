@@ -17,8 +17,8 @@ use super::{Net, Sandbox, network};
 /// How long to wait for another sandbox that is still creating its namespaces.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result is cached, because geteuid(2) is useless after a failed user namespace setup, which leaves the
-/// UID unmapped.
+/// Whether root started this process. `enter_user` caches the result in advance, because geteuid(2) no longer
+/// returns the original UID if the user namespace is created but its UID map cannot be written.
 fn started_by_root() -> bool {
     static ROOT: OnceLock<bool> = OnceLock::new();
     *ROOT.get_or_init(|| geteuid().is_root())

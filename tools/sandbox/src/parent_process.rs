@@ -25,7 +25,8 @@ pub fn forwarded_signals() -> impl Iterator<Item = libc::c_int> {
     requests.into_iter().chain(limits).filter(|signal| !is_ignored(*signal))
 }
 
-/// When the caller exits, the command gets SIGTERM. It is killed after this period.
+/// How long the command may take to exit after its caller has exited. The command gets SIGTERM at the start
+/// of this period, and is killed at the end.
 const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Parent {
@@ -53,14 +54,15 @@ impl Parent {
             }
             OwnedFd::from_raw_fd(fd)
         };
-        // A command started under nohup(1) or setsid(1) must survive the exit of its caller.
+        // Do not watch the caller under nohup(1) or setsid(1), because the command must then outlive it.
         // SAFETY: the calls take no pointers.
         let leader = unsafe { libc::getsid(0) == libc::getpid() };
         let caller = getppid().filter(|_| !leader && !is_ignored(libc::SIGHUP));
         let caller = caller.and_then(|caller| pidfd_open(caller, PidfdFlags::empty()).ok());
         let streams = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
-        // SAFETY: getpgrp(2) takes no pointers. It is called through libc because it returns 0 for a group in
-        // another PID namespace, which rustix does not expect.
+        // Use libc, because rustix does not expect the 0 that getpgrp(2) returns for a process group in
+        // another PID namespace.
+        // SAFETY: getpgrp(2) takes no pointers.
         let group = unsafe { libc::getpgrp() };
         let terminal = streams.into_iter().find(|stream| {
             // SAFETY: tcgetpgrp(3) takes no pointers.
@@ -69,7 +71,7 @@ impl Parent {
         Ok(Self { init_socket, signals, saved_mask, caller, terminal })
     }
 
-    /// Also closes the parent's descriptors, by dropping `self`.
+    /// Restores the original signal mask in the forked child, and closes the descriptors that `self` owns.
     pub(super) fn restore_in_child(self) {
         // SAFETY: the set was filled in by sigprocmask(2).
         unsafe { libc::sigprocmask(libc::SIG_SETMASK, &self.saved_mask, std::ptr::null_mut()) };
@@ -116,7 +118,8 @@ impl Parent {
                 status.exit_reason.get_or_insert_with(|| terminated("the process that started it exited"));
                 kill_sandbox();
             }
-            // In a joined sandbox, init kills the command as soon as this process exits.
+            // In a joined sandbox, do not wait for init to exit. If the command is still running, init kills
+            // it as soon as this process exits.
             if let Some(reason) = status.exit_reason.take_if(|_| joined) {
                 return reason;
             }
@@ -177,8 +180,8 @@ impl Parent {
     }
 }
 
-/// Whether the terminal's foreground process group no longer exists. If it exists, it belongs to a shell that
-/// took the terminal back when this process was moved to the background.
+/// Whether the terminal's foreground process group is gone. A shell may have taken the terminal back when it
+/// moved this process to the background. The terminal is then not abandoned, and must stay with the shell.
 fn is_abandoned(terminal: &BorrowedFd<'_>) -> bool {
     // SAFETY: the calls take no pointers, and signal 0 only tests whether the group exists.
     unsafe {

@@ -28,8 +28,7 @@ use super::statfs::IoctlHandler;
 /// Requests from linux/fs.h and linux/blkpg.h.
 const BLKRRPART: u32 = 0x125f;
 const BLKPG: u32 = 0x1269;
-/// The sizes of `struct blkpg_ioctl_arg` and `struct blkpg_partition`, and the offset of the `data` pointer
-/// in `struct blkpg_ioctl_arg`.
+/// The layout of `struct blkpg_ioctl_arg` and `struct blkpg_partition`, in bytes.
 const BLKPG_ARG_SIZE: usize = 24;
 const BLKPG_PARTITION_SIZE: usize = 152;
 const BLKPG_DATA_OFFSET: usize = 16;
@@ -73,7 +72,7 @@ pub(super) fn handler(disks: &[Disk]) -> IoctlHandler {
     })
 }
 
-/// The device number of each `--device` by name, or `None` if it is a regular file.
+/// Maps the name of each `--device` to its device number, or to `None` for a regular file.
 struct Disks(BTreeMap<String, Option<u64>>);
 
 impl Disks {
@@ -111,7 +110,7 @@ impl Disks {
         let mut partx = which::command("partx");
         partx.args(["--add", "-", &path]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         match partx.spawn() {
-            // The wait fails if init's main thread has reaped partx first. In that case partx has exited too.
+            // Ignore a failed wait. It only means that init's main thread has already reaped partx.
             Ok(mut child) => drop(child.wait()),
             Err(error) => warn_verbatim(&format!(
                 "the kernel cannot read the partition table of {path}, and partx cannot be run ({error}); \

@@ -11,7 +11,7 @@ pub const CLUSTER_CONF: &str = "/etc/ocfs2/cluster.conf";
 /// The mount point of `ocfs2_dlmfs` while a cluster is online.
 pub(super) const DLM: &str = "/dlm";
 pub(super) const INTERNAL_DIR: &str = "/run/world";
-/// The kernel's sysfs, with a FUSE overlay on top that keeps writes from reaching the kernel.
+/// The mount point of the kernel's sysfs. A FUSE overlay covers it and keeps writes from reaching the kernel.
 pub(super) const KERNEL_SYSFS: &str = "/run/world/kernel";
 /// The mount point of the /etc settings that outlive the sandbox. It exists only on a lab node.
 pub(super) const PERSISTENT_ETC: &str = "/run/world/kept";

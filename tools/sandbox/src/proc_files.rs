@@ -60,8 +60,9 @@ pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the /proc/mounts line prefixes (source and mount point) of the uo2cb mounts that are not at the
-/// kernel's paths. Such a mount belongs to another node, or duplicates one of this node's trees.
+/// Finds the uo2cb mounts that are not at the kernel's paths. Such a mount belongs to another node, or
+/// duplicates one of this node's trees. Returns the start of each one's line in /proc/mounts: the source and
+/// the mount point.
 fn extra_tree_prefixes(mounts: &[u8]) -> Vec<Vec<u8>> {
     let lines =
         mounts.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' ').collect::<Vec<_>>());

@@ -41,15 +41,15 @@ const HELPERS: [(&str, Helper); 7] = [
     ("invoke-rc.d", |arguments, _| services::invoke_rc_d(arguments)),
 ];
 
-/// The mount helper for configfs and debugfs. mount(8) passes the source and the target directory. The script
-/// bind-mounts the tree on the target, unless it is already mounted there.
+/// The mount helper for configfs and debugfs. It bind-mounts the tree on the target directory, which mount(8)
+/// passes as `$2`. It does nothing if the target is the tree's usual path and is already a mount point.
 const MOUNT_SCRIPT: &str = r#"#!/bin/sh
 [ "$2" = PLACE ] && mountpoint -q PLACE && exit
 exec mount --bind KEPT "$2"
 "#;
 
-/// The mount helper for `ocfs2_dlmfs`. The first mount of the kernel's file system is empty, so the script
-/// empties the emulated one unless it is already mounted somewhere.
+/// The mount helper for `ocfs2_dlmfs`. The kernel's dlmfs loses its contents when its last mount is removed.
+/// The script imitates this: if no dlmfs is mounted, it empties the emulated one before mounting it.
 const MOUNT_DLMFS_SCRIPT: &str = r#"#!/bin/sh
 grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf KEPT/*
 exec mount --bind KEPT "$2"
@@ -109,7 +109,8 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     }
     for (name, script) in scripts {
         let path = sbin.join(name);
-        // Remove the file first. Writing through a link to a multi-call binary would overwrite that binary.
+        // Remove the old file first. It may be a symlink or hard link to a multi-call binary, which the write
+        // would overwrite.
         let _ = fs::remove_file(&path);
         fs::write(&path, script)?;
         fs::set_permissions(&path, Permissions::from_mode(0o755))?;
@@ -128,7 +129,8 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     services::set_up()
 }
 
-/// Runs a helper if the command line is a call from one of the scripts. Returns its exit status.
+/// Runs a helper if a replacement script has started this process, and returns the helper's exit status.
+/// Returns `None` for any other command line.
 pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
     let argv: Vec<OsString> = std::env::args_os().skip(1).collect();
     let [flag, name, script, arguments @ ..] = &argv[..] else { return None };

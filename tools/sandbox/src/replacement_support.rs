@@ -13,7 +13,7 @@ pub(super) const STATE: &str = "/run/world/state";
 
 pub(super) const HOST_PROGRAMS: &str = "/run/world/host";
 
-/// A command for the host's original of a replaced program.
+/// Returns a command that runs the host's program `name` instead of the sandbox's replacement.
 pub(super) fn host_program(name: &str) -> Result<Command, CommandError> {
     let path = PathBuf::from_iter([HOST_PROGRAMS, name]);
     if !path.exists() {

@@ -43,8 +43,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         .cloned()
         .collect();
     let mut shared = shared_paths::paths(&named);
-    // Do not share a host disk that has the name of a `--device` or of one of its partitions, because the
-    // host disk would cover it.
+    // Do not share a host disk whose path is also used by a `--device` or one of its partitions. The host
+    // disk would hide the sandbox's device.
     shared.retain(|path| {
         let name = path.strip_prefix("/dev").unwrap_or(path).to_string_lossy();
         !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
@@ -139,7 +139,8 @@ fn mount_proc(path: &Path) -> io::Result<()> {
     })
 }
 
-/// Whether a disk's name followed by `suffix` names that disk or one of its partitions: "", "1" or "p1".
+/// Whether `suffix` is a partition suffix such as "1" or "p1". The empty suffix, for the whole disk, also
+/// counts.
 fn is_partition_suffix(suffix: &str) -> bool {
     suffix.trim_start_matches('p').bytes().all(|byte| byte.is_ascii_digit())
 }

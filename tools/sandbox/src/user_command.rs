@@ -17,8 +17,8 @@ use super::isolation::syscall_filter;
 use super::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
 use super::statfs::{self, IoctlHandler, Magic, TypedTree};
 
-/// Needed only when the command joins an existing sandbox. In a new sandbox, the command dies with the PID
-/// namespace anyway.
+/// Makes the kernel kill `command` when this process exits. This matters only in a joined sandbox. In a new
+/// sandbox, the command dies with the PID namespace anyway.
 fn die_with_parent(command: &mut Command) {
     let parent = getpid();
     let set_death_signal = move || {
@@ -54,8 +54,8 @@ pub(super) fn start(
     command.args(arguments).envs([RUNTIME_DIR_ENV]).env("UO2CB_MOUNT", CONFIG).env("PATH", which::path());
     command.envs(environment);
     let failed = |error: io::Error| crate::config::sandbox_error("cannot intercept statfs(2)", error);
-    // Identify the mounts of the node's trees before the command starts. Afterwards, the command could pause
-    // the daemon that serves them.
+    // Look up the device number of each tree before the command starts. The statfs handler recognizes the
+    // trees by these numbers.
     let locks = paths::backup_mount(DLM);
     let trees = [
         (Path::new(CONFIG), Magic::Configfs),

@@ -118,8 +118,8 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     units.into_iter().find_map(of).ok_or_else(|| "expected a size such as 512M or 2G".into())
 }
 
-/// Normalizes a region name. The region of an OCFS2 volume is named after the volume's UUID without dashes,
-/// but blkid prints it with dashes.
+/// Normalizes a region name that is a UUID. blkid prints a volume's UUID with dashes, but the name of the
+/// volume's region has none.
 pub(crate) fn region_name(text: &str) -> String {
     let dashed = text.parse::<Uuid>().ok().filter(|_| text.contains('-'));
     dashed.map_or_else(|| text.into(), |uuid| uuid.to_string())

@@ -80,11 +80,11 @@ pub(crate) struct ClusterSetup {
 }
 
 impl ClusterArgs {
-    /// Validates the options, and prints warnings to standard error. Returns `None` if they define no
+    /// Validates the options, and prints warnings to standard error. Returns `None` if the options define no
     /// cluster.
     ///
-    /// `daemon` is true in the daemon process. The daemon does not repeat the warnings, and it may read the
-    /// cluster.conf from the standard input that [`ClusterSetup::to_stdin`] has prepared.
+    /// `daemon` is true in the daemon process, which does not repeat the warnings. The daemon can receive the
+    /// cluster.conf on its standard input; see [`ClusterSetup::to_stdin`].
     pub(crate) fn resolve(&self, daemon: bool) -> Result<Option<ClusterSetup>, CommandError> {
         let warn = |line: &str| {
             if !daemon {
@@ -234,9 +234,11 @@ impl ClusterSetup {
         (!names.is_empty()).then(|| format!("waiting until {names} is steady"))
     }
 
-    /// Sets up the cluster on an unconfigured node, and waits until its regions are steady or `is_cancelled`
-    /// returns true. `waiter` keeps a fast clock from skipping until the regions have begun to start, so that the
-    /// nodes of a lab start together.
+    /// Sets up the cluster on an unconfigured node, and waits until its regions are steady. Fails early if
+    /// `is_cancelled` returns true.
+    ///
+    /// `waiter` keeps a fast clock from skipping during the setup, so that the nodes of a lab start their
+    /// regions together.
     pub(crate) fn apply(
         &self,
         node: &Node,
@@ -254,8 +256,8 @@ impl ClusterSetup {
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
         let (own_disks, clock) = (self.own_disks, node.clock().cloned());
-        // Drop the waiter if the disks are checked. A check may have to wait, and the waiter would keep the
-        // fast clock from skipping that time.
+        // Drop the waiter before checking the disks. A check may wait on the fast clock, which cannot skip
+        // while this waiter is unused.
         let waiter = own_disks.then_some(waiter);
         // Check the disks in parallel, because each check may take a while.
         let found = parallel_map(disks, move |(region, device)| {
@@ -295,7 +297,7 @@ impl Disk {
     }
 }
 
-/// With a responsive disk, a region becomes steady in about 12 s.
+/// How long to wait for the regions to become steady. With a responsive disk, they take about 12 s.
 const STEADY_TIMEOUT: Duration = Duration::from_secs(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -360,8 +362,9 @@ fn start_all(
         if is_cancelled() {
             return Err(CommandError::new("canceled while the regions were starting"));
         }
-        // Block only on the first region and poll the others, so that a failure of any region aborts the
-        // start immediately.
+        // Wait only once per iteration: on the fast clock if there is one, and otherwise on the first region.
+        // The remaining regions are polled without blocking, so that a failure of any region is noticed
+        // promptly.
         let (mut timeout, mut failed) = (POLL_INTERVAL, None);
         if waiter.clock().is_some() {
             waiter.pause(std::mem::take(&mut timeout), deadline);

@@ -90,7 +90,7 @@ struct Snapshot {
     slots: Vec<(usize, Found)>,
 }
 
-/// `first` is `None` if only one sample was taken.
+/// Builds the report from the samples `first` and `last`. `first` is `None` if only one sample was taken.
 fn dump(area: &SlotArea, first: Option<&Snapshot>, last: &Snapshot) -> protocol::Dump {
     let slot = |(num, found): &(usize, Found)| {
         let Block { seq, node, generation, dead_ms } = found.block;
@@ -221,8 +221,8 @@ mod tests {
         for (before, after, expected) in [
             (found(998, 7, true), found(1000, 7, true), ("alive", Some(0))),
             (found(998, 7, true), found(998, 7, true), ("silent", None)),
-            // The clock is ahead, behind or stopped. With a stopped clock, the node increments its last
-            // sequence number.
+            // The node's clock is ahead, behind or stopped. If it is stopped, `seq` still grows by 1 per
+            // heartbeat.
             (found(8_000, 7, true), found(8_000, 7, true), ("silent", None)),
             (found(4_600, 7, true), found(4_602, 7, true), ("alive", Some(3601))),
             (found(10, 7, true), found(11, 7, true), ("alive", Some(-989))),
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn skew_is_zero_within_the_sampling_window() {
         let skew = |seq| clock_skew(seq, Duration::from_millis(1_000_200), Duration::from_millis(1_002_700));
-        // A correct clock cannot read 998 or 1003 between the samples at 1000.2 and 1002.7.
+        // The samples are at 1000.2 s and 1002.7 s. In between, a correct clock reads 1000, 1001 or 1002.
         assert_eq!([0, 998, 1000, 1001, 1002, 1003, 2001].map(skew), [-1000, -2, 0, 0, 0, 2, 1000]);
     }
 

@@ -59,7 +59,8 @@ impl Metrics {
 /// One sample of a metric: its labels as comma-separated text, and its value.
 type Sample = (String, f64);
 
-/// `status` is `None` if the node did not respond. `common` is a label that is added to every sample.
+/// Formats a status in the Prometheus text format. `status` is `None` if the node did not respond. `common`
+/// is a label that is added to every sample.
 fn format_metrics(status: Option<&Status>, common: Option<&str>) -> String {
     let mut out = String::new();
     let mut add = |name: &str, help: &str, samples: Vec<Sample>| {
@@ -138,7 +139,7 @@ fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }
 
-/// Uses the node number if the node is no longer configured.
+/// Returns the `node` label. Its value is the node's name, or its number if the node is no longer configured.
 fn node_label(name: Option<&String>, num: u8) -> String {
     name.map_or_else(|| label("node", &num.to_string()), |name| label("node", name))
 }

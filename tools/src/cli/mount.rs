@@ -208,8 +208,8 @@ impl Mount {
         }
         let setup = self.validate()?;
         if !self.foreground {
-            // Check the mount points and the permission to mount here, so that errors are reported without
-            // delay.
+            // Before starting the daemon, check the mount points and the permission to mount, so that errors
+            // are reported without delay.
             let dirs = [Some(&self.dir), self.sysfs.as_ref(), self.debugfs.as_ref()].into_iter().flatten();
             let identities = dirs.map(|dir| mountpoint::identity(dir)).collect::<Result<Vec<_>, _>>()?;
             mountpoint::may_mount(self.allow_other)?;
@@ -240,14 +240,14 @@ impl Mount {
         let warning = node.finish_and_drain_log(stall);
         self.remove_own_clock(clock.as_ref());
         let Some(warning) = warning else { return };
-        // Standard error may be the same blocked stream as the log.
+        // Write with a timeout, because standard error may be the same blocked stream as the log.
         run_with_timeout(WARNING_TIMEOUT, move || {
             let mut stderr = caller_stderr.or_else(|| open_log(Path::new(STDERR)).ok())?;
             stderr.write_all(format!("uo2cb: {warning}\n").as_bytes()).ok()
         });
     }
 
-    /// Returns the cluster to set up, if any.
+    /// Validates the options. Returns the initial cluster that they describe, if any.
     fn validate(&self) -> Result<Option<ClusterSetup>, CommandError> {
         self.stack.check()?;
         if self.stack.fast.is_some() {
@@ -296,7 +296,8 @@ impl Mount {
         let builder = clock.iter().fold(self.builder(&socket).log(target, format), Builder::clock);
         signals::ignore_stop_signals();
         handle_signals(builder.stopper(), path.clone())?;
-        // A daemon that has run out of descriptors or threads cannot serve its control socket.
+        // Test the control socket, because a daemon that has run out of descriptors or threads cannot serve
+        // it.
         let check_responsive = || Ok(control::Client::connect(&socket)?.status().map(drop)?);
         let node = self
             .start_node(builder, setup, clock.as_ref())
@@ -324,7 +325,7 @@ impl Mount {
         let Some(shared) = &self.stack.fast else { return Ok(None) };
         let file = shared.clone().unwrap_or_else(|| socket.with_extension("clock"));
         if shared.is_none() {
-            // A fenced node with the same PID may have left its clock.
+            // Remove a stale clock file, which a fenced node with the same PID may have left behind.
             let _ = std::fs::remove_file(&file);
         }
         let clock = FastClock::open(&file).map_err(|error| CommandError::at(&file, error))?;
@@ -338,7 +339,7 @@ impl Mount {
         }
     }
 
-    /// On failure, the node is dropped, which removes its mounts.
+    /// Starts the node and sets up its cluster. On failure, the node is dropped, which removes its mounts.
     fn start_node(
         &self,
         builder: Builder,
@@ -356,17 +357,17 @@ impl Mount {
         Ok(node)
     }
 
-    /// Makes the node stop when its owner, the process to which its lifetime is tied, exits.
+    /// Makes the node stop when its owner exits. The owner is the process that the node must not outlive.
     fn stop_with_owner(&self, shutdown: &ShutdownHandle) -> Result<(), CommandError> {
-        // In the foreground, `--die-with-parent` makes the parent the owner. For a background node, the
-        // process that started it has recorded the owner.
+        // With `--foreground --die-with-parent`, the owner is the parent process. A background daemon gets
+        // the owner's PID from an environment variable.
         let parent = self.die_with_parent && self.report.is_none();
         let owner = if parent { Some(parent_death::parent()?) } else { parent_death::owner() };
         let shutdown = shutdown.clone();
         match owner.map(|owner| parent_death::watch(owner, move |why| shutdown.stop(why))) {
             Some(Err(fail)) if self.die_with_parent => Err(fail),
-            // Without `--die-with-parent`, a failure to watch the owner is harmless. A lab, for example,
-            // stops its nodes itself.
+            // Without `--die-with-parent`, it is harmless if the owner process cannot be watched. A lab, for
+            // example, stops its nodes itself.
             _ => Ok(()),
         }
     }
@@ -387,8 +388,8 @@ impl Mount {
         if let Some(timeout) = self.patience {
             builder = builder.client_timeout(timeout);
         }
-        // The value of `--report` identifies the mount point directories as the starting process saw them. It
-        // is empty if that process runs outside this VM.
+        // Make startup fail if a mount point was replaced after the launching process checked it. `--report`
+        // carries the identities of the checked directories. It is empty if a lab starts this node in a VM.
         if let Some(identities) = self.report.as_ref().filter(|identities| !identities.is_empty()) {
             builder = builder.seen(identities.split(',').map(str::to_owned).collect());
         }
@@ -433,7 +434,7 @@ fn parse_consumer_timeout(text: &str) -> Result<Duration, String> {
     if time.is_zero() { Err("must be greater than 0".into()) } else { Ok(time) }
 }
 
-/// Rejects the caller's standard streams as a log, because a background daemon does not have them.
+/// Rejects a `--log` that names standard output or standard error, which a background daemon does not have.
 pub(super) fn check_log(log: Option<&Path>) -> Result<(), CommandError> {
     let streams = ["-", "/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2"];
     match log.and_then(Path::to_str).filter(|log| streams.contains(log)) {
@@ -447,7 +448,8 @@ pub(super) fn check_log(log: Option<&Path>) -> Result<(), CommandError> {
 
 /// How long a stopping node waits for a blocked log.
 const LOG_STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer than `LOG_STALL_TIMEOUT`, because a person may be reading the trace in a pager.
+/// Replaces `LOG_STALL_TIMEOUT` with `--trace`. It is longer, because a person may be reading the trace in a
+/// pager.
 const TRACE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for standard error to accept the warning about lost log lines.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(2);

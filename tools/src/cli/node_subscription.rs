@@ -43,7 +43,7 @@ impl Watcher {
 
 /// Whether `last`, the final line of a stream, says that the node disconnected the client for being too slow.
 pub(crate) fn is_evicted(last: &Line) -> bool {
-    // Nodes of earlier versions report this only in the message text.
+    // Nodes of earlier versions do not set `what`, so check the message text too.
     let text = || last.ended.as_ref().is_some_and(|why| why.starts_with("expelled"));
     last.what.as_deref() == Some("expelled") || text()
 }

@@ -91,7 +91,7 @@ impl Start {
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };
-        // The node requires read-write access mode if the descriptor belongs to another user.
+        // Open for reading and writing. The node rejects any other mode if it runs as a different user.
         let mut options = OpenOptions::new();
         let device = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&self.device);
         let device = device.map_err(|error| CommandError::at(&self.device, error))?;
@@ -103,8 +103,8 @@ impl Start {
         };
         let started = self.start_in(&dir, &area, device, &mut node);
         if created && started.is_err() {
-            // Otherwise the next attempt would reuse this device's layout. The removal fails only if the
-            // region is already in use.
+            // Remove the new region, so that the next attempt does not inherit this device's layout. The
+            // removal fails only if the region is already in use.
             let _ = std::fs::remove_dir(&dir);
         }
         started
@@ -203,7 +203,8 @@ impl Start {
                 Err(RecvTimeoutError::Disconnected) => return Err(io::ErrorKind::Other.into()),
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            // Keep waiting if the node does not respond. If it exits, the write fails.
+            // Keep waiting if the node does not respond. If the node exits, the write to `dev` fails and ends
+            // this loop.
             let Ok(status) = client.state() else { continue };
             let Some(region) = self.region(&status) else { continue };
             *warnings = region.disk.as_ref().map(|disk| disk.warnings.clone()).unwrap_or_default();
@@ -233,7 +234,8 @@ fn spawn_dev_write(dev: PathBuf, device: File) -> Result<Receiver<io::Result<()>
     spawn("start", work).map(|()| written)
 }
 
-/// Asks the node why an operation failed. Errors that the node recorded before `since` are ignored.
+/// A control connection for asking the node why an operation failed. Errors that the node recorded before
+/// `since` are ignored.
 struct NodeConnection {
     client: Client,
     since: Time,

@@ -40,7 +40,8 @@ pub(super) fn describe_without_device(phase: &RegionPhase) -> String {
     }
 }
 
-/// `phase` is `None` for a node of uo2cb's first release, which does not report it.
+/// Describes the state of a region that has a device. `phase` is `None` if the node runs uo2cb's first
+/// release, which does not report phases.
 pub(super) fn describe_with_device(phase: Option<&RegionPhase>, disk: &Disk) -> String {
     match phase {
         Some(RegionPhase::Reading) => "reading its slots".into(),
@@ -74,7 +75,7 @@ pub(super) const HOLD: &str = "hold";
 pub(super) fn describe_quorum(status: &protocol::Status) -> Vec<(&'static str, String)> {
     let Some(quorum) = &status.quorum else { return Vec::new() };
     let mut lines = Vec::new();
-    // A node without peers has nothing to decide.
+    // Omit the node lists if there are no peers, because a lone node makes no quorum decision.
     if !status.net.peers.is_empty() {
         let (heartbeating, connected) =
             (join_or_none(&quorum.heartbeating, " "), join_or_none(&quorum.connected, " "));

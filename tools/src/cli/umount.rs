@@ -60,7 +60,7 @@ fn is_tree(dir: &Path) -> bool {
     Tree::at(dir).is_ok_and(|tree| tree.is_some())
 }
 
-/// Returns whether there was a stale mount.
+/// Removes the mount that a killed daemon has left on `dir`. Returns whether there was one.
 fn remove_stale_mount(dir: &Path) -> Result<bool, CommandError> {
     let dead = mountpoint::recover(dir)?;
     if dead {
@@ -90,8 +90,8 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if stopped.is_err() && (tree.is_none() || !may_be_exiting) {
         return stopped;
     }
-    // Another process may have stopped the node, which may still be exiting. Wait until its mount disappears,
-    // and remove the mount if it becomes stale.
+    // Wait until the mount disappears, and remove it if it becomes stale. Do so even after a failed request,
+    // because the node may already be exiting at the request of another process.
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while tree.is_some() && Tree::at(dir).ok().flatten() == tree && !mountpoint::recover(dir)? {
         if Instant::now() > deadline {

@@ -57,7 +57,8 @@ pub(super) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> 
     exit_like_command(argv, exit)
 }
 
-/// Returns a phrase for an error message, which names the file or says why it could not be written.
+/// Saves the console output to a file. Returns a phrase for an error message: either the file's name, or the
+/// reason why saving failed.
 fn save_console(console: &str) -> String {
     match fs::write(CONSOLE_FILE, console) {
         Ok(()) => format!("the console output is in {CONSOLE_FILE}"),
@@ -65,7 +66,8 @@ fn save_console(console: &str) -> String {
     }
 }
 
-/// The command runs in the same directory, which is shared with the VM so that writes persist.
+/// Returns the current directory. The VM shares it with the host and runs the command in it, so writes there
+/// persist.
 pub(super) fn working_dir() -> Result<PathBuf, CommandError> {
     env::current_dir()
         .map_err(|error| CommandError::new(format!("cannot determine the current directory: {error}")))
@@ -88,9 +90,10 @@ pub(super) fn exit_like_command(argv: &[OsString], exit: Exit) -> Result<(), Com
 pub(super) struct SignalForwarder(Arc<Mutex<Option<Control>>>);
 
 impl SignalForwarder {
-    /// Blocks the signals and starts a thread that forwards them. Until the command runs, a signal kills this
-    /// process and its VM. Must be called before other threads exist, because each thread has its own signal
-    /// mask.
+    /// Blocks the signals that are to be forwarded, and starts a thread that forwards them. Until the command
+    /// runs, such a signal kills this process and its VM.
+    ///
+    /// Must be called before other threads exist, because each thread has its own signal mask.
     pub(super) fn start() -> Result<Self, CommandError> {
         let blocked = signals::set(forwarded_signals().chain([libc::SIGWINCH, libc::SIGTSTP]));
         // SAFETY: the set is a local variable.
@@ -132,8 +135,8 @@ impl SignalForwarder {
         let Err(error) = written else { return Ok(Some(exit)) };
         let fail = CommandError::new(format!("cannot write the command's output: {error}")).for_wrapper();
         fail.report();
-        // Output was lost, so report a failure, unless the command has its own failure to report. SIGPIPE is
-        // not its own failure, because the guest closes the command's pipe after a write error.
+        // Output was lost, so turn a success into a failure. Replace death by SIGPIPE too, because it only
+        // results from the write error: the guest then closes the command's pipe.
         let is_hidden = matches!(exit, Exit::Exited(0) | Exit::Killed(libc::SIGPIPE));
         Ok(Some(if is_hidden { Exit::Exited(fail.code.into()) } else { exit }))
     }

@@ -116,8 +116,8 @@ fn stream(
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |fail| &fail.message).to_owned()),
-            // Programs may wait for the key `released`, which the node sends in its reply to the release
-            // request.
+            // The node's reply to the release request is not printed. Copy its key `released` into this last
+            // line, because programs may wait for that key.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
             time: Some(now.into()),
             what: reason_code,
@@ -126,14 +126,16 @@ fn stream(
     result
 }
 
-/// Starts a thread that exits this process as soon as the reader of standard output goes away (`uo2cb watch |
-/// head -1`), without waiting for the next write. Exiting releases the region of `uo2cb hold`.
+/// Starts a thread that exits this process as soon as the reader of standard output is gone, as in `uo2cb
+/// watch | head -1`. Otherwise the process would notice only at its next write, and `uo2cb hold` would hold
+/// its region until then.
 pub(super) fn exit_when_stdout_closes() -> Result<(), CommandError> {
     let watch = || {
         let stdout = std::io::stdout();
         let mut reader = [PollFd::new(&stdout, PollFlags::empty())];
         while poll(&mut reader, None).is_err() {}
-        // If standard output is not open at all, the first write reports that.
+        // Do not exit on POLLNVAL, which means that standard output is not open. The first write reports that
+        // error.
         if reader[0].revents().intersects(PollFlags::ERR | PollFlags::HUP) {
             std::process::exit(0);
         }
@@ -153,7 +155,7 @@ fn print_events(
     let mut sender = client.sender()?;
     let (release, mut signaled) = (json_line(&Request::Release), false);
     signals::on_termination(move || {
-        // A second signal exits immediately.
+        // On the first signal, send a release request. On the second, exit immediately.
         if std::mem::replace(&mut signaled, true) || sender.write_all(release.as_bytes()).is_err() {
             std::process::exit(1);
         }
@@ -217,7 +219,8 @@ fn format_line(line: &Line, label: &str) -> String {
     if line.released.is_some() { format!("{label}released\n") } else { String::new() }
 }
 
-/// Describes an event without its time. Disk heartbeat events have no region.
+/// Describes an event, without a timestamp. `with_region` has no effect on disk heartbeat events, which have
+/// no region.
 pub(super) fn describe_event(event: &Event, with_region: bool) -> String {
     let by = event.pid.map_or_else(String::new, |pid| format!(" by pid {pid}"));
     let region = event.region.as_ref().filter(|_| with_region);

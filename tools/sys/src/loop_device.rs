@@ -11,7 +11,7 @@ use linux_raw_sys::loop_device::{
 
 /// The device that allocates loop devices.
 pub const LOOP_CONTROL: &str = "/dev/loop-control";
-/// Another process can take a free device before it is configured.
+/// The number of attempts to attach a file. An attempt fails if another process takes the free device first.
 const MAX_ATTEMPTS: usize = 50;
 
 /// The settings of a new loop device.

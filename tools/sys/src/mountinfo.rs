@@ -158,9 +158,10 @@ impl Mounts {
         self.0.iter().find(|mount| mount.id == id)
     }
 
-    /// Returns the lowest of the mounts that are stacked on the same mount point as the mount `id`. This is
-    /// needed to resolve `..`. From the root of the topmost mount, `..` leads to the directory that contains
-    /// the lowest mount's mount point.
+    /// Returns the bottom of the stack of mounts that share a mount point with the mount `id`.
+    ///
+    /// This is needed to resolve `..` at the root of a mount. The kernel skips the whole stack, and continues
+    /// in the directory that contains the bottom mount's mount point.
     pub fn bottom(&self, id: u64) -> Option<&Mount> {
         let mut mount = self.find(id)?;
         // A mount table should have no cycles, but it is external data, so the loop is bounded.

@@ -14,8 +14,8 @@ pub fn name_matches(listed: &str, wanted: &str) -> bool {
     listed == escape_bytes(wanted.as_bytes()) || listed == wanted
 }
 
-/// Finds the item called `wanted` in a list from a status. A match on the raw name takes precedence over a
-/// match on the escaped form.
+/// Finds the item called `wanted`. The items' names are escaped, as in a status. `wanted` is first treated as
+/// a raw name, and then as an escaped one.
 pub fn find_by_name<'a, T>(all: &'a [T], name: fn(&T) -> &str, wanted: &str) -> Option<&'a T> {
     let exactly = escape_bytes(wanted.as_bytes());
     all.iter().find(|one| name(one) == exactly).or_else(|| all.iter().find(|one| name(one) == wanted))

@@ -1,5 +1,5 @@
-//! Pauses and kills whole process trees. A helper process kills a tree together with its node, even if the
-//! lab supervisor has been killed.
+//! Pauses and kills whole process trees. When a lab node exits, a helper process kills the commands that run
+//! on that node. This works even if the lab supervisor has been killed.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -154,7 +154,8 @@ fn run_helper(node: &OwnedFd, pid: Pid, own: &OwnedFd) {
     let (node, own) = (stdin(), stdout());
     let mut fds = [PollFd::new(&node, PollFlags::IN), PollFd::new(&own, PollFlags::IN)];
     while matches!(poll(&mut fds, None), Err(Errno::INTR)) {}
-    // Stop the command first, so that it keeps its PID and cannot fork.
+    // Send SIGSTOP first. A stopped command cannot fork, and cannot exit and free its PID during the search
+    // for its descendants.
     if fds[1].revents().is_empty() && pidfd_send_signal(own, Signal::STOP).is_ok() {
         // Exclude the helper itself, because it is a descendant of the command until the intermediate child
         // has exited.

@@ -27,8 +27,8 @@ pub fn unlock(file: impl AsFd, byte: u64) {
     let _ = try_set(file, libc::F_UNLCK, byte);
 }
 
-/// Returns the first byte of a lock that another open file holds in `bytes`, if there is one. That byte may
-/// lie before `bytes`.
+/// Looks for a lock of another open file that overlaps `bytes`. Returns the offset at which that lock starts,
+/// which may be before `bytes`.
 ///
 /// # Errors
 /// The file system does not support locks.

@@ -35,9 +35,9 @@ thread_local! {
     static CURRENT_WORKER: OnceCell<Worker> = const { OnceCell::new() };
 }
 
-/// Runs `call`, which may wait for a kernel lock but never for a file system. While a worker is in this
-/// function, its timeout keeps being extended. Such a wait is not a hang, because the holder of the lock may
-/// be starved of CPU. Calls must not be nested.
+/// Runs `call`, and keeps extending the current worker's timeout until it returns. `call` may wait for a
+/// kernel lock, but never for a file system. A long wait for such a lock is not a hang: it can occur whenever
+/// the lock's holder is starved of CPU. Calls must not be nested.
 pub(crate) fn waiting_for_kernel_lock<T>(call: impl FnOnce() -> T) -> T {
     let count = || {
         CURRENT_WORKER
@@ -67,15 +67,17 @@ pub enum WaitTarget {
 }
 
 const MAX_ROUND: Duration = Duration::from_millis(500);
-/// The kernel accounts CPU time in ticks of up to 10 ms.
+/// The shortest round. It spans at least two ticks, because the kernel accounts CPU time in ticks of up to 10
+/// ms.
 const MIN_ROUND: Duration = Duration::from_millis(20);
-/// This short round picks up a result that arrived while the decision to give up was being made.
+/// The length of the final round. It only picks up a result that arrived at the last moment.
 const LAST_ROUND: Duration = Duration::from_millis(1);
 const MAX_SAMPLED_THREADS: usize = 64;
-/// The maximum total length of all rounds, so that a wait is bounded even on a very busy host.
+/// The most by which a timeout is extended in total, so that a wait is bounded even on a very busy host.
 const MAX_EXTENSION: Duration = Duration::from_secs(60);
 
-/// Extends an expired timeout while either side is starved of CPU.
+/// Extends an expired timeout while the waiting thread or the `WaitTarget` is starved of CPU. The extension
+/// is granted in short steps, called rounds.
 #[derive(Debug)]
 pub struct AdaptiveTimeout {
     target: WaitTarget,
@@ -85,8 +87,8 @@ pub struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// Starts extending an expired `timeout` for `target`. A round lasts an eighth of the timeout, clamped to
-    /// between 20 and 500 ms.
+    /// Starts extending a `timeout` that has expired while waiting for `target`. Each extension (round) lasts
+    /// an eighth of the timeout, but at least 20 ms and at most 500 ms.
     #[must_use]
     pub fn new(target: WaitTarget, timeout: Duration) -> Self {
         Self {
@@ -97,8 +99,8 @@ impl AdaptiveTimeout {
         }
     }
 
-    /// Returns the length of the next round, or `None` if the target had enough CPU time to respond during an
-    /// earlier round. There is always at least one round.
+    /// Returns how much longer to wait, which is the length of the next round. Returns `None` once the
+    /// awaited thread or process has had enough CPU time to respond. The first call always grants a round.
     pub fn more(&mut self) -> Option<Duration> {
         if self.remaining.is_zero() {
             return None;
@@ -148,7 +150,7 @@ pub fn run_on_thread<T: Send + 'static>(
 /// can be started for an item, the calling thread processes it.
 ///
 /// # Panics
-/// If `work` panics, after the threads of the other items have finished.
+/// A panic in `work` is propagated once all threads have finished.
 pub fn parallel_map<I: Send + 'static, T: Send + 'static>(
     items: impl IntoIterator<Item = I>,
     work: impl Fn(I) -> T + Clone + Send + 'static,
@@ -237,8 +239,8 @@ impl SchedSample {
         Self { at: Instant::now(), threads, lock_wait_seq }
     }
 
-    /// Returns whether the target or the waiting thread was starved of CPU for at least half of the round
-    /// that began with the sample `last`.
+    /// Returns whether either the waiting thread or an awaited thread was starved of CPU since the sample
+    /// `last`. A thread counts as starved if it waited for a CPU for at least half of `round`.
     fn was_starved(&self, last: &Self, round: Duration) -> bool {
         let passed = self.at.saturating_duration_since(last.at);
         let Some(threads) = &self.threads else { return true };

@@ -1,8 +1,8 @@
-//! Isolation from the host. The sandbox shares only the user's data with the host; every other change is
-//! private or refused, unless an option asks for the host's state.
+//! Isolates the sandbox from the host. A command can change the user's data on the host. Changes to anything
+//! else stay inside the sandbox or are refused, unless an option shares that state with the host.
 //!
-//! This protects against accidents and is not a security boundary. `docs/sandbox-isolation.md` lists each kind
-//! of state. /proc and /sys are isolated in `proc_sys.rs`, and /etc in `etc_overlay.rs`.
+//! This protects against accidents and is not a security boundary. `docs/sandbox-isolation.md` lists each
+//! kind of state. /proc and /sys are isolated in `proc_sys.rs`, and /etc in `etc_overlay.rs`.
 
 pub(super) mod capabilities;
 pub(super) mod dev;

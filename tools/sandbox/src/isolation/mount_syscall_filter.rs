@@ -1,7 +1,7 @@
 //! Checks the mount-related system calls that would affect the host despite the mount namespace.
 //!
-//! A mount namespace has its own mounts, but they refer to the host's superblocks. Likewise, a new mount of
-//! sysfs, cgroup or debugfs is a writable view of the one running kernel.
+//! The sandbox's mounts share their superblocks with the host's mounts, so a remount or a freeze would also
+//! affect the host. A new mount of sysfs, cgroup or debugfs would give write access to the host's kernel.
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -45,7 +45,7 @@ const HOST_MOUNTS: &str = "host-mounts";
 
 const CAP_SYS_ADMIN: u32 = 21;
 
-/// Writes the list of the sandbox's mounts whose file system is also mounted on the host. `host` is the
+/// Records which of the sandbox's mounts share their file system with a mount on the host. `host` is the
 /// host's mount table.
 pub(in super::super) fn record_host(host: &Mounts) -> io::Result<()> {
     let devices: BTreeSet<_> = host.iter().filter(|mount| !mount.ours).map(|mount| mount.device).collect();
@@ -91,8 +91,8 @@ impl MountGuard {
             libc::SYS_fsopen if is_mountable(&call.path(0)?) => return Ok(Outcome::Continue),
             libc::SYS_fsopen => return Err(Errno::NOSYS),
             libc::SYS_fspick => resolve(call, descriptor, 1),
-            // umount2(2) is intercepted only with `MNT_FORCE`, which aborts the requests of all users of an
-            // NFS or FUSE file system.
+            // Only calls with `MNT_FORCE` get here. On NFS or FUSE, that flag aborts the requests of all
+            // users of the file system, including those on the host.
             libc::SYS_umount2 => resolve(call, libc::AT_FDCWD, 0),
             _ => open_proc(call, &format!("fd/{descriptor}")),
         };
@@ -157,8 +157,9 @@ fn mount_read_only(call: &Call, kind: &CString) -> Result<Outcome, Errno> {
         fchdir(&root)?;
         chroot(c".")?;
         fchdir(&cwd)?;
-        // setns(2) on a PID namespace affects only new children, so the mount needs a second child.
-        // SAFETY: the job only makes a system call.
+        // Mount in a further child process, because setns(2) does not move the caller into a PID namespace.
+        // Only its new children start there.
+        // SAFETY: the closure only makes a system call.
         unsafe { run_in_child::run(|| mount(&*source, &*target, &**kind, flags, data.as_deref())) }
     };
     // SAFETY: the job only makes system calls.

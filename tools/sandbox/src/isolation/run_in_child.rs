@@ -10,7 +10,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_fusefs::receive_descriptor;
 
-/// Waits until the child has exited.
+/// Runs `job` in a child process, and waits for its result.
 ///
 /// # Safety
 /// The caller may have other threads, so `job` must only make system calls. It must not allocate or lock.
@@ -48,7 +48,7 @@ pub(super) unsafe fn open(job: impl FnOnce() -> Result<OwnedFd, Errno>) -> io::R
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
         sendmsg(&sender, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL).map(drop)
     };
-    // SAFETY: `send` adds only a system call to the job.
+    // SAFETY: the caller guarantees that `job` only makes system calls. `send` runs `job` and sendmsg(2).
     unsafe { run(send) }?;
     receive_descriptor(&receiver)?.ok_or_else(|| Errno::MFILE.into())
 }

@@ -1,5 +1,5 @@
-//! Shares selected paths with the host although they lie in a directory that is private to the sandbox. These
-//! paths are the user's data, for example below /var or /usr, and the paths named in command-line options.
+//! Shares selected paths inside the sandbox's private directories with the host. These paths are the user's
+//! data, for example below /var or /usr, and the paths named in command-line options.
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -18,8 +18,8 @@ use super::super::mount_helpers::{create_mount_point, stop_mount_propagation, wi
 use super::super::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR};
 use super::{run_in_child, system_dir_overlay};
 
-/// A path that consists only of these names, optionally after /var, belongs to the operating system. Examples
-/// are /var/lib and /usr/local/bin. Such a path stays private even if it is the working or home directory.
+/// The names of system directories. A path such as /usr/local/bin consists only of these names, so it stays
+/// private even if it is the working or home directory. A leading /var is ignored, as in /var/lib.
 const STANDARD_NAMES: [&str; 18] = [
     "bin", "cache", "dev", "etc", "include", "lib", "lib32", "lib64", "libexec", "local", "lock", "log",
     "opt", "run", "sbin", "share", "spool", "usr",
@@ -55,12 +55,12 @@ pub fn is_configfs_subsystem(path: &Path) -> bool {
     path.strip_prefix(CONFIG).is_ok_and(|rest| rest.iter().next().is_some_and(|name| name != "cluster"))
 }
 
-/// Returns the canonical paths that must be bind-mounted to be shared with the host. They come from the
-/// `named` paths and the user's data directories. No returned path is below another.
+/// Returns the canonical paths to bind-mount from the host. These are the `named` paths and the user's data
+/// directories, if they lie in a directory that is private to the sandbox. No returned path is below another.
 pub(in super::super) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let variables =
         ["HOME", "TMPDIR", "SSH_AUTH_SOCK"].into_iter().filter_map(env::var_os).map(PathBuf::from);
-    // Include the symlinks in /, because some distributions make /home or /srv a link into /var.
+    // Include top-level symlinks, because on some distributions /home or /srv is a symlink into /var.
     let links = fs::read_dir("/").into_iter().flatten().flatten();
     let links = links.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()));
     let links =
@@ -86,7 +86,7 @@ fn can_be_data(path: &Path) -> bool {
         .chain(&etc_overlay::PRIVATE_DIRS)
         .any(|dir| path.starts_with(dir));
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
-    // /run/user/UID is not data, because its sockets must stay hidden. Its regular files are shared anyway.
+    // Exclude /run/user/UID, because its sockets must stay hidden. `share_run_user` shares its regular files.
     let is_session = path.ancestors().take(2).any(|dir| dir == Path::new("/run/user"));
     !(is_standard
         || path.iter().count() <= 2
@@ -121,7 +121,8 @@ impl HostMounts {
                 let unshare = |flags| unsafe { unshare_unsafe(flags) };
                 unshare(UnshareFlags::NEWNS)
                     .or_else(|_| unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS))?;
-                // Otherwise the copy could propagate the sandbox's mounts back to the host.
+                // Stop propagation first, so that mounts made in the sandbox cannot reach the host through
+                // the copy.
                 stop_mount_propagation()?;
                 open_tree(CWD, path.as_c_str(), CLONE_TREE)
             };
@@ -145,7 +146,7 @@ impl HostMounts {
         Ok(Self(mounts))
     }
 
-    /// Mounts each copy at its path in the sandbox, unless the path is shared already.
+    /// Attaches the copied host mounts at their paths in the sandbox. Skips paths that are already shared.
     pub fn attach(self) -> io::Result<()> {
         self.0.iter().try_for_each(|(path, tree)| attach(path, tree).map_err(with_path(path)))
     }

@@ -1,7 +1,8 @@
-//! Filters the system calls that change host state and that no namespace, mount or capability restricts.
+//! Filters the system calls that could change the host despite the sandbox's namespaces, mounts and reduced
+//! capabilities.
 //!
-//! They go through the seccomp filter that also intercepts statfs(2). The filter refuses some of them outright.
-//! The sandbox's init process examines the others, because the result depends on a path or a descriptor.
+//! The rules are part of the seccomp filter that intercepts statfs(2). Some calls are always refused. If the
+//! decision depends on a path or a descriptor, the filter passes the call to the sandbox's init process.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -47,7 +48,8 @@ pub(in super::super) fn rules() -> Vec<Rule> {
         [libc::SYS_mount, libc::SYS_fsopen, libc::SYS_fspick].map(|call| Rule::new(call, Action::Notify)),
     );
     rules.push(Rule::new(libc::SYS_umount2, Action::Notify).when_set(1, libc::MNT_FORCE as u32));
-    // PAM, sudo and useradd take EPROTONOSUPPORT to mean that the kernel has no audit support, and continue.
+    // Refuse audit sockets with EPROTONOSUPPORT, like a kernel without audit support. PAM, sudo and useradd
+    // tolerate that error.
     let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
     rules.push(no_audit.when(0, libc::AF_NETLINK as u32).when(2, libc::NETLINK_AUDIT as u32));
     rules

@@ -15,15 +15,15 @@ const SYSTEM_DIRECTORIES: [&str; 15] = [
     "usr", "var",
 ];
 
-/// A file that is a mount point is copied up to this size. A larger file is bind-mounted read-only.
+/// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.
 const MAX_COPY_BYTES: u64 = 4 << 20;
 
 pub(in super::super) fn is_system(path: &Path) -> bool {
     path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
 }
 
-/// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts in the
-/// `shared` paths are left to [`super::shared_paths`].
+/// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Skips the
+/// mounts in the `shared` paths, because [`super::shared_paths`] attaches them.
 pub(in super::super) fn populate(
     root: &Path,
     omitted: &[&str],
@@ -45,8 +45,8 @@ pub(in super::super) fn populate(
         } else if is_system(&path) {
             fs::create_dir(&target).and_then(|()| builder.directory(&path, true))
         } else if path == Path::new("/root") && access(&path, Access::EXEC_OK).is_err() {
-            // The user is root in the sandbox but cannot enter the host's /root. Programs such as Ansible
-            // need to write there.
+            // Provide an empty /root, because this user cannot enter the host's. The user is root in the
+            // sandbox, so programs such as Ansible need to write there.
             mount_helpers::mount_tmpfs(&target, "0700")
         } else {
             mount_helpers::bind(&path, &target, true)
@@ -71,7 +71,7 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// Presents the host's directory `path` and the mounts below it in the new root.
+    /// Adds the host's directory `path` and the mounts below it to the new root.
     fn directory(&mut self, path: &Path, try_overlay: bool) -> io::Result<()> {
         let target = in_root(self.root, path);
         self.overlays += 1;
@@ -83,7 +83,7 @@ impl Builder<'_> {
         if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
             return mount_helpers::bind_read_only(path, &target, true);
         }
-        // An overlay does not include the mounts below its lower directory.
+        // Add the mounts below `path` one by one, because an overlay does not show them.
         for mount in outermost_below(self.mounts, path) {
             // Binding an automount point would trigger it.
             if mount.kind != "autofs" && !self.shared.iter().any(|shared| mount.point.starts_with(shared)) {

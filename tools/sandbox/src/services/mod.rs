@@ -25,7 +25,8 @@ pub(super) use systemctl::systemctl;
 pub use systemctl::{SystemctlOptions, SystemctlParser};
 pub(super) use sysv::{invoke_rc_d, service};
 
-/// Call this after /etc has been made private.
+/// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
+/// been made private.
 pub(super) fn set_up() -> io::Result<()> {
     // Ansible selects its service backend according to /proc/1/comm.
     let name = Path::new(INTERNAL_DIR).join("init-name");

@@ -1,4 +1,4 @@
-//! The actual state of the services `o2cb` and `ocfs2`.
+//! Determines the state of the services `o2cb` and `ocfs2` from configfs and the mount table.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ pub(super) fn cluster() -> Option<PathBuf> {
     subdirectories(&Path::new(CONFIG).join("cluster")).next()
 }
 
-/// The error says what is missing.
+/// Checks that a cluster is online. The error says what is missing.
 pub(super) fn check_online() -> Result<(), String> {
     let contains =
         |path: PathBuf, value: &str| fs::read_to_string(path).is_ok_and(|text| text.trim() == value);

@@ -96,7 +96,8 @@ impl Service {
             _ if self.unit.name == O2CB => {
                 o2cb_state::check_online().is_ok() && (started || o2cb_state::has_dlmfs())
             }
-            // A script that does not implement `status` often exits with 0, but prints nothing.
+            // Require output as well as success, because a script without a `status` action often exits
+            // silently with 0.
             Some(script) if !self.is_stack() => run(Command::new(script).arg("status"), &[])
                 .is_ok_and(|(success, text)| success && !text.is_empty()),
             _ => started,
@@ -244,7 +245,7 @@ impl Service {
                     .into(),
             );
         }
-        // If the init script is used in place of a unit file, the settings in that file do not apply.
+        // Ignore the unit file's settings if the init script runs instead of that unit file.
         let use_settings = script.is_none() || self.unit.file.is_none();
         let unsupported = |what: &str| format!("{what} is not supported in the sandbox");
         let values = |key: &str| if use_settings { self.unit.values(key) } else { Vec::new() };

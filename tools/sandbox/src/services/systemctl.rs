@@ -15,7 +15,7 @@ use crate::replacement_support::{exec, host_program, write_output};
 pub(super) const NOT_RUNNING: u8 = 3;
 const NO_SUCH_UNIT: u8 = 4;
 
-/// Options and commands for which the host's systemctl needs no running systemd.
+/// With these options and commands, the host's systemctl works even though systemd is not running.
 const OFFLINE_OPTIONS: [&str; 5] = ["--root", "--global", "--version", "--help", "-h"];
 const OFFLINE_COMMANDS: [&str; 8] =
     ["preset", "preset-all", "link", "revert", "add-wants", "add-requires", "get-default", "set-default"];

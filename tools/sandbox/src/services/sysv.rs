@@ -1,4 +1,5 @@
-//! Replacements for service(8) and invoke-rc.d(8). Requests for other services go to the host's programs.
+//! Replacements for service(8) and invoke-rc.d(8). Requests for services other than `o2cb` and `ocfs2` go to
+//! the host's programs.
 
 use std::io::{self, Write};
 use std::process::Command;
@@ -29,8 +30,8 @@ pub(in super::super) fn service(arguments: &[String]) -> Result<u8, CommandError
     }
 }
 
-/// The host's invoke-rc.d(8) is not usable here: without a runlevel it starts nothing, but still exits with
-/// 0.
+/// Emulates invoke-rc.d(8). The host's program needs a runlevel, which the sandbox lacks. It would start
+/// nothing and still exit with 0.
 ///
 /// policy-rc.d is ignored. Container images use it to deny every action, but the sandbox emulates a booted
 /// host.
@@ -61,7 +62,8 @@ pub(in super::super) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandE
         false => perform(service, action, rest),
     };
     match result {
-        // Package scripts start the service before it is configured, and would abort the installation on an error.
+        // During a package installation, only warn. dpkg's scripts start the service before it is configured,
+        // and an error would abort the installation.
         Err(fail) if std::env::var_os("DPKG_MAINTSCRIPT_PACKAGE").is_some() => {
             let _ = writeln!(io::stderr(), "uo2cb: warning: invoke-rc.d: {}", fail.message);
             Ok(0)

@@ -101,7 +101,8 @@ impl Unit {
         self.settings.iter().filter(move |[name, ..]| name == section).map(|[_, key, _]| key.as_str())
     }
 
-    /// As in systemd, an empty assignment discards the values before it.
+    /// Returns the values assigned to `key`, in order. As in systemd, an empty assignment discards earlier
+    /// values.
     pub(super) fn values(&self, key: &str) -> Vec<&str> {
         let all = self.settings.iter().filter(|[_, name, _]| name == key).map(|[.., value]| value.as_str());
         let mut values: Vec<_> = all.rev().take_while(|value| !value.is_empty()).collect();

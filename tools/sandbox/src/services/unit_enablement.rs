@@ -26,13 +26,14 @@ pub(super) fn state(unit: &Unit) -> &'static str {
     if enabled { "enabled" } else { "disabled" }
 }
 
-/// The file in which a lab node records whether `o2cb` or `ocfs2` is enabled or masked. The usual symlinks in
-/// /etc would not persist, because each command on a node has its own /etc.
+/// The file in which a lab node stores one `setting` ("enabled" or "masked") of the unit `name`. The usual
+/// symlinks in /etc would not persist, because each command on a node has its own /etc.
 fn stored_setting(name: &str, setting: &str) -> PathBuf {
     Path::new(PERSISTENT_ETC).join(format!("{name}.{setting}"))
 }
 
-/// On a lab node, stores the result of `systemctl COMMAND` for later commands.
+/// Records that `command` has enabled, disabled, masked or unmasked `unit`, so that later sandboxes on the
+/// same lab node see the change. Only `o2cb` and `ocfs2` are recorded.
 pub(super) fn store(unit: &Unit, command: &str) -> Result<(), CommandError> {
     if !Path::new(PERSISTENT_ETC).is_dir() || !SERVICES.contains(&unit.name.as_str()) {
         return Ok(());
@@ -52,8 +53,8 @@ pub(super) fn restore() -> Result<(), CommandError> {
                 set_masked(&Unit::load(name)?, false)?;
             }
             let unit = Unit::load(name)?;
-            // The unit may be missing, because an earlier command may have created it in its own private
-            // /etc.
+            // Skip a missing unit. It may have existed only in the private /etc of the command that stored
+            // the setting.
             if unit.exists() && !unit.masked {
                 set_enabled(&unit, enabled)?;
             }

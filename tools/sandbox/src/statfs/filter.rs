@@ -125,9 +125,9 @@ pub(crate) fn explain_error(errno: Errno) -> String {
 }
 
 fn set_filter(program: &[sock_filter]) -> Result<OwnedFd, Errno> {
-    // Use `WAIT_KILLABLE_RECV` (Linux 5.19), so that only a fatal signal can interrupt a call that the
-    // supervisor has received. This matters because the supervisor may write to the memory of the calling
-    // process.
+    // The supervisor may write a result into the caller's memory, so the caller must not leave the call
+    // early. With `WAIT_KILLABLE_RECV` (Linux 5.19), only a fatal signal interrupts a call that the
+    // supervisor has received.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     match seccomp(flags, program) {
         Err(Errno::INVAL) => match seccomp(libc::SECCOMP_FILTER_FLAG_NEW_LISTENER, program) {

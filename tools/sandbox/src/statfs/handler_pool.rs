@@ -21,8 +21,8 @@ use super::{Handler, TypedTree};
 /// A statfs call that takes longer than this is passed on to the kernel, where the caller may continue to
 /// wait.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// If all workers are hung, further statfs calls are passed on to the kernel, and other calls fail with
-/// EAGAIN.
+/// The maximum number of workers. When no worker is available, statfs calls are passed on to the kernel, and
+/// other calls fail with EAGAIN.
 const MAX_THREADS: usize = 64;
 const MAX_IDLE_THREADS: usize = 4;
 
@@ -92,8 +92,8 @@ impl Supervisor {
                     return;
                 }
             };
-            // Only statfs and fstatfs may be passed on to the kernel unexamined. Any other intercepted call
-            // might change the host.
+            // If no worker is available, let the kernel handle statfs and fstatfs. Refuse any other call,
+            // because it might change the host.
             let is_statfs = matches!(i64::from(call.number), libc::SYS_statfs | libc::SYS_fstatfs);
             if !self.try_become_busy() {
                 self.listener.answer(
@@ -133,8 +133,8 @@ impl Supervisor {
         pending.values().min().map(|deadline| *deadline - now)
     }
 
-    /// If this is the last idle thread, first starts another worker to receive calls. Returns `false` if that
-    /// worker cannot be started.
+    /// Marks this worker as busy. If it is the last idle worker, starts another one first. Returns `false`,
+    /// and stays idle, if no worker can be started.
     fn try_become_busy(self: &Arc<Self>) -> bool {
         let (last, full) = {
             let threads = self.threads.lock();

@@ -41,7 +41,8 @@ pub use self::seccomp_notify::{Call, Outcome};
 /// Answers a call that a [`Rule`] has passed to the supervisor.
 pub type Handler = Box<dyn Fn(&Call) -> Outcome + Send + Sync>;
 
-/// Performs an ioctl(2), given the calling thread and the arguments. `None` leaves the call to the kernel.
+/// Handles an intercepted ioctl(2). It receives the caller's thread ID and the call's arguments, and returns
+/// `None` to leave the call to the kernel.
 pub(crate) type IoctlHandler =
     Box<dyn Fn(u32, [u64; 6]) -> Option<Result<(), rustix::io::Errno>> + Send + Sync>;
 

@@ -1,7 +1,8 @@
 //! Resolves the path of an intercepted call without contacting the daemon.
 //!
 //! Outside the trees, the path is looked up one component at a time, as the caller would. Inside a tree,
-//! nothing is looked up. A name descends one level whether or not it exists, and `..` ascends one level.
+//! nothing is looked up, and only the depth is tracked. Each name adds 1 to the depth, even if no such file
+//! exists, and `..` subtracts 1.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
@@ -138,7 +139,8 @@ impl Walk<'_> {
         self.position_of(Arc::new(object)).map(Met::Jump)
     }
 
-    /// The position of an object that was reached without a name lookup.
+    /// Determines whether the object `fd` is inside or outside the trees. Used for objects that were not
+    /// reached by name, such as the root directory or the target of a /proc magic link.
     fn position_of(&self, fd: Arc<OwnedFd>) -> io::Result<Position> {
         let tree = self.resolver.tree(&FileId::of(&fd)?);
         Ok(match tree {
@@ -183,8 +185,9 @@ impl Walk<'_> {
         }
     }
 
-    /// Given the `path` of an object in a tree, returns the directory that contains the tree's mount point,
-    /// and the object's depth in the tree. The walk stops at the mount point, so the daemon is not contacted.
+    /// Follows `path` from `root` until it enters a tree. Returns the directory that contains the tree's
+    /// mount point, and the number of remaining path components. Those are not looked up, so the daemon is
+    /// not contacted.
     fn entrance(&self, root: &Arc<OwnedFd>, path: &[u8]) -> Option<(Arc<OwnedFd>, usize)> {
         let mut names = Names::new(path);
         let mut dir = Arc::clone(root);

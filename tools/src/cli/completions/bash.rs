@@ -81,8 +81,8 @@ fn lex_line(line: &[u8], replaced: &[u8]) -> (Lexer, Lexer) {
 /// Escapes `text` for insertion inside the open `quote`. The quote is closed at the end, except after a
 /// directory, which can be completed further.
 ///
-/// Each character is escaped on its own. If there are several candidates, bash inserts their common prefix,
-/// so no prefix of the result may cause the shell to execute anything.
+/// If there are several candidates, bash inserts only their common prefix. Each character is therefore
+/// escaped on its own, so that even a truncated result cannot make the shell execute anything.
 fn quoted(text: &[u8], quote: Quote) -> String {
     let (begin, end) = match quote {
         Quote::None => ("", ""),
@@ -122,7 +122,8 @@ fn quoted(text: &[u8], quote: Quote) -> String {
             push_hex(&mut out, part.invalid());
         }
     }
-    // bash drops the first character of a candidate if it equals the opening quote, so repeat it.
+    // If the candidate starts with the quote character, double that character, because bash drops the first
+    // one.
     if !end.is_empty() && out.starts_with(end) {
         out.insert_str(0, end);
     }

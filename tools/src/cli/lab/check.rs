@@ -204,7 +204,8 @@ impl Check {
         run_check(common, target, usage_error, &cancel)
     }
 
-    /// Omits the faults that the chosen check does not know. [`Self::validate_faults`] reports them.
+    /// Converts the options to the configuration of a check. Fault types that the chosen check does not
+    /// support are dropped here, and reported by [`Self::validate_faults`].
     fn into_config(self) -> (CommonConfig, Target) {
         let Self { output, json, junit, keep, jobs, within, boot, .. } = self;
         let faults = self.faults.into_iter().map(FaultArg::name);

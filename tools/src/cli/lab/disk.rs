@@ -37,7 +37,7 @@ fn help() -> String {
     format!("The faults to inject, or `none` to clear them\n\n{}", Faults::HELP)
 }
 
-/// Returns the validated text, because the node parses it again.
+/// Validates a fault specification. Returns it unparsed, because it is sent to the node as text.
 fn parse_fault_spec(text: &str) -> Result<String, String> {
     if text != "none" {
         text.parse::<Faults>().map_err(|error| error.to_string())?;

@@ -62,7 +62,7 @@ impl Down {
         drop(progress);
         let wants_logs = self.keep || self.timeline.is_some();
         if let Some(page) = self.timeline {
-            // If the timeline cannot be written, the logs are kept. The next `lab down` removes them.
+            // An error here returns before the cleanup, so the logs remain until the next `lab down`.
             let logs = logs(lab_dir)?;
             if logs.is_empty() {
                 return Err(CommandError::at(

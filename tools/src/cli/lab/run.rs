@@ -370,7 +370,8 @@ fn parse_nodes_or_all(text: &str) -> Result<NodeList, String> {
     if text == "all" { Ok(NodeList::new()) } else { parse_nodes(text) }
 }
 
-/// Returns the first write error other than EPIPE.
+/// Copies lines from `from` to `to`, and prefixes each with the node's name. Returns the first write error
+/// other than EPIPE.
 fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io::Result<()> {
     let mut result = Ok(());
     let mut lines = from.map(BufReader::new);
@@ -394,7 +395,7 @@ fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io
     result
 }
 
-/// Returns a mount of the node's /dev/shm, unless `plain` is set.
+/// Enters the namespaces of a node. Returns a mount of the node's /dev/shm, unless `plain` is set.
 fn enter_namespaces(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
     // Open all namespaces before entering any, because the supervisor may not be visible in /proc afterwards.
     let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));

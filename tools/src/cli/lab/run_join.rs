@@ -1,8 +1,8 @@
-//! Implements `lab run --join`, with which the commands on a node share a PID namespace and /run.
+//! Implements `lab run --join`, which lets the commands on a node share a PID namespace and /run.
 //!
-//! The shared environment is an ordinary sandbox whose command, [`Holder`], only keeps it alive. The first
-//! joining command starts the holder, which exits with the node. Later commands learn the holder's PID by
-//! connecting to its socket.
+//! The commands join an ordinary sandbox. That sandbox runs a [`Holder`], a process whose only job is to keep
+//! the sandbox alive. The first joining command starts the holder, which exits with the node. Later commands
+//! learn the holder's PID by connecting to its socket.
 
 use std::env;
 use std::ffi::OsString;
@@ -84,7 +84,8 @@ pub(super) fn enter(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
     Ok(move_into_thread_name_spaces(pidfd_open(holder, PidfdFlags::empty())?.as_fd(), differing)?)
 }
 
-/// Starts the holder in a new sandbox, and waits until it listens on its socket.
+/// Starts the shared sandbox and the holder process that keeps it alive. Returns when the holder listens on
+/// its socket.
 fn start_holder(lab_dir: &LabDir, node: u8, name: &str) -> io::Result<()> {
     let mut command = command(lab_dir.path())?;
     command.args(["run", &node.to_string(), "--", "/proc/self/exe", "lab", "hold", name]).current_dir("/");

@@ -60,7 +60,7 @@ impl Status {
     }
 }
 
-/// The first violation is usually the cause of the others.
+/// Only the first few violations are shown, because the first one usually causes the others.
 const MAX_SHOWN_VIOLATIONS: usize = 3;
 
 /// Queries all nodes in parallel, so that a paused or hung node does not delay the others.
@@ -137,7 +137,7 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     out
 }
 
-/// Returns one list if all regions of the node agree, and otherwise one list per region.
+/// Lists the nodes that are up. If the regions disagree, each region gets its own list.
 fn format_up_nodes(status: &NodeStatus) -> String {
     let names =
         |region: &Region| format_node_ranges(region.up.iter().map(|node| node.name.to_string()).collect());

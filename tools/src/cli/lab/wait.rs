@@ -148,7 +148,8 @@ fn wait_on_each(
     }
     let (waiting, sockets) = (wait.clone(), lab_dir.clone());
     let (start, progress) = (Instant::now(), Arc::new(Mutex::new(Progress::on_terminal())));
-    // Create all waiters first, so that a fast clock skips nothing until every node is being watched.
+    // Create all waiters before any of them waits. Otherwise a fast clock could skip time before every node
+    // is being watched.
     let clock = open_clock(&lab.clock);
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
     let results = parallel_map(nodes, move |(node, waiter)| {
@@ -299,7 +300,7 @@ fn validate_names(
     if node.is_none() && region.is_none() {
         return Ok(());
     }
-    // The user may have created additional nodes or regions in the configfs trees.
+    // Ask the nodes too, because the user may have added nodes or regions to their configfs trees.
     let reports = query_all(lab.clone(), lab_dir.clone(), |client| client.state().ok()).nodes;
     let trees: Vec<_> = reports.into_iter().filter_map(|node| node.status).collect();
     if let Some(name) = node {

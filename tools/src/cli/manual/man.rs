@@ -1,4 +1,5 @@
-//! Generates man pages: one in section 1 for each command, from its help, and uo2cb-configfs(5) from the tree's reference.
+//! Generates the man pages. Each command gets a page in section 1, made from its `--help` text.
+//! uo2cb-configfs(5) is made from docs/configfs-tree.md.
 
 use std::fs;
 use std::path::PathBuf;

@@ -12,7 +12,8 @@ use crate::cli::status_text::{
     HOLD, QUORUM, describe_quorum, describe_recovery, join_or_none, name_and_number,
 };
 
-/// Between two responses of a daemon, the displayed ages advance with the local clock, by at most this much.
+/// The most that is added to a displayed age, such as "3 s ago", for the time since the daemon's last
+/// response.
 const MAX_EXTRAPOLATION: Duration = Duration::from_secs(2);
 
 pub(super) const DIM: Style = Style::new().add_modifier(Modifier::DIM);

@@ -14,14 +14,14 @@ use super::model::{Daemon, Daemons};
 const CONNECTION_WIDTH: u16 = 30;
 const MIN_REGION_WIDTH: u16 = 19;
 const MAX_REGION_WIDTH: u16 = 34;
-/// The number of lines that are always reserved for events. The legend and blank lines are shown only if
-/// `PREFERRED_EVENT_LINES` lines remain for events.
+/// The events always get `MIN_EVENT_LINES` lines. The legend and blank lines are shown only if the events
+/// still get `PREFERRED_EVENT_LINES` lines.
 const MIN_EVENT_LINES: usize = 2;
 const PREFERRED_EVENT_LINES: usize = 8;
 const TIME_WIDTH: usize = 9;
 const KEYS: &str = "q: quit   Tab: next node   arrows: scroll";
 const LEGEND: &str = "TIMEOUT: idle timeout (connection), dead time (peer), write timeout (this node)";
-/// The user heartbeat has no heartbeat timeouts.
+/// The legend for the user heartbeat, which has neither a dead time nor a write timeout.
 const USER_MODE_LEGEND: &str = "TIMEOUT: idle timeout of the connection";
 
 /// Headings of the columns within a cell. They line up with the text of `cell_text::age`.
@@ -93,7 +93,7 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
 
     let notices = cell_text::notices(node, now);
     let notices = notices.iter().flat_map(|notice| cell_text::wrapped(notice, area.width.into()));
-    // Subtract the table header and the line for the heading of the events.
+    // Reserve space for the table header and for the one-line heading above the events.
     let free = usize::from(area.height.saturating_sub(HEADER_LINES + 1));
     let notices: Vec<_> = notices.take(free / 3).collect();
     let events = node.events();

@@ -75,7 +75,8 @@ impl Top {
             only.extend(found.mounts().map(Path::to_owned));
             selected.push(found.socket);
         }
-        // A node given with `--mount` may belong to a lab whose socket directory is not scanned.
+        // Add the sockets of the nodes given with `--mount`. The scan misses a node that belongs to a lab
+        // with its own socket directory.
         let list_sockets = move || {
             let mut all: Vec<_> = list_sockets().into_iter().chain(selected.iter().cloned()).collect();
             // Deduplicate by inode. On a lab node, the runtime directory is a bind mount of the lab's socket

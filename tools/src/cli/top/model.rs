@@ -19,7 +19,7 @@ pub(super) enum Update {
     /// The daemon's mount point and PID.
     Found(Option<String>, Option<u32>),
     Status(Box<Status>),
-    /// No response is expected until this delay has passed.
+    /// The delay until the next status request. No response is expected before then.
     NextPollIn(Duration),
     /// A line of the daemon's `watch` stream.
     Line(Box<Line>),
@@ -118,7 +118,7 @@ impl Daemon {
     }
 
     fn push_event(&mut self, time: Time, text: String) {
-        // Each new watch starts by listing the nodes that are up, which causes duplicates.
+        // Skip duplicates. They occur because each new subscription reports again which nodes are up.
         if !self.events.contains(&(time, text.clone())) {
             self.events.push((time, text));
         }
@@ -138,7 +138,7 @@ pub(super) struct Daemons {
 }
 
 impl Daemons {
-    /// Daemons are numbered in the order of their discovery.
+    /// Applies an update to the daemon `number`. Daemons are numbered in the order of their discovery.
     pub(super) fn apply(&mut self, number: usize, update: Update, now: Instant) {
         if let Update::Found(mount, pid) = update {
             // A new daemon replaces an exited one on the same mount point.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
-/// Longer than a normal emulated boot, so that standard error usually has only the command's own output.
+/// The time between two progress lines. A normal emulated boot is shorter, so usually no line is printed.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Prints a line to standard error at intervals, until it is dropped.

@@ -130,7 +130,7 @@ fn update_cache() -> Result<(Kernel, PathBuf), CommandError> {
     let kernel = Kernel::for_machines(std::slice::from_ref(&dir), &MODULES);
     let kernel = kernel.map_err(|error| CommandError::new(error.to_string()))?;
     for old in cached_kernels(&cache).into_iter().filter(|old| *old != dir) {
-        // A kernel that cannot be removed only wastes disk space.
+        // Ignore errors. A leftover kernel does no harm apart from using disk space.
         let _ = fs::remove_dir_all(old);
     }
     Ok((kernel, dir))

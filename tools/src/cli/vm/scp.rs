@@ -13,7 +13,7 @@ use uo2cb_process::daemonize;
 use uo2cb_sys::error::CommandError;
 use uo2cb_vm::scp_stream::{self, ReceiveOptions};
 
-/// The first argument of a pipeline process, which makes it the sender or the receiver.
+/// As the first argument, these flags make this program the sender or the receiver of a copy.
 const SEND: &str = "--send";
 const RECEIVE: &str = "--receive";
 /// The options of OpenSSH's scp that have no effect here. `IGNORED_FLAGS` take no value, and

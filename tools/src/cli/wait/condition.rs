@@ -174,8 +174,8 @@ impl Condition {
             })
     }
 
-    /// Returns a warning if a `down` condition names a region that does not exist. Such a condition is true,
-    /// and scripts rely on that, but the name may be misspelled.
+    /// Returns a warning if a `down` condition names a nonexistent region, because the name may be
+    /// misspelled. The condition still counts as true, which scripts rely on.
     pub(super) fn warning(&self, status: &Status) -> Option<String> {
         let Self::Down(NodeInRegion { node, region: Some(region) }) = self else { return None };
         let unknown = find_region(status, region).err()?;
@@ -198,7 +198,7 @@ impl Condition {
             Self::Up(NodeInRegion { node, region }) | Self::Down(NodeInRegion { node, region }) => {
                 let (node, wanted) = (member(node)?, matches!(self, Self::Up(_)));
                 let found = region.as_deref().map(place);
-                // No node is up in a region that does not exist.
+                // If the region does not exist, `up` is false. `down` is true, and is handled below.
                 if let Some(Err(none)) = found.clone().filter(|_| wanted) {
                     return Err(none);
                 }
@@ -272,7 +272,7 @@ fn does_not_exist<'a>(kind: &str, name: &str, existing: impl Iterator<Item = &'a
     )
 }
 
-/// Whether quorum is in the `wanted` state, and a description of its actual state.
+/// Returns whether quorum is in the `wanted` state, together with a description of the current state.
 fn evaluate_quorum(
     wanted: QuorumState,
     status: &Status,

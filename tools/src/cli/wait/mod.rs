@@ -18,8 +18,8 @@ use super::watch::stream_error;
 use crate::cli::args::{self, NodeSelector};
 use crate::cli::node_subscription::{Watcher, is_evicted};
 
-/// How often to retry connecting to the node, and to poll its state. Polling is needed because not every
-/// change causes an event.
+/// The interval between connection attempts, and between status requests. The status must be polled because
+/// not every change causes an event.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Long enough for a partition to take effect with o2cb's default timeouts.
@@ -98,7 +98,7 @@ impl WaitOptions {
     }
 }
 
-/// A satisfied condition: its description, and the matching event if the condition was an event.
+/// The result of a successful wait. `event` is set only by `uo2cb wait event`.
 pub(super) struct Satisfied {
     pub(super) text: String,
     pub(super) event: Option<Event>,
@@ -139,7 +139,8 @@ impl Wait {
         result.map(|warning| warning.iter().for_each(|warning| warn(warning)))
     }
 
-    /// Calls `on_progress` repeatedly with the current state.
+    /// Waits for the condition on the node at `socket`. Meanwhile, calls `on_progress` repeatedly with a
+    /// description of the current state.
     pub(super) fn wait_on_socket(
         mut self,
         socket: PathBuf,
@@ -178,8 +179,8 @@ impl Wait {
                         "events were missed because this command was too slow ({why})"
                     )));
                 }
-                // The node has disconnected this client. A condition about the state can be checked again on
-                // a new connection.
+                // The node has disconnected this client for being too slow. Reconnect, because this condition
+                // depends only on the status and not on the missed events.
                 (watcher, next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
             } else if let Some(event) = line.event {
                 if self.condition.matches_event(&event) {

@@ -8,11 +8,13 @@ use super::{FastClock, nanos};
 use crate::range_lock;
 
 /// How long to wait in real time for data that may never arrive. Examples are the TCP reset from a host whose
-/// node has exited, and data in the open direction of a one-way partition.
+/// node has exited, and data sent in the direction that a one-way partition does not block.
 const UNCERTAIN_DATA_TIME: Duration = Duration::from_millis(1);
-/// TCP keeps sending new data for this long in real time after the acknowledgements stop: a tail loss probe
-/// and a retransmission timeout take about 200 ms each. If the clock skipped meanwhile, keepalives would
-/// cross a one-way partition for much longer than on a real clock.
+/// How long the clock must not skip after data has crossed a one-way partition, in real time.
+///
+/// Without acknowledgements, TCP still sends new data until a tail loss probe and a retransmission timeout
+/// have passed, which take about 200 ms each. Skipping would stretch that period on the fast clock, so
+/// keepalives would keep arriving for far too long.
 const TCP_STALL_TIME: Duration = Duration::from_millis(600);
 
 /// A snapshot of the running participants.
@@ -20,7 +22,7 @@ pub(super) struct Participants<'a> {
     memory: &'a Memory,
     /// Each slot with its index, in ascending order.
     pub(super) slots: Vec<(usize, &'a Slot)>,
-    /// Whether a supervised node is starting or has just exited.
+    /// True while a supervised node has no slot, because it is still starting or has just exited.
     pub(super) is_node_missing: bool,
 }
 
@@ -28,7 +30,7 @@ pub(super) struct Participants<'a> {
 pub(super) enum Traffic {
     /// All data has been processed, or is known not to arrive before the next deadline.
     None,
-    /// Data may arrive within this real time.
+    /// Data might still arrive. The value is how much longer to wait for it, in real time.
     Uncertain(Duration),
     /// Data will arrive, at the latest when TCP retransmits it.
     InFlight,

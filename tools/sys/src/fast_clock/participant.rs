@@ -10,9 +10,10 @@ use super::shared_memory::{self, ACTIVE, FREE, MAX_FLOWS, NEVER, NODE_SLOTS, SLO
 use super::{FastClock, nanos, since_boot};
 use crate::range_lock;
 
-/// The longest time that a timer sleeps without reading the clock. A jump of the clock wakes only the timers
-/// that are due. The other timers keep their outdated timeouts until the waiter finishes, and would be late
-/// if the waiter were killed.
+/// The longest time that a timer sleeps without reading the clock.
+///
+/// When the clock skips, only the timers that are due are woken. The rest are woken when the waiter is
+/// dropped. If the waiter is killed instead, this limit keeps them from oversleeping.
 const MAX_TIMER_SLEEP: Duration = Duration::from_millis(100);
 
 /// One end of a TCP connection. The byte counts wrap around.
@@ -101,8 +102,9 @@ impl Participant {
         self.slot().busy.store(1, SeqCst);
     }
 
-    /// Publishes whether this participant has work in progress, and its next deadline as time since boot on the
-    /// clock. A deadline that has passed counts as work in progress. Calls must not overlap.
+    /// Publishes whether this participant has work in progress, and its next deadline. `deadline` is a time
+    /// since boot, measured on the fast clock. An expired deadline counts as work in progress. Calls must not
+    /// overlap.
     pub fn publish(&self, busy: bool, deadline: Option<Duration>) {
         let (memory, slot, deadline) = (self.clock.memory(), self.slot(), deadline.map_or(NEVER, nanos));
         self.set_busy();
@@ -112,8 +114,8 @@ impl Participant {
             shared_memory::wake(&slot.wakeups);
         }
         if !busy {
-            // A waiter inspects the slots one by one. It may have seen another participant as idle just
-            // before this participant gave it work. The increment makes the waiter repeat its inspection.
+            // Increment `activity` first, so that a waiter that is scanning the slots starts again. This
+            // participant may have just given work to another one that the waiter has already seen as idle.
             memory.activity.fetch_add(1, SeqCst);
             slot.busy.store(0, SeqCst);
             memory.notify_skipper();

@@ -1,8 +1,8 @@
 //! The layout of a fast clock's file, and its mapping.
 //!
-//! Every field is atomic, and no value that is read from the file is trusted as an index. There is no lock that a
-//! killed process could leave held. Instead, a participant locks the byte of the file whose offset is its slot's
-//! index, and the kernel releases that lock when the process exits.
+//! Every field is atomic, and no value that is read from the file is trusted as an index. The file contains
+//! no mutex, because a killed process could leave it locked. To show that it is alive, the participant in
+//! slot N holds a file lock on byte N. The kernel releases that lock when the process exits.
 
 use std::fs::File;
 use std::io;
@@ -18,9 +18,9 @@ use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::thread::futex;
 
-/// The number is the version of the layout.
+/// The first bytes of a clock file. The `1` is the version of the layout.
 const MAGIC: [u8; 16] = *b"uo2cb clock 1\n\0\0";
-/// The slots for nodes come first.
+/// The number of slots that are reserved for nodes. They come first in `Memory::slots`.
 pub(super) const NODE_SLOTS: usize = 256;
 pub(super) const SLOTS: usize = 1024;
 /// The number of connections that a node can publish.
@@ -45,17 +45,20 @@ pub(super) struct Memory {
     pub(super) activity: AtomicU32,
     /// Incremented when the condition of a waiter may have changed.
     pub(super) changes: AtomicU32,
-    /// How many of the slots for nodes, and how many of the other slots, have ever been used.
+    /// The number of slots that have ever been used. Index 0 counts the node slots, and index 1 all other
+    /// slots.
     pub(super) used_slots: [AtomicU32; 2],
     /// The PIDs of supervised nodes, or 0.
     pub(super) supervised: [AtomicU32; 256],
     pub(super) slots: [Slot; SLOTS],
-    /// A ring of the heartbeat generations that nodes on this clock have used, and the number of entries ever added.
+    /// A ring buffer of the heartbeat generations that nodes on this clock have used. `generation_count`
+    /// counts all entries ever added.
     pub(super) generations: [AtomicU64; 16 * 1024],
     pub(super) generation_count: AtomicU32,
     /// Whether all frames are dropped, indexed by sender and receiver.
     pub(super) partitioned: [[AtomicU8; 256]; 256],
-    /// The delayed bytes of TCP payload plus 1, or 0 if no frame is delayed. Indexed by sender and receiver.
+    /// Indexed by sender and receiver. 0 means that no frame is being delayed. Any other value is 1 plus the
+    /// number of TCP payload bytes in the delayed frames.
     pub(super) delayed: [[AtomicU32; 256]; 256],
     /// The connections of the node in each slot.
     pub(super) flows: [[FlowRecord; MAX_FLOWS]; NODE_SLOTS],
@@ -65,7 +68,8 @@ pub(super) struct Memory {
 pub(super) struct Slot {
     /// The next deadline, as time since boot on the fast clock.
     pub(super) deadline: AtomicU64,
-    /// The deadline for which the participant was last woken, so that it is woken only once.
+    /// The deadline that caused the participant's last wakeup. It prevents a second wakeup for the same
+    /// deadline.
     pub(super) woken_for: AtomicU64,
     /// The real time since boot at which a connection last changed.
     pub(super) flows_changed: AtomicU64,
@@ -96,7 +100,8 @@ pub(super) struct FlowRecord {
 }
 
 impl Memory {
-    /// Makes the waiter that skips time inspect the participants again.
+    /// Wakes the waiter that is in charge of skipping, so that it checks again whether all participants are
+    /// idle.
     pub(super) fn notify_skipper(&self) {
         wake(&self.activity);
     }

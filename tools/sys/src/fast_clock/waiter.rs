@@ -1,8 +1,8 @@
 //! Waiting on a fast clock. The clock skips time only during such a wait.
 //!
-//! Time is skipped only while all waiters are idle and have seen the latest change, and only until the first
-//! of their waits ends. The waiter with the lowest slot does the skipping. The others sleep until it wakes
-//! them.
+//! If there are several waiters, all of them must be idle and must have seen the latest change. The clock
+//! never skips past the end of any wait. The waiter with the lowest slot index advances the clock, and the
+//! others sleep until it wakes them.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
@@ -12,15 +12,17 @@ use super::idle::{Participants, Traffic};
 use super::shared_memory::{self, NEVER, Slot, WAITER};
 use super::{FastClock, Participant, nanos, since_boot};
 
-/// The longest time on a fast clock between two evaluations of a condition. Not every change is announced.
+/// The longest pause on a fast clock. A condition can become true without an announced change, so it must be
+/// evaluated at least this often.
 const MAX_FAST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest real time between two inspections of the participants. Polling is needed, because a process
-/// that is killed cannot wake the waiters.
+/// The longest real time that a waiter sleeps before it checks the participants' slots again. Polling is
+/// needed because a killed process cannot wake the waiters.
 const MAX_SLEEP: Duration = Duration::from_millis(10);
-/// How often [`Waiter::wait_until`] evaluates its condition in real time.
+/// How often [`Waiter::wait_until`] evaluates its condition when there is no fast clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits on a fast clock, or in real time if it has none. Between its waits, it keeps the clock from skipping.
+/// Waits on a fast clock, or in real time if there is none. The clock cannot skip while a `Waiter` exists but
+/// is not waiting.
 #[derive(Debug)]
 pub struct Waiter {
     clock: Option<FastClock>,
@@ -60,8 +62,8 @@ impl Waiter {
         super::now(self.clock())
     }
 
-    /// Waits between two evaluations of a condition, at most until `deadline`. In real time, it sleeps for
-    /// `poll_interval`. On a fast clock, it skips time until something has changed.
+    /// Waits until the caller should evaluate its condition again, but not past `deadline`. In real time,
+    /// this sleeps for `poll_interval`. On a fast clock, it skips time until something has changed.
     pub fn pause(&mut self, poll_interval: Duration, deadline: Instant) {
         let now = self.now();
         match &self.participant {
@@ -101,8 +103,8 @@ impl Waiter {
 }
 
 impl Drop for Waiter {
-    /// Wakes all participants. The timers must compute their timeouts again after the jumps, and another waiter may
-    /// have to take over the skipping.
+    /// Wakes all participants. Their timers must recompute their timeouts, because the clock may have
+    /// skipped. Another waiter may also have to take over advancing the clock.
     fn drop(&mut self) {
         if let Some(participant) = self.participant.take() {
             let clock = participant.clock().clone();
