@@ -44,9 +44,8 @@ pub fn release_uo2cb() -> Result<PathBuf, Error> {
     Ok(target_dir()?.join("release/uo2cb"))
 }
 
-/// Formats an image as a heartbeat disk. `uo2cb format` writes the whole image, which must not be sparse.
-/// QEMU writes to a sparse image in units of 4096 bytes, so a guest's heartbeat would overwrite the
-/// neighboring slots.
+/// Formats an image as a heartbeat disk. `uo2cb format` writes every block, so the image is not sparse. With
+/// a sparse image, QEMU would write each heartbeat as 4096 bytes and overwrite the neighboring slots.
 pub fn format_disk(uo2cb: &Path, image: &Path) -> Result<(), Error> {
     output(Command::new(uo2cb).arg("format").arg(image)).map(drop)
 }

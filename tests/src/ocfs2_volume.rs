@@ -26,8 +26,8 @@ pub fn can_make() -> Result<(), String> {
 /// Creates a volume for up to four nodes and returns its heartbeat region. `extra` holds additional options
 /// for `mkfs.ocfs2`.
 pub fn make(image: &Path, extra: &[&str]) -> Result<Region, Error> {
-    // Fill the image with zeros, so that it is not sparse. QEMU writes to a sparse file in units of 4096
-    // bytes, so a guest's heartbeat would overwrite the neighboring slots.
+    // Fill the image with zeros, so that it is not sparse. With a sparse image, QEMU would write each
+    // heartbeat as 4096 bytes and overwrite the neighboring slots.
     std::fs::write(image, vec![0; VOLUME_SIZE])?;
     // `-F` skips the check whether the volume is in use, because no cluster is configured. `-x` suppresses
     // prompts.

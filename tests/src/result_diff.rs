@@ -60,7 +60,7 @@ struct KnownDifference {
 pub struct Table(Vec<KnownDifference>);
 
 impl Table {
-    /// Reads the table; empty lines and lines starting with `#` are comments.
+    /// Parses the table of known differences. Skips empty lines and lines that start with `#`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut entries = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -94,8 +94,8 @@ impl Table {
         Ok(Self(entries))
     }
 
-    /// Compares a kernel's live results with its recording, and returns a line for each difference. Results
-    /// that match a table entry marked `not always: ` may vary between runs.
+    /// Compares a kernel's live results with its recorded results, and returns a line for each difference. A
+    /// result may vary between runs if it matches a known difference that is marked `not always: `.
     pub fn changes(&self, list: &OpList, recorded: &[String], live: &[String]) -> Vec<String> {
         let varies = |operation: &str, result: &str| {
             self.0.iter().any(|KnownDifference { patterns: [pattern, kernel, ours], reason }| {

@@ -183,7 +183,7 @@ impl Builder {
     }
 }
 
-/// The part of a guest's configuration that a snapshot contains.
+/// The kernel, modules and programs of a guest. Guests with the same software share a snapshot.
 #[derive(Debug, Default)]
 struct Software {
     series: Option<String>,
@@ -229,8 +229,8 @@ impl Software {
 fn qemu() -> Command {
     let mut qemu = Command::new(QEMU);
     qemu.args(MACHINE_ARGUMENTS.split_whitespace());
-    // Send the console to QEMU's standard error, which is a pipe. Lines then arrive immediately, mixed with
-    // QEMU's own messages.
+    // Send the console to QEMU's standard error. That is a pipe, so the test receives each line immediately.
+    // QEMU's own messages arrive on the same pipe.
     qemu.args(["-serial", "file:/proc/self/fd/2"]);
     qemu.args(["-chardev", "stdio,id=shell,signal=off", "-serial", "chardev:shell"]);
     crate::host_programs::set_death_signal(&mut qemu, Signal::KILL);

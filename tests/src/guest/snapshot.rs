@@ -18,7 +18,8 @@ use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use super::{Error, KERNEL_ARGUMENTS, MACHINE_ARGUMENTS, QEMU, Software, qemu};
 use crate::host_programs;
 
-/// Opens the snapshot of a guest with this software. Boots such a guest first if the snapshot is missing or out of date.
+/// Opens the snapshot for `software`. If the snapshot is missing or out of date, first boots a guest to
+/// create it.
 pub(super) fn open(software: &Software, timeout: Duration) -> Result<File, Error> {
     let directory = host_programs::target_dir()?.join("guest-snapshots");
     fs::create_dir_all(&directory)?;

@@ -13,8 +13,8 @@ use crate::guest::{Error, TREE};
 use crate::host_programs::{format_disk, target_dir};
 use crate::switch::{PORT, Switch, frame};
 
-/// The dead threshold that most tests use. A node whose writes stall self-fences one heartbeat interval
-/// before its peers declare it dead.
+/// The dead threshold that most tests use. It gives a write timeout of 12 s. Peers declare a node dead 14 to
+/// 16 s after its last write.
 pub const DEAD_THRESHOLD: u32 = 7;
 /// The path of the default region in the tree.
 pub const REGION: &str = "cluster/c/heartbeat/R1";
@@ -119,8 +119,8 @@ impl Region {
     }
 }
 
-/// The switch port of a node. It equals the node number, except that node 0 uses port 10. Port 0 is avoided
-/// because the port is also the last octet of the node's IP address.
+/// The switch port of a node, which is also the last octet of its IP address. It equals the node number,
+/// except that node 0 uses port 10, because an address that ends in 0 denotes the network.
 pub fn port(node: u8) -> u8 {
     if node == 0 { 10 } else { node }
 }
@@ -148,9 +148,9 @@ pub enum Call {
     Rmdir(String),
     /// Writes to an attribute. The fields are the path and the value.
     Write(String, String),
-    /// Creates a symlink. The fields are the target and the path of the link.
+    /// Creates a symlink. The fields are the target and the path of the symlink.
     Link(String, String),
-    /// Removes the link at this path.
+    /// Removes the symlink at this path.
     Unlink(String),
 }
 

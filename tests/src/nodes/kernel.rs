@@ -24,8 +24,8 @@ pub struct KernelNode {
     pub guest: Guest,
     monitor: PathBuf,
     exit: Option<NodeExit>,
-    /// Whether the guest self-fences by panicking. If so, the test kills QEMU as soon as the kernel logs
-    /// `SORRY`. A normal QEMU exit would let a hung write reach the disk.
+    /// Whether the guest self-fences by panicking. If so, the test kills QEMU as soon as the kernel logs that
+    /// it is fencing itself. A normal QEMU exit would let a hung write reach the disk.
     panics: bool,
 }
 
@@ -48,8 +48,8 @@ impl KernelNode {
         Ok(kernel)
     }
 
-    /// Makes the node self-fence by panicking instead of rebooting, so that it can be killed before a hung
-    /// write reaches the disk.
+    /// Makes the node self-fence by panicking instead of rebooting. A reboot makes QEMU exit normally, which
+    /// lets a hung write reach the disk. After a panic, the test can kill QEMU instead.
     pub fn fence_by_panic(&mut self) -> Result<(), Error> {
         self.panics = true;
         // Make the kernel halt after a panic, instead of rebooting, until QEMU is killed.
@@ -126,8 +126,8 @@ impl Node for KernelNode {
                 self.kill()?;
                 self.exit = Some(NodeExit::Fenced);
             } else if let Some(status) = self.guest.try_wait()? {
-                // Search the console for `SORRY` again now that QEMU has exited, because the output may have
-                // been incomplete before.
+                // Search for the fencing message again. The console output is certain to be complete only now
+                // that QEMU has exited.
                 let sorry = self.guest.console().iter().any(|line| line.text.contains(SORRY));
                 let fenced = status.success() && sorry;
                 self.exit =

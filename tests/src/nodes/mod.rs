@@ -33,7 +33,7 @@ impl Kind {
         }
     }
 
-    /// The kind for a letter of a command line.
+    /// Parses the letter that denotes a kind in test parameters.
     pub fn from_letter(letter: char) -> Option<Self> {
         [Self::Kernel, Self::Daemon].into_iter().find(|kind| kind.letter() == letter)
     }

@@ -4,12 +4,12 @@ use crate::op_list::{OpList, expand};
 use crate::oracle::Tree;
 
 enum Kind {
-    /// A directory, with the name to use for a `mkdir` inside it.
+    /// A directory. The field is the name of the subdirectory that the list tries to create in it.
     Dir(&'static str),
-    /// An attribute, with the flags for opening its second descriptor.
+    /// An attribute. The field holds the open flags for the descriptor that the list tries to write to.
     Attribute(&'static str),
-    /// A nonexistent path. The field is the operation that replaces `mkdir OBJECT`, which might create the
-    /// path and so change the later results.
+    /// A nonexistent path. The field is the operation to run in place of `mkdir OBJECT`. It must fail,
+    /// because creating the path would change the later results.
     Missing(&'static str),
 }
 
@@ -41,7 +41,7 @@ const SYSFS: [(&str, &str, Kind); 4] = [
     ("revision", "interface_revision", Attribute("r")),
 ];
 
-/// Returns the lists for a tree, or none if the tree has no objects defined here.
+/// Returns the lists for a tree. There are none for `Tree::Nvmet` and `Tree::Regions`.
 pub fn lists(tree: Tree) -> Vec<OpList> {
     // `objects` are the objects under test, and `begin` holds the setup operations. `paths` holds four helper
     // paths: a symlink target, a directory, a second object for renames, and the directory to list at the

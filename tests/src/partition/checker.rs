@@ -147,9 +147,8 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
         }
         Expect::Lists { node, live, connected } => check_node_lists(history, node, live, connected),
         Expect::NoSyn => {
-            // Ignore SYNs sent to a daemon that has exited. Its host closes its connections, which makes the
-            // peers try to reconnect. The expectations do not include these SYNs, because a dead kernel just
-            // goes silent.
+            // Ignore SYNs sent to a daemon that has exited. Its connections are closed, so its peers try to
+            // reconnect. The expectations come from kernels, whose connections just go silent when they die.
             let gone = |syn: &&Syn| {
                 history.exits.iter().any(|(at, node, _)| {
                     *node == syn.to && *at < syn.at + EARLY_TOLERANCE && history.daemons.contains(node)

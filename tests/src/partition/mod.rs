@@ -39,7 +39,7 @@ pub struct History {
     pub daemons: Vec<u8>,
     /// The nodes on which a consumer keeps the region in use (`Step::Hold`).
     pub holders: Vec<u8>,
-    /// The events delivered to those consumers, as (time, node, text).
+    /// The events delivered to the consumers on the nodes in `holders`, as (time, node, text).
     pub notifications: Vec<(f64, u8, String)>,
     /// The test's own writes that measure the host's disk latency, as (expected completion time, actual
     /// completion time).

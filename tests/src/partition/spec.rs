@@ -12,8 +12,8 @@ pub struct Scenario {
     pub description: &'static str,
     /// How many nodes there are; they are numbered from 1.
     pub nodes: u8,
-    /// Whether the cluster uses the user heartbeat, in which symlinks declare which nodes are up. Only uo2cb
-    /// supports it. All nodes are then up from the start.
+    /// Whether the cluster uses the user heartbeat, which only uo2cb supports. In this mode, symlinks declare
+    /// which nodes are up, and all nodes are up from the start.
     pub user: bool,
     /// Steps to perform before the regions start. If this list is not empty, the scenario's time 0 is when
     /// the regions start, and the runner does not wait for the nodes to connect.
@@ -100,9 +100,9 @@ pub(super) const DECISION_WINDOW: (f64, f64) = (22.4, 25.0);
 pub enum Since {
     /// The first step.
     Begin,
-    /// The last heartbeat block that the node with this number wrote before the event.
+    /// The time at which the given node wrote its last heartbeat block before the event.
     Block(u8),
-    /// The last heartbeat block of the node on which the event occurs.
+    /// Like `Block`, for the node on which the event occurs.
     OwnBlock,
 }
 
@@ -181,15 +181,15 @@ impl Scenario {
 
     /// Whether the scenario works only with uo2cb nodes.
     pub fn is_daemon_only(&self) -> bool {
-        // `LeaveAsync` is daemon-only because kernels behave differently. If the lowest kernel node leaves
-        // while all disks hang, it stops extending the other nodes' write timeouts, and they self-fence 12 s
-        // later.
+        // `LeaveAsync` makes the lowest node leave while all disks hang. A uo2cb node keeps extending the
+        // other nodes' write timeouts until it has left. A kernel does not, so the other nodes would
+        // self-fence 12 s later.
         let only = |step: &Step| matches!(step, Step::Fail(_) | Step::LeaveAsync(_));
         self.user || self.steps.iter().any(|(_, step)| only(step))
     }
 
-    /// Returns the disk fault of `node`, if any. `zero` is the scenario's time 0, in seconds after the disk
-    /// was opened.
+    /// Returns the disk fault of `node`, if any. `zero` is the number of seconds between opening the disk and
+    /// the scenario's time 0.
     pub fn fault(&self, node: u8, zero: f64) -> Option<Fault> {
         let mut found: Option<Fault> = None;
         for (at, step) in self.steps {

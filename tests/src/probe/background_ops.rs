@@ -126,8 +126,8 @@ impl Probe {
     }
 
     /// `periods OPERATION`: returns the operation's result and its duration in heartbeat periods. The
-    /// duration is rounded down to hide delays on a busy host. A period that is at most 0.1 s short still
-    /// counts as complete.
+    /// duration is rounded down to hide delays on a busy host. Before rounding, 0.1 s is added, because a
+    /// heartbeat may be slightly early.
     pub(super) fn periods(&mut self, operation: &str) -> OpResult {
         let began = Instant::now();
         let result = self.run_line(operation);

@@ -43,8 +43,8 @@ pub use base_paths::BasePaths;
 enum Failure {
     Errno(Errno),
     Invalid,
-    /// Any other outcome, with the text to print as the result. `end` and `periods` also return successful
-    /// results this way.
+    /// Text to print as the result, without the prefix `ok`. `end` and `periods` use this variant even when
+    /// they succeed.
     Text(String),
 }
 
@@ -103,9 +103,8 @@ impl Probe {
         }
     }
 
-    /// Executes an operation as another user. The operation runs in a temporary thread, because Linux
-    /// credentials are per thread. That thread changes its IDs but shares the probe's descriptors and working
-    /// directory.
+    /// Executes an operation as another user, in a temporary thread. Linux credentials are per thread, so the
+    /// rest of the probe keeps its IDs. The thread shares the probe's descriptors and working directory.
     fn execute_as(&mut self, id: u32, operation: &str) -> OpResult {
         let work = || {
             let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));

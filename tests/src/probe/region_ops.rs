@@ -38,8 +38,8 @@ impl Probe {
         }
     }
 
-    /// Converts a test disk's name followed by a newline to the notation of operation lists, such as `+0`.
-    /// Any other text is only escaped.
+    /// Normalizes the contents of a region's `dev` attribute. The name of a test disk, such as `vda\n`,
+    /// becomes its name in operation lists, such as `+0`. Any other text is only escaped.
     pub(super) fn normalize_device(&self, text: &[u8]) -> String {
         let name = std::str::from_utf8(text).ok().and_then(|text| text.strip_suffix('\n'));
         let disk = name.and_then(|name| self.paths.disk_token(name));

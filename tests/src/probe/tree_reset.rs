@@ -66,7 +66,8 @@ fn reset_heartbeat(subsystem: &Path) -> io::Result<()> {
     fs::remove_dir(cluster)
 }
 
-/// Lists all directories of an emptied tree. They are the ones that exist right after mounting.
+/// Lists all directories of the tree. Call this after `empty`, when only the directories of a fresh mount
+/// remain.
 fn permanent(root: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![root.to_path_buf()];
     let mut next = 0;

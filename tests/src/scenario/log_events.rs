@@ -53,8 +53,8 @@ fn node_event(text: &str) -> Option<(u8, String)> {
     ["up", "down"].contains(&direction.as_str()).then_some((node.parse().ok()?, direction))
 }
 
-/// Returns the event name for an o2net log line, or the text in brackets if the line is unknown. Returns
-/// `None` for lines of other subsystems, for `listening on`, and for the warning that precedes an idle event.
+/// Returns the event name for an o2net log line. An unknown line is returned as `[TEXT]`. Returns `None` for
+/// lines of other subsystems, for `listening on`, and for the warning that precedes an idle event.
 fn connection_event(text: &str, nodes: &[u8]) -> Option<String> {
     let peer = |node: &u8| format!("node n{node} (num {node}) at {}:{PORT}", address(*node));
     let text = text.strip_prefix("o2net: ")?;

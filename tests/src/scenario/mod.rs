@@ -63,15 +63,15 @@ const LATE_PER_PERIOD: f64 = 0.2;
 /// How many seconds are subtracted from a lower limit that is given in heartbeat periods. This is needed
 /// because slots are evaluated only when they are read, and the guest's clock is not known exactly.
 const EARLY_TOLERANCE: f64 = 0.5;
-/// Disk delays within this time before a measured interval starts are subtracted from the interval's lower
+/// How far before a measured interval to look for disk delays. They are subtracted from the interval's lower
 /// limit.
 const DELAY_LOOKBACK: Duration = Duration::from_secs(10);
 /// The o2net idle timeout.
 const IDLE_SECS: f64 = 5.0;
 /// The maximum average interval between keepalive requests.
 const MAX_KEEPALIVE_SECS: f64 = 1.5;
-/// The limit, in seconds, for a pause between two writes of `writer`. It is extended by the host's disk delay
-/// during that pause.
+/// The longest pause, in seconds, that the `keeps writing` step allows between two writes. The host's disk
+/// delay during the pause is added.
 const MAX_WRITE_PAUSE: f64 = 10.0;
 
 /// A node, guest or host on which a script can run commands.
@@ -178,7 +178,7 @@ struct Runner<'a> {
 
 /// A parsed step of the form `TARGETS VERB LIMITS: BODY => EXPECTED`.
 struct Step<'a> {
-    /// The line as written, before variable expansion. `short` is the beginning of the expanded line.
+    /// The line as written, before variable expansion.
     raw: &'a str,
     short: String,
     targets: Vec<&'a str>,
@@ -190,9 +190,10 @@ struct Step<'a> {
     expected: Option<&'a str>,
 }
 
-/// The time limits of a step, such as `in 3..4 beats`. `since` is the keyword: `in` counts from the last
-/// action, and `then` or `for` from the last event. `beats` means that the unit is heartbeat periods instead
-/// of seconds.
+/// The time limits of a step, such as `in 3..4 beats`.
+///
+/// If `since` is `in`, time counts from the last action. If it is `then` or `for`, time counts from the last
+/// event. The unit is heartbeat periods if `beats` is set, and seconds otherwise.
 struct Limits<'a> {
     since: &'a str,
     min: f64,
@@ -428,14 +429,14 @@ impl Runner<'_> {
         };
         let (requests, responses) = (times(KEEP_REQUEST), times(KEEP_RESPONSE));
         let (end, time) = (now.as_secs_f64(), self.last_action.elapsed().as_secs_f64());
-        // Measure the gaps between the keepalive requests of all nodes together. A node sends a request only
-        // after receiving nothing for the keepalive delay, so one node's requests can keep its peer from
-        // sending any.
+        // Measure the gaps between keepalive requests across all nodes, because a single node may send none.
+        // A node sends a request only after receiving nothing for the keepalive delay, and its peer's
+        // requests can prevent that.
         let asked = requests.iter().map(|(_, at)| *at);
         let asked: Vec<_> = [end - time].into_iter().chain(asked).chain([end]).collect();
         let longest = asked.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
-        // The numbers of requests and responses may differ by one per connection and direction. At the start
-        // or the end of the interval, only one message of a pair may have been captured.
+        // The capture may start or end between a request and its response. Their counts may therefore differ
+        // by one per connection and direction.
         let count = |message: &[(bool, f64)], own| message.iter().filter(|(by, _)| *by == own).count();
         let open = [true, false].map(|own| count(&requests, own).abs_diff(count(&responses, !own)));
         let (requests, responses) = (requests.len(), responses.len());
@@ -458,8 +459,8 @@ impl Runner<'_> {
         let Some(Limits { since, mut min, mut max, beats }) = step.limits else { return Ok(()) };
         let from = if since == "in" { self.last_action } else { self.last_event };
         if beats {
-            // If a disk delay held up a node's heartbeat just before `from`, part of the expected time had
-            // already passed at `from`. Reduce the lower limit by that delay.
+            // Reduce the lower limit by any disk delay just before the interval. Such a delay holds up a
+            // node's heartbeat, so the node was already silent when the interval started.
             let before =
                 from.checked_sub(DELAY_LOOKBACK).map(|begin| self.latency.delay_between(begin, from));
             min = min * PERIOD_SECS - EARLY_TOLERANCE - before.unwrap_or_default().as_secs_f64();
@@ -475,8 +476,8 @@ impl Runner<'_> {
     }
 }
 
-/// Checks that `writer` has kept writing since the last `mark` in a kernel's log. `writer` logs one number
-/// per write. `disk_delay` returns the delay of the host's disk between two instants.
+/// Checks that the `writer` program has kept writing since the last line `mark` in a kernel's log. The
+/// program logs one number per write. `disk_delay` returns the delay of the host's disk between two instants.
 fn check_writes(log: &[Line], disk_delay: impl Fn(Instant, Instant) -> Duration) -> Result<(), Error> {
     // Parses a line of `writer` into (the guest's timestamp, the time at which the line reached the host).
     let write = |line: &Line| {

@@ -8,7 +8,8 @@ use super::event_loop::{Completion, Simulation};
 use super::region_model::{BeatWrite, LastBlock};
 use super::{PERIOD, SEC, Us};
 
-/// Without faults, all nodes are connected by this time and log nothing more.
+/// A cluster without faults must have settled by this time. Any later log record about the network or quorum
+/// fails the run.
 const SETTLE_TIME: Us = 120 * SEC;
 
 impl Simulation {
@@ -118,8 +119,8 @@ impl Simulation {
         let session = session.unwrap_or_else(|| panic!("no request to a closed disk: node {n} {kind:?}"));
         let region = node.region_of(item).or_else(|| node.last_blocks.get(&item).map(|(region, _)| *region));
         let Some(region) = region else {
-            // This happens if a heartbeat was due at shutdown. The engine then starts the heartbeat and
-            // abandons it in the same call.
+            // The request has no region if a heartbeat was due at shutdown. The engine then starts the
+            // heartbeat and abandons it in the same call.
             assert!(node.stopping, "no request to a closed disk: node {n} {kind:?}");
             return true;
         };

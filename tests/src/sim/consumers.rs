@@ -1,6 +1,6 @@
-//! Simulates two consumers on each node. One watches all regions, and the other holds one region at a time.
-//! Each consumer tracks the live nodes from the events that it receives, and its view must always match the
-//! node's live map.
+//! Simulates two consumers on each node. One watches all regions. The other keeps one region at a time in
+//! use, as a mounted file system does. Each consumer tracks the live nodes from the events that it receives,
+//! and its view must always match the node's live map.
 
 use std::collections::BTreeSet;
 

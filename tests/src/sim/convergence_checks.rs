@@ -58,7 +58,8 @@ impl Simulation {
             && !self.config.faults.iter().any(wrong_address)
     }
 
-    /// Describes the first node that lacks a connection to a compatible peer, or has a quorum hold on one.
+    /// Describes the first problem between two compatible nodes: a missing connection, a pending request or a
+    /// quorum hold.
     fn unconnected(&self) -> Option<String> {
         let all = 0..self.nodes.len();
         all.clone().find_map(|a| {

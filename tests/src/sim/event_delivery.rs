@@ -38,8 +38,8 @@ impl Simulation {
             }
             Kind::Break(other) => self.break_next(n, other.into()),
             Kind::Leave(other) => {
-                // Add the node's slowdown to the time at which the symlink is recreated. `notify` delays the
-                // removal by the same amount, and one process performs both steps in order.
+                // On a slow node, `notify` delays the removal of the symlink. Delay its recreation by the
+                // same amount, so that the two steps stay in order.
                 let back = end + self.slowdown(n) - self.now;
                 self.later(back, n, move |sim| sim.link(n, other, true));
                 self.notify(n, move |sim| sim.link(n, other, false));

@@ -22,11 +22,12 @@ pub type Event = Box<dyn FnOnce(&mut Simulation)>;
 pub enum Completion {
     /// The input is not a completion.
     None,
-    /// An open, with the region and, on success, the generation.
+    /// An open has completed. The fields are the region and, on success, the generation.
     Opened(usize, Option<u64>),
-    /// A read, with the region, the first slot, the data on success, and whether the data is stale.
+    /// A read has completed. The fields are the region, the first slot, the data on success, and whether the
+    /// data is stale.
     Read(usize, usize, Option<Vec<u8>>, bool),
-    /// A write, with the region and whether it succeeded.
+    /// A write has completed. The fields are the region and whether the write succeeded.
     Written(usize, bool),
 }
 
@@ -70,7 +71,7 @@ pub struct Simulation {
     steps_now: u32,
 }
 
-/// How much longer than configured a run may last while a node still cannot start a region or connect.
+/// A run is extended by at most this time if a node has not yet started a region or connected.
 const MAX_EXTENSION: Us = 600 * SEC;
 const EXTENSION: Us = 20 * SEC;
 /// A run with more steps than this at one virtual instant has a livelock.

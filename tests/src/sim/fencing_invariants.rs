@@ -1,19 +1,19 @@
 //! The safety invariants of the disk heartbeat. They define when a node must have self-fenced, and when other
 //! nodes may declare it dead.
 //!
-//! Let `issued` be the time at which the write of the last good heartbeat was submitted, and D the dead
-//! threshold. The period is 2 s.
+//! The writer is the node that heartbeats in a slot, and an observer is a node that reads the slot. Each read
+//! is one sample. Let `issued` be the time at which the writer submitted its last good heartbeat, and D the
+//! dead threshold. The period is 2 s.
 //!
-//! - The writer's write timeout expires at `issued` + (D - 1) x 2 s. A running writer reacts exactly then. A
-//!   paused writer reacts as soon as it resumes, before any write. With local heartbeat, it self-fences. With
-//!   global heartbeat, the region fails, and the node self-fences if half of the quorum regions have failed.
-//! - An observer declares the writer dead after D unchanged samples that start at least 2 s apart. They all
-//!   follow the sample that saw the write, which cannot precede `issued`. So regardless of latencies, pauses
-//!   and late heartbeats, this never happens before `issued` + (D - 1) x 2 s, and the safety margin is never
-//!   negative.
-//! - An observer that heartbeats on time adds up to 2 s to the margin, because it first sees the write up to
-//!   one period later. It declares the writer dead no later than `issued` + (D + 1) x 2 s, plus the duration
-//!   of the write and of one heartbeat.
+//! - The write timeout expires at `issued` + (D - 1) x 2 s. A running writer reacts exactly then. A paused
+//!   writer reacts as soon as it resumes, before any write. With local heartbeat, it self-fences. With global
+//!   heartbeat, the region fails, and the node self-fences if half of the quorum regions have failed.
+//! - An observer never declares the writer dead before that timeout expires, regardless of latencies, pauses
+//!   and late heartbeats. The observer needs D unchanged samples that start at least 2 s apart. They all
+//!   follow the sample that saw the write, so none of them precedes `issued`.
+//! - An observer that heartbeats on time may take up to 2 s longer, because it first sees the write up to one
+//!   period later. It declares the writer dead no later than `issued` + (D + 1) x 2 s, plus the duration of
+//!   the write and of one heartbeat.
 //! - A write submitted before the deadline may reach the disk at any later time. No program can prevent that.
 //!
 //! The protocol guarantees nothing in the following cases, so [`Simulation::check_silent`] accepts them:
@@ -25,9 +25,9 @@
 //!   heartbeat after an interruption. Interruptions are the region's start, an expired write timeout, an
 //!   extension, and a lost or torn write.
 //! - The writer's timeout was extended for a hung write, and the writer has not written since. An observer
-//!   whose disk recovers first keeps counting samples, and may have taken up to (D - 1) / 2 of them before
-//!   its own write hung. The observer may therefore declare the writer dead too early, by up to half the
-//!   write timeout plus the master's polling interval of 1 s.
+//!   may have taken up to (D - 1) / 2 samples before its own write hung, and resumes counting if its disk
+//!   recovers first. It may therefore declare the writer dead too early. The error is at most half the write
+//!   timeout plus 1 s, the interval at which the lowest live node polls for extension requests.
 //! - The region is not steady yet. It has no write timeout, and the write to its configfs attribute `dev` has
 //!   not returned.
 
@@ -43,7 +43,7 @@ pub fn write_timeout(dead_threshold: u32) -> Us {
 }
 
 impl Simulation {
-    /// Expires the write timeouts of a node that are due. Returns whether its engine must self-fence in the
+    /// Expires the due write timeouts of node `n`. Returns whether the node's engine must self-fence in the
     /// current call.
     pub fn expire(&mut self, n: usize) -> bool {
         let (now, global) = (self.now, self.config.global);
@@ -87,9 +87,9 @@ impl Simulation {
     /// Checks that node `b` is allowed to declare node `num` dead. Called when `num` has fallen silent in its
     /// last live region.
     ///
-    /// A region is checked only if `b` has seen `num` live in it, and has taken three samples since `num`
-    /// recovered. Those samples are needed because `num` recovers with one good heartbeat, whereas `b` must
-    /// see the slot change twice.
+    /// Skips a region in which `b` has never seen `num` live. Also skips a region until `b` has read the slot
+    /// three times since `num` resumed heartbeating. One good heartbeat makes `num` alive again, but `b` must
+    /// see the slot change twice to know that.
     pub fn check_dead(&self, b: usize, num: u8) {
         let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
         for (at, (written, observed)) in writer.regions.iter().zip(&observer.regions).enumerate() {
@@ -110,8 +110,8 @@ impl Simulation {
         let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
         let run = [writer, observer].map(|node| node.regions.get(region)?.active.as_ref());
         let [Some(written), Some(observed)] = run else { return };
-        // Count the observer's last sample only if its read started after the writer recovered. A slow read
-        // may return data that is as old as the start of the read.
+        // The observer's last read counts only if it started after the writer resumed heartbeating. A slow
+        // read may return data that is as old as the start of the read.
         let wrong = observed.samples[2] > written.recovered
             && self.is_guaranteed_live(writer, written, observer, slot);
         assert!(!wrong, "a silent node is past its deadline: node {b} finds {num} silent in region {region}");

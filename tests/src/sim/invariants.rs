@@ -65,8 +65,8 @@ impl Simulation {
             self.check_heartbeating(n);
         }
         self.set_wake(n);
-        // Skip this with a single region. Its failure always means that at least half of the quorum regions
-        // have failed, so the list of quorum regions does not matter.
+        // The list of quorum regions matters only with several regions. If the only region fails, the node
+        // self-fences whatever the list says.
         let several = self.config.global && self.config.regions > 1;
         if beats && several && self.nodes[n].regions.iter().any(|region| region.active.is_some()) {
             self.read_quorum(n);
@@ -140,9 +140,9 @@ impl Simulation {
         }
     }
 
-    /// Updates the reference state with the slots that a read returned. A region's first read is the
-    /// baseline, with which the first heartbeat is compared. `written` is the block that the engine writes in
-    /// response to the read.
+    /// Updates the reference state with the slots that a read returned. A region's first read only records
+    /// the initial contents of the slots. `written` is the block that the engine writes in response to the
+    /// read.
     fn process_slots(
         &mut self,
         n: usize,
@@ -174,8 +174,8 @@ impl Simulation {
                 good = seq != 0 && (node, found_seq, found_generation) == (own, seq, generation);
                 found = Found { block, good: true, ..found };
             }
-            // `check_silent` receives this copy of the slot's previous state. Mark the copy as stale if the
-            // current read returned stale data.
+            // Save the slot's state for `check_silent`, because `judge` changes it. Stale data in the current
+            // read must count in that check too.
             let mut before = *slot;
             before.stale |= stale;
             let verdict = slot.judge(&found, dead_threshold, counts);

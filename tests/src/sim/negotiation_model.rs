@@ -30,8 +30,9 @@ impl Simulation {
             }
             DiskNote::Hung { node: other, master, .. } => {
                 let due = run.deadline.map(|_| run.hung_at);
-                // With global heartbeat, one of several regions may fail without a fence. After a pause, the
-                // node may then report a hung write although the region's write timeout has already expired.
+                // Accept a report of a hung write even after the write timeout has expired, if the node was
+                // paused or slow. This can happen only with global heartbeat, where a node can survive a
+                // failed region.
                 let failed = due.is_none() && delayed && self.config.global;
                 let lowest = node.live.0.keys().next().copied();
                 let ok = *other == uo2cb_core::NodeNum::new(own.into()).unwrap_or(*other)

@@ -8,14 +8,14 @@
 //!   no quorum decision pending.
 //! - Every node has received a message from each peer within the keepalive delay. Otherwise the silence might
 //!   date from an earlier partition, after which TCP has not retransmitted yet.
-//! - No message is in flight. Such a message could delay the detection of the partition. If it arrives but
-//!   its response is lost, the sender stays quiet for one idle timeout. The sender's next message then
-//!   arrives just as the receiver's idle timer expires.
+//! - No message is in flight, because such a message could delay the detection of the partition. A sender
+//!   whose response is lost stays quiet for one idle timeout. Its next message can then arrive just as the
+//!   receiver's idle timer expires.
 //!
 //! Under these conditions, every node that has lost a peer makes one quorum decision while all nodes are
 //! still heartbeating. A node detects a silent peer one idle timeout after the partition, plus or minus the
-//! keepalive delay. Detection is latest in a one-way partition, in which one more message arrives. All nodes
-//! without quorum self-fence before the heartbeat could declare any of them dead.
+//! keepalive delay. Detection takes longest in a one-way partition, because one more message arrives. All
+//! nodes without quorum self-fence before the heartbeat could declare any of them dead.
 //!
 //! A node must self-fence if it is connected to fewer than half of all nodes, counting itself, or to exactly
 //! half without the lowest node. At most one group survives a complete partition. After a partial one, such
@@ -40,8 +40,8 @@ use super::{MS, PERIOD, SEC, Us};
 const LATENCY: Us = 200 * MS;
 
 impl Simulation {
-    /// Called when a partition starts. If the preconditions in the module documentation hold, schedules one
-    /// check for all partitions that start at this instant.
+    /// Called when a partition starts. Schedules a check of which nodes self-fence, if the cluster is healthy
+    /// and no other fault interferes. Partitions that start at the same instant share one check.
     pub fn begin_partition(&mut self) {
         let (idle, keepalive) =
             (Us::from(self.config.timeouts[0]) * MS, Us::from(self.config.timeouts[1]) * MS);
@@ -75,8 +75,8 @@ impl Simulation {
     fn is_healthy(&self, at: Us, heard: Us) -> bool {
         let nodes = self.nodes.len();
         self.nodes.iter().all(|node| {
-            // The last good write must be recent. Just after a disk fault, an older write timeout may still
-            // be running.
+            // Require a good write within the last period. Just after a disk fault, a region can still be
+            // steady although its write timeout is about to expire.
             let since = at.saturating_sub(PERIOD + LATENCY) + write_timeout(node.dead_threshold);
             let beats =
                 |run: &ActiveRegion| run.steady && run.deadline.is_some_and(|deadline| deadline >= since);

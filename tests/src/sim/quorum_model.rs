@@ -33,7 +33,8 @@ struct Stream {
     peer: u8,
     partial: Vec<u8>,
     handshake_done: bool,
-    /// When the last message was complete, or the last idle line was logged.
+    /// When the idle timer last restarted. A complete message restarts it, and so does logging the connection
+    /// as idle.
     idle_since: Us,
 }
 
@@ -42,7 +43,7 @@ struct Stream {
 struct PeerState {
     /// Whether the connection was reported idle and nothing has been received since.
     silent: bool,
-    /// When a quorum decision will be requested.
+    /// When the quorum delay after a connection error ends. The node must then log `o2quo_hb_still_up`.
     due: Option<Us>,
     /// When a connection that was not idle was lost. The next connection attempt must wait one idle timeout
     /// from then.
@@ -59,7 +60,8 @@ pub struct QuorumModel {
     pub connected: BTreeSet<u8>,
     held: BTreeSet<u8>,
     pending: bool,
-    /// Whether a hold was released while a decision was pending.
+    /// Whether a quorum hold was released while a decision was pending. Only such a release triggers the
+    /// decision.
     released: bool,
 }
 
@@ -208,8 +210,8 @@ impl Simulation {
             NetNote::NotConnected(address) => {
                 let peer = address.num.get();
                 let state = node.quorum.peers.entry(peer).or_default();
-                // After an idle connection closes, the next attempt starts immediately, as in the kernel
-                // (`nn_timeout`).
+                // Delay the next connection attempt only if the connection was not idle. After an idle
+                // connection closes, the kernel reconnects immediately (`nn_timeout`).
                 state.lost = (!state.silent).then_some(now);
                 state.silent = false;
             }

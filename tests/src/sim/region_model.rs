@@ -61,7 +61,8 @@ pub struct ActiveRegion {
     pub counted: Option<Us>,
     /// The write in flight.
     pub write: Option<BeatWrite>,
-    /// Two results of the current heartbeat: (the node's own slot was intact, a node joined or left).
+    /// The outcome of the current heartbeat. The first flag is true if the node's own slot was intact, and
+    /// the second if any node joined or left.
     pub beat: (bool, bool),
     /// The number of good heartbeats in which no node joined or left. Only these count towards becoming
     /// steady.
@@ -73,9 +74,8 @@ pub struct ActiveRegion {
     pub steady: bool,
     /// When the region's write timeout expires.
     pub deadline: Option<Us>,
-    /// When the region last recovered, which is when the first good heartbeat completed after an
-    /// interruption. Interruptions are the region's start, an expired write timeout, an extension, and a
-    /// write that no other node saw.
+    /// The completion time of the first good heartbeat after the last interruption. Interruptions are the
+    /// region's start, an expired write timeout, an extension, and a write that no other node saw.
     pub recovered: Us,
     /// The start times of the last three heartbeats that read the slots, oldest first.
     pub samples: [Us; 3],
@@ -107,7 +107,7 @@ impl ActiveRegion {
         (self.polling, self.extended) = (false, self.extended && deadline > from + timeout);
     }
 
-    /// Restarts the write timeout after the master has approved an extension.
+    /// Restarts the write timeout after the lowest live node has approved an extension.
     pub fn extend(&mut self, timeout: Us, now: Us) {
         self.arm(now, timeout, now);
         (self.failed, self.extended) = (false, true);

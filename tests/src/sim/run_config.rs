@@ -11,7 +11,7 @@ pub struct SimConfig {
     pub nodes: u8,
     /// The number of regions. Each has its own disk.
     pub regions: u8,
-    /// Whether the heartbeat mode is global instead of local.
+    /// True for global heartbeat, false for local heartbeat.
     pub global: bool,
     /// Whether the user heartbeat is used. Userspace then decides which nodes are up, and there is no disk
     /// and no quorum.
@@ -118,7 +118,8 @@ pub enum Filter {
 pub enum ClockFault {
     /// The clock does not advance.
     Stopped,
-    /// At this interval, the clock jumps back to its value at the start of the fault.
+    /// The clock repeatedly jumps back to its value at the start of the fault. The field is the time between
+    /// jumps.
     Repeats(Us),
     /// The clock always shows this time, in seconds since the epoch.
     Reads(u64),
@@ -131,7 +132,7 @@ pub enum DiskFault {
     Error,
     /// Requests fail, but writes still reach the disk.
     ErrorDone,
-    /// Requests take effect and complete only after the fault ends.
+    /// Requests wait until the fault ends, and only then take effect and complete.
     Hang,
     /// Requests take effect immediately, but complete only after the fault ends.
     HangDone,
@@ -152,7 +153,7 @@ pub enum Misconfiguration {
     DeadThreshold(u32),
     /// The node uses another node's number.
     Number(u8),
-    /// A different number of slots in each region.
+    /// The node's regions have this many slots, regardless of the cluster's setting.
     Blocks(u32),
     /// An idle timeout that differs from the cluster's, in milliseconds.
     IdleTimeout(u32),

@@ -67,7 +67,7 @@ pub struct Endpoint {
 pub(super) struct Flow {
     /// Bytes that are not acknowledged yet.
     pub(super) bytes: Vec<u8>,
-    /// Whether a FIN follows those bytes.
+    /// Whether a FIN follows `bytes`.
     pub(super) fin: bool,
     /// How many bytes of `bytes` have reached the receiver, but are unacknowledged because the ACK was lost.
     pub(super) arrived: usize,
@@ -152,8 +152,8 @@ impl Simulation {
             return;
         };
         let (n, to, port) = (tcp.ends[0].node, tcp.to, tcp.port);
-        // Find the node that listens on the destination address. The last octet normally gives that node's
-        // number, but a misconfigured node may be using the address instead.
+        // Find the node that listens on the destination address. This is normally the node whose index is the
+        // last octet. Search the other nodes too, because a misconfigured node may have taken the address.
         let listens = |node: &super::node::Node| node.listens == Some((to, port));
         let usual = Some(usize::from(to[3])).filter(|usual| *usual < self.nodes.len());
         let target = usual
@@ -264,8 +264,8 @@ impl Simulation {
         };
         self.input(n, Input::Net(event), Completion::None);
         self.nodes[n].closing = None;
-        // Update the reference model only after the engine has handled the event. The engine runs its due
-        // timers before it handles the event, so it may still report the connection as idle.
+        // Update the reference model last. The engine runs its due timers before it handles the event, so it
+        // may report the connection as idle. That report must be checked against the old state.
         match event {
             NetEvent::Received(connection, bytes) if self.nodes[n].sockets.contains_key(&connection) => {
                 self.record_received(n, connection, peer, bytes);

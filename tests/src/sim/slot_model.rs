@@ -40,8 +40,8 @@ impl Slot {
         }
         self.changed += u32::from(changed);
         self.equal = if restarted { 0 } else { self.equal + u32::from(!changed) };
-        // Clear the stale flag on a change only if the node is live. If stale data has made the node appear
-        // dead, a single change is not enough to make it live again.
+        // A change clears the stale flag only while the node is live. If stale data has made the node appear
+        // dead, the flag stays until the node is live again, which takes two changes.
         self.stale &= !(changed && self.live);
         if found.good {
             self.last = (seq, generation);

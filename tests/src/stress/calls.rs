@@ -137,14 +137,13 @@ impl Process {
         let name = format!("{node}#");
         let expected = match () {
             () if !self.has(&node) => Err(Errno::NOENT),
-            // Writing `num` again fails with EEXIST, even with the same number.
+            // The number is already set. A second write fails with EEXIST, even with the same number.
             () if self.has(&name) => Err(Errno::EXIST),
             () => Ok(()),
         };
         self.change(&name, true, expected, |dir| {
             if expected.is_ok() {
-                // Ignore errors, because the attributes may already be set. A killed worker that this one
-                // replaces may have set them.
+                // Ignore errors. If this worker replaces a killed one, the attributes may already be set.
                 let _ = store(&dir.join("ipv4_address"), &format!("10.0.0.{num}"));
                 let _ = store(&dir.join("ipv4_port"), "7777");
             }

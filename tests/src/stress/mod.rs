@@ -24,7 +24,7 @@ use rustix::io::Errno;
 
 use crate::rng::Rng;
 
-/// The region that all workers share. Each of them creates and removes the link to [`SHARED_NODE`] in it.
+/// The region that all workers share. Each worker creates and removes the symlink to [`SHARED_NODE`] in it.
 pub const SHARED: &str = "cluster/c/heartbeat/shared";
 /// The node to which the shared symlink in the region `SHARED` points.
 pub const SHARED_NODE: &str = "cluster/c/node/s1";
@@ -44,7 +44,8 @@ pub(crate) struct Process {
     root: PathBuf,
     number: u32,
     rng: Rng,
-    /// The worker's existing objects. `NODE#` means that the node's number is set.
+    /// The paths of the worker's existing objects. If a node's number is set, the set also holds the node's
+    /// path with `#` appended.
     objects: BTreeSet<String>,
     slowest: Duration,
 }
@@ -74,7 +75,7 @@ pub fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
 fn report(line: &str) {
     let done = io::stdout().lock().write_all(format!("{line}\n").as_bytes());
     if done.is_err() {
-        // The reader is gone.
+        // The test has stopped reading this worker's output.
         std::process::exit(1);
     }
 }

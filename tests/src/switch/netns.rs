@@ -20,8 +20,9 @@ impl NetNamespace {
         Ok(Self(worker))
     }
 
-    /// Runs `job` in the namespace and waits for its result. Child processes inherit the namespace. If they
-    /// set a parent-death signal, they receive it when this value is dropped.
+    /// Runs `job` on the namespace's thread and waits for its result. Child processes inherit the namespace.
+    /// Dropping this value ends the thread, which triggers any parent-death signal that the children have
+    /// set.
     pub fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
         self.0.run(job)
     }

@@ -133,8 +133,8 @@ impl BareLoop {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phases {
-    /// The threads are spread over the period, like the kernel's o2hb threads, each of which starts with its
-    /// region.
+    /// The threads are spread over the period. So are the kernel's o2hb threads, because their regions start
+    /// at different times.
     Staggered,
     /// All threads run at the same moment. This understates the real cost, because the threads find warm
     /// caches and an active disk.

@@ -129,17 +129,17 @@ fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
     })
 }
 
-/// With Corosync's `two_node` option, both nodes stay quorate in a partition, so neither may continue without
-/// a fencing confirmation.
+/// Whether `--fence wait` is combined with Corosync's `two_node` option. With that option both nodes stay
+/// quorate in a partition, so it is unsafe to continue without a fencing confirmation.
 fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
     nodes.two_node && matches!(fence, Fence::Wait(_))
 }
 
 /// Returns an error message if the `--fence wait` time is too short for Corosync's ring timeout.
 ///
-/// A node gives up its regions if Corosync does not deliver the node's own multicast messages back to it in
-/// time. Corosync delivers no messages while a new ring forms, so a short wait time would make all nodes give
-/// up.
+/// The wait time is also the length of a node's lease, which the node renews by sending a message to itself.
+/// Corosync delivers no messages while a new ring forms. A short lease would expire during that time, and all
+/// nodes would give up their regions.
 fn check_fence_wait(fence: Fence, ring_timeout: Duration) -> Option<String> {
     let Fence::Wait(time) = fence else { return None };
     let minimum = Fence::least_wait(ring_timeout);
@@ -421,8 +421,8 @@ impl Bridge {
         }
         self.reporter.log(name, &fail.message);
         region.reply_to_waiters(&self.nodes, Some(&fail.message));
-        // Symlinks from an earlier membership remain while a consumer uses the region. Such a region must
-        // stay in the status output.
+        // Forget the region, unless it still has symlinks from before this join. The status output must keep
+        // showing those symlinks.
         if region.remaining_links.is_empty() {
             self.regions.remove(name);
         }
@@ -436,8 +436,8 @@ impl Bridge {
         }
     }
 
-    /// Tells the daemon which symlinks to remove if this process dies or hangs, and when those symlinks
-    /// expire.
+    /// Registers the local node's symlinks with the daemon, which removes them if the bridge dies or hangs.
+    /// The symlinks expire when the first of the regions' leases ends.
     fn update_ephemeral_links(&self) {
         let inside = || self.regions.values().filter_map(ManagedRegion::membership);
         let links = inside().map(|inside| self.node.relative_path(&inside.own_link)).collect();

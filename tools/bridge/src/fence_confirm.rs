@@ -82,8 +82,8 @@ impl FenceConfirmation {
             self.submitted_at = Some(Instant::now());
             return None;
         }
-        // The node has rejoined since it was last fenced. If it has failed again, Corosync detects that
-        // within the ring timeout, so keep retrying the confirmation for that long.
+        // Keep retrying if the node has rejoined since it was last fenced. It may have failed again, and
+        // Corosync needs up to the ring timeout to detect that.
         if has_rejoined && self.received_at.elapsed() < nodes.ring_timeout + REFUTATION_TIMEOUT {
             return None;
         }

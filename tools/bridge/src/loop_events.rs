@@ -45,15 +45,16 @@ pub enum BridgeRequest {
 
 /// An event for the event loop from any source other than Corosync.
 pub(super) enum BridgeEvent {
-    /// The region's name, and on success its directory and a flag. The flag is true if an earlier bridge on
-    /// this node did not leave the region cleanly.
+    /// The result of preparing the named region for a join. On success it holds the region's directory, and
+    /// `true` if an earlier bridge on this node did not leave the region cleanly.
     Prepared(String, Result<(PathBuf, bool), CommandError>),
     /// A change in the configfs tree, as an input for the named region's membership state machine.
     Tree(String, Input),
     /// The result of the check before leaving a region, which is an error if the region is in use. The flag
     /// is true if the bridge is shutting down.
     UsageChecked(String, Result<(), CommandError>, bool),
-    /// The local node has left the named region and removed its symlinks, except for those in the list.
+    /// The bridge has tried to remove all symlinks from the named region after leaving it. The list holds the
+    /// symlinks that remain.
     Cleared(String, Vec<String>),
     Request(BridgeRequest, UnixStream),
     RingTimeoutChanged(Duration),

@@ -19,8 +19,8 @@ use super::loop_events::{BridgeEvent, Reporter};
 
 /// The daemon considers the bridge hung after this time without a keepalive.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Applies even if the ephemeral symlinks have already expired, which gives the bridge time to remove them
-/// before the daemon does.
+/// The lower limit of the keepalive timeout. When the ephemeral symlinks expire, this limit gives the bridge
+/// time to remove them before the daemon does.
 const MIN_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -48,7 +48,8 @@ impl DaemonSession {
     }
 }
 
-/// The timeout is chosen so that the next keepalive is due before the symlinks expire at `good_until`.
+/// Builds a keepalive, which tells the daemon how long to wait for the next one. That timeout is shortened so
+/// that it ends at `good_until`, when the ephemeral symlinks expire.
 fn keepalive_request(good_until: Option<Instant>) -> Request<'static> {
     let remaining =
         good_until.map_or(KEEPALIVE_TIMEOUT, |until| until.saturating_duration_since(Instant::now()));
@@ -60,8 +61,8 @@ fn keepalive_request(good_until: Option<Instant>) -> Request<'static> {
 /// Guard for a blocking call to Corosync, which may stall for several seconds. While the guard exists,
 /// another thread sends keepalives to the daemon on behalf of the event loop.
 ///
-/// The blocked event loop cannot remove its ephemeral symlinks when they expire. The keepalives therefore
-/// stop at the expiry time, which makes the daemon remove the symlinks.
+/// That thread stops sending when the ephemeral symlinks expire. The daemon then removes the symlinks, which
+/// the blocked event loop cannot do.
 pub(super) struct BlockingCallGuard(Option<PendingCall>);
 
 #[derive(Clone, Copy)]
@@ -133,7 +134,8 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
     Ok(())
 }
 
-/// Sends the daemon the links to remove if the keepalives stop, and the time at which the links expire.
+/// Sets the ephemeral symlinks, which the daemon removes if the keepalives stop. `good_until` is the time at
+/// which they expire. Also sends a keepalive if one is due.
 pub(super) fn update(links: BTreeSet<String>, good_until: Option<Instant>) {
     SESSION.with_borrow_mut(|session| {
         let Some(session) = session else { return };

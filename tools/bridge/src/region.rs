@@ -16,7 +16,7 @@ use super::corosync::{GroupConnection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
 
-/// A normal join is never blocked for this long.
+/// If one condition blocks a join for this long, the bridge logs it. A normal join is faster.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(super) struct ManagedRegion {
@@ -26,7 +26,7 @@ pub(super) struct ManagedRegion {
     /// Whether the bridge exits if joining this region fails. This is set for a region named on the command
     /// line, until the local node is first up in it.
     pub(super) required: bool,
-    /// If the local node gave up the region before the current join, the reason.
+    /// Why the local node gave up the region before the current join. `None` if it did not give up.
     pub(super) previous_reason: Option<Reason>,
     /// The condition that blocks the join, and when it began. The time is cleared once the condition has been
     /// logged.
@@ -41,7 +41,7 @@ pub(super) struct ManagedRegion {
 pub(super) enum RegionState {
     Preparing,
     InGroup(Box<Membership>),
-    /// The region was left or given up, and the links of the other nodes are being removed.
+    /// The local node has left or given up the region. The other nodes' symlinks are being removed.
     Clearing(Option<Reason>),
     Out(Option<Reason>),
 }
@@ -198,9 +198,10 @@ impl ManagedRegion {
         }
     }
 
-    /// Handles the end of a [`LinkJob::Clear`] job, which removed all symlinks except `remaining`. If
-    /// `may_rejoin` is set and the local node was evicted before it ever came up, the node rejoins as a new
-    /// member.
+    /// Handles the end of a [`LinkJob::Clear`] job, which removed all symlinks except `remaining`.
+    ///
+    /// If `may_rejoin` is set, retries a join that failed because another node evicted the local node. An
+    /// eviction after the local node was up causes no retry.
     pub(super) fn on_cleared(&mut self, remaining: Vec<String>, may_rejoin: bool) {
         self.remaining_links = remaining;
         let RegionState::Clearing(why) = self.state else { return };

@@ -96,8 +96,8 @@ impl RegionLinks {
                 }
             },
             LinkJob::Unlink(node, name, own) => {
-                // The symlink belongs to a dead node whose name `node` has reused. `node` never got a symlink
-                // of its own, so there is nothing to remove.
+                // Keep the symlink if it belongs to another node. That happens when `node` has reused the
+                // name of a dead node, and so never got a symlink of its own.
                 if self.created.get(&name).is_some_and(|other| *other != node) {
                     return None;
                 }
@@ -119,7 +119,7 @@ impl RegionLinks {
                 BridgeEvent::UsageChecked(region, self.ensure_unused(), shutting_down)
             }
             LinkJob::Clear => {
-                // If the region is still in use, its links stay until this node joins again.
+                // If the region is still in use, its symlinks stay until this node joins again.
                 let _ = self.clear();
                 BridgeEvent::Cleared(region, list_links(&self.dir).unwrap_or_default())
             }
@@ -153,7 +153,8 @@ impl RegionLinks {
             )));
         }
         self.clear()?;
-        // Another process may have removed some of the symlinks, along with the region's directory.
+        // `clear` forgets only the symlinks that it finds. Forget the rest too, which another process may
+        // have removed along with the region's directory.
         self.created.clear();
         Ok((dir, true))
     }
@@ -169,14 +170,15 @@ impl RegionLinks {
         )))
     }
 
-    /// Removes all symlinks in the region. The caller must know that a bridge created them. Fails while the
+    /// Removes all symlinks in the region. Call this only if a bridge created the symlinks. Fails while the
     /// region is in use, because its consumers would consider the nodes dead.
     fn clear(&mut self) -> Result<(), CommandError> {
         self.ensure_unused()?;
         for name in list_links(&self.dir)? {
             self.unlink(&name)?;
         }
-        // A stale record is harmless: the next bridge finds no symlinks to remove.
+        // Ignore errors. If the record file still lists the region, the next bridge just finds no symlinks to
+        // remove.
         let _ = update_record(&self.node, &self.region, false);
         Ok(())
     }
@@ -234,8 +236,8 @@ fn list_links(dir: &Path) -> Result<Vec<String>, CommandError> {
 #[derive(Default, Serialize, Deserialize)]
 struct LinkRecord {
     regions: BTreeSet<String>,
-    /// The node's start time. It distinguishes the record of an earlier node with the same socket path, which
-    /// is ignored.
+    /// The node's start time. A record file with a different time is ignored, because it belongs to an
+    /// earlier node that used the same socket path.
     since: Time,
 }
 
@@ -245,11 +247,11 @@ fn recorded_regions(node: &BridgedNode) -> BTreeSet<String> {
     if record.since == node.since { record.regions } else { BTreeSet::new() }
 }
 
-/// Serializes updates of the record, which all region threads share.
+/// Serializes updates of the record file, which all region threads share.
 static RECORD_LOCK: Mutex<()> = Mutex::new(());
 
-/// Records whether a region contains symlinks created by a bridge. Without the record, the next bridge would
-/// attribute them to another cluster stack and ask the user to remove them.
+/// Adds a region to the record file, or removes it if `linked` is false. If an unlisted region has symlinks,
+/// the next bridge assumes that another cluster stack created them, and asks the user to remove them.
 fn update_record(node: &BridgedNode, region: &str, linked: bool) -> io::Result<()> {
     let _guard = RECORD_LOCK.lock();
     let mut regions = recorded_regions(node);

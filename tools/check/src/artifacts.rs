@@ -8,8 +8,8 @@ use uo2cb_sys::error::CommandError;
 
 pub(crate) const TIMELINE_FILE: &str = "timeline.html";
 
-/// The HTML timeline of the original run. This file is used when [`TIMELINE_FILE`] shows a minimal reproducer
-/// instead.
+/// If a run is minimized, this file keeps its original HTML timeline, and [`TIMELINE_FILE`] shows the minimal
+/// reproducer.
 pub(crate) const FULL_TIMELINE_FILE: &str = "timeline-full.html";
 
 pub(crate) const MINIMAL_DIR: &str = "minimal";
@@ -34,7 +34,7 @@ pub(crate) fn volume_path(dir: &Path) -> PathBuf {
     dir.join("volume")
 }
 
-/// The file that lists the sequence numbers of the files that a node's workload has written.
+/// The log of a node's workload. It has one sequence number for each file that the workload has written.
 pub(crate) fn write_log_path(dir: &Path, node: u8) -> PathBuf {
     dir.join(format!("n{node}.written"))
 }

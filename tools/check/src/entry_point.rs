@@ -37,8 +37,8 @@ pub fn run_check(
     // must not look like options.
     common.output = as_operand(&common.output);
     let lock = OutputLock::acquire(&common.output);
-    // Skip the JUnit report if it would go into an output directory that this check could not lock. The files
-    // there may belong to another check.
+    // Write no JUnit report inside the output directory unless this check holds the lock. Another check may
+    // be using the directory.
     let junit = common.junit.clone().filter(|junit| lock.is_ok() || !is_below(junit, &common.output));
     let reporter = Reporter { json: common.json, junit };
 

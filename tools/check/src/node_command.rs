@@ -103,8 +103,8 @@ pub(crate) struct StackProcess {
 }
 
 impl StackProcess {
-    /// Returns the pidfd of `lab run` or of a killed process that is still alive. `None` once all have
-    /// exited.
+    /// Returns the pidfd of a process that has yet to exit, or `None` if all have exited. The candidates are
+    /// `lab run` and the processes in `killed`.
     pub(crate) fn pending_pidfd(&self) -> Option<&OwnedFd> {
         let all = [&self.pidfd].into_iter().chain(self.killed.iter().flatten());
         all.into_iter().find(|process| !process_tree::has_exited(process, Duration::ZERO))

@@ -1,8 +1,8 @@
 //! Tracks which files in a run's directory a check created, so that no other file is removed or overwritten.
 //!
-//! A run starts with [`claim`], which verifies that none of the names that the run may write exists, and then
-//! stores a manifest. When the check exits, [`seal`] adds a checksum for each file. [`clear`] removes a file only
-//! if it still has that checksum.
+//! A run starts with [`claim`], which verifies that the run will overwrite no file, and then stores a
+//! manifest. When the check exits, [`seal`] adds a checksum for each file. [`clear`] removes a file only if
+//! it still has that checksum.
 //!
 //! A killed check leaves no checksums, and uo2cb 0.3.0 and earlier leave no manifest. In such directories,
 //! files are recognized by their name. If a file always contains some fixed text, that text must be present
@@ -46,7 +46,7 @@ const SCENARIO_FILES: [&str; 15] = [
     "healed",
     "uo2cb",
 ];
-/// Keeps the checksum from reading a whole 1 GiB disk image.
+/// A checksum covers at most this many bytes, so that a 1 GiB disk image is not read in full.
 const MAX_READ_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -197,8 +197,8 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     let Some(manifest) = stored.or_else(|| Manifest::infer_legacy(dir)) else { return Ok(()) };
     if let Some(lab) = lab_in(dir) {
         // Do not stop a running lab, because it may belong to an older uo2cb that does not take the output
-        // lock. The exception is a lab with an unfinished manifest. That lab was left by a killed check and
-        // may still be shutting down.
+        // lock. But do stop it if the manifest has no checksums. In that case the lab's check was killed, and
+        // the lab may still be shutting down.
         if !is_unfinished && lab.connect_supervisor().is_some() {
             let why = "a lab is running here; wait for it, or choose another directory with --output";
             return Err(CommandError::at(&dir.join(LAB_SUBDIR), why));
@@ -246,11 +246,12 @@ pub(crate) fn claim(dir: &Path, layout: Layout) -> Result<(), CommandError> {
     Manifest { name: name_of(dir), created, layout, checksums: None }.write(dir)
 }
 
-/// Records the checksums of a finished run. Does nothing if `dir` was not claimed, or is already sealed.
+/// Adds the checksums of a finished run's files to the manifest. Does nothing if `dir` has no manifest, or if
+/// the manifest already has checksums.
 pub(crate) fn seal(dir: &Path) {
     let Some(manifest) = Manifest::read(dir).filter(|manifest| manifest.checksums.is_none()) else { return };
-    // Ignore a write error. It only leaves the manifest without checksums, as a killed check would, and does
-    // not affect the results.
+    // Ignore a write error, which does not affect the results. `clear` can handle a manifest without
+    // checksums.
     let _ = Manifest { checksums: Some(manifest.owned_files(dir)), ..manifest }.write(dir);
 }
 
@@ -327,7 +328,7 @@ mod tests {
             .and_then(|()| fs::remove_file(dir.join("minimal/n2.log")))
             .unwrap();
         claim(&dir, STACK).unwrap();
-        // This run is not sealed, as if the check had been killed.
+        // Simulate a killed check by not calling `seal`.
         write(&dir, "n1.out n1.failure faults.sh", "output");
         clear(&dir).unwrap();
         assert_eq!(list(&dir), ["faults.sh", "minimal/a/notes", "n3.out", "volume"]);

@@ -46,9 +46,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .before(&[Step::Filter(1, Filter::Unreachable)])
         .steps(&[(60.0, Step::Open(1))])
         .expect(&[
-            // The number of attempts can vary. If the ICMP error arrives while the first SYN is still being
-            // sent, the attempt is not aborted, and TCP retransmits the SYN after a second. This is rare on
-            // an idle host.
+            // A busy host makes fewer attempts. An ICMP error that arrives while the first SYN is still being
+            // sent does not abort the attempt. That attempt lasts until TCP retransmits the SYN a second
+            // later.
             Expect::Attempts { to: 1, count: (30, 60) },
             line(2, "o2net: Connection to @1 shutdown, state 7", (2.0, 4.3), (30, 60)),
             line(2, NO_CONNECTION_1, (7.0, 10.5), (8, 12)),

@@ -47,8 +47,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 ],
             },
             Expect::Down(&[1], &[2]),
-            // With kernels, node 2 was declared down at 37.0 s. A node is declared down 14 to 16 s after its
-            // last block, and node 2 wrote its last block at most 2 s before it self-fenced.
+            // The window follows from the time at which node 2 self-fences. Node 2 writes its last block up
+            // to 2 s before that, and is declared down 14 to 16 s after the block. With kernels, it was
+            // declared down at 37.0 s.
             Expect::Event {
                 node: 1,
                 text: " down, ",
@@ -175,8 +176,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             (44.0, Step::Heal),
         ])
         .expect(&[
-            // After a partition of only 4 s, TCP's retransmission timing decides whether the idle timeout of
-            // 5 s expires.
+            // The idle message may or may not appear. Each partition is shorter than the idle timeout of 5 s,
+            // but the connection stays silent until TCP retransmits.
             line(1, "o2net: Connection to @2 has been idle for ", (4.0, 50.0), (0, 6)),
             line(2, "o2net: Connection to @1 has been idle for ", (4.0, 50.0), (0, 6)),
             Expect::Never { nodes: &[1, 2], text: DECISIONS },
@@ -184,9 +185,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Members(&[1, 2]),
             Expect::NoSyn,
         ]),
-    // This scenario leaves 15 s between the partitions, although the run on real kernels used 6 s. With only
-    // 6 s, the next partition may start before TCP retransmits the first lost segment, depending on earlier
-    // round-trip times. Node 2 would then self-fence.
+    // The partitions are 15 s apart, so that TCP has time to retransmit between them. The run on real kernels
+    // used 6 s, which can be too short, depending on earlier round-trip times. The connection then stays
+    // silent, and node 2 self-fences.
     scenario("8b", "two nodes, 3 cuts of 9 s, 15 s between", 2, 75.0)
         .steps(&[
             (0.0, Step::Split(&[&[1], &[2]])),
@@ -223,8 +224,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .steps(&[(0.0, Step::Split(&[&[1], &[2]])), (8.0, Step::Leave(1))])
         .expect(&[
             idle(1, 2, (1, 1)),
-            // Node 2 logs the idle message twice if its heartbeat is delayed, because it then notices later
-            // that node 1 has left.
+            // If the heartbeat of node 2 is delayed, node 2 takes longer to notice that node 1 has left. It
+            // then logs the idle message twice.
             idle(2, 1, (1, 2)),
             line(1, "No longer connected to @2", (8.0, 8.2), (1, 1)),
             // Logged when the next heartbeat of node 2 detects that node 1 has left.

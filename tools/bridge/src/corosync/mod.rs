@@ -88,8 +88,8 @@ impl Corosync {
         Ok(Self { cpg, quorum, handle, descriptor })
     }
 
-    /// Calls `check` with the local Corosync node ID before it joins the process group. Events for the group
-    /// carry the returned connection's [`handle`](GroupConnection::handle).
+    /// Joins a process group, unless `check` rejects the local Corosync node ID. Events for the group carry
+    /// the returned connection's [`handle`](GroupConnection::handle).
     pub(super) fn join(
         &self,
         group: &str,
@@ -180,7 +180,7 @@ impl GroupConnection {
         sent != CS_ERR_TRY_AGAIN
     }
 
-    /// The other members do not see a clean leave as a failure.
+    /// Leaves the process group cleanly, so that the other members see no failure.
     pub(super) fn leave(&self) {
         // SAFETY: the handle is open, and the pointer is to the name of the joined group.
         let _ = call_with_retry("cpg", || unsafe { (self.cpg.leave)(self.handle, &raw const self.name) });

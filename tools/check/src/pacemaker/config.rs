@@ -6,9 +6,9 @@ use uo2cb_pacemaker::Scenario;
 
 /// Settings of the Pacemaker check, which runs a user's cluster configuration through failure scenarios.
 pub struct PacemakerConfig {
-    /// The CIB. The default is the CIB of this host, or the one below `root`.
+    /// The path of the CIB. The default is the standard path, inside `root` if that is set.
     pub cib: Option<PathBuf>,
-    /// The corosync.conf. The default is the file of this host, or the one below `root`.
+    /// The path of corosync.conf. The default is the standard path, inside `root` if that is set.
     pub corosync: Option<PathBuf>,
     /// A root file system from which to run Corosync and Pacemaker. Requires root privileges.
     pub root: Option<PathBuf>,

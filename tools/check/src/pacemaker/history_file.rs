@@ -29,7 +29,8 @@ impl<'a> HistoryFile<'a> {
         Self { dir, text: String::new(), history: History::new(model) }
     }
 
-    /// Appends an event on the node with this index. It becomes part of `history` with the next update.
+    /// Appends an event to the file. `node` is the index of the node that the event concerns. `history`
+    /// includes the event after the next `update`.
     pub(super) fn append(&self, time: Duration, node: usize, event: &str) -> Result<(), CommandError> {
         let path = self.dir.join(EVENTS_FILE);
         let line = format!("{}.{:06} n{} {event}\n", time.as_secs(), time.subsec_micros(), node + 1);

@@ -56,7 +56,8 @@ impl PlannedRun {
 
 /// The first run is named after the scenario alone. The others get a number as a suffix.
 fn plan_runs(scenario: Scenario, targets: &[usize]) -> Vec<PlannedRun> {
-    // No node runs a resource before a cold start, so the partitioned start isolates only the first node.
+    // One partitioned start is enough, with the first node isolated. The other scenarios target each node
+    // that runs a resource, but no resource runs before a cold start.
     let targets = if scenario == Scenario::PartitionedStart { &[0] } else { targets };
     let name = |index| {
         if index == 0 { scenario.name().to_owned() } else { format!("{}-{}", scenario.name(), index + 1) }
@@ -96,7 +97,8 @@ pub(crate) fn run(
             .flat_map(|scenario| plan_runs(scenario, targets))
             .collect()
     };
-    // Clear the run directories for all nodes, because an earlier check may have had more targets.
+    // Clear the directories of all possible runs, because an earlier check may have injected faults on more
+    // nodes than this one will.
     for earlier in plan(&(0..model.nodes().len()).collect::<Vec<_>>()) {
         let names =
             (1..=MAX_VERIFICATIONS).map(|number| earlier.rerun_name(number)).chain([earlier.name.clone()]);
@@ -121,7 +123,8 @@ pub(crate) fn run(
 struct Results {
     /// The finished runs, by their index in the plan.
     finished: BTreeMap<usize, ScenarioResult>,
-    /// The rule and the cause of each violation whose fix has been chosen for verification.
+    /// The failures, as (rule, cause), whose fix has been or is being verified. Each fix is verified only
+    /// once.
     verified: BTreeSet<(&'static str, String)>,
 }
 
@@ -155,8 +158,9 @@ impl PacemakerCheck<'_> {
         outcome
     }
 
-    /// Performs a planned run and reports its result. If the run fails for a new reason, also verifies the
-    /// fix. The verification runs on the same worker thread, so it obeys `--jobs` and waits for no other run.
+    /// Performs a planned run and reports its result. A failed run may be repeated with the suggested fix,
+    /// but only once for each rule and cause. The re-run uses the same worker thread, so it obeys `--jobs`
+    /// and waits for no other run.
     fn run_and_verify(&self, index: usize) -> Result<(), CommandError> {
         let (run, model) = (&self.runs[index], &self.model);
         let mut outcome = self.run_scenario(model, run, &run.name)?;

@@ -20,7 +20,7 @@ pub(super) struct ScenarioResult {
 /// The result of re-running a failed scenario with fixes.
 #[derive(Clone, Default)]
 pub(super) struct Verification {
-    /// The causes that only the re-runs revealed.
+    /// Additional causes of failure, which appeared only after a fix was applied.
     pub(super) further_causes: Vec<String>,
     pub(super) fixes: Vec<String>,
     /// The result of the last re-run. `None` if it passed.
@@ -130,7 +130,7 @@ impl Verification {
     }
 }
 
-/// Returns `None` if the re-run passed.
+/// Formats the result of a re-run that failed or was inconclusive. Returns `None` if the re-run passed.
 pub(super) fn format_failure(verdict: &Verdict) -> Option<String> {
     let violation =
         verdict.violations.first().map(|violation| format!("FAIL, {}", format_violation(violation)));

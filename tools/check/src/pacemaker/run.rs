@@ -50,8 +50,8 @@ impl ScenarioRun<'_> {
             names.join(",")
         );
         run_lab_command(&lab, &up.split(' ').collect::<Vec<_>>())?;
-        // Keep the driver alive until the lab has stopped. Dropping it would kill the stack processes, which
-        // must exit together with the lab.
+        // Keep the driver alive until the lab has stopped. The stack processes must exit together with the
+        // lab, and dropping the driver would kill them earlier.
         let mut driver = Driver::new(self, &dir, &lab);
         let mut result = match &mut driver {
             Ok(driver) => driver.run(),

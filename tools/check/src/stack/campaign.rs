@@ -147,8 +147,8 @@ impl Campaign<'_> {
         report: &mut Report,
     ) -> Result<(), CommandError> {
         self.check_start(report, run, outcome)?;
-        // If this run will be minimized, refer to `FULL_TIMELINE_FILE`. The times printed now belong to the
-        // full run, and the minimal reproducer's timeline will later overwrite `TIMELINE_FILE`.
+        // Choose the timeline that the report refers to. If this run will be minimized, `TIMELINE_FILE` will
+        // be overwritten, and only `FULL_TIMELINE_FILE` will match the times printed now.
         let page = if self.check.config.minimizes() && report.first_failure.is_none() {
             FULL_TIMELINE_FILE
         } else {
@@ -163,7 +163,8 @@ impl Campaign<'_> {
         saved.and(self.reporter.update_junit(&report.summary(), false))
     }
 
-    /// `page` is the file name of the run's timeline.
+    /// Saves a violation in the run's directory, along with a script that reproduces it unless the nodes are
+    /// VMs. `page` is the file name of the run's timeline.
     fn save_violation(&self, run: &Run, rule: &BrokenRule, page: &str) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);

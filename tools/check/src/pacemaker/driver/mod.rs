@@ -50,7 +50,8 @@ pub(super) struct Driver<'a> {
     stacks: BTreeMap<usize, StackProcess>,
     /// For each node that is off, when it was first seen to be off and how long its reboot takes.
     off_since: BTreeMap<usize, (Instant, Duration)>,
-    /// The last result of `groups`. Each node reads the size of its group from the file `peers.nN`.
+    /// The groups whose sizes were last written to the files `peers.nN`. A booting node reads its file to
+    /// learn how many Corosync members to wait for.
     announced_groups: Vec<Group>,
     history: HistoryFile<'a>,
     /// The state of the cluster according to `history`.
@@ -59,7 +60,7 @@ pub(super) struct Driver<'a> {
     holds_nodes: bool,
     /// Whether Pacemaker has been ready on at least one node.
     is_up: bool,
-    /// Whether the fencing delays are so close that both nodes should be fenced.
+    /// Whether a fencing race is expected, because the two nodes have almost the same fencing delay.
     expects_race: bool,
     /// The number of CPU stalls that Corosync had reported when the fault was injected.
     earlier_stalls: usize,
@@ -117,13 +118,14 @@ impl<'a> Driver<'a> {
         let (model, clock) = (self.params.model, Instant::now());
         let executed = self.execute();
         let verdict = Replay::new(model, &self.history.history).verdict();
-        // Read the history once more. If it is incomplete, a violation may be false, because the lost line
-        // may be the stop of a resource that now seems to be active on two nodes.
+        // Report a violation only if the history is complete, which `update` checks. For example, if the line
+        // for a resource's stop is lost, the resource wrongly seems to be active on two nodes.
         let executed = executed.and_then(|()| self.update().map(drop));
         if executed.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
             return executed.map(|()| ScenarioOutcome::default());
         }
-        // Host load cannot cause the most severe violations, unless the load delays the mock sbd.
+        // Trust the most severe violations even on an overloaded host, because load cannot cause them.
+        // Clusters with sbd are the exception, because load can delay the mock sbd.
         let is_certain = model.sbd.is_none()
             && verdict.violations.first().is_some_and(|worst| worst.rule <= Rule::UnfencedFileSystem);
         if !verdict.passed() && !is_certain && self.count_stalls() > self.earlier_stalls {
@@ -172,7 +174,8 @@ impl<'a> Driver<'a> {
         if self.stabilize()? && self.holds_nodes && !self.off_since.is_empty() {
             self.holds_nodes = false;
             self.record("released")?;
-            // The other nodes have detected the failure, so a long token timeout no longer needs a slow reboot.
+            // Shorten the reboots. They were slow only to let the other nodes detect the failure, which has
+            // now happened.
             self.off_since.values_mut().for_each(|(_, boot_time)| *boot_time = MIN_BOOT_TIME);
             if self.off_since.keys().any(|node| !self.stays_off(*node)) {
                 self.stabilize()?;
@@ -191,8 +194,8 @@ impl<'a> Driver<'a> {
                 fault.time,
             )?;
         }
-        // A ticket manager would grant the tickets when the cluster forms. In this scenario, the cluster
-        // forms only after the partition has been healed.
+        // After a partitioned start, the cluster forms only now that the partition has healed. Grant the
+        // tickets at this point, as a ticket manager would.
         if !is_decided
             && self.stabilize()?
             && scenario == Scenario::PartitionedStart
@@ -327,8 +330,8 @@ impl<'a> Driver<'a> {
         Ok(has_changed)
     }
 
-    /// Whether a node must stay off for now. A node that has crashed, or that a fence device has powered off instead
-    /// of rebooting it, stays off until the fault is healed.
+    /// Whether a node must stay off for now. A crashed node stays off until the fault is healed. So does a
+    /// fenced node if the fence action was a power-off and not a reboot.
     fn stays_off(&self, node: usize) -> bool {
         self.holds_nodes
             || ["fail/power", "off"]
@@ -336,7 +339,8 @@ impl<'a> Driver<'a> {
                 .any(|why| self.dir.join(format!("{why}.n{}", lab_number(node))).exists())
     }
 
-    /// The timeline positions the violation's marker by the entry's time, nodes and resource.
+    /// Converts a violation to an entry for the lab's journal. The entry's time, nodes and resource determine
+    /// where the timeline shows the violation.
     fn journal_entry(&self, violation: &Violation) -> Broken {
         let model = self.params.model;
         make!(Broken {

@@ -20,8 +20,8 @@ impl Driver<'_> {
     fn choose_fence_delays(&mut self) -> Result<(), CommandError> {
         let model = self.params.model;
         let Some(race) = model.race else { return Ok(()) };
-        // Ask the scheduler whether it would apply `priority-fencing-delay` if it lost a node. Before the
-        // first boot, no resource is running, so the delay does not apply.
+        // Ask the scheduler which `priority-fencing-delay` applies if a given node fails. Before the first
+        // boot the delay is 0, because no resource is running.
         let priority_delay = |node: usize| match self.is_up {
             true => self
                 .transition_graph(&self.all_nodes(), &["--node-fail", &model.nodes()[node]])
@@ -33,7 +33,8 @@ impl Driver<'_> {
         };
         let sample = race.sample_delays([first, second]);
         let random = sample.map_or([0.0; 2], |sample| sample.seconds);
-        // A quorum device delays the two sides of a partition by different amounts.
+        // Expect no race with a quorum device, which delays the two sides of a partition by different
+        // amounts.
         self.expects_race =
             race.is_certain([first + random[0], second + random[1]]) && !model.network().quorum_device;
         let Some(sample) = sample else { return Ok(()) };
@@ -72,7 +73,8 @@ impl Driver<'_> {
                 else {
                     return Ok(());
                 };
-                // A hardware watchdog keeps running while its node hangs.
+                // Simulate sbd's hardware watchdog, which resets a hung node, by scheduling a kill after the
+                // watchdog timeout.
                 let fault = make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), cables });
                 let reset = ScheduledFault { number: 0, fault, at: sbd.timeout, duration: Duration::ZERO };
                 send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![reset] }).map(drop)
@@ -134,7 +136,7 @@ impl Driver<'_> {
             && self.replay.is_paused()
         {
             self.record("resumed")?;
-            // Ignore errors, because the node may have just been fenced.
+            // The request fails if the node has just been fenced, which is harmless.
             let _ = self.request_on_target(NodeAction::Resume);
         }
         send_request(&self.lab_dir, LabRequest::Heal(Cables::default())).map(drop)

@@ -31,14 +31,15 @@ impl Driver<'_> {
         group.iter().copied().min_by_key(|node| *node == self.outcome.target)
     }
 
-    /// Returns `None` if the group is not yet stable.
+    /// Queries the group's state with `crm_mon`. Returns `None` if the query fails or the group is not yet
+    /// stable.
     pub(super) fn stable_state(&self, group: &Group) -> Option<StableState> {
         let status = self.run_on_node(self.observer(group)?, &["crm_mon", "-1", "--output-as=xml"])?;
         status_parser::parse_stable_state(&status, self.params.model.nodes(), group)
     }
 
-    /// Whether a controller in the group is running a transition or an election. On a busy host, either may cause
-    /// no visible activity for a while.
+    /// Whether a controller in the group is running a transition or an election. The controllers are asked
+    /// directly, because on a busy host a transition or election may show no activity for a while.
     pub(super) fn is_in_transition(&self, group: &Group) -> bool {
         let ask = ["sh", "-c", "for node; do crmadmin -S \"$node\" || exit; done", "ask"];
         let args: Vec<_> =
@@ -93,8 +94,8 @@ impl Driver<'_> {
         )))
     }
 
-    /// Quotes the first logged error, because the usual cause is a setting that Corosync or Pacemaker has
-    /// rejected.
+    /// Builds the error for a cluster that did not start. It quotes the first logged error, because the usual
+    /// cause is a setting that Corosync or Pacemaker has rejected.
     pub(super) fn startup_error(&self) -> CommandError {
         let logged_error = |node| status_parser::first_error(&self.log(node)).map(str::to_owned);
         let why = self

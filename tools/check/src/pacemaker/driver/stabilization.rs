@@ -49,8 +49,8 @@ impl Driver<'_> {
         )
     }
 
-    /// How long a state must last to count as stable, because the sbd watchdog or a vote of the quorum device
-    /// could still change it.
+    /// How long a state must last to count as stable. During this time, the sbd watchdog or a vote of the
+    /// quorum device could still change the state.
     fn hold_time(&self) -> Duration {
         let model = self.params.model;
         let watchdog = model
@@ -77,8 +77,9 @@ impl Driver<'_> {
             self.record("failure")?;
         }
         if self.replay.is_fault_active() {
-            // A stop failure counts as noticed only if Pacemaker reports a failed action. In the other
-            // scenarios, a stable state implies that Pacemaker has seen the target leave.
+            // Record that Pacemaker has detected the fault. For a stop failure, that requires a failed action
+            // in its status. In the other scenarios, a stable state implies that Pacemaker has seen the
+            // target leave.
             if self.params.scenario != Scenario::StopFailure || has_failure {
                 self.record("noticed")?;
             }
