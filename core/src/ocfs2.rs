@@ -80,11 +80,11 @@ pub struct Superblock {
 pub enum Users {
     /// One host at a time, without cluster locking.
     OneMachine,
-    /// No node, because the volume is only a heartbeat device for other volumes.
+    /// No node can mount the volume. It is only a heartbeat device for other volumes.
     Nobody,
     /// The nodes of any o2cb cluster that uses local heartbeat.
     AnyCluster,
-    /// The nodes of one cluster.
+    /// Only the nodes of the named cluster can mount the volume.
     Cluster {
         /// The cluster stack: `o2cb`, `pcmk` or `cman`.
         stack: String,

@@ -23,9 +23,9 @@ pub(crate) struct Quorum {
     /// Nodes that are connected, this one included while it listens.
     connected: NodeSet,
     held: NodeSet,
-    /// Whether a decision has been requested and is waiting for all holds to clear.
+    /// Whether a decision has been requested but not made yet.
     pending: bool,
-    /// Whether the pending decision has become due, which happens when a hold is cleared.
+    /// Whether a hold has been cleared while a decision was pending. `decide` acts only if this is set.
     due: bool,
 }
 
@@ -77,8 +77,9 @@ impl Quorum {
         }
     }
 
-    /// Clearing a hold makes a pending decision due, but only if the node was on hold. So the repeated calls
-    /// of [`still_up`](Self::still_up) for an idle node do not each cause a decision.
+    /// Clears the node's hold, which makes a pending decision due. If the node was not on hold, nothing
+    /// becomes due. Repeated calls of [`still_up`](Self::still_up) for an idle node therefore do not each
+    /// cause a decision.
     fn drop_hold(&mut self, node: NodeNum) {
         self.due |= self.held.remove(node) && self.pending;
     }

@@ -1,6 +1,6 @@
-//! Rate limiting for log messages that other nodes can trigger at will, by connecting or by sending messages.
-//! Messages of one kind beyond the limit are only counted. Otherwise a node could fill the disk or bury the
-//! important messages.
+//! Rate limiting for log lines that other nodes can trigger at will, by connecting or by sending o2net
+//! messages. Without a limit, a node could fill the disk or bury the important lines. Each kind of line has
+//! its own limit, and lines beyond the limit are only counted.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,8 +15,8 @@ use crate::messages::net_log::{NetNote, Stranger};
 use crate::quorum::QuorumNote;
 use crate::time::Instant;
 
-/// The maximum number of messages of one kind per [`WINDOW`]. A kernel that reconnects at its normal rate
-/// stays below it.
+/// The maximum number of log lines of one kind per [`WINDOW`]. A peer that runs the kernel's o2net and
+/// reconnects at the normal rate stays below this limit.
 const MAX_LINES_PER_WINDOW: u32 = 20;
 /// The length of a counting window. The number of suppressed messages is logged at its end.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -46,8 +46,8 @@ fn kind(note: &Note) -> Option<LineKind> {
         },
         Note::Quorum(QuorumNote::Held { node, .. }) => ("held", Some(*node)),
         Note::Quorum(QuorumNote::Free { node, .. }) => ("free", Some(*node)),
-        // Count each region separately, because a node may legitimately ask for more time in all regions
-        // simultaneously.
+        // Count each region separately, because a node may legitimately request a write timeout extension in
+        // all regions simultaneously.
         Note::Disk { region, note: DiskNote::TimeAsked { from, .. }, .. } => {
             return Some(("time asked", Some(*from), Some(region.clone())));
         }
@@ -80,7 +80,8 @@ impl Count {
     }
 }
 
-/// The counters use little memory, because there are only a few message kinds per node.
+/// Counts and suppresses log lines by kind. Memory use stays small, because there are only a few kinds per
+/// node.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimiter {
     counts: BTreeMap<LineKind, Count>,

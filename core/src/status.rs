@@ -135,7 +135,7 @@ pub struct OwnNode<'a> {
     pub node: Option<&'a Name>,
     /// Number of the local node, once set.
     pub num: Option<NodeNum>,
-    /// Whether the local node is up in a region, in which case peers may rely on it.
+    /// Whether the local node is up in any region. If it is, peers may rely on it.
     pub up: bool,
     /// How this node self-fences.
     pub fence_method: FenceMethod,
@@ -167,8 +167,8 @@ pub struct RegionStatus {
     pub method: &'static str,
     /// How many consumers hold it.
     pub holds: u32,
-    /// The number of pins on the region's directory. A consumer pins the region that it holds. With global
-    /// heartbeat, the heartbeat method pins the region.
+    /// The number of pins on the region's directory. Each consumer that holds the region adds a pin. With
+    /// global heartbeat, the heartbeat method pins the region instead.
     pub pins: u32,
     /// The region's phase. Only disk regions have one.
     pub phase: Option<DiskPhase>,

@@ -1,5 +1,5 @@
 //! A fixed-size timer table for a state machine. Each timer has its own entry, so it cannot be lost or armed
-//! twice. A timeout call has no effect on a timer that is not yet due or has been stopped.
+//! twice. A spurious wakeup is harmless, because a timer expires only if it is armed and due.
 
 use crate::time::Instant;
 

@@ -31,8 +31,8 @@ const NAMES: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", no
 const LVB_BYTES: usize = 64;
 const MAX_DOMAIN_NAME_BYTES: usize = 63;
 const MAX_LOCK_NAME_BYTES: usize = 31;
-/// A lookup of a longer name fails with `ENAMETOOLONG`, whereas exceeding the two limits above gives
-/// `EINVAL`.
+/// The longest name that can be looked up. A longer name fails with `ENAMETOOLONG`, whereas a name that only
+/// exceeds the domain or lock name limit fails with `EINVAL`.
 const NAME_MAX: usize = 255;
 /// Limits the memory that users of the mount can consume.
 const MAX_INODES: usize = 1 << 18;
@@ -160,7 +160,8 @@ impl Inodes {
         self.get(ino).map(|lock| lock.holders += 1)
     }
 
-    /// As in the kernel, the offset limits the length, but the data always goes to the start of the LVB.
+    /// As in the kernel, the data is always written to the start of the LVB. `offset` only limits the write
+    /// to `LVB_BYTES - offset` bytes.
     fn write(&mut self, ino: INodeNo, offset: u64, data: &[u8]) -> Result<u32, Errno> {
         let lvb = &mut self.get(ino)?.lvb;
         let length = read_slice(lvb, offset, u32::MAX).len().min(data.len());
@@ -190,8 +191,8 @@ fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
 
 impl Filesystem for Dlmfs {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // RELEASE is a background request. If the kernel delayed it at the limit for such requests, a later
-        // UNLINK would overtake it and fail.
+        // Raise the limit on background requests, so that the kernel does not hold back a RELEASE. Otherwise
+        // a later UNLINK could overtake the RELEASE and fail, because the lock would still be open.
         config.set_max_background(u16::MAX).map(drop).map_err(|_| io::ErrorKind::InvalidInput.into())
     }
 
@@ -361,7 +362,8 @@ impl Filesystem for Dlmfs {
         reply.error(Errno::EINVAL);
     }
 
-    /// A lock becomes readable when another node requests it, which never happens here.
+    /// Never reports an event. A lock becomes readable only when another node requests it, and this dlmfs has
+    /// no other nodes.
     fn poll(
         &self,
         _: &Request,

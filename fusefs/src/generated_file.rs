@@ -19,8 +19,8 @@ use crate::type_conversion::{default_attr, read_slice};
 /// The attributes never change.
 const TTL: Duration = Duration::from_secs(3600);
 
-/// The configfs, sysfs and debugfs mounts use other names, so that this mount is not mistaken for one of them
-/// in the mount table.
+/// The names in the mount table. They differ from those of the configfs, sysfs and debugfs mounts, so that
+/// this mount is not mistaken for one of those.
 const NAMES: MountSpec = MountSpec { source: "text", subtype: "text", noexec: false };
 
 /// Generates the file's contents. The argument is the thread ID of the reader, or 0 if the reader is outside

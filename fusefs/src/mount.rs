@@ -93,9 +93,9 @@ impl Mounted {
     /// # Errors
     /// `EBUSY` while another mount covers it, and the errors of umount(2) and fusermount3.
     pub fn unmount(&self) -> io::Result<()> {
-        // A closed connection has two causes. If another process unmounted the view, the mount ID may now
-        // belong to a different mount, which must be left alone. If the connection was only aborted, the
-        // stale mount must still be unmounted.
+        // If the FUSE connection is closed, check whether the mount still exists. After an unmount by another
+        // process, the mount ID may belong to a different mount, which must be left alone. After an abort of
+        // the connection, the stale mount remains and must be unmounted.
         let is_gone = || {
             Ok::<_, io::Error>(Mounts::read()?.get(self.id).is_none_or(|mount| mount.device != self.device))
         };
@@ -121,7 +121,8 @@ impl Drop for Mounted {
 pub fn unmount(id: Id) -> io::Result<()> {
     let mounts = Mounts::read()?;
     let Some(mount) = mounts.get(id) else { return Ok(()) };
-    // umount(2) removes the topmost mount, even when it is given a descriptor's path.
+    // Fail if another mount covers this one. umount(2) would remove the topmost mount, even when given a
+    // descriptor's path.
     if mounts.cover(mount).is_some() {
         return Err(Errno::BUSY.into());
     }
@@ -192,8 +193,8 @@ pub fn mount_and_notify(
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let session = Session::from_fd(filesystem, fuse, acl, fuser::Config::default())?;
         let invalidator = Arc::new(Invalidator::start(state.known.clone(), session.notifier(), &*service)?);
-        // The mount is not served yet, so the following steps must not send it a request. Both `set` calls
-        // succeed, because the cells are new.
+        // The cell is new, so this `set` succeeds, as does the one below. Until the serving thread starts, no
+        // step may send a request to the mount.
         let _ = state.invalidator.set(invalidator.clone());
         let mount_id = MountId::of(&mount.point)?;
         if mount_id.dev() != (mount.device.major, mount.device.minor) {
@@ -215,8 +216,8 @@ pub fn mount_and_notify(
         let (path, device) = (mount.point.clone(), mount.device);
         let mounted =
             Mounted { path, id, device, view, invalidator, state, disconnected, thread: Some(thread) };
-        // A reply to the probe proves that the serving thread is running and has allocated its memory. If the
-        // probe fails, dropping `mounted` unmounts the view.
+        // Send a first request. The reply proves that the serving thread is running and has allocated its
+        // memory. If the request fails, dropping `mounted` unmounts the view.
         probe(statx::open(CWD, &mounted.path, OFlags::NOFOLLOW)?, &*service)?;
         Ok(mounted)
     };
@@ -231,7 +232,8 @@ pub(crate) struct MountSpec {
     pub(crate) noexec: bool,
 }
 
-/// The source is the name of the kernel's own file system.
+/// Describes a view's entry in the mount table. The source is the name of the kernel file system that the
+/// view emulates.
 fn mount_spec(view: View) -> MountSpec {
     let source = match view {
         View::Config => "configfs",
@@ -270,14 +272,14 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
     };
     match found {
         Some((id, mount)) if mount.parent == parent_mount.shown() => Ok((fuse, id, mount)),
-        // The new mount is on top of another mount that was created on `dir` just before it.
+        // Another mount was created on `dir` first, and the new mount ended up on top of that one.
         Some((id, _)) => {
             unmount(id)?;
             Err(Errno::BUSY.into())
         }
         None => {
-            // The mount was created somewhere else. Closing its connection makes it stale, which lets
-            // `detach_new` find it.
+            // The new mount is not on `dir`. Close its FUSE connection, because `detach_new` removes only
+            // mounts without a server.
             drop(fuse);
             detach_new(&before);
             Err(io::Error::other("the mount point was replaced during the mount"))
@@ -293,7 +295,7 @@ fn detach_new(before: &Mounts) {
     // the stale mounts.
     let Ok(after) = Mounts::read() else { return };
     let new = after.iter().filter(|mount| mount.ours && !before.iter().any(|old| old == *mount));
-    // Other daemons may have mounted in the meantime and may not respond, so probe all mounts in parallel.
+    // Probe in parallel, because some of the new mounts may belong to other daemons that do not respond.
     let dead =
         parallel_map(new.cloned(), |mount| run_with_timeout(PROBE_TIMEOUT, move || id_if_stale(&mount)));
     for id in dead.into_iter().flatten().flatten() {
@@ -332,11 +334,11 @@ pub fn has_lost_its_server(root: BorrowedFd<'_>) -> bool {
     matches!(statx(root, c"", flags, StatxFlags::BASIC_STATS), Err(Errno::NOTCONN | Errno::CONNABORTED))
 }
 
-/// Sends one uncached request to the mount, from a thread that has no other descriptors open.
+/// Sends one uncached request to the mount, from a thread that does not hold the FUSE descriptor.
 ///
-/// Once the server has read a request, the requesting thread cannot be killed until it gets the reply. If the
-/// process is killed at that point, only closing the FUSE connection releases the thread. The waiting thread
-/// must therefore not keep the connection open itself.
+/// A thread with that descriptor could keep a killed process from exiting. Once the server has read a
+/// request, the requesting thread cannot die until it gets a reply or the FUSE connection closes. The
+/// thread's own descriptor would keep the connection open.
 fn probe(root: OwnedFd, service: &dyn Service) -> io::Result<()> {
     let (sender, receiver) = channel();
     let raw_fd = root.as_raw_fd();
@@ -357,7 +359,8 @@ fn probe(root: OwnedFd, service: &dyn Service) -> io::Result<()> {
 /// descriptors. Before Linux 5.9, the thread keeps using the shared table.
 fn unshare_fds_except(keep_fd: RawFd) {
     let close = |first: RawFd, last: libc::c_uint, flags: libc::c_uint| {
-        // SAFETY: the first call unshares the descriptor table, so only this thread's copies are closed.
+        // SAFETY: the first use of this closure passes `CLOSE_RANGE_UNSHARE`, so only this thread's copies of
+        // the descriptors are closed.
         unsafe { libc::syscall(libc::SYS_close_range, first as libc::c_uint, last, flags) == 0 }
     };
     if close(keep_fd + 1, libc::c_uint::MAX, libc::CLOSE_RANGE_UNSHARE) && keep_fd > 3 {

@@ -18,7 +18,7 @@ const AFTER_DOTS: u64 = 2;
 /// of these objects (not always the last one), so the directory need not be scanned from its start.
 #[derive(Default)]
 pub(crate) struct DirCursor {
-    /// The position of the first entry in the last reply. `before` is the object that preceded that entry.
+    /// The last reply started at position `from`, just after the object `before`.
     from: u64,
     before: Option<Object>,
     /// The objects in the last reply.

@@ -27,7 +27,7 @@ use crate::mount::{MountSpec, Options, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
 const TTL: Duration = Duration::from_secs(1);
-/// Some kernel files are slow to read and must not delay the others.
+/// The overlay uses several threads, so that a slow read of one kernel file does not delay other requests.
 const FUSE_THREADS: usize = 3;
 const ROOT: INodeNo = INodeNo(1);
 /// No settings file accepts more than a page.
@@ -139,9 +139,11 @@ pub fn mount(path: &Path, apart: SysctlOverlay) -> io::Result<()> {
     mounted.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
 }
 
-/// Mounts the overlay from the serving thread, after giving that thread a private file descriptor table. The
-/// FUSE connection therefore closes when the thread exits. If the process is killed while another of its
-/// threads waits for a reply from the overlay, closing the connection releases that thread.
+/// Mounts the overlay. Call this on the serving thread, which gets a private descriptor table so that the
+/// FUSE connection closes when that thread exits.
+///
+/// This matters if the process is killed while one of its threads waits for a reply from the overlay. The
+/// closed connection releases the waiting thread.
 fn start_session(path: &Path, apart: SysctlOverlay) -> io::Result<Session<OverlayFilesystem>> {
     // SAFETY: this thread has not used any descriptor yet, and it closes only its private copies of the other
     // threads' descriptors.
@@ -308,8 +310,8 @@ impl OverlayFilesystem {
         }
         if mode != libc::O_RDONLY && self.is_passthrough(&path) {
             match self.open_kernel_file(&path, OFlags::from_bits_retain(mode as u32)) {
-                // The kernel may refuse to open its file for this user, even inside the namespace. The
-                // overlay then stores the writes.
+                // This user may lack permission to open the kernel's file, even inside the namespace. The
+                // overlay then stores the writes itself.
                 Err(errno) if [Errno::EACCES, Errno::EPERM].map(i32::from).contains(&errno.into()) => {}
                 opened => return opened.map(OpenFile::Passthrough),
             }
@@ -655,7 +657,7 @@ mod tests {
                 Err(libc::EINVAL)
             );
         }
-        // A file that takes commands and shows a state.
+        // A file such as `uevent` treats a write as a command, so its contents do not change.
         assert!(value_after_write(b"MAJOR=7\nMINOR=0\n", b"change").unwrap().is_none());
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn default_attr(ino: INodeNo, kind: fuser::FileType, perm: u16) -> Fi
     }
 }
 
-/// Not even root may execute a file that has no execute bit.
+/// Whether this is a regular file without any execute bit. Not even root may execute such a file.
 pub(crate) fn is_non_executable_file(attr: &Attr) -> bool {
     attr.object.file_type() == FileType::File && attr.meta.mode & 0o111 == 0
 }
@@ -79,8 +79,8 @@ pub(crate) fn set_attr(
 fn time(time: TimeOrNow) -> SetTime {
     match time {
         TimeOrNow::Now => SetTime::Now,
-        // For times before 1970, fuser subtracts the nanoseconds instead of adding them to the whole seconds.
-        // Recover the original seconds and nanoseconds.
+        // fuser miscomputes times before 1970: it subtracts the nanoseconds, although they should be added to
+        // the negative seconds. Recover the two values that the kernel sent.
         TimeOrNow::SpecificTime(time) => SetTime::To(match UNIX_EPOCH.duration_since(time) {
             Ok(before) if !before.is_zero() => {
                 Stamp { secs: (before.as_secs() as i64).wrapping_neg(), nanos: before.subsec_nanos() }
@@ -102,7 +102,7 @@ fn system_time(stamp: Stamp) -> SystemTime {
     at.unwrap_or(UNIX_EPOCH)
 }
 
-/// For changes to objects that are no longer in a tree.
+/// Returns the current time, to timestamp changes to objects that have been removed from the tree.
 pub(crate) fn now() -> Stamp {
     stamp(SystemTime::now())
 }

@@ -15,9 +15,9 @@ use uo2cb_sys::timeout::run_on_thread;
 pub(crate) struct Limits {
     /// The timeout for a job's result. It is extended only if the job is starved of CPU.
     ///
-    /// Each job that is already overdue halves the timeout of new jobs. This matters when callers queue
-    /// behind each other, as symlink(2) calls in one directory do. Their total wait then stays below twice
-    /// the full timeout.
+    /// Each job that is already overdue halves the timeout of new jobs. This bounds the wait of callers that
+    /// queue behind each other, as symlink(2) calls in one directory do. Their timeouts (1 + 1/2 + 1/4 + ...)
+    /// add up to less than twice the full timeout.
     pub(crate) timeout: Duration,
     /// The number of overdue jobs at which a user's new jobs are rejected.
     pub(crate) max_overdue_per_user: usize,
@@ -157,7 +157,7 @@ mod tests {
         let offload = offload(TEST_TIMEOUT, 2, 8);
         let (releases, waiting): (Vec<_>, Vec<_>) = (0..6).map(|_| stuck(&offload, 1)).unzip();
         assert_eq!(start(&offload, 1, || 7).try_recv(), Ok(Err(JobError::TooMany)));
-        // Finished work no longer counts.
+        // A finished job no longer counts against the limits.
         for n in 0..20 {
             assert_eq!(start(&offload, 2, move || n).recv_timeout(TEST_TIMEOUT), Ok(Ok(n)));
         }

@@ -93,7 +93,7 @@ fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
 }
 
 /// Treats the arguments as name filters. `requests`, the name of this benchmark, matches every operation.
-/// Arguments that begin with `--` are meant for test harnesses.
+/// Arguments that begin with `--` are ignored, because they are meant for test harnesses.
 fn select_operations(arguments: impl Iterator<Item = OsString>) -> Vec<Operation> {
     let filters: Vec<_> = arguments.map(|filter| filter.to_string_lossy().into_owned()).collect();
     let filters: Vec<_> = filters.iter().filter(|filter| !filter.starts_with("--")).collect();

@@ -1,5 +1,5 @@
-//! Programs written against the library of 5d85687. Their patterns are exhaustive, so they compile only while
-//! no variant or field is added or removed.
+//! Programs written against the library of release 5d85687. Their patterns are exhaustive, so adding or
+//! removing a variant or field breaks their compilation.
 
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};

@@ -73,8 +73,8 @@ fn lines(path: &Path) -> BTreeSet<String> {
     fs::read_to_string(path).unwrap().lines().map(str::to_owned).collect()
 }
 
-/// Returns the JSON keys and types that a release printed, which this build must also print. If this build
-/// was made without git, the key `commit` is expected to be null instead of a string.
+/// Returns the JSON keys and types that a release printed. This build must print them too. The exception is a
+/// build made without git, in which `commit` is null instead of a string.
 fn expected_keys(release: &str, name: &str) -> BTreeSet<String> {
     let has_commit = uo2cb::version() != env!("CARGO_PKG_VERSION");
     let adjust = |line: String| if has_commit { line } else { line.replace("commit string", "commit null") };

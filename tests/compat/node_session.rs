@@ -46,8 +46,9 @@ fn with_current_heading(line: &str) -> String {
     RENAMED_HEADINGS.iter().find_map(renamed).unwrap_or_else(|| line.to_owned())
 }
 
-/// Adds a line with the location and the type of each JSON value to `keys`. `at` is the location of `value`:
-/// the source of the JSON, followed by the key path.
+/// Adds one line to `keys` for `value` and for each value nested in it. A line has the value's location and
+/// its JSON type. The location `at` names the source of the JSON and then the key path, as in `user status
+/// cluster.name`.
 pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     let kind = match value {
         Value::Null => "null",
@@ -147,8 +148,8 @@ fn json_keys_are_unchanged() {
     }
 }
 
-/// Keys are read from the first column of the page's tables. Another test compares the page with the actual
-/// output.
+/// Reads the keys from the first column of the tables in `docs/control-socket-and-json.md`. Another test
+/// compares that page with the actual output.
 #[test]
 fn documented_keys_are_still_documented() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/control-socket-and-json.md");

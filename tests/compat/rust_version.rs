@@ -38,8 +38,8 @@ fn no_dependency_needs_a_newer_rust() {
     assert_eq!(too_new.collect::<Vec<_>>(), [""; 0]);
 }
 
-/// Finds lines with let chains (Rust 1.88) or `if let` guards (Rust 1.95), as formatted by rustfmt, or with
-/// newer `cfg` syntax.
+/// Finds lines with let chains (Rust 1.88), `if let` guards (Rust 1.95) or newer `cfg` syntax. The code must
+/// be formatted by rustfmt.
 fn newer_syntax(code: &str) -> Vec<&str> {
     let patterns = ["&& let ", "cfg(true)", "cfg(false)", "cfg_select!"];
     // If a multi-line condition begins with `let`, this holds the indentation of its first line.

@@ -73,8 +73,8 @@ fn nodes_of_the_first_state_are_found_and_ended() {
 /// remove any of them whose daemon has exited.
 fn hide_other_trees() {
     for (point, _) in uo2cb::mountpoint::Tree::all() {
-        // The call fails if the other test has removed its mount point. The mount is then gone from this
-        // namespace too.
+        // Ignore errors. The call fails if the test that owns the mount has removed the mount point, and the
+        // mount is then gone from this namespace too.
         let _ = mount("none", &point, "tmpfs", MountFlags::empty(), None);
     }
 }

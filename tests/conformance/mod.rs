@@ -103,14 +103,15 @@ fn record(series: &str) -> Result<bool, Error> {
             (Ok(old), Ok(live)) => {
                 let changes = table.changes(list, old, live);
                 changes.iter().for_each(|change| println!("{change}"));
-                // Prefer the old results, so that values that vary between runs do not show up in the diff.
+                // If nothing significant has changed, keep the old results. Values that vary between runs
+                // then stay out of the recording's diff.
                 if changes.is_empty() { old } else { live }
             }
             (Err(_), live) => live?,
             // The list was not selected.
             (Ok(old), Err(_)) => old,
         };
-        // `changes` reports every timeout, even when results are compared with themselves.
+        // Find timeouts by comparing the results with themselves. `changes` always reports a timeout.
         if let Some(timeout) = table.changes(list, results, results).first() {
             return Err(format!("a timeout cannot be recorded: {timeout}").into());
         }

@@ -13,13 +13,14 @@ const LAYOUT: Layout = Layout { start_block: 64, block_bytes: 512, blocks: 8 };
 const DEAD_THRESHOLD: u32 = 4;
 
 /// Timing tolerance for a busy host. With this much tolerance, the test cannot show that a node self-fences
-/// before its peers declare it dead. `timeout.rs` in core checks that order in virtual time.
+/// before its peers declare it dead. `core/src/heartbeat/disk/tests/timeout.rs` checks that order in virtual
+/// time.
 const TOLERANCE_MS: u32 = 4000;
 /// How long the process may take to exit after deciding to self-fence.
 const EXIT_GRACE_MS: u32 = 6000;
 
-/// The time until the node self-fences is measured from just before its last good heartbeat: from the last
-/// poll of the slot that did not yet show that heartbeat.
+/// Breaks the device and checks how long the node takes to self-fence. The time is measured from the last
+/// poll of the slot before the node's last good heartbeat appeared.
 fn check_self_fence(what: &str, break_device: fn(&Device)) {
     let device = Device::new(1 << 20, 512);
     let mut daemon = Daemon::new(1, DEAD_THRESHOLD);

@@ -41,7 +41,8 @@ impl Device {
         self.path().file_name().unwrap().to_string_lossy().into_owned()
     }
 
-    /// Read access is sufficient for a descriptor whose number is written to the configfs attribute `dev`.
+    /// Opens the device read-only, which is sufficient for a descriptor that is passed to a region's `dev`
+    /// attribute.
     pub(crate) fn open(&self) -> File {
         File::open(self.path()).unwrap()
     }

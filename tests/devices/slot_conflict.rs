@@ -12,16 +12,19 @@ const LAYOUT: Layout = Layout { start_block: 2, block_bytes: 512, blocks: 8 };
 
 const HALF_PERIOD: Duration = Duration::from_secs(1);
 
-/// The first daemon loses the slot and self-fences, and the second daemon keeps the slot. Without the fake
-/// peer, the first daemon would be the only live node and would keep extending its own write timeout, as
-/// kernels do.
+/// Two daemons use the same node number. The first loses the slot and self-fences, and the second keeps the
+/// slot.
+///
+/// A fake peer heartbeats in another slot. Without that peer, the first daemon would be the only live node
+/// and would keep extending its own write timeout, as kernels do.
 pub(crate) fn duplicate_node_number() {
     let device = Device::new(1 << 16, 512);
     let (mut first, mut second) = (Daemon::new(1, 5), Daemon::new(1, 5));
     let _peer = device.fake_peer(LAYOUT, 0, 5);
     assert_eq!(first.start(LAYOUT, &device.open()), Ok(()));
     // Start the second daemon half a heartbeat period after the first daemon has written its slot. If both
-    // daemons wrote at nearly the same instant, the later writer would always read back its own block.
+    // daemons wrote at nearly the same instant, the later writer would always read back its own block and
+    // never notice the conflict.
     let (mut before, mut beat) = (device.slot(LAYOUT, 1), Instant::now());
     until("a heartbeat of the first node is observed without delay", || {
         let (found, last) = (device.slot(LAYOUT, 1), beat);
@@ -29,8 +32,8 @@ pub(crate) fn duplicate_node_number() {
         std::mem::replace(&mut before, found) != before && beat - last < Duration::from_millis(200)
     });
     until("half an interval after it", || beat.elapsed() > HALF_PERIOD);
-    // The second daemon gives up starting its region after several heartbeats. Normally the first daemon has
-    // self-fenced by then. CPU starvation can reverse that order, and the start is then repeated.
+    // Repeat the second daemon's start if it fails under CPU starvation. The start succeeds only if the first
+    // daemon self-fences within a few heartbeats, before the second daemon gives up.
     let start = |monitor: &Monitor| {
         [&first, &second].iter().for_each(|daemon| monitor.watch(daemon.pid()));
         Ok(second.start(LAYOUT, &device.open()))

@@ -17,8 +17,8 @@ use uo2cb_tests::slot_monitor::fake_peer;
 const SCRIPT: &str = include_str!("fencing.scenario");
 const SHELL_VARIABLES: &str =
     "c=/o2cb/cluster/c; r=$c/heartbeat/R1 disk=/dev/vda watchdog=/sys/class/watchdog/watchdog0";
-/// With more guests at a time, each would get only a few percent of a CPU and spend all of that on timer
-/// interrupts.
+/// The maximum number of concurrent guests. With more, each would get only a few percent of a CPU and spend
+/// all of that on timer interrupts.
 const MAX_GUESTS: usize = 6;
 
 #[test]
@@ -30,8 +30,8 @@ fn scenarios() {
             let cluster = Cluster::new(uo2cb, [0])?;
             let others = Mutex::new(Vec::new());
             // `options` is the text after `boots:` in the scenario. It lists kernel modules and then QEMU
-            // arguments. An entry such as `n1=16` among the modules adds a fake peer on the disk, with a dead
-            // threshold of 16.
+            // arguments. The module list may also contain `n1=THRESHOLD`, which adds a fake peer with that
+            // dead threshold to the disk.
             let boot = |_: &str, options: &str| {
                 let mut guest = Guest::builder().disk(cluster.image());
                 let state = cluster.dir().join("state");

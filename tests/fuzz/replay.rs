@@ -33,7 +33,7 @@ fn corpus() {
     });
 }
 
-/// Exercises the targets beyond the corpus, even without the fuzzer.
+/// Runs the fuzz targets on random inputs, for some coverage beyond the corpus without the fuzzer.
 #[test]
 fn random_inputs() {
     let mut rng = uo2cb_tests::rng::Rng::new(7);

@@ -52,7 +52,7 @@ fn targets_other_than_nodes_are_rejected() {
     fs::create_dir(env.at("cluster/c/node/unnumbered")).unwrap();
     for (target, expected) in [
         (env.outside().to_owned(), libc::EPERM),
-        // ENOENT, as in the kernel.
+        // The kernel also returns ENOENT if the target is the root of the tree.
         (env.root(), libc::ENOENT),
         (env.at("cluster"), libc::EPERM),
         (env.at("cluster/c"), libc::EPERM),
@@ -113,8 +113,8 @@ fn long_writes_are_truncated_to_4095_bytes() {
     let Some(env) = TestEnv::mountable() else { return };
     let path = env.at("cluster/c/idle_timeout_ms");
     for (length, taken) in [(4094, 4094), (4095, 4095), (4096, 4095), (100_000, 4095), (1 << 20, 4095)] {
-        // As in the kernel, the leading zeros make 40000 an octal number (16384). Any zeros after the number
-        // lie beyond the first 4095 bytes and must be ignored.
+        // The data is all zeros, except that the accepted part ends in 40000. As in the kernel, the leading
+        // zeros make that an octal number (16384). The zeros beyond the first 4095 bytes must be ignored.
         let mut data = vec![b'0'; length];
         data[taken - 5..taken].copy_from_slice(b"40000");
         let mut file = fs::File::options().write(true).open(&path).unwrap();

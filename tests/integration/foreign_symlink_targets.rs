@@ -1,5 +1,5 @@
-//! Tests symlink targets that lead through other file systems, which may respond late, never, or only after
-//! the tree has responded.
+//! Tests symlink targets that lead through other file systems. Such a file system may respond late, hang, or
+//! itself be waiting for the tree.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -124,8 +124,9 @@ fn two_trees_link_into_each_other() {
             });
         }
     });
-    // Each target now passes through the directory that the other thread has locked. The lookups can
-    // therefore block each other, but both symlink(2) calls must still return.
+    // During symlink(2), the kernel locks the directory of the new link. Each target now passes through the
+    // directory that is locked for the other thread, so the lookups can block each other. Both calls must
+    // still return.
     std::thread::scope(|scope| {
         for (n, other) in [(0, 1), (1, 0)] {
             scope.spawn(move || {
@@ -204,7 +205,7 @@ fn a_hung_working_directory_affects_only_relative_targets() {
     env.until_line(&format!("relative to the caller's working directory {}", cwd.display()));
 }
 
-/// An overlay that has the tree as a layer passes lookups on to the tree.
+/// One layer of the overlayfs is the tree itself, so resolving the target sends lookups back to the daemon.
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {

@@ -13,7 +13,7 @@ use uo2cb_tests::stress::is_below;
 
 use crate::integration::event_consumer::{Member, Watcher, member};
 
-/// Generous, because the host may be busy.
+/// The longest time that a worker's call may take. It is generous, because the host may be busy.
 const MAX_CALL_TIME: Duration = Duration::from_secs(20);
 
 struct Worker {

@@ -5,8 +5,8 @@
 //! network. They need root and tun devices.
 //!
 //! `UO2CB_SCENARIOS` selects the scenarios whose names contain all of the variable's values. The special
-//! value `long` adds a scenario with two kernels. It also makes the scenarios with a mounted volume idle for
-//! ten minutes and run all of their steps.
+//! value `long` adds a scenario with two kernels. With `long`, the scenarios that mount a volume also run all
+//! of their steps and stay idle for ten minutes.
 
 use uo2cb_tests::guest::{Builder, Error, Guest, Program, TREE};
 use uo2cb_tests::nodes::cluster::{Cluster, DEAD_THRESHOLD};
@@ -45,8 +45,8 @@ fn scenarios() {
     });
 }
 
-/// `options` is the text after `boots:` in the scenario, and may include a dead threshold. The node runs as a
-/// daemon if `options` contains its name, and as a kernel in a guest otherwise.
+/// Starts the node `name`. It runs as a daemon if `options` contains `name`, and as a kernel in a guest
+/// otherwise. `options` is the text after `boots:` in the scenario, and may also include a dead threshold.
 fn boot(cluster: &Cluster, name: &str, options: &str, guest: Builder) -> Result<Box<dyn Target>, Error> {
     let node = scenario::number(name)?;
     let threshold = options.split(' ').find_map(|option| option.parse().ok()).unwrap_or(DEAD_THRESHOLD);

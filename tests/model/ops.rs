@@ -46,7 +46,8 @@ pub(crate) enum Op {
     Cancel(u8),
     /// A completion for a request that was never made.
     StaleAnswer,
-    /// Subscribes with a region (or all), an event filter, a priority and a timeout.
+    /// Subscribes a new consumer. The fields select the region (or all regions), the event filter, the
+    /// priority and the timeout.
     Subscribe(u8, u8, u8, u8),
     Unsubscribe(u8),
     Delivered,

@@ -46,9 +46,8 @@ fn a_canceled_removal_leaves_the_node_usable() {
 
 #[test]
 fn a_local_node_being_removed_cannot_be_pinned() {
-    // The node is made local twice, so the engine starts two binds of the listening socket. The later bind
-    // completes, and the node becomes local. The node's removal then starts while the earlier bind is still
-    // pending.
+    // Removing the node has to wait for a bind of the listening socket that is still pending. To get there,
+    // the node is made local twice, which starts two binds, and only the second bind completes.
     run(&[
         Mode(1),
         Cluster(0),

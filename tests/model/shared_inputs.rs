@@ -10,7 +10,8 @@ use uo2cb_core::tree::Forbidden;
 /// The wall-clock time at which the monotonic clock starts.
 pub(crate) const WALL: Duration = Duration::from_secs(1_700_000_000);
 
-/// Uses paths where the engine uses IDs.
+/// An input for both the engine and the reference model. It identifies objects by path instead of by the
+/// engine's IDs.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     /// The request ID, the path and the operation.

@@ -22,7 +22,8 @@ use uo2cb_tests::parallel;
 
 /// Scenarios mostly wait, so running them on several subjects in parallel saves time.
 const MAX_SUBJECTS: usize = 4;
-/// Up to this many scenarios run on a single subject.
+/// If more than this many scenarios are selected, they are spread over `MAX_SUBJECTS` subjects. Otherwise one
+/// subject runs them all.
 const SHARDING_THRESHOLD: usize = 20;
 
 #[test]

@@ -20,7 +20,7 @@ pub(crate) struct Peer {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
     Message(Header, Vec<u8>),
-    /// By FIN or by RST.
+    /// The subject closed the connection, with FIN or RST.
     Closed,
 }
 

@@ -78,8 +78,9 @@ impl TestEnv {
         self.mark = Instant::now();
     }
 
-    /// The log lines since the mark, without the daemon's warnings at half of the idle timeout. The kernel
-    /// has no such warning, and on a busy host any peer can trigger one.
+    /// Returns the lines logged since the last call of `mark`. Omits the daemon's warning that a peer has
+    /// been silent for half of the idle timeout. The kernel has no such warning, and on a busy host any peer
+    /// can trigger one.
     pub(crate) fn lines(&self) -> Vec<Line> {
         let counts = |line: &Line| line.at >= self.mark && !line.text.contains("half of the idle timeout");
         self.subject.lines().into_iter().filter(counts).collect()
@@ -89,7 +90,8 @@ impl TestEnv {
         self.lines().iter().filter(|line| line.text.contains(text)).count()
     }
 
-    /// Waits for a line with `text`. Returns its time since the mark, in seconds.
+    /// Waits for a log line that contains `text`. Returns the line's time in seconds since the last `mark` or
+    /// `connected` call.
     pub(crate) fn expect_line(&self, text: &str) -> Result<f64, Error> {
         wait_for(&format!("the line {text:?}"), WAIT_TIMEOUT, || {
             let line = self.lines().into_iter().find(|line| line.text.contains(text));
@@ -137,8 +139,8 @@ impl TestEnv {
         let begin = Instant::now();
         peer.ping()?;
         self.mark();
-        // Measure later times from the ping above, because the subject's timeouts count from its last
-        // received message. The time of the log mark is unsuitable, because setting the mark may take long.
+        // Measure later times from the ping above, because the subject's timeouts start at the last message
+        // that it received. `mark` has set `self.begin` to a later time.
         self.begin = begin;
         Ok(peer)
     }

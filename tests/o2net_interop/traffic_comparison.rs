@@ -30,8 +30,8 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
         }
     }
     for side in daemons.iter().filter(|messages| messages.header.is_none()) {
-        // Identify a connection by both endpoints. An earlier attempt without keepalives may have used the
-        // same listening endpoint.
+        // Match on both endpoints. The listening endpoint alone is ambiguous, because an earlier connection
+        // attempt may have used it too.
         let count = |ends, magic| {
             daemons
                 .iter()

@@ -28,12 +28,13 @@ use uo2cb_tests::partition::checker::{Verdict, check};
 use uo2cb_tests::partition::spec::Scenario;
 use uo2cb_tests::partition::{History, scenarios};
 
-/// The scenarios and clusters that run if `UO2CB_SCENARIOS` is empty.
+/// The (scenario, cluster) pairs that run if `UO2CB_SCENARIOS` is empty. A cluster has one letter per node:
+/// `k` for a kernel, `o` for a daemon.
 const DEFAULT_CASES: &[(&str, &str)] =
     &[("5", "oo"), ("4a", "ko"), ("4b", "ok"), ("2b", "ooo"), ("3a", "oooo"), ("1f", "oo"), ("u", "ooo")];
-/// `on_the_fast_clock` runs this scenario only if it is selected by name. The number of connection attempts
-/// depends on the TCP backoff of the host's kernel. Even on the real clock, it can exceed the number recorded
-/// on guests.
+/// A scenario that `on_the_fast_clock` skips unless it is selected by name. Its number of connection attempts
+/// depends on the TCP backoff of the host's kernel, and can exceed the number recorded on guests even on the
+/// real clock.
 const HOST_DEPENDENT: &str = "7-reset";
 /// The limit for the total CPU cost of concurrent scenarios. Two CPUs can run twelve guests.
 const MAX_COST: usize = 12 * GUEST_COST;

@@ -19,10 +19,11 @@ use uo2cb_tests::switch::frame;
 
 /// How long the nodes may take to see each other's heartbeat and connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(90);
-/// Seconds from starting the regions to the scenario's time 0. Used when disk faults must be scheduled in
-/// advance. The time is long enough for all nodes to connect, even on a busy host.
+/// Seconds from the start of the regions to the start of the scenario, for scenarios whose disk faults must
+/// be scheduled in advance. This is long enough for all nodes to connect, even on a busy host.
 const WARMUP_SECS: f64 = 40.0;
-/// Long, because querying a guest is expensive.
+/// The interval at which to check whether the nodes have connected. It is long, because querying a guest is
+/// expensive.
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -31,9 +32,10 @@ struct Cluster {
     blocks: SlotMonitor,
     daemons: Vec<u8>,
     holders: Vec<u8>,
-    /// `None` with a fast clock, which does not skip time while disk I/O is in progress.
+    /// Measures the host's disk latency. It is `None` with a fast clock, which does not skip time during disk
+    /// I/O.
     latency: Option<DiskLatency>,
-    /// Allows a fast clock to skip time only while this runner is waiting.
+    /// Keeps a fast clock from skipping time, except while this runner is waiting.
     waiter: Waiter,
     // Dropped last, because the other fields use files in its directories.
     shared: cluster::Cluster,
@@ -115,8 +117,8 @@ impl Cluster {
         let Self { nodes, blocks, waiter, shared, .. } = self;
         let (hold, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
         let started = thread::scope(|scope| {
-            // A fast clock skips time while a write to `dev` blocks. Prevent that until every node has begun
-            // to heartbeat.
+            // Keep a fast clock from skipping time until every node has begun to heartbeat. It would
+            // otherwise skip while the writes to `dev` block.
             scope.spawn(|| {
                 if hold.clock().is_some() && !scenario.user {
                     let have_begun = || Ok((1..=count).all(|node| blocks.last(node).is_some()).then_some(()));
@@ -171,7 +173,8 @@ impl Cluster {
                     continue;
                 }
                 let exit = node.try_wait()?;
-                // Keep a fast clock from skipping time between a node's exit and its detection here.
+                // Register the node's process with the fast clock. If the process exits, the clock skips no
+                // time until this loop has noticed the exit.
                 let pid = node.pid().filter(|_| exit.is_none());
                 self.waiter.clock().inspect(|clock| clock.supervise(number, pid, false));
                 exits.extend(exit.map(|exit| (seconds(zero, self.waiter.now()), number, exit)));
@@ -281,7 +284,7 @@ impl Cluster {
     }
 }
 
-/// Negative if `to` is earlier than `from`.
+/// Returns the seconds from `from` to `to`. The result is negative if `to` is earlier.
 fn seconds(from: Instant, to: Instant) -> f64 {
     to.saturating_duration_since(from).as_secs_f64() - from.saturating_duration_since(to).as_secs_f64()
 }

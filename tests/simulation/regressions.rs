@@ -38,8 +38,8 @@ fn the_beat_that_makes_it_steady_arms_the_write_timeout() {
     check(SimConfig { seed: 10, regions: 3, dead_threshold: 3, faults, ..SimConfig::default() });
 }
 
-/// A region's final heartbeat block had the timestamp of the region's removal, although a hung read delayed
-/// its write until much later.
+/// A hung read delays a region's final heartbeat block until long after the region's removal. The bug was
+/// that the block had the timestamp of the removal.
 #[test]
 fn the_last_block_has_the_time_of_its_write() {
     let faults = vec![
@@ -50,7 +50,7 @@ fn the_last_block_has_the_time_of_its_write() {
     check(SimConfig { seed: 520, nodes: 3, regions: 3, global: true, dead_threshold: 5, ..config });
 }
 
-/// A heartbeat write took longer than the write timeout, yet made its region steady. The write timeout counts
+/// The bug was that a write slower than the write timeout made its region steady. The timeout is measured
 /// from the start of that write, so it expired immediately.
 #[test]
 fn a_write_slower_than_the_timeout_is_not_a_good_beat() {
@@ -78,8 +78,8 @@ fn a_shutdown_completes_a_hung_removal() {
     check(SimConfig { seed: 920_793, nodes: 2, regions: 2, global: true, dead_threshold: 12, ..config });
 }
 
-/// One of three regions failed while its node was paused. The node must still request an extension from the
-/// master, although the write timeout has already expired.
+/// One of three regions fails while its node is paused. The node must still ask the master node to extend the
+/// write timeout, although that timeout has already expired.
 #[test]
 fn a_region_that_failed_during_a_pause_still_negotiates() {
     let faults = vec![
@@ -109,8 +109,8 @@ fn a_connection_may_be_reported_idle_as_it_closes() {
     });
 }
 
-/// A long partition began before TCP had retransmitted the data lost in a short one, so the idle time counts
-/// from the short partition.
+/// A short partition is followed by a long one before TCP has retransmitted the lost data. The connection has
+/// therefore been silent since the short partition.
 #[test]
 fn idle_time_may_start_before_the_partition() {
     let faults = vec![
@@ -121,8 +121,8 @@ fn idle_time_may_start_before_the_partition() {
     check(SimConfig { seed: 20_007_020, nodes: 2, global: true, dead_threshold: 6, buffer: 150, ..config });
 }
 
-/// Stale reads made a node appear silent in one region, and later in a second region. In between, the first
-/// region showed only one new block from the node, which is not enough to mark the node alive there again.
+/// Stale reads make a node appear dead in one region and then in a second one. The node does not recover in
+/// the first region in between, because one new block is not enough to mark it alive again.
 #[test]
 fn stale_reads_may_affect_regions_in_succession() {
     let stale = |disk, at, end| Fault { node: ALL, at, end, kind: Disk(disk, DiskFault::StaleRead) };
@@ -144,8 +144,8 @@ fn stale_reads_may_affect_regions_in_succession() {
     });
 }
 
-/// A node's write hung, its write timeout was extended, and it wrote again. Meanwhile, its peer had a hung
-/// read from before the extension. That read later returned a stale block.
+/// A peer's read hangs, and finally returns a stale block. During that read, the node's own hung write gets a
+/// timeout extension, and the node writes again.
 #[test]
 fn a_read_from_before_an_extension_may_complete_late() {
     let hang = |node, at, end| Fault { node, at, end, kind: Disk(1, DiskFault::HangDone) };
@@ -163,8 +163,8 @@ fn a_read_from_before_an_extension_may_complete_late() {
     });
 }
 
-/// A node's disk returned errors until just before a partition. The write timeout expired only after the
-/// partition had begun, so the node self-fenced before the quorum decision.
+/// A node may self-fence on its write timeout before the quorum decision. Here its disk returns errors until
+/// just before a partition, and the write timeout expires during the partition.
 #[test]
 fn a_write_timeout_may_expire_after_the_disk_recovers() {
     let faults = vec![
@@ -194,8 +194,8 @@ fn a_slow_node_makes_and_removes_links_in_order() {
     check(SimConfig { seed: 50_168_453, nodes: 2, user: true, dead_threshold: 6, exits: true, ..config });
 }
 
-/// A node had removed a region and was about to recreate it when it was told to shut down. A hung disk
-/// delayed the shutdown.
+/// A node is told to shut down between removing a region and recreating it. A hung disk delays the shutdown
+/// past the time of the recreation.
 #[test]
 fn a_region_is_not_recreated_during_shutdown() {
     let faults = vec![
@@ -216,9 +216,9 @@ fn a_region_is_not_recreated_during_shutdown() {
     });
 }
 
-/// A keepalive from node A to node B was in flight when the direction from B to A was blocked. A then sent
-/// nothing for one idle timeout. A's next message arrived just before B's idle timer expired, and reset that
-/// timer. B therefore needed twice the idle timeout to detect the partition.
+/// Node B may need twice the idle timeout to detect a one-way partition from B to A. A keepalive from A is in
+/// flight when the partition begins, and A then sends nothing for one idle timeout. A's next message restarts
+/// B's idle timer just before it would expire.
 #[test]
 fn a_message_in_flight_may_double_the_idle_time() {
     let faults = vec![

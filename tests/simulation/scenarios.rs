@@ -101,7 +101,7 @@ fn run_2a_all_three_nodes_survive_one_broken_link() {
                 idle.len() >= 9 && idle.windows(2).all(|two| (two[1] - two[0] - 5.0).abs() < 0.01),
                 "{idle:?}"
             );
-            // The quorum delay expires again, without a second decision.
+            // The quorum delay expires a second time, but that causes no second decision.
             assert_eq!(run.times(node, "o2quo_hb_still_up").len(), 2);
         }
         assert_eq!(run.log.iter().filter(|(at, n, _)| *at > 0.0 && *n == 2).count(), 0);
@@ -191,7 +191,8 @@ fn run_1a_1d_no_node_fences_when_all_writes_hang() {
             run.fence(&[], DECISION);
             let extensions = run.times(0, "all nodes hb write hung, maybe region R0 (sd0) is down.");
             assert!(approvals.contains(&extensions.len()), "{extensions:?}");
-            // The 6 s count from the last good heartbeat, which was up to 2 s before the fault began.
+            // The 6 s in this message are measured from the last good heartbeat, which was up to 2 s before
+            // the fault began.
             let first = run.times(0, "node 0 hb write hung for 6s on region R0 (sd0).")[0];
             assert!((3.9..6.2).contains(&first), "{first}");
             assert!(

@@ -12,10 +12,10 @@ use uo2cb_test_support::background::PeriodicJob;
 
 use crate::guest::Error;
 
-/// A thread's run queue delay is summed over two of these intervals, which together equal one heartbeat
+/// The time between two samples. Run queue delay is summed over two intervals, which equal one heartbeat
 /// period.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A thread counts as starved if it waits this long in total for a CPU within two sample intervals.
+/// A thread counts as starved if its run queue delay over two sample intervals reaches this value.
 const STARVED_DELAY: Duration = Duration::from_secs(1);
 const MAX_ATTEMPTS: usize = 3;
 

@@ -80,8 +80,8 @@ impl Files {
         if last < printed || !log.lines().eq((1..=last).map(|number| number.to_string())) {
             return Err(missing(&self.log()));
         }
-        // Skip the oldest of the `MAX_FILES` files. The writer may have removed it while it was working on
-        // file `last + 1`.
+        // Skip the oldest of the `MAX_FILES` files, which the writer may already have removed while working
+        // on file `last + 1`.
         for number in (last + 2).saturating_sub(MAX_FILES).max(1)..=last {
             if fs::read(self.file(number)).ok().as_ref() != Some(&self.content(number)) {
                 return Err(missing(&self.file(number)));

@@ -15,8 +15,8 @@ pub enum Verdict {
         /// The number of connected nodes that a quorum needs.
         needed: u32,
     },
-    /// Fence: exactly half of the heartbeating nodes are connected, and the one with the lowest number is not
-    /// among them.
+    /// Fence: exactly half of the heartbeating nodes are connected, and that half lacks the lowest-numbered
+    /// heartbeating node.
     HalfWithoutLowest,
 }
 
@@ -27,7 +27,7 @@ pub struct Decision {
     pub verdict: Verdict,
     /// How many nodes heartbeat, this one included.
     pub heartbeating: u32,
-    /// How many are connected, this one included.
+    /// How many nodes are connected, this one included.
     pub connected: u32,
     /// The heartbeating node with the lowest number.
     pub lowest: Option<NodeNum>,
@@ -96,7 +96,7 @@ impl fmt::Display for Held {
 pub enum QuorumNote {
     /// A decision.
     Decided(Decision),
-    /// A hold has lasted longer than any normal transition. It blocks all decisions until it is cleared.
+    /// A node has been on hold for unusually long. The hold blocks all decisions until it is cleared.
     HeldTooLong {
         /// The node.
         node: NodeNum,
@@ -113,18 +113,19 @@ pub enum QuorumNote {
         node: NodeNum,
         /// The reason for the hold.
         why: Held,
-        /// How many nodes are held now.
+        /// How many nodes are on hold now.
         total: usize,
     },
     /// The hold on a node was cleared.
     Free {
         /// The node.
         node: NodeNum,
-        /// How many nodes are still held.
+        /// How many nodes are still on hold.
         total: usize,
     },
-    /// A debug message in the kernel's format. The fields are the name of the kernel function, the node that
-    /// changed, and the number of nodes in the changed set.
+    /// A debug message in the kernel's format. The fields are the name of the kernel function, the affected
+    /// node, and a node count. Depending on the function, the count is of heartbeating nodes, connected nodes
+    /// or nodes on hold.
     Moved(&'static str, NodeNum, usize),
 }
 

@@ -85,8 +85,8 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    /// Starts o2net for the local node `own`. `up` has the nodes that are already heartbeating
-    /// (`o2net_start_listening`).
+    /// Starts o2net for the local node `own` (`o2net_start_listening`). `up` has the nodes that are already
+    /// heartbeating.
     pub(crate) fn start(&mut self, own: NodeNum, up: &NodeSet, mut cx: NetContext<'_>) {
         self.own = Some(own);
         for num in up.iter() {

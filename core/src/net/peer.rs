@@ -128,7 +128,8 @@ pub(super) struct PeerConnection {
     pub(super) inbox: Vec<u8>,
     /// The time at which the connection entered `phase`.
     pub(super) since: Instant,
-    /// The time at which the idle timer was last restarted, by a message or by its own expiry.
+    /// The time at which the idle timer was last restarted. It restarts at every message and at every idle
+    /// timeout.
     pub(super) idle_since: Instant,
     pub(super) last_received: Instant,
 }
@@ -153,13 +154,13 @@ impl PeerConnection {
 pub(super) struct Peer {
     num: NodeNum,
     link: Option<PeerConnection>,
-    /// Whether an established connection was lost or a handshake was rejected. The next attempt then waits
-    /// for [`PeerTimer::Expiry`].
+    /// Set when an established connection is lost or a handshake is rejected. The next connection attempt
+    /// then waits for [`PeerTimer::Expiry`], unless `silent` is set.
     failed: bool,
     /// Whether the idle timeout has expired and quorum has been notified.
     silent: bool,
-    /// Whether the idle and quorum timers were postponed after a stall. They are postponed at most once per
-    /// expiry.
+    /// Whether the idle and quorum timers have been postponed because this process stalled. The flag keeps
+    /// repeated stalls from postponing them indefinitely.
     timers_postponed: bool,
     last_attempt: Option<Instant>,
     timers: Timers<6>,
@@ -221,7 +222,7 @@ impl Peer {
         }
     }
 
-    /// Call this before the peer is dropped.
+    /// Closes the connection, fails all requests and stops the timers. Call this before the peer is dropped.
     pub(super) fn disconnect(&mut self, cx: &mut NetContext<'_>) {
         self.drop_link(true, cx);
         self.requests.fail(self.num, cx.effects);
@@ -339,8 +340,8 @@ impl Peer {
         let (id, node, port) = (link.id, link.node.clone(), link.port);
         (self.failed, self.silent, self.timers_postponed) = (false, false, false);
         self.timers.set(PeerTimer::Expiry, None);
-        // As in the kernel, do not cancel a running quorum delay. Its expiry releases a quorum hold for this
-        // peer only if the connection has been lost again by then.
+        // As in the kernel, do not cancel a running quorum delay. When the delay expires, this peer has a
+        // quorum hold to release only if its connection has been lost again.
         self.notify_quorum(ConnectionEdge::Up, cx);
         cx.note(match id {
             ConnectionId::Made(_) => NetNote::Connected(node, port),
@@ -430,8 +431,8 @@ impl Peer {
         self.retry(cx);
     }
 
-    /// Returns true if the connection was established. `close` is true if the driver still has the socket
-    /// open.
+    /// Drops the connection, and returns true if it had been established. Pass `close` as true if the driver
+    /// still has the socket open.
     fn drop_link(&mut self, close: bool, cx: &mut NetContext<'_>) -> bool {
         let Some(link) = self.link.take() else { return false };
         for timer in [PeerTimer::Keepalive, PeerTimer::HalfIdle, PeerTimer::Idle] {
@@ -450,8 +451,8 @@ impl Peer {
         good
     }
 
-    /// Notifies quorum of the connection error. A decision is requested if no message arrives before the
-    /// quorum delay expires.
+    /// Notifies quorum of the connection error and starts the quorum delay. If no message arrives before the
+    /// delay expires, the timer requests a quorum decision.
     fn report_error(&mut self, cx: &mut NetContext<'_>) {
         self.notify_quorum(ConnectionEdge::Error, cx);
         if let Some(delay) = cx.timing.quorum_delay {

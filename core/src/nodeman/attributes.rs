@@ -219,7 +219,8 @@ fn milliseconds(data: &[u8], overflow: Overflow) -> Result<u32, Refusal> {
     }
 }
 
-/// Connected peers have agreed to the timeouts in their handshakes.
+/// Rejects a timeout change while peers are connected, because they agreed to the current timeouts in their
+/// handshakes.
 fn check_no_peers_connected(what: &'static str, peers: u32, effects: &mut Effects) -> Result<(), Refusal> {
     if peers > 0 {
         effects.note(Note::Net(NetNote::Agreed(what, peers)));

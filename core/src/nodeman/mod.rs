@@ -64,10 +64,11 @@ pub struct Cluster {
     by_num: BTreeMap<NodeNum, ItemId>,
     by_address: BTreeMap<Address, ItemId>,
     local: Option<ItemId>,
-    /// The node that will become the local node once its address is bound, and the id of the pending write to
-    /// its attribute `local`. The id is used to ignore bind results that belong to earlier writes.
+    /// The node that becomes local once its address is bound, and the request id of the pending write to its
+    /// `local` attribute. A bind result with another id belongs to an earlier write and is ignored.
     starting: Option<(ItemId, RequestId)>,
-    /// Whether `0` has been written to the `local` attribute of the local node.
+    /// Whether the local node has been unset by a write of `0` to its `local` attribute. Depending on the
+    /// emulated kernel version, no node can become local after that.
     had_local: bool,
 }
 

@@ -13,10 +13,11 @@ use uo2cb_test_support::rng::Rng;
 
 use super::*;
 
-/// `-b 4096 -C 4096 -N 4`, 64 MiB: the system directory's entries are in its inode.
+/// A 64 MiB volume made with `mkfs.ocfs2 -b 4096 -C 4096 -N 4`. The system directory stores its entries
+/// inline in its inode.
 const LARGE: &str = include_str!("volume-4096.txt");
-/// `-b 512 -C 4096 -N 1 --fs-feature-level=max-compat`, 1200 MiB. Node slots were then added repeatedly, so
-/// the system directory has 10 extents.
+/// A 1200 MiB volume made with `mkfs.ocfs2 -b 512 -C 4096 -N 1 --fs-feature-level=max-compat`. Node slots
+/// were then added repeatedly, so the system directory has 10 extents.
 const SMALL: &str = include_str!("volume-512.txt");
 
 /// A sparse device.
@@ -117,7 +118,8 @@ fn uuid_parses_in_blkid_and_ocfs2_formats() {
     }
 }
 
-/// `changes` are (offset in the superblock, bytes).
+/// Parses the superblock of `LARGE` after applying `changes`. Each change is an offset in the superblock and
+/// the bytes to write there.
 fn patched_superblock(changes: &[(u64, &[u8])]) -> Result<Superblock, AreaError<Infallible>> {
     let mut image = Image::large();
     changes.iter().for_each(|(at, bytes)| image.put(8192 + at, bytes));
@@ -130,7 +132,7 @@ fn patched_superblock(changes: &[(u64, &[u8])]) -> Result<Superblock, AreaError<
 fn superblock_reports_cluster_information() {
     let plain = patched_superblock(&[]).unwrap();
     assert_eq!((plain.bytes, plain.node_slots, plain.label.as_str()), (64 << 20, 4, ""));
-    // The fixture was made with `-M local`.
+    // The fixture was made with `mkfs.ocfs2 -M local`.
     assert_eq!((plain.users, plain.unfinished), (Users::OneMachine, false));
     let users = |changes: &[(u64, &[u8])]| patched_superblock(changes).unwrap().users;
     assert_eq!(users(&[(0xe0, &[0x50])]), Users::AnyCluster);

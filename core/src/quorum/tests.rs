@@ -141,8 +141,8 @@ fn connected_and_not_yet_up_is_held() {
     assert!(quorum.held.is_empty());
 }
 
-/// A decision about node 2 is blocked because node 1 never connected. Then several nodes go down in one
-/// heartbeat cycle, and only the remaining nodes must count.
+/// When several nodes go down in one heartbeat cycle, the decision must count none of them. Until that cycle,
+/// node 1 blocks the decision, because it heartbeats but is not connected.
 #[test]
 fn simultaneous_deaths_are_all_applied_before_the_decision() {
     let waiting = |own, count: u8, cut| {
@@ -198,8 +198,8 @@ fn last_heartbeating_node_is_not_fenced() {
         quorum.connection_error(node(num));
         assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_down(node(num))), None);
     }
-    // A decision is requested while no node is on hold. The decision stays pending until a new hold has been
-    // set and cleared.
+    // Only the clearing of a hold triggers a decision. No node is on hold when this decision is requested, so
+    // it stays pending until a new hold has been set and cleared.
     assert_eq!(decide_after(&mut quorum, |quorum| quorum.still_up(node(3))), None);
     assert_eq!(decide_after(&mut quorum, |quorum| quorum.connection_up(node(3))), None);
     let decision = decide_after(&mut quorum, |quorum| quorum.heartbeat_up(node(3))).unwrap();

@@ -124,7 +124,8 @@ fn negotiation_by_many_nodes_in_many_regions_is_not_limited() {
     for node in 0..255 {
         assert!((0..32).all(|region| limiter.filter(at(0), ask(node, region, node)).is_some()));
     }
-    // Repeated requests from one node are a flood, regardless of the node numbers in their payloads.
+    // Requests are counted by their sender. A node cannot evade the limit by varying the node number in the
+    // payload.
     let logged = (0..200).filter(|node| limiter.filter(at(1), ask(3, 0, *node)).is_some()).count();
     assert_eq!(logged, 19);
 }

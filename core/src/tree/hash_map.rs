@@ -85,7 +85,7 @@ impl<K: Hash + Eq, V> HashMap<K, V> {
         (index + 1) & (self.slots.len() - 1)
     }
 
-    /// Stores an entry that `len` already counts.
+    /// Stores an entry in its slot, without updating `len`.
     fn place(&mut self, entry: (K, V)) {
         let index = self.probe(&entry.0);
         self.slots[index] = Some(entry);

@@ -8,7 +8,7 @@ use crate::time::Stamp;
 pub enum Object {
     /// A directory.
     Dir(ItemId),
-    /// An attribute, identified by its directory and its index in the directory's kind.
+    /// An attribute, identified by its directory and its index in that directory's `Kind::attributes`.
     Attribute(ItemId, u8),
     /// A symbolic link.
     Link(ItemId),
@@ -111,7 +111,7 @@ impl SetTime {
     }
 }
 
-/// chmod, chown, utimes and truncate in one, as FUSE combines them.
+/// The changes that chmod, chown, utimes or truncate make to an inode. FUSE uses one request for all four.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SetAttr {
     /// New permission bits.

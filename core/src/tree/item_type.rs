@@ -40,11 +40,12 @@ impl Kind {
 pub struct Attribute {
     /// File name.
     pub name: &'static str,
-    /// The permission bits. An attribute without a read bit has no show method, and one without a write bit
-    /// has no store method. [`not_in_kernel`](Self::not_in_kernel) also keeps a flag in this field.
+    /// The permission bits. As in configfs, an attribute without a read bit has no `show` callback, and one
+    /// without a write bit has no `store` callback. This field also holds the flag that
+    /// [`not_in_kernel`](Self::not_in_kernel) sets.
     pub mode: u16,
-    /// Whether the store can be deferred ([`Stored::Later`](super::Stored::Later)). Writes to such an
-    /// attribute must not block other calls.
+    /// Whether a write to the attribute can be deferred ([`Stored::Later`](super::Stored::Later)). Other
+    /// calls must be able to proceed while such a write is pending.
     pub waits: bool,
 }
 
@@ -60,12 +61,12 @@ impl Attribute {
         Self { mode: self.mode | NOT_IN_KERNEL, ..self }
     }
 
-    /// The permission bits alone.
+    /// Returns `mode` without the `NOT_IN_KERNEL` flag.
     pub(super) fn permissions(&self) -> u16 {
         self.mode & !NOT_IN_KERNEL
     }
 
-    /// A read-write attribute (0644) whose store can take long.
+    /// A read-write attribute (0644) for which a write may take a long time.
     pub const fn waiting(name: &'static str) -> Self {
         Self { name, mode: 0o644, waits: true }
     }
@@ -86,7 +87,7 @@ impl Attribute {
 pub struct Made {
     /// The directory's kind.
     pub kind: &'static Kind,
-    /// Default groups below it, in the order in which they are added.
+    /// The subdirectories that are created with it (configfs default groups), in order of creation.
     pub groups: Vec<(&'static str, Made)>,
 }
 

@@ -17,7 +17,7 @@ pub enum Op<'a> {
     Lookup { dir: ItemId, name: &'a [u8] },
     /// All entries of a directory, in the order of [`Tree::entries`](super::Tree::entries). Answer: [`Answer::Entries`].
     List(ItemId),
-    /// Checks whether an attribute may be opened this way. Answer: [`Answer::Done`].
+    /// Checks whether an attribute may be opened with the given access mode. Answer: [`Answer::Done`].
     Open { item: ItemId, attribute: u8, read: bool, write: bool },
     /// The text of an attribute. Answer: [`Answer::Text`].
     Show { item: ItemId, attribute: u8 },
@@ -44,7 +44,7 @@ pub enum Op<'a> {
     Unlink { dir: ItemId, name: &'a [u8] },
     /// Reads the target path of a link. Answer: [`Answer::Text`].
     Readlink(ItemId),
-    /// chmod, chown, utimes, truncate. Answer: [`Answer::Attr`].
+    /// Changes an inode, as chmod, chown, utimes and truncate do. Answer: [`Answer::Attr`].
     SetAttr(Object, SetAttr),
     /// Updates atime after a directory was listed or a link was read, if the update is
     /// [due](super::Meta::is_access_due). Answer: [`Answer::Done`].
@@ -170,7 +170,7 @@ pub enum Answer {
 pub enum Outcome {
     /// The operation is complete.
     Ready(Result<Answer, Refusal>),
-    /// A store to this item is in progress until `Tree::complete_store` is called.
+    /// A write to an attribute of this item is pending until `Tree::complete_store` is called.
     Storing(ItemId),
     /// The removal of this item is deferred until `Tree::finish_removal` or `Tree::cancel_removal` is called.
     Removing(ItemId),

@@ -12,20 +12,20 @@ use crate::ids::ItemId;
 /// The context of a subsystem callback.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// The tree before the change.
+    /// The tree as it was before the current operation.
     pub items: &'a Items,
     /// The time and caller of the call, and the request id for a deferred reply.
     pub call: Call,
 }
 
-/// The outcome of a store.
+/// The outcome of a write to an attribute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stored {
     /// The value was stored, and the write returns its length.
     Done,
     /// The write returns its length, but the value was ignored for the given reason.
     Ignored(&'static str),
-    /// The store is in progress until `Tree::complete_store` is called. The item is not removed before then.
+    /// The write is pending until `Tree::complete_store` is called. The item is not removed before then.
     Later,
 }
 

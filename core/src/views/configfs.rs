@@ -45,8 +45,7 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
     tree
 }
 
-/// Describes an empty directory next to `cluster`, which serves as a mount point for another configfs
-/// subsystem.
+/// Describes an empty directory on which another configfs subsystem can be mounted, next to `cluster`.
 pub(super) fn other() -> Made {
     Made::plain(Directory::Other.kind())
 }

@@ -7,8 +7,8 @@ use uo2cb_core::membership::{Departure, Incarnation, Input, Member, Ring};
 use crate::faults::Fault;
 use crate::sim::{Event, MS, Sim, Us};
 
-/// A silent process joins the group but never sends a message. Its member id is its node's number plus this
-/// offset.
+/// Added to a node's number to form the member id of a silent process on that node. A silent process joins
+/// the group but never sends a message.
 const SILENT_MEMBER_OFFSET: u32 = 100;
 
 /// The Corosync instances of all nodes.
@@ -66,7 +66,8 @@ impl Corosync {
         state.running && !state.frozen
     }
 
-    /// Whether a new bridge can join the group on this node.
+    /// Whether Corosync is running on this node and no bridge of the node is in the group, so that a new
+    /// bridge can join.
     pub(crate) fn is_free(&self, node: u32) -> bool {
         self.runs(node) && self.nodes[&node].own.is_none()
     }

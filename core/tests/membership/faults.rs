@@ -54,9 +54,9 @@ impl Sim {
             };
             self.schedule(time, Event::Fault(fault));
             let duration = match fault {
-                // Keep this fault short. If the silent process were still in the group after a ring change,
-                // the healthy nodes would have to assume that it might have evicted them. They would then
-                // give up the region.
+                // Keep this fault short, so that it ends before the next ring change. After a ring change,
+                // healthy nodes must assume that a silent member may have evicted them, and they give up the
+                // region.
                 Fault::SilentMember(..) => duration / 4,
                 // A fenced node must not return before all other nodes have received the confirmation.
                 Fault::Fence(_) => duration.max(MAX_CONFIRM_DELAY),
@@ -175,7 +175,8 @@ impl Sim {
         self.schedule(detection_delay + jitter, Event::Form);
     }
 
-    /// An unhealthy node may lose its link in the region without causing a violation.
+    /// Marks the nodes outside the majority as unhealthy. Removing the symlink of an unhealthy node is not a
+    /// violation.
     fn mark_minority_unhealthy(&mut self) {
         let engine = &self.engine;
         let runs = engine.nodes.iter().filter(|(node, _)| engine.runs(**node));

@@ -16,7 +16,7 @@ use crate::faults::Fault;
 pub(crate) type Us = u64;
 pub(crate) const MS: Us = 1000;
 pub(crate) const SEC: Us = 1000 * MS;
-/// If a bridge sends no report for this long, its node's watchdog process removes the node's own link.
+/// If a bridge sends no report for this long, the watchdog process removes the symlink of the bridge's node.
 const WATCHDOG_TIMEOUT: Us = 3 * SEC;
 /// The watchdog always allows a bridge at least this much time between two reports.
 const MIN_REPORT_TIMEOUT: Us = SEC;
@@ -28,7 +28,8 @@ pub(crate) enum Event {
     Timeout(Incarnation),
     /// The next message of a bridge reaches the ring.
     Send(Incarnation),
-    /// The node's tree executes the next link operation for this incarnation of its bridge.
+    /// The node's tree executes the next symlink creation or removal that this incarnation of the bridge has
+    /// queued.
     Tree(Incarnation),
     /// The node's watchdog checks this incarnation of its bridge.
     Watch(Incarnation),
@@ -42,8 +43,8 @@ pub(crate) enum Event {
     Fault(Fault),
     /// Confirms that the incarnation has been fenced. The `u32` is the node that receives the confirmation.
     Confirm(Incarnation, u32),
-    /// Powers off the incarnation's node if the incarnation is still running, and then confirms the fence.
-    /// The `u32` is the node that receives the confirmation.
+    /// Fences the incarnation and sends the confirmation to the node given by the `u32`. The incarnation's
+    /// node is powered off only if the incarnation is still running.
     Fence(Incarnation, u32),
 }
 
@@ -51,10 +52,10 @@ pub(crate) enum Event {
 pub(crate) struct Node {
     pub(crate) powered: bool,
     pub(crate) bridge: Option<Bridge>,
-    /// The symlinks in this node's region. Maps the number of each linked node to the incarnation that was
-    /// linked.
+    /// The symlinks in this node's region. Each maps a node number to the incarnation for which the symlink
+    /// was created.
     pub(crate) tree: BTreeMap<u32, Incarnation>,
-    /// Whether the node has had no fault so far that would justify removing its link from the region.
+    /// True until the node has a fault that would justify removing its symlink from the region.
     pub(crate) healthy: bool,
 }
 
@@ -138,8 +139,8 @@ impl Sim {
         }
     }
 
-    /// Runs the simulation until 60 s after the faults are healed, then checks that every node has linked all
-    /// nodes.
+    /// Runs the simulation until 60 s after the faults are healed. Then checks that every node's region has a
+    /// symlink for every node.
     pub(crate) fn run(&mut self) -> Result<(), String> {
         let end = crate::faults::HEAL_TIME + 60 * SEC;
         while let Some(((time, number), event)) = self.queue.pop_first() {
@@ -332,8 +333,8 @@ impl Sim {
             Action::Link(other) if refused => Some(Input::Refused(other)),
             Action::Link(other) => {
                 let there = node.tree.insert(other.node, other);
-                // A node that is not up may be partitioned, and so may not know that a peer was fenced. It
-                // may therefore link the evicted peer, but must not come up while that link exists.
+                // A node that is not up may link an evicted peer, because a partition can hide the fence from
+                // the node. The node must not come up while that symlink exists.
                 let up = node.tree.contains_key(&incarnation.node);
                 relinks_evicted = there.is_some() || (up && self.evicted.contains(&other));
                 if other == incarnation {
@@ -358,7 +359,7 @@ impl Sim {
         self.check_invariant();
     }
 
-    /// Checks the invariant that any two nodes that are up have linked each other's current incarnation.
+    /// Checks that any two nodes that are up have a symlink for each other's current incarnation.
     fn check_invariant(&mut self) {
         let active: Vec<_> =
             self.nodes.iter().filter_map(|(node, state)| state.tree.get(node)).copied().collect();
@@ -373,7 +374,7 @@ impl Sim {
         }
     }
 
-    /// Models the watchdog. If the bridge is hung, it removes the node's own link and kills the bridge.
+    /// Models the watchdog, which kills a hung bridge and removes the symlink of the bridge's node.
     fn watch(&mut self, incarnation: Incarnation) {
         let now = self.now;
         let due = self.bridge(incarnation).map(|bridge| {
@@ -397,7 +398,8 @@ impl Sim {
         }
     }
 
-    /// Kills the bridge without leaving the group. Its watchdog removes the node's own link immediately.
+    /// Kills the bridge, which has no chance to leave the group. The watchdog immediately removes the node's
+    /// own symlink.
     pub(crate) fn kill_bridge(&mut self, node: u32) {
         let state = self.nodes.get_mut(&node).unwrap();
         state.healthy = false;

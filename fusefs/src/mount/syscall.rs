@@ -57,11 +57,12 @@ fn required_options(dir: BorrowedFd<'_>, fuse: &OwnedFd) -> io::Result<[(&'stati
     ])
 }
 
-/// `default_permissions` makes the kernel check permissions before it sends a request.
+/// Whether to mount with `default_permissions`, which makes the kernel check permissions before it sends a
+/// request.
 ///
-/// The check is unnecessary if only root, with `CAP_DAC_OVERRIDE`, can access the mount. Without the check,
-/// the kernel does not refetch a directory's mode after each change. That saves two of the five requests for
-/// creating and removing a symlink.
+/// The option is unnecessary if the mount is accessible only to a root user with `CAP_DAC_OVERRIDE`. Without
+/// the option, the kernel does not refetch a directory's mode after each change. That saves two of the five
+/// requests for creating and removing a symlink.
 fn needs_default_permissions(options: &Options) -> bool {
     let caps = capabilities(None).map_or(CapabilitySet::empty(), |caps| caps.effective);
     options.allow_other || !geteuid().is_root() || !caps.contains(CapabilitySet::DAC_OVERRIDE)

@@ -37,11 +37,11 @@ pub trait Walker {
 pub enum Met<P> {
     /// The next position of the walk.
     Place(P),
-    /// A symlink, with the directory that contains it and its target.
+    /// A symlink. The fields are the directory that contains the symlink, and the symlink's target.
     Link(P, Vec<u8>),
     /// The object that a /proc magic link refers to, regardless of the link's text.
     Jump(P),
-    /// The final position. Any remaining components are ignored.
+    /// The walk ends at this position, and any remaining components are ignored.
     End(P),
 }
 

@@ -30,7 +30,8 @@ pub(super) enum AccessCheck {
 }
 
 impl Credentials {
-    /// If `proc` does not show the caller, the result has no supplementary groups or capabilities.
+    /// Reads the caller's credentials from `proc`. If `proc` does not show the caller, the result has no
+    /// supplementary groups or capabilities.
     pub(super) fn of(proc: impl AsFd, caller: Caller) -> Self {
         let Caller { pid, uid, gid } = caller;
         let unknown = Self { uid, gid, groups: Vec::new(), capabilities: 0 };
@@ -38,12 +39,13 @@ impl Credentials {
             return unknown;
         }
         match Self::read(&proc, &pid.to_string()) {
-            // A different UID means that the PID has been reused by another process.
+            // Compare the UIDs, because the PID may have been reused by another process.
             Some(credentials) if credentials.uid == uid => {
                 let user_ns = |process: &str| FileId::at(&proc, format!("{process}/ns/user"));
                 let (callers, own) = (user_ns(&pid.to_string()), user_ns("self"));
                 let same = matches!((callers, own), (Ok(callers), Ok(own)) if callers.same_object(&own));
-                // Capabilities in another user namespace do not apply to files in this one.
+                // If the caller is in another user namespace, its capabilities do not apply to the daemon's
+                // files.
                 let capabilities = if same { credentials.capabilities } else { 0 };
                 Self { gid, capabilities, ..credentials }
             }
@@ -68,7 +70,8 @@ impl Credentials {
         Some(Self { uid, gid, groups: numbers("Groups"), capabilities: procfs::set(&status, "CapEff")? })
     }
 
-    /// The capabilities apply only to directories whose owner is mapped in this user namespace.
+    /// Whether the credentials include a capability that bypasses search permission. The bypass applies only
+    /// to directories whose owner is mapped in this user namespace.
     pub(crate) fn can_search_any_dir(&self) -> bool {
         const DAC_OVERRIDE: u64 = 1 << 1;
         const DAC_READ_SEARCH: u64 = 1 << 2;
@@ -95,8 +98,8 @@ impl Credentials {
         }
         match assumed {
             Ok(()) => AccessCheck::Kernel,
-            // The switch failed, but the caller has the same UID as this process and could trace it anyway.
-            // It is therefore safe to resolve the path with the credentials of this process.
+            // The credentials could not be assumed. It is still safe to use those of this process, because
+            // the caller has the same UID and could ptrace this process anyway.
             Err(_) if own.is_some_and(|own| own.uid == self.uid) => AccessCheck::Kernel,
             Err(_) => AccessCheck::WorldSearchable,
         }
@@ -132,7 +135,8 @@ pub fn is_dumpable() -> bool {
     unsafe { libc::prctl(libc::PR_GET_DUMPABLE, 0, 0, 0, 0) == 1 }
 }
 
-/// Requires all execute bits and no ACL. This sends requests to the directory's file system.
+/// Whether `dir` has all three execute bits and no ACL. The check sends requests to the directory's file
+/// system.
 pub(super) fn is_world_searchable(dir: impl AsFd) -> bool {
     const SEARCH: u16 = 0o111;
     let fd = dir.as_fd();

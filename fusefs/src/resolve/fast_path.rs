@@ -18,7 +18,8 @@ use super::credentials::is_world_searchable;
 use super::mount_aware_walker::{Dir, EntryMount};
 use super::{ROOT, Resolver, root_link};
 
-/// The type name of sysfs in the mount table. Directories in sysfs cannot be renamed.
+/// The type name of sysfs in the mount table. Directories in sysfs cannot be renamed, so they need no watch
+/// for renames.
 const SYSFS: &str = "sysfs";
 
 /// Local file systems. Only this kernel can rename their entries, so inotify reports every rename, and no
@@ -28,12 +29,17 @@ const LOCAL_FS_TYPES: [&str; 10] =
 
 /// Caches the resolution of the mount point's path from the root directory of this process.
 ///
-/// Only two events can change the result: a change of the mount table, which the kernel signals on a
-/// mountinfo descriptor, and the renaming or removal of a component. inotify reports renames, removals and
-/// permission changes before the system call that makes them returns. Polling these two descriptors is faster
-/// than resolving the path. A component that is a mount point or a sysfs directory, as in
-/// `/sys/kernel/config`, cannot be renamed and needs no watch. (On sysfs, a lookup with `RESOLVE_CACHED`
-/// never succeeds.)
+/// Only two kinds of event can change the result:
+///
+/// - The mount table changes. The kernel signals this on a mountinfo descriptor.
+/// - A component is renamed or removed, or its permissions change. inotify reports this before the system
+///   call that made the change returns.
+///
+/// Polling these two descriptors is faster than resolving the path. On sysfs, a lookup with `RESOLVE_CACHED`
+/// is no alternative, because it never succeeds there.
+///
+/// Mount points and sysfs directories cannot be renamed, so the components of a path such as
+/// `/sys/kernel/config` need no watch for renames.
 #[derive(Debug)]
 pub(super) struct MountPathCache(Mutex<Watch>);
 
@@ -58,7 +64,8 @@ enum PathState {
     /// The path resolves to the mount with this ID, and any change will be reported. `open` is true if every
     /// directory in the path is world-searchable.
     Resolved { mount: u64, open: bool },
-    /// The path does not resolve to the mount. This result stays valid until the kernel reports a change.
+    /// The mount point's path leads somewhere other than the mount. This result stays valid until the kernel
+    /// reports a change.
     Elsewhere,
     /// A component can be renamed without a notification from the kernel, so the result cannot be cached.
     Uncacheable,
@@ -148,7 +155,7 @@ impl Resolver {
         )
         .ok()?;
         let ident = FileId::of(&fd).ok()?;
-        // Any result other than the root of the tree is left to the slow path.
+        // If the path did not lead to the root of the tree, fall back to the slow path.
         let ours = ident.dev == self.mount.dev && ident.ino == ROOT;
         ours.then(|| Dir::Inside(ROOT, EntryMount::whole_tree(ident.mount)))
     }
@@ -236,13 +243,13 @@ fn watch(renames: &mut Option<OwnedFd>, dir: &OwnedFd, events: WatchFlags) -> io
         None => renames.insert(inotify::init(flags)?),
     };
     let path = format!("/proc/thread-self/fd/{}", dir.as_raw_fd());
-    // `MASK_ADD`, because the directory may be watched already for other events.
+    // `MASK_ADD` keeps the events for which the directory is already watched.
     inotify::add_watch(renames, path, events | WatchFlags::MASK_ADD).map(drop)
 }
 
-/// Caches the ID and the open /proc directory of the most recent calling thread. A thread that creates one
-/// symlink often creates another. Looking up its /proc directory is a large part of the cost of finding its
-/// root directory.
+/// Keeps the /proc directory of the most recent calling thread open, together with the thread's ID. A thread
+/// that creates one symlink often creates another, and opening its /proc directory is a large part of the
+/// cost of finding its root directory.
 ///
 /// The descriptor stays bound to that thread. If the thread ID is reused, lookups through the descriptor
 /// fail.

@@ -251,8 +251,10 @@ impl Resolver {
 }
 
 /// Permanently switches the calling thread to the file system credentials of `caller`, as far as possible.
-/// `proc` is a descriptor for /proc. `dumpable` is whether this process was dumpable before any of its
-/// threads called this function.
+/// `proc` is a descriptor for /proc.
+///
+/// A credential change clears the process's dumpable flag, and this function restores the flag if `dumpable`
+/// is true. Pass the value that the flag had before any thread called this function.
 pub fn take_on_rights(proc: impl AsFd, caller: Caller, dumpable: bool) {
     Credentials::of(&proc, caller).assume(&proc, dumpable);
 }

@@ -1,4 +1,5 @@
-//! Resolves a path through the kernel outside the tree, and in memory inside it.
+//! Resolves a path component by component. Components inside the tree are looked up in memory, and all others
+//! through the kernel.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
@@ -41,7 +42,7 @@ impl EntryMount {
 /// The part of the file system that a walk may visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Only the tree, so that no lookup can block.
+    /// The walk stays inside the tree, where no lookup can block.
     Tree,
     /// All file systems, with this kind of permission check.
     Everywhere(AccessCheck),
@@ -172,8 +173,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The result may be a directory of the FUSE mount, but the lookup itself never searches a directory of
-    /// that mount.
+    /// Looks up `name` in a directory outside the tree. The lookup may arrive at the FUSE mount, but never
+    /// searches a directory of that mount.
     fn enter_outside(&mut self, dir: Arc<OwnedFd>, name: &[u8]) -> Result<Met<Dir>, Stop> {
         self.check_outside_lookup(&dir)?;
         let (fd, ident) = statx::step(&dir, name)?;
@@ -182,8 +183,8 @@ impl<'a> Walk<'a> {
         }
         let fd = match Link::of(&dir, name, fd)? {
             Link::Text(body) => return Ok(Met::Link(Dir::Outside(dir), body)),
-            // The link is /proc/self or /proc/thread-self. Reading it here would lead to this process, so
-            // open the caller's /proc directory directly.
+            // The link is /proc/self or /proc/thread-self, which would resolve to the daemon instead of the
+            // caller. Open the caller's /proc directory directly.
             Link::Reader if self.caller == 0 => return Err(self.resolver.invisible_caller_error().into()),
             Link::Reader => statx::open(&self.resolver.proc, self.caller.to_string(), OFlags::empty())
                 .map_err(|errno| self.proc_failure(errno))?,
@@ -256,12 +257,13 @@ impl<'a> Walk<'a> {
             return Ok(Dir::Outside(outer));
         }
         let Some(bottom) = self.mounts(entry_mount.mount)?.bottom(entry_mount.mount).cloned() else {
-            // The mount is not in the caller's mount table. The kernel then also resolves `..` to the mount's
-            // root.
+            // The mount is not in the caller's mount table. Stay at the mount's root, as the kernel does for
+            // `..` in this case.
             return Ok(Dir::Inside(ino, entry_mount));
         };
         let Some(above) = bottom.point.parent() else { return Ok(Dir::Inside(ino, entry_mount)) };
-        // Paths in the mount table contain no symlinks.
+        // Walk from the root to the parent of the mount point. No symlinks need to be followed, because paths
+        // in the mount table contain none.
         let mut dir = self.at_root()?;
         for name in Names::new(above.as_os_str().as_bytes()) {
             let Ok(Met::Place(next)) = self.enter(dir, &name) else { return Err(Failure::NoWayOut.into()) };
@@ -291,7 +293,8 @@ impl<'a> Walk<'a> {
         Ok(dir)
     }
 
-    /// Returns the caller's mount table. Fails if `mount`, the ID to be looked up in it, is 0 (unknown).
+    /// Returns the caller's mount table, in which `mount` is about to be looked up. Fails if `mount` is 0,
+    /// which means that the mount ID is unknown.
     fn mounts(&mut self, mount: u64) -> Result<&Mounts, Stop> {
         if mount == 0 {
             return Err(Failure::NoWayOut.into());
@@ -368,7 +371,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Missing /proc files do not prove that the caller has exited, because `hidepid` can hide them.
+    /// Converts an error from reading the caller's /proc files. A missing file does not prove that the caller
+    /// has exited, because `hidepid` can hide the file.
     fn proc_failure(&self, errno: Errno) -> Failure {
         match errno {
             Errno::NOENT | Errno::SRCH if is_gone(self.caller) => Failure::CallerGone,

@@ -15,8 +15,8 @@ pub(crate) struct Server(Mount);
 pub(crate) struct Usage {
     /// CPU time of all threads, in nanoseconds.
     pub(crate) nanos: u64,
-    /// The number of read(2) calls, which equals the number of FUSE requests including FORGET. A server reads
-    /// descriptors other than /dev/fuse only while it is idle, so those reads do not distort the count.
+    /// The number of read(2) calls, which equals the number of FUSE requests including FORGET. Reads from
+    /// other descriptors do not distort the count, because a server makes those only while it is idle.
     pub(crate) reads: u64,
 }
 

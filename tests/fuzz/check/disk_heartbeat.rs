@@ -212,8 +212,8 @@ impl Harness {
                 // A write that exceeded the timeout does not count, because peers may already have declared
                 // this node dead.
                 if outcome != IoOutcome::Failed && state.own_slot_intact && steady && now < deadline {
-                    // The lowest live node may have extended the deadline in the meantime. Keep that
-                    // extension.
+                    // Keep the later deadline, because the write timeout may have been extended during this
+                    // write.
                     state.deadline = state.deadline.max(Some(deadline));
                 }
             }
@@ -269,9 +269,8 @@ impl Harness {
                     lines[region_index(region.as_bytes())] += 1;
                 }
                 Action::Note(Note::Disk { region, note: DiskNote::AllHung, .. }) => {
-                    // The live node with the lowest number extends the write timeout once all live nodes have
-                    // requested an extension. In this test only the local node requests an extension, so no
-                    // other node can be live.
+                    // The write timeout is extended only after all live nodes have requested it. In this test
+                    // only the local node sends such requests, so it must be the only live node.
                     assert!(self.live_map.0.keys().eq([&0]), "gives time: {:?}", self.live_map);
                     let deadline = self.fixture.time + WRITE_TIMEOUT;
                     self.regions[region_index(region.as_bytes())].deadline = Some(deadline);

@@ -44,8 +44,8 @@ pub fn fuzz_slots(input: &[u8]) {
         let expected_verdict = expected.judge(&found, dead_threshold, true);
         let idle = slot.idle(&bytes);
         let verdict = slot.judge(&found, dead_threshold);
-        // Skipping the evaluation of an idle slot must not change any later verdict. To check that, the
-        // evaluation is undone below in half of the cases.
+        // The engine may skip an idle slot, so skipping must not change any later verdict. Simulate a skip in
+        // half of the cases, by restoring the slot's previous state.
         assert!(!idle || verdict == SlotVerdict::Same, "idle");
         if idle && input.below(2) == 1 {
             slot = before;

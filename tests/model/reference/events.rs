@@ -47,14 +47,15 @@ impl Reference {
         Ok(format!("{up:?}"))
     }
 
-    /// Whether `region` is a disk region in global mode. A consumer that holds such a region holds all
-    /// regions.
+    /// Whether `region` is a disk region and global heartbeat is on. In that case, a consumer that holds
+    /// `region` holds all regions.
     fn global(&self, region: &str) -> bool {
         self.kind(region) == Some(Kind::DiskRegion) && self.disk_mode == "global"
     }
 
     fn release(&mut self, consumer: &Consumer) {
-        // A consumer has exactly one pin (on the local node) only if it holds a region in global mode.
+        // A single pin means that the consumer holds a region in global mode, where it pins only the local
+        // node.
         if consumer.pins.len() == 1 {
             self.users -= 1;
             if self.users == 0 {
@@ -91,7 +92,8 @@ impl Reference {
         self.consumers.iter().filter(wants).min_by_key(order)
     }
 
-    /// Whether the next consumer may receive the event before the slow consumers have acknowledged it.
+    /// Whether the next consumer may receive the event while earlier consumers have not acknowledged it yet.
+    /// All of these consumers must have a timeout and the same priority.
     pub(super) fn next_may_join(&self) -> bool {
         self.next_consumer().is_some_and(|next| {
             next.subscription.timeout.is_some()

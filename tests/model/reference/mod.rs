@@ -110,7 +110,7 @@ struct Pending {
 #[derive(Clone, Debug)]
 struct Opening {
     request: u64,
-    /// The region, or `None` if it has been removed.
+    /// The path of the region whose device is being opened, or `None` if the region has been removed.
     dir: Option<String>,
 }
 
@@ -127,8 +127,8 @@ pub(crate) struct Reference {
     starting: Option<(String, u64)>,
     pending: Vec<Pending>,
     opening: Vec<Opening>,
-    /// The number of consumers that hold a region in global mode. `pinned` has the regions that are pinned
-    /// for them.
+    /// The number of consumers that hold a region in global mode. While there are any, the disk regions are
+    /// pinned and listed in `pinned`.
     users: u32,
     pinned: BTreeSet<String>,
     /// Pending rmdir requests, as (directory, request).
@@ -139,8 +139,8 @@ pub(crate) struct Reference {
     next_order: u64,
     /// The consumers to which the first event in the queue has been delivered.
     notified: Vec<u64>,
-    /// The notified consumers that have not acknowledged the event yet, as (consumer, priority, deadline,
-    /// whether the deadline was extended).
+    /// The consumers that have received the current event but have not acknowledged it, as (consumer,
+    /// priority, deadline, whether the deadline was extended).
     running: Vec<(u64, i32, Option<Duration>, bool)>,
     /// The time at which the first notified consumer starts to count as slow. From then on, other consumers
     /// may be notified concurrently.

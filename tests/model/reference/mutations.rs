@@ -180,7 +180,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Returns false if the rmdir has to wait for a store.
+    /// Returns false if the rmdir has to wait for a pending write to one of the directory's attributes.
     fn rmdir(&mut self, request: u64, path: &str) -> Res<bool> {
         let kind = self.kind(path).ok_or(Errno::ENOTDIR)?;
         if kind.is_default() {
@@ -266,7 +266,7 @@ impl Reference {
         }
     }
 
-    /// Fails the stores that wait for a device, because no region can start without a local node.
+    /// Fails the pending writes to `dev`, because no region can start without a local node.
     pub(super) fn stop_regions(&mut self) {
         let age = |opening: &Opening| Some(self.entries.get(opening.dir.as_ref()?)?.age);
         let mut waiting: Vec<_> =
@@ -283,7 +283,7 @@ impl Reference {
     }
 }
 
-/// The name and the value under which a failed call is logged.
+/// Returns the operation name and the argument that the log shows for a failed call.
 fn described(call: &TreeCall) -> Option<(&'static str, Option<&[u8]>)> {
     Some(match call {
         TreeCall::Mkdir => ("mkdir", None),

@@ -35,7 +35,8 @@ impl Reference {
         self.pending.iter().filter(wanted).map(|pending| pending.request).collect()
     }
 
-    /// The requests whose device is being opened, including requests that have already received their reply.
+    /// The requests for which a device is being opened. A request stays in the list until the open completes,
+    /// even if the request has already been answered.
     pub(crate) fn opening(&self) -> Vec<u64> {
         self.opening.iter().map(|opening| opening.request).collect()
     }
@@ -151,7 +152,8 @@ impl Reference {
         up
     }
 
-    /// How many consumers pin a directory, plus one if it is pinned for global mode.
+    /// The number of pins on a directory: one for each consumer that pins it, plus one if global heartbeat
+    /// pins it.
     pub(crate) fn holds(&self, path: &str) -> u32 {
         let pins = self.consumers.iter().flat_map(|consumer| &consumer.pins).filter(|pin| *pin == path);
         pins.count() as u32 + u32::from(self.pinned.contains(path))

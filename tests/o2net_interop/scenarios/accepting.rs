@@ -26,7 +26,8 @@ fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("Accepted")
 }
 
-/// By default, the kernel does not log that it rejects a node without a heartbeat.
+/// The subject rejects a node that is not heartbeating. No log line is expected, because the kernel logs none
+/// by default.
 fn not_beating(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(7)?;
     peer.closed_without_data()?;
@@ -47,9 +48,11 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
     peer.ping()
 }
 
-/// Checks that a requested quorum decision is made only when a quorum hold is released. A disconnect starts
-/// the quorum delay, and reconnecting does not cancel it. The expired delay requests a decision, but no hold
-/// exists at that time. The decision therefore waits until the next hold has been set and released.
+/// Checks that a requested quorum decision waits until a quorum hold is released.
+///
+/// A disconnect starts the quorum delay, and the peer reconnects before the delay expires. The delay still
+/// requests a decision, but there is no hold to release. The decision comes only after the next disconnect
+/// and reconnect have set and released a hold.
 fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     const DECISION: &str = "not fencing this node, heartbeating: 2, connected: 2, lowest: 5 (reachable)";
     for _ in 0..2 {
@@ -58,7 +61,8 @@ fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
         env.settled()?;
     }
     let mut peer = env.connected(PEER)?;
-    // Wait for the quorum delay plus the slack of the kernel's timers. Its expiry is not logged.
+    // Wait for the quorum delay plus the slack of the kernel's timers. No log line marks the end of the
+    // delay.
     peer.stay_open(Duration::from_secs(22))?;
     drop(peer);
     expect_disconnect(env, 8)?;

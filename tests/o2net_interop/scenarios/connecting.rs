@@ -124,7 +124,8 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
     env.leave(LOWER)
 }
 
-/// After the idle timeout, a new attempt replaces the old one.
+/// The peer never completes its handshake. After the idle timeout, the subject closes the connection and
+/// connects again.
 fn silent(env: &mut TestEnv) -> Result<(), Error> {
     let listener = accept_twice(env, [&Handshake::VALID.bytes()[..20], &[]], |mut peer| peer.closed())?;
     accept(&listener)?.handshake()?;
@@ -132,7 +133,7 @@ fn silent(env: &mut TestEnv) -> Result<(), Error> {
     env.leave(LOWER)
 }
 
-/// The subject must not try again before the idle timeout is over.
+/// After a handshake mismatch, the subject must wait for the idle timeout before it connects again.
 fn differs(env: &mut TestEnv) -> Result<(), Error> {
     let message =
         "o2net: node n2 (num 2) at 10.9.0.2:7777 Advertised net protocol version 12 but 11 is required.";
@@ -152,7 +153,8 @@ fn lost(env: &mut TestEnv) -> Result<(), Error> {
     env.leave(LOWER)
 }
 
-/// As after a lost connection, the next attempt comes after the idle timeout.
+/// The peer sends an invalid message. The subject closes the connection and waits for the idle timeout before
+/// it connects again.
 fn garbage(env: &mut TestEnv) -> Result<(), Error> {
     let garbage = [Handshake::VALID.bytes(), vec![0x5a; 24]].concat();
     let _listener = accept_twice(env, [&garbage; 2], |mut peer| peer.closed())?;

@@ -31,7 +31,8 @@ pub(super) const ALL: &[Scenario] = &[
 const LOG_BURST: usize = 20;
 /// The longest allowed gap between heartbeats on a busy host. It is less than the write timeout of 12 s.
 const MAX_BEAT_GAP: Duration = Duration::from_secs(10);
-/// Allows for queued data and for memory that the allocator retains.
+/// How much the daemon's resident memory may grow during a flood. The limit allows for queued data and for
+/// memory that the allocator retains.
 const MAX_GROWTH_KIB: u64 = 24 * 1024;
 
 #[derive(Clone, Copy)]
@@ -105,7 +106,7 @@ pub(super) fn measured(
     })
 }
 
-/// Checks that the logged and the suppressed lines containing `of` add up to `count`.
+/// Checks that there were `count` log lines with the text `of`, including the lines that were suppressed.
 fn counted(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
     let total = |env: &TestEnv| -> usize {
         let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
@@ -121,15 +122,15 @@ fn counted(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
         }
         total
     };
-    // Expect one line fewer for each expired connect timeout. At that timeout, the subject may drop a
-    // half-established connection without logging it.
+    // Each connect timeout may cost one line, because the subject may then drop a half-established connection
+    // without logging it.
     let least = |env: &TestEnv| count.saturating_sub(env.count("No connection established with node"));
     uo2cb_tests::nodes::wait(&format!("{count} times {of:?}, said or counted"), WAIT_TIMEOUT, || {
         Ok(total(env) >= least(env))
     })?;
     let (logged, total) = (env.count(of), total(env));
-    // A kernel may be woken again before it has closed a refused connection. It then checks and logs the same
-    // handshake a second time, so allow twice as many lines.
+    // Allow twice as many lines from a kernel. It may check and log the same handshake a second time before
+    // it has closed the rejected connection.
     let most = if env.kind == Kind::Kernel { 2 * count } else { count };
     if !(least(env)..=most).contains(&total) {
         return Err(format!("{total} times {of:?}, and there were {count}").into());
@@ -152,8 +153,8 @@ fn duplicates(env: &mut TestEnv) -> Result<(), Error> {
     connections(env, PEER, prefix, " but it already has an open connection")
 }
 
-/// Floods the subject with connections that it rejects, logging `prefix`, the port and `suffix`. An
-/// established connection must keep working.
+/// Floods the subject with connections that it must reject. The log line for a rejection consists of
+/// `prefix`, the port and `suffix`. An established connection must keep working.
 fn connections(env: &mut TestEnv, from: u8, prefix: &str, suffix: &str) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
     let (count, mut ports) = (flood_size(env, 3000), Vec::new());
@@ -254,7 +255,8 @@ fn busy<T>(peers: &mut [Peer], action: impl FnOnce() -> Result<T, Error>) -> Res
     })
 }
 
-/// A daemon is flooded for four heartbeat periods.
+/// Three peers send requests while an unknown node keeps connecting. The flood lasts four heartbeat periods
+/// against a daemon, and one second against a kernel.
 fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
     let peers = [PEER, 7, 8];
     peers[1..].iter().try_for_each(|node| env.up(*node))?;

@@ -68,7 +68,8 @@ fn slow(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line(SHUTDOWN)
 }
 
-/// When a peer stops heartbeating, the subject closes the connection without logging its shutdown.
+/// When a peer stops heartbeating, the subject closes the connection. It logs the `LOST` line, but no
+/// `SHUTDOWN` line.
 fn dies(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
     env.beats.silence(PEER);
@@ -80,8 +81,9 @@ fn dies(env: &mut TestEnv) -> Result<(), Error> {
     env.connected(PEER).map(drop)
 }
 
-/// The subject detects the peer's new generation at its own next heartbeat and closes the old connection.
-/// Until then, the subject would reject a new connection from the peer.
+/// A peer restarts while its old connection is still open. The subject sees the peer's new generation in its
+/// next heartbeat cycle and closes that connection. Until then, it would reject a new connection from the
+/// peer.
 fn restarts(env: &mut TestEnv) -> Result<(), Error> {
     let mut old = env.connected(PEER)?;
     env.beats.up(PEER);

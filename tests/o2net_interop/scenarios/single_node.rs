@@ -9,9 +9,8 @@ use crate::o2net_interop::test_env::{SUBJECT, TestEnv, WAIT_TIMEOUT};
 
 pub(super) const ALL: &[Scenario] = &[("another writer has its slot while it is alone", second_writer)];
 
-/// A second writer corrupts the subject's slot, so its heartbeats fail. As the only live node, the subject
-/// concludes that the writes of all nodes hang. It therefore keeps extending its own write timeout and does
-/// not self-fence.
+/// The only live node must not self-fence when a second writer corrupts its slot. Its heartbeats fail, but it
+/// concludes that the writes of all nodes hang, and keeps extending its own write timeout.
 fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
     env.leave(PEER)?;
     env.mark();
@@ -20,9 +19,9 @@ fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
         "o2hb: all nodes hb write hung, maybe region R1 (",
     ];
     let begin = Instant::now();
-    // The subject logs a hung write after 6 s, half of the write timeout. On a busy host, a heartbeat may
-    // succeed between two overwrites and restart that timer. Keep overwriting the slot until each expected
-    // line has been logged twice.
+    // Keep overwriting the slot until each expected line has been logged twice. A fixed duration is not
+    // enough: the subject logs a hung write after 6 s (half of the write timeout), and on a busy host a
+    // heartbeat between two overwrites can restart that timer.
     while begin.elapsed() < Duration::from_secs(20) || lines.iter().any(|message| env.count(message) < 2) {
         if begin.elapsed() > WAIT_TIMEOUT {
             return Err(format!("{:?} lines {lines:?}", lines.map(|message| env.count(message))).into());

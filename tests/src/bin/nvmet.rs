@@ -1,8 +1,8 @@
-//! Serves the part of the kernel's nvmet configfs tree that uses symlinks (`hosts`, `subsystems` and their
-//! `allowed_hosts`) until it is unmounted.
+//! Serves a part of the kernel's nvmet configfs tree until it is unmounted. That part uses symlinks, and
+//! consists of `hosts`, `subsystems` and each subsystem's `allowed_hosts`.
 //!
-//! o2cb has no symlinks in the kernel, so this second subsystem is used to compare the tree engine with
-//! configfs's own symlink rules. It also shows that the tree engine is independent of o2cb.
+//! The kernel's o2cb has no symlinks, so the tests use nvmet to compare the tree engine with the symlink
+//! rules of configfs. nvmet also shows that the tree engine is independent of o2cb.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! `writer write DIR NAME PAUSE` writes files to DIR, pausing PAUSE milliseconds between them, and prints the
 //! number of each file once it is durable.
 //!
-//! `writer check DIR NAME LAST` verifies the data that the writer called NAME had written when it printed the
-//! file number LAST.
+//! `writer check DIR NAME LAST` verifies the files of the writer NAME. LAST is the last file number that this
+//! writer printed.
 
 use std::process::ExitCode;
 

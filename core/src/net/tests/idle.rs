@@ -53,8 +53,8 @@ fn idle_is_logged_per_timeout_and_decided_once_per_quorum_delay() {
     assert_eq!(net.net.connected().to_string(), "2 ");
 }
 
-/// With a keepalive delay above half of the idle timeout, even a healthy peer is silent for more than half of
-/// the idle timeout.
+/// A healthy peer must not trigger the warning at half of the idle timeout, even if the keepalive delay is
+/// longer than that half.
 #[test]
 fn healthy_peer_triggers_no_silence_warning() {
     let (mut net, connection) = Fixture::connected(1, 2);

@@ -56,8 +56,8 @@ fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// Mounts the tree below a world-searchable directory. Also creates `outside/closed`, a directory with a few
-/// entries that only root may search.
+/// Mounts the tree below a world-searchable directory. Also creates the directory `outside/closed`, which
+/// only root may search, and puts a few entries in it.
 fn served() -> MountedTree {
     let served = MountedTree::new();
     set_mode(served.mount.parent().unwrap(), 0o755);

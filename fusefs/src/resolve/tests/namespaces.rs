@@ -44,7 +44,7 @@ fn bind_of_a_directory() {
     assert_eq!(resolve(r#"cd "$O/node"; ln -sT ../heartbeat/R "$L""#), Ok(REGION));
     assert_eq!(resolve(r#"cd "$O/node"; ln -sT ../../mount/cluster "$L""#), Ok(CLUSTER));
     assert_eq!(resolve(r#"cd "$O/node"; ln -sT ../../cluster "$L""#), Err(Failure::Missing));
-    // A symlink in the tree also leaves the bind mount if its `..` components lead above the mount's root.
+    // The same holds for `..` in a symlink's target. The target of `to-n1` climbs out of the bind mount.
     assert_eq!(resolve(r#"ln -sT "$O/heartbeat/R/to-n1" "$L""#), Err(Failure::Missing));
     assert_eq!(resolve(r#"ln -sT /proc/self/root"$O"/node "$L""#), Ok(NODE));
 }
@@ -86,8 +86,8 @@ fn covered_mount_point() {
     assert_eq!(resolve(r#"ln -sT "$M/cluster" "$L""#), Err(Failure::OutsideDirectory));
     assert_eq!(resolve(r#"ln -sT "$M/cluster/c" "$L""#), Err(Failure::Missing));
     assert_eq!(resolve(r#"ln -sT "$O/cluster/c" "$L""#), Ok(3));
-    // The caller enters the tree before a tmpfs covers the mount point. Its current directory must still
-    // count as part of the tree.
+    // The caller changes into the tree, and then a tmpfs covers the mount point. The caller's current
+    // directory must still count as part of the tree.
     let below = |target: &str| {
         served.script(&format!(
             r#"mount --bind "$M" "$O"; cd "$M/cluster"; mount -t tmpfs none "$M"
@@ -131,7 +131,7 @@ fn chroot() {
     assert_eq!(resolve(r#"ln -sT /mnt/../../../mnt/cluster "$L""#), Ok(CLUSTER));
     assert_eq!(resolve(r#"cd /mnt/cluster; ln -sT c/node/n1 "$L""#), Ok(N1));
     assert_eq!(resolve(r#"cd /mnt/cluster; ln -sT ../../../mnt/cluster "$L""#), Ok(CLUSTER));
-    // Inside the chroot, the server's path for the mount point is an empty directory.
+    // `$M` is where the server mounted the tree. Inside the chroot, that path is an empty directory.
     assert_eq!(resolve(r#"ln -sT "$M/cluster" "$L""#), Err(Failure::Missing));
     assert_eq!(resolve(r#"ln -sT "$M" "$L""#), Err(Failure::OutsideDirectory));
 }
@@ -206,7 +206,7 @@ fn settled_path() {
         assert_eq!(served.symlink_from(&served.outside, target), Ok(N1));
         assert_eq!(served.symlink_from(&served.outside, "/sys/fs/cgroup/.."), Err(Failure::OutsideDirectory));
         assert_eq!(served.symlink_from(&served.outside, "/sys/fs/cgroup/../cgroup"), Ok(1));
-        // Covering a directory in the path must be noticed immediately.
+        // The resolver must notice immediately when a new mount covers a directory in the cached path.
         run("mount", &["-t", "tmpfs", "none", "/sys/fs"]);
         assert_eq!(resolver.resolve(std::process::id(), target.as_bytes(), &Tree), Err(Failure::Missing));
         assert!(!resolver.is_path_cached());

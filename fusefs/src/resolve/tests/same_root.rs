@@ -73,8 +73,8 @@ fn names_have_limits() {
     assert_eq!(resolver.resolve(me, &[b'/'; 4096], &Tree), Err(Failure::TooLong));
 }
 
-/// The kernel keeps the new link's directory locked while the target is resolved. A target that passes
-/// through that directory must still resolve without a deadlock.
+/// A target that passes through the directory of the new symlink must resolve without a deadlock. The kernel
+/// keeps that directory locked during symlink(2).
 #[test]
 fn from_the_directory_of_the_link() {
     if !in_own_mount_namespace("resolve::tests::same_root::from_the_directory_of_the_link") {
