@@ -23,7 +23,7 @@ thread_local! {
     static LAST_FAILURES: RefCell<Vec<FailedCall>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Returns `result` unchanged.
+/// Remembers the call if it has failed, so that `describe` can name it. Returns `result` unchanged.
 pub(crate) fn record<T>(call: &str, path: &Path, result: Result<T, Refusal>) -> Result<T, Refusal> {
     result.inspect_err(|refusal| {
         let text = format!("{call} {}", escape_bytes(path.as_os_str().as_bytes()));

@@ -1,6 +1,6 @@
 //! The version and git commit of this build.
 
-/// Has a `-dirty` suffix if there were uncommitted changes. Returns `None` if the commit is unknown.
+/// The git commit, with a `-dirty` suffix if there were uncommitted changes. `None` if it is unknown.
 pub(crate) fn commit() -> Option<&'static str> {
     Some(env!("UO2CB_COMMIT")).filter(|commit| !commit.is_empty())
 }

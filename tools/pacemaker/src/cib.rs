@@ -98,8 +98,8 @@ impl<'input> Cib<'input> {
         pairs.filter_map(|pair| self.setting(pair)).filter(|setting| setting.name == name).collect()
     }
 
-    /// With `id-ref`, the value comes from the referenced nvpair, and so does the name unless `pair` has its
-    /// own.
+    /// Reads an nvpair. If it has an `id-ref`, the value comes from the referenced nvpair. So does the name,
+    /// unless `pair` has its own.
     pub(crate) fn setting<'a>(&'a self, pair: Node<'a, 'a>) -> Option<Setting<'a>> {
         let node = self.resolve_ref(pair);
         let name = pair.attribute("name").or(node.attribute("name"))?;
@@ -165,7 +165,8 @@ impl<'input> Cib<'input> {
         owners.chain(self.section("rsc_defaults")).flat_map(|owner| self.nvpairs(owner, sets, name)).collect()
     }
 
-    /// Locates the setting from which a resource gets the parameter `name` with the effective `value`.
+    /// Locates the setting that defines a resource's parameter `name`, given the parameter's effective
+    /// `value`.
     pub(crate) fn parameter<'a>(&'a self, resource: &str, name: &str, value: &str) -> Option<Setting<'a>> {
         let all = self.candidates(self.by_id(resource)?, "instance_attributes", name);
         all.into_iter().find(|setting| setting.value == value)

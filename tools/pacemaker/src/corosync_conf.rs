@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::mem;
 
-/// Corosync's own sections are nested at most four deep.
+/// The deepest nesting of sections that the parser accepts. Corosync's own sections need only four levels.
 const MAX_DEPTH: usize = 8;
 
 /// The named entries of a section, in file order.

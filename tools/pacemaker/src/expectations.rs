@@ -20,21 +20,21 @@ use super::xml_edit::Edits;
 pub enum Excuse {
     /// The configuration stops the role on purpose.
     Intended(String),
-    /// The resource belongs to a node that is down.
+    /// The resource is pinned to a node on purpose, and that node is down.
     NodeLocal,
     /// The role might run in the real cluster, but the lab cannot tell. No scenario can pass.
     Untestable(String),
 }
 
-/// A kind of setting that can keep a resource from running.
+/// A kind of setting that can keep a resource from running. To *relax* a kind is to undo all its settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Relaxation {
     /// `target-role` and clone limits of zero.
     Disabled,
     /// Maintenance mode and `is-managed=false`.
     Unmanaged,
-    /// Settings that usually prevent a failover by accident: constraints left by `pcs resource move`, nodes in
-    /// standby, and rules on known node attributes.
+    /// Settings that prevent a failover and are usually a mistake: constraints left by `pcs resource move`,
+    /// nodes in standby, and rules on known node attributes.
     Oversight,
     /// Colocations that keep a resource away from another resource, or tie it to an unpromoted instance.
     GivesWay,
@@ -59,8 +59,8 @@ impl Obstacle<'_> {
         match self.value {
             Some(value) => edits.set(self.node, "value", Some(value)),
             None if rules.is_empty() => edits.remove(self.node),
-            // Make each rule a slight preference for all nodes. An opt-in cluster needs that preference, and
-            // other constraints may refer to the rule.
+            // Do not remove the rules, because other constraints may refer to them. Turn each into a slight
+            // preference for all nodes, which an opt-in cluster needs to run the resource at all.
             None => rules.into_iter().for_each(|rule| {
                 [("score", Some("1")), ("score-attribute", None), ("boolean-op", Some("or"))]
                     .into_iter()
@@ -74,7 +74,8 @@ impl Obstacle<'_> {
         }
     }
 
-    /// Whether the setting belongs to the primitive, its group or its clone, or the constraint names one of them.
+    /// Whether this obstacle applies to the primitive, its group or its clone. A setting applies to the
+    /// element that contains it, and a constraint to the elements that it names.
     fn concerns(&self, primitive: Node<'_, '_>) -> bool {
         let owner = self.node.ancestors().nth(2).map(id).filter(|_| self.value.is_some());
         constrained_ids(self.node).chain(owner).any(|name| referable_ids(primitive).any(|own| own == name))
@@ -133,8 +134,8 @@ impl<'a> ObstacleFinder<'a> {
         constraints.filter_map(constraint).chain(settings.into_iter().flatten()).collect()
     }
 
-    /// Returns the kind of a constraint that may keep a resource from running. For an external condition, also
-    /// returns a phrase that describes it.
+    /// Classifies a constraint, or returns `None` if it cannot keep a resource from running. For
+    /// `Relaxation::External`, the string says what the constraint depends on. Otherwise it is empty.
     fn classify(&self, constraint: Node<'a, 'a>) -> Option<(Relaxation, String)> {
         let score = constraint.attribute("score").map_or(0, parse_score);
         let external = |condition: &str| Some((Relaxation::External, format!(" depends on {condition}")));
@@ -179,7 +180,7 @@ impl<'a> ObstacleFinder<'a> {
             || permanent.any(|known| known == name) && !self.is_replication_state(name)
     }
 
-    /// Replication agents store their state in permanent attributes, such as `pgsql-data-status`.
+    /// Whether a replication agent stores its state in this permanent attribute, as in `pgsql-data-status`.
     fn is_replication_state(&self, name: &str) -> bool {
         let mut promotable = self.model.resources.iter().filter(|resource| resource.is_promotable);
         promotable.any(|resource| {
@@ -189,12 +190,13 @@ impl<'a> ObstacleFinder<'a> {
     }
 }
 
-/// Maps a role to the first relaxation with which it runs, and to a description of the setting that stopped it.
+/// For each stopped role, the kind of setting that stopped it and a description of that setting.
 type Findings = BTreeMap<Role, (Relaxation, String)>;
 
 impl ClusterModel {
-    /// Undoes the `kinds` of obstacles cumulatively, and records which kind lets each `stopped` role run. The
-    /// nodes in `down` are offline.
+    /// Finds out which kind of setting stops each `stopped` role while the nodes in `down` are offline.
+    /// Undoes one of the `kinds` after another, keeping the earlier changes, and notes when each role begins
+    /// to run.
     fn relax(
         &self,
         mut stopped: BTreeSet<Role>,
@@ -207,8 +209,8 @@ impl ClusterModel {
             let cib = files.parse()?;
             let obstacles = ObstacleFinder { model: self, files: &files, cib: &cib }.find(kind);
             let mut reasons: Vec<_> = obstacles.iter().map(|obstacle| obstacle.text.clone()).collect();
-            // Relax the recorded promotion scores and health attributes too, because the real agents would
-            // change them.
+            // The promotion scores and health attributes that the CIB records count as external conditions,
+            // because the real agents would change them. Reset them to values that let resources run.
             for (name, value) in
                 scheduler.attributes.iter_mut().flatten().filter(|_| kind == Relaxation::External)
             {
@@ -244,7 +246,8 @@ impl ClusterModel {
         Ok(findings)
     }
 
-    /// Finds excuses for the roles that Pacemaker does not run in the healthy cluster.
+    /// Finds acceptable reasons for the roles that Pacemaker does not run in the healthy cluster. A role
+    /// without such a reason is omitted.
     pub(crate) fn excuse_stopped(
         &self,
         stopped: BTreeSet<Role>,
@@ -267,8 +270,8 @@ impl ClusterModel {
             .then(|| Excuse::Untestable("a remote node, which was left out, may be needed".into()))
     }
 
-    /// Finds excuses for the roles that were `lost` while the nodes in `down` were offline. `others_survived`
-    /// is true if any other service failed over or kept running.
+    /// Finds acceptable reasons for the `lost` roles, which ran nowhere while the nodes in `down` were
+    /// offline. `others_survived` is true if any other service failed over or kept running.
     pub fn excuse_lost(
         &self,
         lost: &BTreeSet<Role>,
@@ -276,7 +279,8 @@ impl ClusterModel {
         others_survived: bool,
     ) -> Result<BTreeMap<Role, Excuse>, CommandError> {
         use Relaxation::{External, GivesWay, Oversight, Pinned};
-        // A role that the scheduler can place was lost for another reason, such as failed fencing.
+        // Consider only the roles that the scheduler cannot place. The others were not stopped by the
+        // configuration, but by something like failed fencing.
         let stopped = self.unplaceable(lost.iter().copied(), down)?;
         let findings = self.relax(stopped.clone(), down, &[Oversight, GivesWay, External, Pinned])?;
         let pinned = findings.iter().filter(|(_, (kind, _))| *kind == Pinned).map(|(role, _)| role.resource);
@@ -285,7 +289,8 @@ impl ClusterModel {
             Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
             Some((External, condition)) => Some(Excuse::Untestable(condition.clone())),
             Some((Pinned, _)) if local.contains(&role.resource) => Some(Excuse::NodeLocal),
-            // If other services survived, the pinned resource may be either a mistake or a node-local helper.
+            // The resource is pinned, but other services survived. The check cannot tell whether the pinning
+            // is a mistake or the resource is a helper for its own node.
             Some((Pinned, setting)) if others_survived => Some(Excuse::Untestable(format!(
                 "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
             ))),
@@ -492,7 +497,7 @@ mod tests {
             ),
             ("log1", ban("b", "log1", "sued", ""), false, ""),
             ("log-nord", ban("cli-ban", "log-nord", "sued", never), true, ""),
-            // A service must not inherit the excuse of a local resource that it depends on.
+            // A service that depends on a node-local resource does not itself count as node-local.
             (
                 "shop-fs",
                 ban("b", "log1", "sued", never)

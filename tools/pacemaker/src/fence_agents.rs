@@ -12,15 +12,18 @@
 /// What a fence device does to its target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum FenceKind {
-    /// A management controller that switches the one machine at its address, and shares that machine's power.
+    /// A management controller that switches the one machine at its address. It loses power together with
+    /// that machine.
     Bmc,
     /// A PDU, blade chassis, hypervisor or cloud API that switches the machine on the requested port.
     Ports,
     /// A message on a shared disk makes the target's sbd daemon reset the target.
     SbdDisk,
-    /// A SAN switch disables the target's port. The target keeps running, and can still use the switch.
+    /// A SAN switch disables the target's port. The target keeps running, and can still fence other nodes
+    /// through the switch.
     Fabric,
-    /// The target's SCSI registration is removed. The target keeps running, but can no longer fence this way.
+    /// The target's SCSI registration is removed. The target keeps running, but can no longer remove the
+    /// registrations of other nodes.
     Reservation,
     /// Succeeds only if the target is writing a crash dump.
     Kdump,
@@ -32,8 +35,8 @@ pub(crate) enum FenceKind {
     Dummy,
     /// Pacemaker's own `fence_watchdog`, which lists the nodes that have a watchdog.
     Watchdog,
-    /// The effect depends on facts that are not in the files. The lab switches the target off, and the result
-    /// of the scenario is inconclusive.
+    /// The effect cannot be derived from the cluster's configuration. The lab switches the target off, and
+    /// the result of the scenario is inconclusive.
     #[default]
     Unknown,
 }
@@ -117,8 +120,9 @@ impl FenceAgent {
         !self.name.starts_with("fence_")
     }
 
-    /// The actions in the agent's metadata, other than `monitor` and `metadata`. They decide how Pacemaker finds
-    /// the device's targets, and whether it unfences nodes. A suffix gives the action's flags.
+    /// The actions in the agent's metadata, other than `monitor` and `metadata`. They decide how Pacemaker
+    /// finds the device's targets, and whether it unfences nodes. Flags follow an action after colons, as in
+    /// `on:automatic`.
     pub(crate) fn actions(&self) -> &'static str {
         match self.kind {
             _ if self.is_plugin() => "on off reboot list status",

@@ -28,8 +28,8 @@ pub struct FenceDevice {
 pub(crate) struct Target {
     /// The lowest fencing level that contains the device, if any.
     pub(crate) level: Option<i64>,
-    /// Set if no level that names the node contains the device, but levels with a pattern or an attribute
-    /// might match the node.
+    /// Set if Pacemaker's use of the device for this node depends on fencing levels that select nodes by
+    /// pattern or attribute. This module does not evaluate such levels.
     is_uncertain: bool,
     pub(crate) delay: Delay,
     /// Identifiers of the outlets or machines that the device switches for this node.
@@ -79,7 +79,8 @@ impl FenceDevice {
         names.iter().map(|name| self.parameter(node, name)).find(|value| !value.is_empty())
     }
 
-    /// Unlike `agent.kind`, this accounts for parameters that change what the agent does.
+    /// What the device does to its target. Unlike `agent.kind`, this takes the device's parameters into
+    /// account.
     pub(crate) fn kind(&self) -> FenceKind {
         let cuts_network =
             self.first_parameter(0, &["network-fencing", "network_fencing"]).is_some_and(is_true);

@@ -13,8 +13,8 @@ pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
 #[derive(Clone, Copy, Debug)]
 pub struct FencingRace {
     pub(crate) delays: [Delay; 2],
-    /// Whether the delays alone decide the race. False if a ping or reservation device picks a winner, or if
-    /// further devices add delays of their own.
+    /// Whether `delays` alone decides the race. False if a node has further devices with delays of their own,
+    /// or if a ping or reservation device can make one node's fencing attempt fail.
     pub(crate) is_symmetric: bool,
 }
 
@@ -28,12 +28,13 @@ pub struct DelaySample {
 }
 
 impl FencingRace {
-    /// Returns `None` if one of the two nodes cannot be fenced.
+    /// Describes the race between the two nodes. Returns `None` if one of them cannot be fenced.
     pub(crate) fn new(devices: &[FenceDevice]) -> Option<Self> {
         let delay = |node| Some(devices_for(devices, node).first()?.targets[&node].delay);
         let has_arbiter =
             devices.iter().any(|device| matches!(device.kind(), FenceKind::Ping | FenceKind::Reservation));
-        // The delays of several devices may add up, depending on the fencing levels.
+        // Only each node's first device may have a delay. Depending on the fencing levels, the delays of
+        // further devices might be added to it.
         let is_symmetric = !has_arbiter
             && [0, 1].into_iter().all(|node| {
                 devices_for(devices, node)
@@ -54,9 +55,10 @@ impl FencingRace {
         self.delays.iter().any(|delay| delay.random > 0.0)
     }
 
-    /// Chooses values for the random delays that produce the more likely outcome of the race. Returns `None`
-    /// if neither delay is random. `priority_delays` holds the seconds that Pacemaker adds before it fences each
-    /// node, because of `priority-fencing-delay`.
+    /// Chooses values for the random delays so that the race has its more likely outcome. Returns `None` if
+    /// neither delay is random.
+    ///
+    /// `priority_delays` holds each node's extra delay from `priority-fencing-delay`, in seconds.
     pub fn sample_delays(&self, priority_delays: [f64; 2]) -> Option<DelaySample> {
         let [one, other] = self.delays;
         if !self.is_random() {

@@ -24,7 +24,8 @@ pub enum Event {
     },
     /// `ended PROGRAM [STATUS]`: Corosync or Pacemaker has exited.
     DaemonExited {
-        /// Whether Pacemaker stays down, because it has learned that its node was fenced.
+        /// True if Pacemaker will not be restarted. It exits in this way when it learns that its node was
+        /// fenced.
         for_good: bool,
     },
     /// `up RESOURCE`
@@ -37,7 +38,7 @@ pub enum Event {
     Demoted(Instance),
     /// `stuck RESOURCE`: a stop has failed.
     StopFailed(Instance),
-    /// `fence NODE DEVICE STEP`: the node uses a fence device on `NODE`.
+    /// `fence NODE DEVICE STEP`: the node that logs this event uses `DEVICE` to fence `NODE`.
     Fence {
         /// The node to be fenced.
         target: usize,

@@ -158,7 +158,7 @@ fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
         return Err(wrong_format_message(text, path));
     }
     // Drop the XML declaration, because it may name another encoding and the text is now UTF-8. Drop the
-    // comments around the root element too, because they may contain any tag.
+    // comments around the root element too, so that a tag in a comment is not mistaken for the root's.
     let mut body = rest;
     while let Some((_, close)) =
         [("<?xml", "?>"), ("<!--", "-->")].iter().find(|(open, _)| body.trim_start().starts_with(open))

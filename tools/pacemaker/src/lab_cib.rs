@@ -17,7 +17,8 @@ use super::xml_edit::{Edits, added_property_id, instance_attributes_xml};
 const LAB_PROPERTIES: [(&str, &str); 2] = [
     // Pacemaker throttles itself under high load, but the host's load says nothing about the real cluster.
     ("load-threshold", "100000%"),
-    // A lab node starts Pacemaker only after Corosync has found all reachable peers, so it need not wait longer.
+    // Pacemaker need not wait long for its peers, because a lab node starts it only after Corosync has found
+    // all reachable ones.
     ("dc-deadtime", "2s"),
 ];
 /// Cluster properties that apply until all nodes have joined. On a busy host, they ensure that a node that joins
@@ -33,7 +34,8 @@ pub(crate) fn lab_provider(class: &str, provider: &str) -> String {
     if class == "ocf" { provider.to_owned() } else { format!("lab-{class}") }
 }
 
-/// `text` is a portable CIB, and `cib` is its parsed form.
+/// Returns the lab's CIB, which hides secrets and uses the mock agents. `text` is a portable CIB, and `cib`
+/// is its parsed form.
 pub(crate) fn rewrite(text: &str, cib: &Cib<'_>, devices: &[FenceDevice]) -> String {
     let mut edits = Edits::new(text);
     secrets::hide(cib, &mut edits);
@@ -63,8 +65,8 @@ fn convert_classes(cib: &Cib<'_>, edits: &mut Edits<'_>) {
     let by_class =
         || cib.elements("rsc_expression").filter(|expression| !expression.has_attribute("provider"));
     by_class().filter_map(convert).for_each(drop);
-    // An expression for all OCF resources must not match the converted resources. Replace it with a rule that
-    // lists the original providers.
+    // Resources of other classes have now become OCF resources, but must not match an expression for
+    // `class="ocf"`. Replace such an expression with a rule that lists the original OCF providers.
     let real = agents().filter(|one| one.attribute("class") == Some("ocf"));
     let providers: BTreeSet<_> =
         real.filter_map(|one| one.attribute("provider")).chain(["lab-none"]).collect();
@@ -81,7 +83,7 @@ fn convert_classes(cib: &Cib<'_>, edits: &mut Edits<'_>) {
             )
         };
         let alternatives: String = providers.iter().enumerate().map(alternative).collect();
-        // Whether a rule needs a score depends on the schema, so follow the enclosing rule.
+        // Only some schemas require a score in a rule. Give the new rule one if the enclosing rule has one.
         let score = if expression.parent().is_some_and(|rule| rule.has_attribute("score")) {
             " score=\"0\""
         } else {
@@ -104,7 +106,7 @@ pub struct Formation {
 }
 
 impl Formation {
-    /// `text` is the lab's CIB, and `cib` is its parsed form.
+    /// Derives the formation CIB from the lab's CIB `text`. `cib` is the parsed form of `text`.
     pub(crate) fn new(text: &str, cib: &Cib<'_>) -> Self {
         let (mut edits, mut restore) = (Edits::new(text), Vec::new());
         edits.set_properties(cib, &FORMATION_PROPERTIES);

@@ -33,8 +33,9 @@ const REMOVED_KEYS: [&str; 9] = [
     "knet_mtu",
     "netmtu",
 ];
-/// Settings that Corosync 3 does not support with the transports of Corosync 2. None of them affects
-/// membership when all rings of a node fail together.
+/// The key prefixes that are removed when a Corosync 2 configuration is converted to `udpu`. Corosync 3 does
+/// not support these settings with UDP. None of them affects membership when all rings of a node fail
+/// together.
 const COROSYNC_2_KEYS: [&str; 7] =
     ["crypto_", "secauth", "rrp_", "interface", "ring1_addr", "transport", "vsftype"];
 const DEFAULT_SYNC_TIMEOUT_MS: u32 = 30_000;
@@ -60,7 +61,8 @@ pub struct LabCorosyncConf {
 }
 
 impl LabCorosyncConf {
-    /// Appends to `notes` each feature that the lab does not reproduce.
+    /// Rewrites the user's corosync.conf for a lab. Appends to `notes` each feature that the lab does not
+    /// reproduce.
     pub(crate) fn new(
         files: &ClusterFiles,
         cib: &Cib<'_>,
@@ -139,8 +141,8 @@ impl LabCorosyncConf {
         Ok(network)
     }
 
-    /// Assigns a node its lab address on one ring. A host name is kept and mapped to that address, because
-    /// Pacemaker may use it as the node name.
+    /// Assigns a node its lab address on one ring. If the ring is configured with a host name, the name stays
+    /// and /etc/hosts maps it to the lab address, because Pacemaker may use it as the node name.
     fn assign_address(&mut self, member: &mut Section, key: &str, number: usize, ring: usize) {
         let Some(configured) = member.value(key) else { return };
         let lab_address = address(number, ring);
@@ -192,7 +194,8 @@ fn convert_to_udpu(conf: &mut Section) -> Vec<&'static str> {
     changes.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
 }
 
-/// Adds a nodelist with the cluster nodes of the CIB. With multicast, Corosync 2 needs no nodelist.
+/// Adds a nodelist with the cluster nodes of the CIB. The user's file may lack one, because Corosync 2 needs
+/// none with multicast.
 fn add_nodelist(conf: &mut Section, cib: &Cib<'_>) {
     for node in cib.nodes().filter(|node| node.attribute("type") != Some("remote")) {
         let mut member = Section::default();

@@ -119,7 +119,7 @@ impl ClusterModel {
             .collect()
     }
 
-    /// `conjunction` precedes the last name.
+    /// Lists the names of the nodes, with `conjunction` before the last one.
     pub(crate) fn node_list(&self, nodes: &BTreeSet<usize>, conjunction: &str) -> String {
         join_with_and(&nodes.iter().map(|node| self.nodes()[*node].clone()).collect::<Vec<_>>())
             .replace(" and ", conjunction)
@@ -148,8 +148,9 @@ impl ClusterModel {
         abbreviate(names)
     }
 
-    /// Builds a sentence such as `web may not run, and db may not be promoted`. The first predicate is for
-    /// started roles. The second is for promoted roles whose resource is not already listed.
+    /// Builds a sentence such as `web may not run, and db may not be promoted`. `predicates[0]` follows the
+    /// started roles, and `predicates[1]` the promoted roles. A resource with both roles is listed only as
+    /// started.
     pub(crate) fn describe_roles(&self, roles: &[Role], predicates: [&str; 2]) -> String {
         let (started, mut promoted): (Vec<Role>, Vec<Role>) = roles.iter().partition(|role| !role.promoted);
         promoted.retain(|role| !started.contains(&Role { promoted: false, ..*role }));
@@ -160,8 +161,8 @@ impl ClusterModel {
             .join(", and ")
     }
 
-    /// Returns one sentence per reason. Covers the untestable excuses if `intended` is false, and all others
-    /// if it is true.
+    /// Explains why roles do not run, in one sentence per reason. If `intended` is false, only the roles with
+    /// `Excuse::Untestable` are covered. If it is true, only the other roles are.
     pub(crate) fn describe_excuses(
         &self,
         excuses: &BTreeMap<Role, Excuse>,

@@ -20,7 +20,8 @@ use super::model::ClusterModel;
 use super::sbd::SbdMode;
 
 impl ClusterModel {
-    /// Returns the table for the mock agents.
+    /// Returns the configuration of the mock agents, in the format that this module's documentation
+    /// describes.
     pub fn mock_config(&self) -> String {
         let mut lines = BTreeSet::new();
         for resource in &self.resources {

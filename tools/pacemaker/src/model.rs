@@ -74,8 +74,9 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Ranks the resource by the harm that its failed stop can do. Pacemaker may ignore that failure, block the
-    /// resource, or recover it without waiting for fencing. A clone still runs on other nodes.
+    /// Ranks the resource by the harm that a failed stop can do. The rank is higher if Pacemaker would ignore
+    /// the failure, block the resource, or recover it without fencing. It is lower for a clone, which still
+    /// runs on other nodes.
     pub fn stop_failure_risk(&self) -> impl Ord {
         let is_ignored = self.stop_on_fail.as_ref().is_some_and(|value| value.eq_ignore_ascii_case("ignore"));
         let (skips_fencing, is_exclusive) =
@@ -89,7 +90,8 @@ impl Resource {
     }
 
     pub(crate) fn limits(&self) -> Service {
-        // `expected` is false because the verdict checks for missing roles itself, including promoted roles.
+        // Keep the checker from reporting a service that never ran. The verdict finds missing roles itself,
+        // including promoted ones.
         Service { most: self.max_active, promoted: self.max_promoted, expected: false }
     }
 }
@@ -123,7 +125,8 @@ pub struct ClusterModel {
     pub(crate) ignored_settings: Vec<String>,
     /// The longest time that a healthy cluster may wait because of its configured delays.
     pub configured_delay: Duration,
-    /// The time for which Pacemaker may be idle although it has work to do.
+    /// The total of the `transition-delay` settings. Pacemaker may be idle for this long although it has work
+    /// to do.
     pub transition_delay: Duration,
 }
 
@@ -178,7 +181,7 @@ impl ClusterModel {
         let mut all = self.scheduler.parameters(&portable.text, cib)?;
         for primitive in cib.elements("primitive") {
             let (name, agent) = (id(primitive).to_owned(), cib.agent(primitive, "type"));
-            // Pacemaker schedules nothing for a clone with `clone-max=0`.
+            // A clone with `clone-max=0` has no entry, because Pacemaker schedules no action for it.
             let parameters = all.remove(&name).unwrap_or_else(|| vec![Parameters::new(); self.nodes().len()]);
             if cib.is_fence_device(primitive) {
                 self.devices.push(FenceDevice {
@@ -196,8 +199,8 @@ impl ClusterModel {
             let max_promoted = number("promoted_max").or(number("master_max"));
             for (node, attributes) in self.scheduler.attributes.iter_mut().enumerate() {
                 let Some(mut attribute) = on_node(node).attribute() else { continue };
-                // An agent that monitors the network is assumed to report the same value as in the real
-                // cluster.
+                // If the agent monitors the network (it has no `inactive` value), assume that it reports the
+                // value that the real cluster has recorded.
                 let recorded = attributes.remove(&attribute.name).filter(|_| attribute.inactive.is_none());
                 attribute.active = recorded.unwrap_or(attribute.active);
                 self.scheduler.agent_attributes.insert((name.clone(), node), attribute);
@@ -235,9 +238,9 @@ impl ClusterModel {
         Ok(())
     }
 
-    /// Gives each node the promotion scores that the real agents would set. Scores in the CIB take
-    /// precedence. If an online node has no score there while another node has one, the agent is assumed to
-    /// forbid promotion on that node.
+    /// Gives each node the promotion scores that the real agents would set. A score that the CIB records is
+    /// used as it is. If the CIB has scores for some nodes but not for another online node, the agent is
+    /// assumed to forbid promotion on that node.
     fn add_promotion_scores(&mut self, cib: &Cib<'_>) {
         let (nodes, attributes) = (&self.scheduler.network.nodes, &mut self.scheduler.attributes);
         let is_named = |element: &Node<'_, '_>, node: &str| {
@@ -295,8 +298,9 @@ impl ClusterModel {
         Ok(())
     }
 
-    /// Groups the resources that have the same agent and equivalent `candidates` for a setting. Pacemaker then
-    /// needs to be asked only once for each group. Resources without a candidate are omitted.
+    /// Groups the resources that must have the same effective value for a setting, so that Pacemaker is asked
+    /// only once per group. `candidates` returns the places in the CIB that could define the value for a
+    /// resource. Resources without any such place are omitted.
     fn group_by_settings<'a>(
         &self,
         cib: &'a Cib<'a>,
@@ -305,7 +309,8 @@ impl ClusterModel {
         let mut groups = HashMap::<_, Vec<usize>>::new();
         for (index, resource) in self.resources.iter().enumerate() {
             let settings = cib.by_id(&resource.name).map(&candidates).unwrap_or_default();
-            // Two settings with the same value are equivalent if each is the only candidate and has no rule.
+            // If a resource has a single setting without a rule, only its value matters. Otherwise resources
+            // must share the same XML elements to be in one group.
             let has_rule = |setting: &Setting<'_>| {
                 setting.node.parent().is_some_and(|set| children(set, "rule").next().is_some())
             };
@@ -334,7 +339,8 @@ impl ClusterModel {
         Ok(())
     }
 
-    /// Whether both nodes of a two-node cluster keep running, and therefore fence each other, after a partition.
+    /// Whether the cluster has two nodes, and each would carry on alone after a partition and try to fence
+    /// the other.
     fn can_race(&self) -> bool {
         let is_one = |key| self.files.conf.value(key) == Some("1");
         let one_vote_is_quorum = (is_one("quorum two_node") && !is_one("quorum auto_tie_breaker")
@@ -372,7 +378,8 @@ impl ClusterModel {
         nodes
     }
 
-    /// Whether a role moves from node to node, unlike an instance of a clone.
+    /// Whether the role fails over from node to node. True for a promoted role and for a resource with one
+    /// instance.
     pub(crate) fn is_exclusive(&self, role: Role) -> bool {
         role.promoted || self.resources[role.resource].max_active == 1
     }

@@ -1,7 +1,8 @@
-//! Converts the user's CIB to one with the same meaning that the installed Pacemaker can run on the lab's nodes.
+//! Converts the user's CIB so that the installed Pacemaker can run it on the lab's nodes, without changing
+//! its meaning.
 //!
-//! The result has no status section, bundles or remote nodes, and keeps the line numbers of the user's file. It
-//! still contains the user's passwords.
+//! The result has no status section, bundles or remote nodes, and keeps the line numbers of the user's file.
+//! It still contains the user's passwords.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -84,7 +85,8 @@ impl Converter<'_> {
             );
             self.result.notes.push(note);
         }
-        // Only location rules may have a score from schema 4.0 on. Older schemas require one in every rule.
+        // Add the score that schemas before 4.0 require in every rule. A newer CIB has scores only in
+        // location rules.
         let is_scored = |rule: &Node<'_, '_>| {
             ["score", "score-attribute", "id-ref"].iter().any(|key| rule.has_attribute(*key))
         };
@@ -93,8 +95,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Rewrites the settings whose meaning depends on the Pacemaker version, so that every version reads them
-    /// as the cluster's own version does.
+    /// Rewrites the settings whose meaning depends on the Pacemaker version. Afterwards, they mean in every
+    /// version what they mean in the user's cluster.
     fn translate_names(&mut self) {
         let cib = self.cib;
         for (old, new) in RENAMED_PROPERTIES {
@@ -202,7 +204,8 @@ impl Converter<'_> {
                 .filter(|_| is_preference)
                 .and_then(|node| remote_nodes.get(node));
             let Some(part) = missing.or(preferred) else { continue };
-            // The resource in `first` or `with-rsc` does not depend on the other resource of the constraint.
+            // Mark the constraint's resources as depending on the removed part. Exempt the resource in
+            // `first` or `with-rsc`, because the dependency runs the other way.
             let independent: HashSet<_> =
                 ["first", "with-rsc"].iter().filter_map(|key| constraint.attribute(*key)).collect();
             let dependents = constrained_ids(constraint).filter(|id| !independent.contains(id));

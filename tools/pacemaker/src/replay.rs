@@ -122,9 +122,9 @@ impl<'a> Replay<'a> {
         roles
     }
 
-    /// Chooses the node on which to inject a fault. This is `planned`, unless the lab has placed the
-    /// resources differently than `crm_simulate` and left that node empty. Then a node that runs resources is
-    /// chosen.
+    /// Chooses the node on which to inject a fault. This is normally `planned`. But if the lab's placement
+    /// differs from `crm_simulate`'s and `planned` runs no resource, a node that runs resources is chosen
+    /// instead.
     pub fn choose_target(&self, planned: usize) -> usize {
         let (all, busy) = (self.model.targets(), self.model.busy_nodes(&self.roles()));
         let rank = all.iter().filter(|node| !busy.contains(node)).position(|node| *node == planned);
@@ -150,7 +150,7 @@ impl<'a> Replay<'a> {
         self.isolated.contains(&node) && self.fencings.iter().any(has_failed)
     }
 
-    /// Whether the target of a node hang is still frozen, because it has not been reset or powered off.
+    /// In the node hang scenario, whether the target is still paused. A reset or power-off ends the pause.
     pub fn is_paused(&self) -> bool {
         self.injection.is_some_and(|fault| self.absent.contains(&fault.target))
     }

@@ -9,9 +9,11 @@ use super::scheduler::Parameters;
 
 /// An agent is assumed to write data if its lowercase name contains one of these strings.
 const DATA_AGENTS: &str = "filesystem lvm drbd zfs raid iscsi nfsserver sql maria galera postgres oracle db2 hana redis virtualdomain xen";
-/// Like `DATA_AGENTS`, but for agents that only route clients to a node.
+/// An agent is assumed to manage only an IP address or a route if its lowercase name contains one of these
+/// strings.
 const ADDRESS_AGENTS: &str = "ipaddr ipv6addr vip awseip -move- azure-lb";
-/// The file systems that several nodes may mount. Those in `JOURNALING_FS` write even when mounted read-only.
+/// The file systems that several nodes may mount. Other types may be shared read-only, except for those in
+/// `JOURNALING_FS`, which write even then.
 const SHAREABLE_FS: &str =
     "nfs4 nfs efs aznfs smbfs cifs none gfs2 glusterfs ceph ocfs2 overlay overlayfs tmpfs cvfs lustre";
 const JOURNALING_FS: &str = "ext4 ext4dev ext3 reiserfs reiser4 xfs jfs";
@@ -73,7 +75,8 @@ impl<'a> ResourceAgent<'a> {
         matches!(self.fs_type(), Some("gfs2" | "gfs" | "ocfs2"))
     }
 
-    /// Whether the resource stops doing harm when its node loses access to the shared disks.
+    /// Whether the resource keeps its data on the shared disks. Cutting its node off from them makes it
+    /// harmless.
     pub(crate) fn needs_shared_disk(self) -> bool {
         let is_network_fs = self.fs_type().is_some_and(|fs| SHAREABLE_FS.split(' ').any(|one| one == fs));
         writes_data(self.name) && !name_matches(self.name, "drbd") && (!is_network_fs || self.is_cluster_fs())

@@ -18,14 +18,15 @@ const DEFAULT_WATCHDOG_SECS: u64 = 5;
 /// The conditions under which sbd resets its node. In every mode, the watchdog resets a node that hangs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SbdMode {
-    /// sbd has a disk, or the cluster does not rely on watchdog fencing. A running node is not reset.
+    /// A running node is never reset. This mode applies if sbd has a disk, or if the cluster does not rely on
+    /// watchdog fencing.
     Passive,
     /// The node is reset if it loses quorum or is marked unclean.
     Diskless,
-    /// Like `Diskless`, but with `two_node`. The node is also reset if it loses its peer.
+    /// The node is reset as in `Diskless`, and also if it loses its peer. This mode applies with `two_node`.
     DisklessTwoNode,
-    /// The quorum device may be slower than the watchdog. sbd then distrusts the quorum and never regards the
-    /// cluster as having formed, so it does not reset a node that loses quorum.
+    /// A node that loses quorum is not reset. This mode applies if the quorum device's `sync_timeout` exceeds
+    /// the watchdog timeout. sbd then distrusts the quorum, and never regards the cluster as having formed.
     DistrustsQuorum,
 }
 
@@ -49,7 +50,8 @@ pub(crate) fn watchdog_setting<'a>(cib: &'a Cib<'_>) -> Option<Setting<'a>> {
 }
 
 impl Sbd {
-    /// Returns `None` if nothing in the configuration indicates that the nodes run sbd.
+    /// Infers sbd's behavior from the configuration. Returns `None` if nothing indicates that the nodes run
+    /// sbd.
     pub(crate) fn new(
         files: &ClusterFiles,
         cib: &Cib<'_>,

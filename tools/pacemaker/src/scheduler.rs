@@ -152,7 +152,8 @@ impl Scheduler {
         cib: &Cib<'_>,
         resources: &[&str],
     ) -> Result<Parameters, CommandError> {
-        // Pretend that the resources are running, and make Pacemaker stop them.
+        // The stop actions in a transition graph carry the effective `on-fail`. To get such actions, pretend
+        // that the resources are running, and make Pacemaker stop them.
         let mut edits = Edits::new(text);
         edits.set_properties(cib, &[("stop-all-resources", "true")]);
         let node = &self.network.nodes[0];

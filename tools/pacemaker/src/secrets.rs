@@ -61,7 +61,8 @@ impl<'a> References<'a> {
 
     /// Whether the node attribute with this name can affect Pacemaker's decisions.
     pub(crate) fn needs_node_attribute(&self, name: &str) -> bool {
-        // In a constraint with `rsc-pattern`, `%0` to `%9` stand for parts of the resource's ID.
+        // An attribute name in a constraint with `rsc-pattern` may contain `%0` to `%9`, which stand for
+        // parts of the resource's ID. Compare only the text before and after these placeholders.
         let matches_pattern = |pattern: &&str| {
             let (Some((start, _)), Some((_, end))) = (pattern.split_once('%'), pattern.rsplit_once('%'))
             else {

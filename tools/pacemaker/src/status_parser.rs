@@ -65,8 +65,8 @@ pub fn is_in_transition(output: &str) -> bool {
     output.split(" S_").skip(1).any(|state| !state.starts_with("IDLE") && !state.starts_with("NOT_DC"))
 }
 
-/// Returns the first Corosync or Pacemaker error in a node's output, without its timestamp or its location in
-/// the lab's files.
+/// Returns the first Corosync or Pacemaker error in a node's output. The timestamp is removed, and so is the
+/// file location of a parser error, which refers to the lab's copy of the configuration.
 pub fn first_error(output: &str) -> Option<&str> {
     const ERROR_MARKERS: [&str; 5] = ["parser error: ", "error   [", "\terror: ", "\tcrit: ", "\temerg: "];
     let (line, offset) = output

@@ -20,7 +20,7 @@ use uo2cb_sys::timeout::{AdaptiveTimeout, WaitTarget};
 
 use super::{Progress, json_line, parent_death, print_text};
 
-/// The individual startup steps have shorter timeouts.
+/// How long to wait for a daemon to become ready. The individual startup steps have shorter timeouts.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A daemon that has started, with the message that it reports.
@@ -221,7 +221,7 @@ pub fn is_peer_closed(other: impl AsFd) -> bool {
     polled.is_ok() && other[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Inherited descriptors would keep the caller's pipes open.
+/// Closes all inherited descriptors above 2, which would keep the caller's pipes open.
 fn close_inherited() {
     // SAFETY: this process has not opened any descriptor yet, so all descriptors above 2 are inherited.
     unsafe {

@@ -24,7 +24,7 @@ pub fn own_daemons(command: &mut Command) -> &mut Command {
     command.env(OWNER_ENV_VAR, std::process::id().to_string())
 }
 
-/// Cached, so that it does not change if the parent exits and another process adopts this one.
+/// The original parent. It is cached because getppid(2) returns another process once the parent has exited.
 static PARENT: OnceLock<Option<Pid>> = OnceLock::new();
 
 /// Returns the original parent of this process. Call this as early as possible, because the parent may exit
@@ -62,7 +62,7 @@ struct Ancestor {
 }
 
 impl Ancestor {
-    /// Returns `None` if the process is not visible in /proc.
+    /// Reads a process's arguments and parent from /proc. Returns `None` if the process is not visible there.
     fn of(pid: Pid) -> Option<Self> {
         let dir = PathBuf::from(format!("/proc/{pid}"));
         let argv = fs::read(dir.join("cmdline")).ok()?;
@@ -75,12 +75,12 @@ impl Ancestor {
     fn is_wrapper(&self) -> bool {
         let own: Vec<_> = std::env::args_os().skip(1).collect();
         let runs_this = self.argv.len() > own.len() + 1 && self.argv.ends_with(&own);
-        // A shell (`sh -c LINE`) exits together with this command if no other command follows on the line.
+        // A shell (`sh -c LINE`) also counts as a wrapper if no other command follows this one on the line.
         let line = self.argv.iter().skip(1).filter_map(|arg| arg.to_str()).find_map(rest_of_line);
         runs_this || line.is_some_and(|rest| rest.is_empty() || self.is_make_recipe())
     }
 
-    /// make(1) runs each recipe line in a new shell.
+    /// Whether this ancestor is a child of make(1), which runs each recipe line in a new shell.
     fn is_make_recipe(&self) -> bool {
         let name = fs::read_to_string(format!("/proc/{}/comm", self.parent)).unwrap_or_default();
         name.trim_end().ends_with("make")

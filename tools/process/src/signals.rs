@@ -146,7 +146,7 @@ fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// After a hangup, the terminal may remain open briefly.
+/// How long to wait after a SIGHUP for the terminal to disappear. It may remain open briefly after a hangup.
 const HANGUP_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// Returns whether a SIGHUP was caused by a terminal hangup, as opposed to log rotation.

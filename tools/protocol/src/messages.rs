@@ -599,7 +599,7 @@ tables! {
         reasons: Vec<String>,
         /// `pass`, `fail` or `inconclusive`.
         result: String,
-        /// The fence actions, and where the services went.
+        /// A summary of the run: which nodes were fenced, and where the services moved.
         text: String,
     }
 
@@ -627,7 +627,8 @@ tables! {
         seconds: Option<u64> | missing,
         seed: u64,
         text: String,
-        /// Likely causes: exits of the stack, or settings of the Pacemaker cluster.
+        /// Likely causes: how the cluster stack exited on the nodes involved or, with `--pacemaker`, the
+        /// settings that explain the violation.
         why: Option<Vec<String>> | missing,
     }
 
@@ -660,7 +661,7 @@ tables! {
         why: Option<String>,
     }
 
-    /// A node that is linked in a region.
+    /// A node that has a symlink in a region.
     BridgedLink {
         name: String,
         unfenced: bool,

@@ -11,10 +11,10 @@ use rustix::time::{ClockId, clock_gettime};
 /// The identity of one boot of a node. A node counts as booted when its process starts.
 #[derive(Debug)]
 pub struct BootIdentity {
-    /// `None` outside a lab, where the host's DMI product UUID is used.
+    /// The node's DMI product UUID. It is `None` outside a lab, where the host's UUID is used.
     product_uuid: Option<u128>,
     boot_id: u128,
-    /// In seconds since the host booted.
+    /// When the node's process started, in seconds since the host booted.
     start_time_secs: i64,
 }
 
@@ -48,7 +48,7 @@ impl BootIdentity {
         }
     }
 
-    /// Stays the same across reboots of the node.
+    /// The node's DMI product UUID, which stays the same across reboots of the node.
     pub(super) fn product_uuid(&self) -> Option<String> {
         self.product_uuid.map(uuid)
     }

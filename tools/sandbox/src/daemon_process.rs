@@ -29,8 +29,8 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     let mut log_option = OsString::from("--log=");
     log_option.push(log);
     command.arg(log_option).args(options).envs([RUNTIME_DIR_ENV]);
-    // Make the daemon exit with this process. The daemon cannot watch a process named in the caller's
-    // environment, because that process has no PID in the sandbox's PID namespace.
+    // Make the daemon exit with this process. This overrides any owner from the caller's `UO2CB_BELONGS_TO`,
+    // because that owner has no PID in the sandbox's PID namespace.
     let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
         .map_err(|fail| CommandError { code: 125, ..fail })?;
     host_configfs::bind_subsystems(&others)

@@ -77,8 +77,9 @@ pub(super) struct Disk {
     pub(super) source: PathBuf,
     backing: Backing,
     _loop_device: Option<File>,
-    /// The image file, if it has no loop device and had no partition table at startup. Partitions do not work
-    /// without a loop device, so `drop` warns if the command has created a table.
+    /// The image file, which `drop` checks so as to warn if the command has created a partition table.
+    /// Partitions do not work without a loop device. `None` if the image has a loop device, or already had a
+    /// table at startup.
     unpartitioned: Option<File>,
 }
 
@@ -122,7 +123,8 @@ impl Disk {
         [Some(self.name.as_str()), self.hidden_name()].into_iter().flatten()
     }
 
-    /// `number` is the disk's index, which serves as the minor number of a `Backing::File` disk.
+    /// Makes the disk appear in /sys under its sandbox name. `number` is the disk's index, which serves as
+    /// the minor number of a `Backing::File` disk.
     pub(super) fn add_to_sysfs(&self, number: u32, sys: &mut SysctlOverlay) {
         let name = Path::new(&self.name);
         match &self.backing {
@@ -193,7 +195,7 @@ pub(super) fn unlisted(disks: &[Disk]) -> String {
     disks.iter().zip(0..).map(line).collect()
 }
 
-/// The disks' loop devices exist until the returned values are dropped.
+/// Opens the disks. Their loop devices exist until the returned values are dropped.
 pub(super) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
     devices.iter().map(|device| open_disk(device).map_err(with_path(&device.path))).collect()
 }

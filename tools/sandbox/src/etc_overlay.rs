@@ -57,9 +57,9 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
             let new = tempfile::Builder::new().prefix(".etc-").tempdir_in(store)?;
             copy_tree(&target, new.path(), true)?;
             if persistent && new.path().join("o2cb").exists() {
-                // A lab node stores its settings in default/o2cb, as on Debian. This directory has an `o2cb`
-                // file too, and the init script reads only the first such file that it finds. Copy the node's
-                // settings over this file as well.
+                // A lab node stores its settings in default/o2cb, as on Debian. This host has a second file,
+                // such as /etc/sysconfig/o2cb, and the init script reads only the first one that it finds.
+                // Give both files the node's settings.
                 fs::copy(store.join("default/o2cb"), new.path().join("o2cb"))?;
             }
             match fs::rename(new.path(), &stored) {

@@ -32,11 +32,11 @@ fn baseline() -> PathBuf {
     Path::new(INTERNAL_DIR).join("identity")
 }
 
-/// Must be called in the new root, after /etc has been made private.
+/// Sets up the sandbox's identity files. Must be called in the new root, after /etc has been made private.
 pub(super) fn install(sandbox: &Sandbox) -> io::Result<()> {
     let etc = Path::new("/etc");
-    // A write through a symlink could reach a directory that is shared with the host, so replace such
-    // symlinks with copies. For example, resolv.conf is such a symlink under WSL.
+    // If one of these files is a symlink into a directory that is shared with the host, a write would change
+    // the host's file. Replace the symlink with a copy. This applies to resolv.conf under WSL, for example.
     for path in NAMES.iter().chain(&["resolv.conf"]).map(|name| etc.join(name)) {
         let is_shared =
             |target: PathBuf| target.is_file() && !is_system(&target) && !target.starts_with("/run");
@@ -87,8 +87,8 @@ fn add_hosts(sandbox: &Sandbox) -> io::Result<()> {
     }
 }
 
-/// Copies a file that has changed in this sandbox to the node's master copy, and a changed master copy into
-/// this sandbox. Does nothing outside a lab.
+/// Synchronizes each identity file with the node's master copy: whichever of the two has changed overwrites
+/// the other. If both have changed, this sandbox's file wins. Does nothing outside a lab.
 pub(super) fn synchronize() -> io::Result<()> {
     let Ok(lock) = File::open(baseline()) else { return Ok(()) };
     // With `--join`, several processes synchronize the files of the same sandbox.
@@ -117,8 +117,8 @@ pub(super) fn synchronize_periodically() {
     }
 }
 
-/// Returns `None` if the file is too large, or if the command has replaced it with a symlink or a mount
-/// point.
+/// Reads an identity file. Returns `None` if it is too large, or if the command has replaced it with a
+/// symlink or a mount point.
 fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
     let (flags, resolve) =
         (OFlags::NONBLOCK | OFlags::CLOEXEC, ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS);

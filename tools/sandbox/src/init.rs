@@ -66,7 +66,8 @@ fn send(mut parent: &UnixStream, message: &Message) -> Result<(), CommandError> 
         .map_err(|error| sandbox_error("cannot communicate with the sandbox's parent process", error))
 }
 
-/// When this process exits as PID 1, the kernel kills all other processes in the PID namespace.
+/// Runs the command and exits. If this process is PID 1, the kernel then kills all other processes in the PID
+/// namespace.
 pub(super) fn run(sandbox: Sandbox, net: Option<File>, parent: UnixStream, command: &[OsString]) -> ! {
     if let Err(fail) = supervise(sandbox, net, &parent, command).map_err(CommandError::for_wrapper) {
         let _ = send(&parent, &Message::Ended(ExitReason::Failed(fail.code, fail.message)));
@@ -81,8 +82,8 @@ fn supervise(
     argv: &[OsString],
 ) -> Result<(), CommandError> {
     let joined = matches!(sandbox.trees, TreeSource::Joined);
-    // In a joined sandbox, only the command is killed when the parent exits. This process must survive,
-    // because it handles the intercepted system calls of the command's descendants.
+    // Die with the parent, except with `lab run --join`. There, only the command is killed when the parent
+    // exits. This process must survive to handle the intercepted system calls of the command's descendants.
     let result = set_parent_process_death_signal((!joined).then_some(Signal::KILL));
     result.map_err(|errno| sandbox_error("cannot set the parent-death signal", errno))?;
     if is_peer_closed(parent) {
@@ -92,8 +93,8 @@ fn supervise(
     let Resources { disks, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
-    // A lab node uses the host's network by default, so its commands must not reconfigure the network. With
-    // `run --net host`, the user has explicitly asked for the host's network, and may reconfigure it.
+    // Keep the commands of a lab node from reconfiguring the host's network, which such a node uses by
+    // default. `uo2cb run --net host` is exempt, because the user has explicitly asked for that network.
     let protect_network = sandbox.net == Net::Host && !matches!(sandbox.trees, TreeSource::Start { .. });
     let synchronize = || {
         host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
@@ -193,8 +194,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let program =
         std::env::current_exe().map_err(|error| sandbox_error("cannot find the uo2cb executable", error))?;
     if sandbox.log.persistent {
-        // Open the log before changing the root directory, because its directory may not exist in the
-        // sandbox.
+        // Open the log before changing the root, because the log's directory may not exist in the sandbox.
         open_log(&sandbox.log.path)?;
         sandbox.log.path = std::fs::canonicalize(&sandbox.log.path)
             .map_err(|error| sandbox_error("cannot resolve the path of the log", error))?;

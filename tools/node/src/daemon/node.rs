@@ -134,7 +134,7 @@ impl Node {
         Ok(())
     }
 
-    /// Mounts a view on the directory that was validated, even if its path has been replaced since.
+    /// Mounts a view on the validated directory in `prepared`, even if `dir` now resolves to another one.
     fn mount(
         &mut self,
         view: View,
@@ -237,7 +237,7 @@ impl Node {
         })?;
         let number = device.as_raw_fd().to_string();
         // The node reopens the file through this descriptor number, so `device` must stay open until the
-        // reply arrives.
+        // write to `dev` has been answered.
         let answer = self.config().begin_write(&region, number, Some(device));
         let clock = self.monitor.fast_clock().cloned();
         Ok(Starting { answer: error_context::record("write", &region, answer)?, region, clock })
@@ -253,9 +253,9 @@ impl Node {
     /// Calls `callback` for each event that `uo2cb watch` would show: which node went up or down, in which
     /// region, and why.
     ///
-    /// Callbacks run one at a time, each on its own thread. The call that caused an event returns after all
-    /// callbacks have finished. A callback may therefore read the tree, but would deadlock if it created or
-    /// removed a symlink.
+    /// Each subscription has its own thread, but only one callback runs at a time. The call that caused an
+    /// event returns after all callbacks have finished. A callback may therefore read the tree, but would
+    /// deadlock if it created or removed a symlink.
     ///
     /// A callback that panics is unregistered, and the call continues. As with a joined thread, the panic is
     /// resumed later: when the subscription is dropped, in [`wait`](Self::wait), or when the node stops.

@@ -10,7 +10,7 @@ use uo2cb_sys::procfs::field;
 /// Bytes that the heap keeps in reserve, and by which it grows.
 const HEAP_RESERVE_BYTES: libc::c_int = 1 << 20;
 
-/// Bytes that a node may need after its start: for clients, for opened devices and their threads, and for growing tables.
+/// The memory that a node may need after startup for clients, devices, their threads and growing tables.
 const HEADROOM_BYTES: usize = 8 << 20;
 
 /// Whether enough memory is available for a node's later needs. After startup, a failed allocation would
@@ -27,7 +27,7 @@ pub(crate) fn tune_allocator() {
         (libc::M_TOP_PAD, HEAP_RESERVE_BYTES),
         (libc::M_TRIM_THRESHOLD, 2 * HEAP_RESERVE_BYTES),
     ] {
-        // SAFETY: takes no pointers, and is called before there is another thread.
+        // SAFETY: mallopt(3) takes no pointers, and no other thread exists yet.
         unsafe { libc::mallopt(parameter, value) };
     }
     // Touch part of the reserve. The heap keeps these pages after they are freed.
@@ -38,10 +38,9 @@ pub(crate) fn tune_allocator() {
 /// unused memory, such as the rest of a stack, is not locked. The executable is read in completely, because
 /// its disk may hang later.
 pub(crate) fn lock() -> Result<(), String> {
-    // Lock memory only if the process is exempt from `RLIMIT_MEMLOCK`, because later allocations could
-    // otherwise fail at the limit. If the process is already larger than the limit, mlockall(2) succeeds only
-    // with the exemption. For a smaller process it succeeds either way, so `is_exempt` must test for the
-    // exemption.
+    // Lock memory only if the process is exempt from `RLIMIT_MEMLOCK`. Otherwise later allocations could fail
+    // at the limit. A process that already exceeds the limit needs no test, because its mlockall(2) fails
+    // unless it is exempt.
     if let Some(limit) = getrlimit(Resource::Memlock).current {
         if address_space_size().is_none_or(|size| size <= limit) && !is_exempt() {
             return Err(format!("RLIMIT_MEMLOCK is {} KiB", limit / 1024));

@@ -30,11 +30,11 @@ const CALLBACK_STACK_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) enum ThreadKind {
     Ordinary,
-    /// A thread that takes the monitor's lock, and therefore gets the node's priority.
+    /// A thread that takes the monitor's lock. It gets real-time priority once the first disk is opened.
     Monitor,
-    /// The heartbeat I/O thread. The kernel hands blocking I/O, such as a file write during a journal commit,
-    /// to its own worker threads. These workers inherit the heartbeat thread's priority, so that they do not
-    /// delay heartbeats.
+    /// The heartbeat I/O thread. It passes its real-time priority on to the worker threads that the kernel
+    /// creates for its blocking I/O, such as a file write during a journal commit. At ordinary priority,
+    /// those workers could delay heartbeats.
     Heartbeat,
     /// A thread that mostly sleeps, but must preempt all ordinary threads when it wakes.
     Urgent,
@@ -78,7 +78,7 @@ pub(crate) fn spawn_urgent(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Re
     spawn(name, ThreadKind::Urgent, body).map(drop)
 }
 
-/// Unlike `join`, this gives up after `timeout`, so it can be used on a thread that may be stuck.
+/// Waits at most `timeout` for a thread to exit. Use this instead of `join` on a thread that may be stuck.
 pub(crate) fn wait_for_exit(handle: &JoinHandle<()>, timeout: Duration) {
     let deadline = Instant::now() + timeout;
     while !handle.is_finished() && Instant::now() < deadline {
@@ -104,8 +104,9 @@ fn init_thread(kind: &ThreadKind) {
     }
 }
 
-/// Blocks all signals except the fatal ones, which leaves them to the embedding program's threads. A signal
-/// must not interrupt a heartbeat, and SIGTTOU must not stop the process when a thread writes to a terminal.
+/// Blocks all signals except the fatal ones. The embedding program's threads get the blocked signals instead.
+/// A signal must not interrupt a heartbeat, and SIGTTOU must not stop the process when a thread writes to a
+/// terminal.
 fn block_signals() {
     // SAFETY: all zeros is a valid `sigset_t`, and the pointers refer to a local variable.
     unsafe {
@@ -127,7 +128,7 @@ pub(crate) fn mark_node_thread() {
     raise_priority_if_needed();
 }
 
-/// Returns false if the calling thread is already in a monitor.
+/// Marks the calling thread as being in a monitor. Returns false if it already was.
 pub(crate) fn enter_monitor() -> bool {
     !IN_MONITOR.replace(true)
 }
@@ -160,7 +161,8 @@ pub(super) fn is_dedicated() -> bool {
     IS_DEDICATED.load(Ordering::SeqCst)
 }
 
-/// When a node thread panics, the hook self-fences before the thread unwinds or prints a message.
+/// Installs a panic hook that self-fences when a node thread panics, before the thread unwinds or prints a
+/// message.
 pub(crate) fn install_panic_hook() {
     static PREPARED: Once = Once::new();
     PREPARED.call_once(|| {

@@ -24,12 +24,12 @@ use uo2cb_sys::range_lock;
 use super::in_use::LIVENESS_WINDOW;
 use crate::error::errno;
 
-/// The lock byte of an image that nodes use in real time through a loop device.
+/// The byte to lock in an image that real-time nodes use through a loop device.
 const REAL_TIME_BYTE: u64 = 1 << 62;
-/// The lock bytes of fast clocks.
+/// The bytes that fast clocks lock. Each clock locks the one byte that its ID selects.
 pub(super) const FAST_BYTES: Range<u64> = REAL_TIME_BYTE + 1..REAL_TIME_BYTE + (1 << 48);
-/// How long to wait for the lock of another clock to disappear. A node that has stopped closes its disk in the
-/// background.
+/// How long to wait for another clock's claim on a disk to end. A claim can outlast its node, because a node
+/// that has stopped closes its disk in the background.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -72,7 +72,7 @@ pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File
         return Err(CommandError::at(path, Refusal::FastClockDevice));
     }
     if clock.is_none() {
-        // A failure is harmless, because a node on a fast clock still detects the real-time nodes by their
+        // Ignore a failure to lock. A node on a fast clock still detects the real-time nodes by their
         // heartbeats.
         let _ = range_lock::try_lock_shared(&file, REAL_TIME_BYTE);
     }
@@ -80,15 +80,15 @@ pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File
     Ok(Some(file))
 }
 
-/// Fails if a node that does not run on `clock` is heartbeating in `extent`. Takes [`LIVENESS_WINDOW`] of real time
-/// if such a node has crashed and left its slot occupied.
+/// Fails if a node that does not run on `clock` is heartbeating in `extent`. If such a node has crashed and
+/// left its slot occupied, the check blocks for [`LIVENESS_WINDOW`] of real time.
 pub(crate) fn check_heartbeats(
     device: &dyn Device,
     extent: &Extent,
     clock: &FastClock,
 ) -> Result<(), Refusal> {
     let foreign_blocks = || {
-        // The engine rejects an extent that is out of range or unreadable with its own error.
+        // Treat an extent that is out of range or unreadable as empty. The engine reports that error itself.
         let (Some(offset), slot_bytes) = (extent.offset(0), extent.block_bytes as usize) else {
             return Vec::new();
         };

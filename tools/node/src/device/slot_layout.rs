@@ -26,8 +26,8 @@ const UNKNOWN_LAYOUT_ERROR: &str = "not an ocfs2 volume or a file created by `uo
 /// The error for a whole disk where a partition is expected.
 pub const PARTITIONED_DISK_ERROR: &str = "disk has a partition table; specify one of its partitions";
 
-/// Returns whether the disk starts with an MBR partition table. On an OCFS2 volume or a `uo2cb format` disk,
-/// such a table can only be left over from earlier use.
+/// Returns whether the disk starts with an MBR partition table. An OCFS2 volume or a `uo2cb format` disk has
+/// one only if it is left over from earlier use.
 pub fn has_partitions(device: &DirectFile) -> bool {
     let mut sector = [0; 512];
     let is_read = read_any(device, 0, &mut sector) == Ok(sector.len());
@@ -87,8 +87,8 @@ impl SlotArea {
         Ok(written.map(|(num, slot)| (num, Block::decode(slot))).collect())
     }
 
-    /// Checks that heartbeats would not overwrite other data. Use it when the layout may have been meant for
-    /// another device.
+    /// Checks that heartbeats in this area would not overwrite other data. Use this if the area's location
+    /// may have been configured for a different device.
     pub fn check(&self, device: &DirectFile) -> Result<(), String> {
         let Self { start_block, block_bytes, blocks, .. } = *self;
         if let Ok(area) = heartbeat_area(|offset, into| read_any(device, offset, into)) {
@@ -199,7 +199,7 @@ impl SlotHints {
     }
 }
 
-/// Returns `None` if the volume's heartbeat area has no valid slot of any size.
+/// Detects the slot size in a volume's heartbeat area. Returns `None` if no size yields a valid slot.
 fn detect_volume_slot_size(device: &DirectFile, area: &Area) -> Option<u32> {
     let mut bytes = vec![0; MAX_SLOTS as usize * 4096];
     let count = read_any(device, area.offset, &mut bytes).ok()?;

@@ -1,5 +1,5 @@
-//! A handle to a mount point whose path is resolved only once. The tree is therefore mounted on the directory
-//! that was validated, even if the path changes in between.
+//! A handle to the directory of a mount point. The path is resolved only once, so the tree is mounted on the
+//! directory that was validated, even if the path changes in between.
 
 use std::ffi::{OsStr, OsString};
 use std::mem::MaybeUninit;
@@ -21,9 +21,9 @@ use uo2cb_sys::statx::open;
 use super::run_with_timeout;
 use crate::error::Error;
 
-/// A file system on the path may hang.
+/// The time limit for resolving a path, because a file system on the path may hang.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A symlink that changed more recently than this may be about to change again.
+/// A symlink whose ctime is younger than this counts as recently changed, and may be about to change again.
 const RECENT_CHANGE_AGE: Duration = Duration::from_secs(3);
 /// How long a recently changed symlink must stay unchanged before it is trusted.
 pub const SETTLED: Duration = Duration::from_millis(100);
@@ -157,8 +157,8 @@ pub(super) fn mount_point_error(path: &Path, error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::NotFound => Error::NoMountPoint(path.to_owned()),
         io::ErrorKind::NotADirectory => Error::NotADirectory(path.to_owned()),
-        // ENOTCONN occurs if the current directory is inside a stale mount, even after that mount has been
-        // removed.
+        // A relative path fails with ENOTCONN if the current directory is inside a stale mount. Unmounting
+        // that mount does not help.
         io::ErrorKind::NotConnected => {
             let message = "the path is inside the mount of a daemon that has exited; \
                         change directory, for example with `cd $PWD`";
@@ -282,8 +282,8 @@ impl Walker for Resolver<'_> {
 fn topmost(fd: OwnedFd) -> OwnedFd {
     let found = || {
         let point = path_of(&fd).ok()?;
-        // Use the mount table, because the path may resolve elsewhere if a parent directory has been mounted
-        // over.
+        // Find the mount in the mount table instead of opening the path again. The path leads elsewhere if
+        // something has been mounted on a parent directory.
         Some(Mounts::read().ok()?.over(Id::of(&fd).ok()?, &point)?.open().ok()?.0)
     };
     found().unwrap_or(fd)

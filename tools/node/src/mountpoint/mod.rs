@@ -135,7 +135,7 @@ impl Prepared {
     }
 }
 
-/// A string that identifies the directory that `dir` resolves to, for
+/// Resolves `dir`, and returns a string that identifies the resulting directory. Pass the string to
 /// [`Builder::seen`](crate::Builder::seen).
 pub fn identity(dir: &Path) -> Result<String, Error> {
     Ok(Place::open(dir, Follow::All)?.identity())

@@ -61,7 +61,8 @@ impl Conf {
             let is_selected = cluster == chosen.name;
             let (kind, name) = match stanza.kind {
                 "heartbeat" => ("region", stanza.required("region", &mut diagnostics, Ok)),
-                // `conflicts` checks the nodes of the selected cluster for duplicates below.
+                // These nodes skip the duplicate check of this loop, because `conflicts` checks them
+                // afterwards.
                 _ if is_selected => {
                     members
                         .extend(member(stanza, &mut diagnostics).map(|member| (Some(stanza.line), member)));
@@ -143,7 +144,7 @@ fn choose<'a>(
     Err(Mistakes::one(why))
 }
 
-/// ocfs2-tools refuses to start a cluster whose name breaks these rules.
+/// Validates a cluster name. ocfs2-tools starts a cluster only if its name has at most 16 letters and digits.
 fn cluster_name(name: &str) -> Result<String, String> {
     let fits = name.len() <= 16 && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if fits {
@@ -183,7 +184,7 @@ fn member(stanza: &Stanza<'_>, diagnostics: &mut Diagnostics) -> Option<Member> 
     Some(Member { name: name?, num: num?, address: SocketAddrV4::new(ip?, port?) })
 }
 
-/// ocfs2-tools accepts white space and a plus sign before a number.
+/// Strips the white space and the plus sign that ocfs2-tools accepts before a number.
 fn unsigned(text: &str) -> &str {
     let text = text.trim_ascii_start();
     text.strip_prefix('+').unwrap_or(text)

@@ -50,7 +50,8 @@ impl<'a> Stanza<'a> {
         self.parameters.iter().rev().find(|parameter| parameter.name == name)
     }
 
-    /// Records an error and returns `None` if the parameter is missing or `parse` rejects it.
+    /// Parses a mandatory parameter. Records an error and returns `None` if it is missing or `parse` rejects
+    /// it.
     pub(super) fn required<T>(
         &self,
         name: &str,
@@ -84,7 +85,7 @@ impl<'a> Stanza<'a> {
     }
 }
 
-/// Encodings that ocfs2-tools cannot read, such as UTF-16, cause a warning.
+/// Decodes the file's bytes. Warns about an encoding that ocfs2-tools cannot read, such as UTF-16.
 pub(super) fn decode<'a>(file: &'a [u8], diagnostics: &mut Diagnostics) -> Cow<'a, str> {
     let unit: Option<fn([u8; 2]) -> u16> = match file {
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => Some(u16::from_le_bytes),
@@ -123,8 +124,8 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
         let indented = text.starts_with(SPACES);
         let bare = text.trim_start_matches(SPACES).trim_end_matches(['\r', ' ', '\t']);
         let kind = bare.strip_suffix(':').filter(|kind| is_identifier(kind));
-        // ocfs2-tools treats the CR of a CRLF as white space after a parameter's value. Warn about any other
-        // carriage return at the end of a line.
+        // Warn about a CRLF only on a blank line or a stanza header. After a parameter's value, ocfs2-tools
+        // treats the CR as white space. Always warn if the lines end with a lone CR.
         if end == '\r' || text.ends_with('\r') && (bare.is_empty() || kind.is_some()) {
             let what =
                 format!("the line ends with a carriage return (Windows line ending); {TOOLS_WOULD_REJECT}");
@@ -179,7 +180,8 @@ fn describe_syntax_error(line: &str, indented: bool) -> String {
     }
 }
 
-/// Whether an invalid line looks like a stanza header, other than a misspelling of a known stanza type.
+/// Whether an invalid line looks like the header of an unknown stanza type. A misspelled known type does not
+/// count.
 fn is_invalid_unknown_header(line: &str) -> bool {
     let kind = line.strip_suffix(':').filter(|kind| !kind.is_empty() && !kind.contains(['=', ':']));
     kind.is_some_and(|kind| find_unusual_space(kind).is_none() && intended_kind(kind).is_none())

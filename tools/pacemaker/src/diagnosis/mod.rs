@@ -24,7 +24,8 @@ use super::xml_edit::{Edits, instance_attributes_xml};
 pub struct Diagnosis {
     /// The setting and its effect, as text for the user.
     pub cause: String,
-    /// The suggested fix. `None` if the setting may be needed, or if the files do not show the right value.
+    /// The suggested fix. `None` if the user may need the setting as it is, or if the right value cannot be
+    /// derived from the configuration.
     pub fix: Option<Fix>,
 }
 
@@ -142,7 +143,7 @@ impl<'a> Diagnoser<'a> {
         self.fix_in_cib(why, remedy, |edits| edits.change(setting, value))
     }
 
-    /// The fix removes `key` from corosync.conf.
+    /// Builds a diagnosis whose fix removes `key` from corosync.conf.
     fn fix_by_removing(&self, effect: &str, key: &str, (value, line): (&str, usize)) -> Option<Diagnosis> {
         let mut files = self.files.clone();
         files.conf.remove_matching(&|name| name == key);
@@ -150,8 +151,8 @@ impl<'a> Diagnoser<'a> {
         Some(Diagnosis { cause: why, fix: Some(Fix { text: format!("without `{key}: {value}`"), files }) })
     }
 
-    /// The fix enables fencing and adds a power switch for each node that has no fence device. In a two-node
-    /// cluster, a new device for the first node gets a delay to avoid a fencing race.
+    /// Builds a diagnosis whose fix enables fencing and adds a power switch for each node that has no fence
+    /// device. In a two-node cluster, a new device for the first node gets a delay to avoid a fencing race.
     fn fix_by_fencing(&self, why: String, extra_edits: impl FnOnce(&mut Edits<'_>)) -> Option<Diagnosis> {
         let device = |(index, node): (usize, &String)| {
             let mut params = vec![("pcmk_host_list", node.clone())];
@@ -344,7 +345,8 @@ impl<'a> Diagnoser<'a> {
         }
     }
 
-    /// Detects that the target's fence devices are in no fencing level, although a level may apply to the target.
+    /// Detects a target that was not fenced because the CIB has fencing levels, and its devices are in none
+    /// that applies to it.
     fn missing_from_levels(&self) -> Option<Diagnosis> {
         let (level, target) = (self.cib.elements("fencing-level").next()?, self.target());
         let devices = fencing::devices_for(&self.model.devices, target);
@@ -372,9 +374,10 @@ impl<'a> Diagnoser<'a> {
         self.fix_in_cib(cause, text, |edits| obstacle.undo(self.cib, edits))
     }
 
-    /// Finds the obstacle that keeps Pacemaker from a placement that satisfies `is_good`. Obstacles are
-    /// undone cumulatively in the order of `kinds`. A binary search finds the first obstacle after which the
-    /// placement is good.
+    /// Finds the obstacle that prevents a placement for which `is_good` holds.
+    ///
+    /// The obstacles are listed in the order of `kinds`. A binary search finds the shortest prefix of that
+    /// list that must be undone for a good placement. The last obstacle of that prefix is the result.
     fn decisive_obstacle(
         &self,
         kinds: &[Relaxation],
@@ -439,8 +442,8 @@ impl<'a> Diagnoser<'a> {
         };
         let all: Vec<(Node<'_, '_>, _)> = self.resources().filter_map(locate).collect();
         let (primitive, setting) = *all.first()?;
-        // Name the element that owns the setting. This may be a group from which the resource inherits it. If
-        // the setting comes from anywhere else, name the resource instead.
+        // If the resource inherits the setting from an enclosing element, such as a group, name that element
+        // in the message. Otherwise name the resource.
         let owner =
             setting.node.ancestors().nth(2).filter(|owner| primitive.ancestors().any(|own| own == *owner));
         let owner = id(owner.unwrap_or(primitive));

@@ -7,8 +7,8 @@ use super::super::replay::Injection;
 use super::super::tools::Tools;
 use super::*;
 
-/// Returns the cause and the fix for a violation by `shop-fs` and `shop-web` after a fault on `nord`. Asserts that
-/// the corrected configuration is valid and no longer has that cause.
+/// Diagnoses a violation that involves `shop-fs` and `shop-web` after a fault on `nord`, and returns the
+/// cause and the fix. Asserts that the corrected configuration is valid and no longer has that cause.
 fn explained(rule: Rule, conf: &str, cib: &str) -> String {
     let diagnose = |model: &ClusterModel| {
         let scenario = if cib.contains("startup") { Scenario::PartitionedStart } else { Scenario::Partition };

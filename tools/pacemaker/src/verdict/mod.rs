@@ -89,7 +89,8 @@ pub struct Verdict {
     pub injection: Option<Injection>,
     /// All violations, the worst first.
     pub violations: Vec<Violation>,
-    /// The reasons why the run cannot pass even without a violation.
+    /// The reasons why the run is inconclusive. A run with any of these cannot pass, even without a
+    /// violation.
     pub doubts: Vec<String>,
     /// What happened: the fence actions, and where the services went.
     pub story: String,
@@ -108,7 +109,8 @@ impl Verdict {
     }
 }
 
-/// The function that finds excuses for lost roles; see [`ClusterModel::excuse_lost`].
+/// The function that finds acceptable reasons for roles that did not fail over; see
+/// [`ClusterModel::excuse_lost`].
 pub(crate) type ExcuseLost<'a> =
     &'a dyn Fn(&BTreeSet<Role>, &BTreeSet<usize>, bool) -> Result<BTreeMap<Role, Excuse>, CommandError>;
 
@@ -128,7 +130,7 @@ impl ClusterModel {
         doubts
     }
 
-    /// Fails if every resource has an excuse for not running, because a scenario would then test nothing.
+    /// Fails if no resource is expected to run in the lab, because a scenario would then test nothing.
     pub fn check_testable(&self) -> Result<(), CommandError> {
         if self.all_roles().any(|role| !role.promoted && !self.excuses.contains_key(&role)) {
             return Ok(());
@@ -210,14 +212,14 @@ impl Replay<'_> {
         Violation { rule, text, time, duration: None, roles: Vec::new(), nodes: Vec::new(), device: None }
     }
 
-    /// The actions that powered off, reset or isolated a node. A node with two power supplies has one for
-    /// each.
+    /// The actions that powered off, reset or isolated a node. Fencing a node with two power supplies takes
+    /// two actions.
     pub(crate) fn effective_fencings(&self) -> Vec<&Fencing> {
         self.fencings.iter().filter(|fencing| fencing.is_effective()).collect()
     }
 
-    /// The fenced nodes and the target of the fault. A target that has fenced a node counts only if it was
-    /// fenced too.
+    /// The nodes that were fenced, plus the node on which the fault was injected. That node is not added if
+    /// it has fenced a node itself.
     fn down_nodes(&self) -> BTreeSet<usize> {
         let fenced: BTreeSet<_> = self.effective_fencings().iter().map(|fencing| fencing.target).collect();
         let has_won = |target: &usize| self.effective_fencings().iter().any(|fencing| fencing.by == *target);
@@ -228,7 +230,8 @@ impl Replay<'_> {
             .collect()
     }
 
-    /// Whether a service that runs on one node at a time was running, or was started, on a node outside `down`.
+    /// Whether any failover service ran outside `down`, either before the fault or after a takeover. Clone
+    /// instances do not count, unless they are promoted.
     fn has_surviving_service(&self, down: &BTreeSet<usize>) -> bool {
         let before =
             self.before_fault.iter().flat_map(|(role, nodes)| nodes.iter().map(move |node| (role, node)));
@@ -289,7 +292,8 @@ impl Replay<'_> {
         rejected.chain(confused).collect()
     }
 
-    /// A cluster file system blocks until each lost node that had it mounted has been fenced.
+    /// Detects a lost node that had a cluster file system mounted and was not fenced. Such a file system
+    /// blocks until the node has been fenced.
     fn unfenced_file_system(&self) -> Option<Violation> {
         let Injection { scenario, target, .. } = self.injection.filter(|_| self.noticed)?;
         let mounted = match scenario {
@@ -318,7 +322,8 @@ impl Replay<'_> {
         })
     }
 
-    /// Distinguishes a cluster that never stabilizes from one that was merely too slow for the time limit.
+    /// Detects resources that keep restarting after the fault was healed. Counting the starts tells them
+    /// apart from a cluster that was merely too slow for the time limit.
     fn flapping(&self) -> Option<Violation> {
         let limit = FLAPPING_STARTS * self.model.nodes().len();
         let often =
@@ -463,7 +468,8 @@ impl Replay<'_> {
                     device.name, device.agent.name
                 ))
             } else {
-                // Pacemaker might have chosen any of the node's devices.
+                // Check all of the node's devices, not only the one that was used, because Pacemaker might
+                // have chosen any of them.
                 let is_doubtful = |device: &&FenceDevice| {
                     device
                         .targets
@@ -478,8 +484,8 @@ impl Replay<'_> {
                 ))
             }
         };
-        // The doubt about sbd does not apply to a crash or a hang, because the watchdog then resets the node
-        // regardless of the quorum.
+        // Uncertainty about sbd's settings does not make a crash or a hang inconclusive, because the watchdog
+        // then resets the node regardless of the quorum.
         let needs_sbd = self
             .injection
             .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));

@@ -47,7 +47,8 @@ fn verdict(model: &ClusterModel, text: &str, excuse: Option<Excuse>) -> Verdict 
     })
 }
 
-/// Summarizes the verdict as its violations, its first doubt, or the story of a pass.
+/// Summarizes the verdict: the violations of a failed run, the first reason for an inconclusive one, or what
+/// happened in a passed one.
 fn result(model: &ClusterModel, text: &str) -> String {
     let verdict = verdict(model, text, None);
     let violations: Vec<_> =

@@ -39,7 +39,8 @@ const CHARACTER_DEVICES: [&str; 14] = [
 /// The entries that are not copied from the host, even if they are links or directories.
 const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
 
-/// `shm` is the mount of the lab node's /dev/shm, and `mounts` is the host's mount table.
+/// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
+/// host's mount table.
 pub(in super::super) fn populate(
     root: &Path,
     disks: &[Disk],
@@ -145,8 +146,8 @@ fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> 
 pub(super) fn add_free_loop_device(index: u32) -> io::Result<()> {
     let (name, sysfs) = (format!("loop{index}"), Path::new(KERNEL_SYSFS).join("class/block"));
     let path = Path::new("/dev").join(&name);
-    // Creating a device node needs sysfs and `CAP_MKNOD`. Without them, the command can use only the loop
-    // devices that already have a node.
+    // Creating the device file needs sysfs and `CAP_MKNOD`. Without them, the command can use only the loop
+    // devices that are already in /dev.
     let Some(number) = device_number(&sysfs.join(&name)) else { return Ok(()) };
     let new = Path::new("/dev").join(format!(".{name}.{}", rustix::thread::gettid().as_raw_nonzero()));
     if File::open(&path).is_ok()

@@ -29,7 +29,8 @@ use super::syscall_errno::errno;
 
 pub(super) const REQUESTS: [u32; 5] =
     [LOOP_CTL_GET_FREE, LOOP_CONFIGURE, LOOP_SET_FD, LOOP_SET_STATUS64, LOOP_CLR_FD];
-/// These requests could change the host's loop devices, and losetup(8) does not need them.
+/// The ioctls that fail with EPERM. They could change the host's loop devices, and losetup(8) does not need
+/// them.
 pub(super) const REFUSED_REQUESTS: [u32; 3] = [LOOP_CTL_REMOVE, LOOP_CHANGE_FD, LOOP_SET_STATUS];
 
 const LOOP_MAJOR: u32 = 7;
@@ -50,8 +51,8 @@ impl LoopDevices {
         match request {
             LOOP_CTL_GET_FREE if number == CONTROL => {
                 let index = ioctl(&device, request, &mut [])?;
-                // The sandbox's /dev may lack a usable node for this device. The device may not have existed
-                // when /dev was built, or the host may have been using it then.
+                // The sandbox's /dev may lack a usable file for this device. When /dev was built, the device
+                // may not have existed yet, or the host may have been using it.
                 dev::add_free_loop_device(index).map_err(errno)?;
                 Ok(Outcome::Returns(index.into()))
             }

@@ -49,7 +49,7 @@ impl Disk {
         Self::open(&path, device, local_node)
     }
 
-    /// Reopens the disk that an earlier daemon left behind as the block device `name`.
+    /// Reopens a disk that an earlier daemon left behind. `name` is its block device, such as `loop0`.
     pub(super) fn reopen(name: &str, local_node: NodeNum) -> io::Result<Self> {
         let path = PathBuf::from("/dev").join(name);
         let device = File::options().read(true).write(true).open(&path)?;
@@ -83,13 +83,13 @@ impl Disk {
     }
 }
 
-/// `name` is the name of a block device, such as `loop0`.
+/// Whether the block device `name`, such as `loop0`, is a private disk that an earlier daemon left behind.
 pub(super) fn is_from_earlier_daemon(name: &str) -> bool {
     backing_file(name).starts_with(&format!("/memfd:{MEMFD_PREFIX}"))
 }
 
-/// Whether the earlier daemon used the disk heartbeat for this device's region. If so, the other nodes have
-/// declared this node dead since that daemon exited.
+/// Whether the daemon that created the private disk `name` used the disk heartbeat for its region. If so, the
+/// other nodes have declared this node dead since that daemon exited.
 pub(super) fn used_disk_heartbeat(name: &str) -> bool {
     backing_file(name).starts_with(&format!("/memfd:{MEMFD_PREFIX}{DISK_HEARTBEAT_TAG}"))
 }

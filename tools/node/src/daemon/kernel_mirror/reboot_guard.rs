@@ -24,8 +24,8 @@ read -r used < "$2"
 pub(super) struct RebootGuard(Child);
 
 impl RebootGuard {
-    /// `regions` is the directory that contains the region. `users` is the file that counts the file systems
-    /// that use the region.
+    /// Starts the helper for `region`, which is a directory in `regions`. The file `users` counts the file
+    /// systems that use the region.
     pub(super) fn start(regions: &Path, region: &str, users: &Path) -> io::Result<Self> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", SCRIPT, "sh", region]).arg(users).current_dir(regions);

@@ -12,7 +12,7 @@ use crc32fast::hash;
 const SEMAPHORE_COUNT: i32 = 2;
 const USER_COUNT_INDEX: u16 = 1;
 
-/// `SEM_UNDO` releases the reference when this process exits.
+/// Adds one to the region's user count. Because of `SEM_UNDO`, the kernel undoes this when the process exits.
 pub(super) fn add_reference(region: &str) -> io::Result<()> {
     let key = hash(region.as_bytes()) as i32;
     // SAFETY: the call takes no pointer.

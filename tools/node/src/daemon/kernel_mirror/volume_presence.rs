@@ -1,8 +1,8 @@
-//! Presence markers in a volume's heartbeat area, written by each node that may mount the volume.
+//! Presence markers in a volume's heartbeat area. Each node that may mount the volume writes one.
 //!
-//! File systems that follow the uo2cb tree do not read this area. But if a node that uses the volume is
-//! missing from the tree, the kernel considers that node dead and replays its journal. A joining node
-//! therefore first checks the area for other users.
+//! With the kernel mirror, OCFS2 takes its membership from the uo2cb tree and does not read this area. If a
+//! node uses the volume but is missing from the tree, the kernel considers that node dead and replays its
+//! journal. A joining node therefore first checks the area for other users.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::daemon::threads::{self, ThreadKind};
 /// A node whose slot has not changed for this long has stopped.
 const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The write of the final block may never return if the disk hangs.
+/// How long to wait for the write of the final block, which may never return if the disk hangs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The dead time in milliseconds that each block announces. Kernels warn if it differs from their own.
 const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
@@ -43,7 +43,7 @@ impl Slots {
     /// Searches this host's block devices for the volume.
     fn find(volume: Uuid) -> io::Result<Self> {
         for disk in fs::read_dir("/sys/class/block")?.flatten() {
-            // Skip members of a RAID or a similar device, which only their holder may write to.
+            // Skip a disk that is part of another device, such as a RAID. Writes must go through that device.
             if fs::read_dir(disk.path().join("holders")).is_ok_and(|mut holders| holders.next().is_some()) {
                 continue;
             }

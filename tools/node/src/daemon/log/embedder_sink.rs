@@ -49,8 +49,8 @@ impl LogCallback {
 }
 
 impl Write for LogCallback {
-    /// If this returns an error, the writer thread counts the line as dropped. Panics are caught, because
-    /// some loggers, such as slog's `Fuse`, panic if they cannot write their output.
+    /// Passes one line to the callback. On an error, the writer thread counts the line as dropped. Panics are
+    /// caught, because some loggers, such as slog's `Fuse`, panic if they cannot write their output.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.panicked.is_some_and(|at| at.elapsed() < PANIC_BACKOFF) {
             return Err(io::ErrorKind::Other.into());

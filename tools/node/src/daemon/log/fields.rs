@@ -10,8 +10,8 @@ use uo2cb_core::quorum::QuorumNote;
 use uo2cb_core::{FenceReason, NodeNum, Note, Topic, escape_bytes};
 use uo2cb_protocol::{self as protocol, Details, Facts, make};
 
-/// `what` holds the event type. `peer` and `peer_num` identify the node that the record is about, which may
-/// be the local node.
+/// Returns the structured fields of a log record. The field `what` holds the event type. `peer` and
+/// `peer_num` identify the node that the record is about, which may be the local node.
 pub(crate) fn fields(record: &Note) -> Facts {
     match record {
         Note::Event(happened) => event(happened),

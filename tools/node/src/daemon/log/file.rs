@@ -11,7 +11,7 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fcntl_setfl, openat2};
 use rustix::io::Errno;
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 
-/// The log may contain information that other users must not see.
+/// Only the owner may read a new log file, because it may contain information that other users must not see.
 const MODE: u32 = 0o600;
 
 pub(super) fn open(path: &Path) -> io::Result<File> {
@@ -44,8 +44,8 @@ pub(super) fn enlarge_full_pipe(log: BorrowedFd<'_>, prepare: impl FnOnce()) {
     let Ok(size) = fcntl_getpipe_size(log) else { return };
     if poll(&mut [PollFd::new(&log, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0) {
         prepare();
-        // This fails if the pipe already has its maximum size. The lines then stay unwritten, and waiting for
-        // them times out.
+        // Enlarging fails if the pipe already has its maximum size. The lines then stay unwritten, and the
+        // wait for the writer times out.
         let _ = fcntl_setpipe_size(log, size + 1);
     }
 }

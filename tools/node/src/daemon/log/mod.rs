@@ -122,8 +122,9 @@ impl Log {
         Self::open_with(target, format, Vec::new(), None)
     }
 
-    /// Each line is also passed to the embedding program's `callbacks`. Timestamps come from `clock`, or from
-    /// the real clock if it is `None`. Fails only if a thread cannot be started.
+    /// Opens a log that writes each line to `target` and passes it to the embedding program's `callbacks`.
+    /// Timestamps come from `clock`, or from the real clock if it is `None`. Fails only if a thread cannot be
+    /// started.
     pub(crate) fn open_with(
         target: LogTarget,
         format: LogFormat,
@@ -155,7 +156,8 @@ impl Log {
                 sink = LogSink::Program;
             }
         }
-        // With `None`, no time is spent on formatting lines or waking threads.
+        // A log without a destination stores `None`, so that it spends no time on formatting lines or waking
+        // threads.
         let queues = (!queues.is_empty()).then(|| Arc::new(Queues { all: queues, sink }));
         queues.iter().for_each(abort::register);
         Ok(Self { queues, recent_errors: Arc::default(), clock })
@@ -165,7 +167,7 @@ impl Log {
         self.clock.as_ref()
     }
 
-    /// `own` is the current state of the local node.
+    /// Logs a record from the engine. `own` is the current state of the local node.
     pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
@@ -210,7 +212,7 @@ impl Log {
         self.line(Level::Info, line, Details::default);
     }
 
-    /// `about` and `what` become structured fields of the same names.
+    /// Logs a daemon event. `about` and `what` become structured fields of the same names.
     pub(crate) fn event(&self, about: &str, what: &str, line: &str) {
         self.line(Level::Info, line, || daemon_event_details(about, what));
     }
@@ -310,7 +312,7 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Never blocks. If the queue is full, the line is dropped and counted.
+    /// Queues a line without blocking. If the queue is full, the line is dropped and counted.
     ///
     /// Lines with the same `tag` count as repetitions. If `tag` is empty, the message is compared instead.
     fn line(&self, level: Level, tag: &str, message: String, details: impl FnOnce() -> Details) {
@@ -332,14 +334,15 @@ impl Queue {
         }
     }
 
-    /// The returned channel gets a message when all earlier lines have been written. Returns `None` if the
-    /// queue stays full until `deadline`.
+    /// Queues a flush, and returns a channel that gets a message when all earlier lines have been written.
+    /// Returns `None` if the queue stays full until `deadline`.
     fn request_flush(&self, deadline: Instant) -> Option<Receiver<()>> {
         let (done, flushed) = bounded(1);
         self.jobs.send_deadline(Job::Flush(done), deadline).ok().map(|()| flushed)
     }
 
-    /// Returns false if the writer makes no progress for the duration `stall`.
+    /// Waits until the queued lines have been written. Gives up and returns false if the writer makes no
+    /// progress for the duration `stall`.
     fn flush_unless_stalled(&self, stall: Duration) -> bool {
         let progress = || self.state.progress.load(Ordering::Relaxed);
         let (mut flushed, mut last, mut stalled) = (None, progress(), Duration::ZERO);
@@ -359,7 +362,7 @@ impl Queue {
 }
 
 impl Queues {
-    /// `timeout` applies to all queues together. Returns whether all lines were written.
+    /// Flushes all queues, waiting at most `timeout` in total. Returns whether all lines were written.
     fn flush(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         let requests: Vec<_> = self.all.iter().map(|queue| queue.request_flush(deadline)).collect();

@@ -49,7 +49,8 @@ pub(super) enum Job {
 
 pub(super) enum Output {
     Stream(Box<dyn Write + Send>),
-    /// The lock is needed because the writer thread may replace the file while other threads inspect it.
+    /// A log file. It is behind a lock because the writer thread may replace it while other threads inspect
+    /// it.
     File(Arc<Mutex<Arc<File>>>),
 }
 
@@ -63,10 +64,10 @@ pub(super) struct WriterState {
     pub(super) unwritten: AtomicU64,
     /// The number of jobs that the writer has started. It stops increasing while the log is blocked.
     pub(super) progress: AtomicU64,
-    /// Set when the process is about to exit. The writer then drops all queued lines except the last one, so
-    /// that it can still write the number of dropped lines.
+    /// Set when the process is about to exit and the log is a full pipe. The writer then drops all queued
+    /// lines except the last one, to leave room in the pipe for the count of dropped lines.
     pub(super) skip_backlog: AtomicBool,
-    /// A request to reopen the log that did not fit into the queue.
+    /// The path from a reopen request. It is stored here if the queue was too full to take the request.
     pub(super) reopen: Mutex<Option<PathBuf>>,
     /// Why the last write failed.
     pub(super) error: Mutex<Option<String>>,
@@ -204,8 +205,8 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the new file, or `None` if `path` is a magic link such as /dev/stdout, which cannot have been
-/// rotated.
+/// Replaces `file` with the file that is now at `path`, and returns the new file. Returns `None` if `path` is
+/// a magic link such as /dev/stdout, which cannot have been rotated.
 fn reopen(file: &Mutex<Arc<File>>, path: &Path) -> Result<Option<Arc<File>>, String> {
     let new = file::reopen(path).map_err(|error| {
         format!(
@@ -232,14 +233,15 @@ const MAX_COUNT_DELAY: Duration = Duration::from_secs(10);
 /// closed.
 struct Deduplicator<'a> {
     jobs: &'a Receiver<Job>,
-    /// The hash and level of the previous line. The next two fields hold the time of that line's latest
-    /// repetition and the number of unreported repetitions.
+    /// The hash and level of the previous line. `last_arrival` is the time of its latest repetition, and
+    /// `repeats` is the number of unreported repetitions.
     last: Option<(u64, Level)>,
     last_arrival: Instant,
     repeats: u64,
     /// When the first unreported repetition arrived.
     since: Instant,
-    /// A job that ended a run of repetitions. It is held back until the repeat count has been returned.
+    /// The job that ended a run of repetitions. The iterator yields the repeat count first, and then this
+    /// job.
     held: Option<Job>,
 }
 
@@ -328,7 +330,7 @@ impl LineWriter {
         count == line.len()
     }
 
-    /// Returns how many bytes were written before an error.
+    /// Writes `bytes` until all are written or an error occurs. Returns the number written.
     fn put(&mut self, bytes: &[u8]) -> usize {
         let mut count = 0;
         while count < bytes.len() {

@@ -177,8 +177,8 @@ fn node_identity_is_kept_up_to_date() {
     add_node(&monitor, "x", "127.0.0.1", reserve(), 5);
     tree(&monitor).write("cluster/c/node/x/local", "1").unwrap();
     assert_shown(&["cluster: [99], node: [120], num: Some(5)", "up: false, panic: false"]);
-    // The copy of the node's identity must be updated before a call is answered, because the thread that gets
-    // the answer may trigger a fence immediately.
+    // The monitor must update the `NodeIdentity` before it answers a call, because the caller may trigger a
+    // fence as soon as it has the answer.
     let (item, attribute) = monitor.read(|engine| {
         let items = engine.tree(View::Config).items();
         let found = ["cluster", "c", "fence_method"].iter().fold(Object::Dir(ItemId::ROOT), |at, name| {

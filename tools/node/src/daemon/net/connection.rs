@@ -35,7 +35,7 @@ pub(super) struct Connection {
     /// The send buffer. The first `sent` bytes have already been written.
     out: Vec<u8>,
     sent: usize,
-    /// The error of a failed write, saved because the next read would only return EOF.
+    /// The error of a failed write. It is saved for the next read, which would otherwise see only EOF.
     reset: Option<Errno>,
     /// The events that epoll was last told to wait for.
     pub(super) interest: EventFlags,
@@ -122,8 +122,8 @@ impl Connection {
         }
     }
 
-    /// Returns false if the send buffer would overflow. A broken connection is reported only by the next
-    /// read.
+    /// Sends `bytes`, and buffers what the socket does not accept yet. Returns false if the buffer would
+    /// overflow. A broken connection is reported only by the next read.
     pub(super) fn send(&mut self, bytes: &[u8]) -> bool {
         if self.unsent_bytes() + bytes.len() > MAX_UNSENT_BYTES {
             return false;

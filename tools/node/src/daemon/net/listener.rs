@@ -18,7 +18,7 @@ pub fn on_missing_address(add: fn(Ipv4Addr) -> bool) {
     ADD_ADDRESS.get_or_init(|| add);
 }
 
-/// The monitor can shut this socket down while the network thread is accepting from it.
+/// The listening socket. The monitor can shut it down even while the network thread is accepting from it.
 #[derive(Debug, Default)]
 pub(super) struct ListenSocket(Mutex<Option<Arc<TcpListener>>>);
 
@@ -47,8 +47,8 @@ impl ListenSocket {
 
 impl abort::FenceHook for ListenSocket {
     fn cut_off(&self) {
-        // A fence must not wait for the lock. If another thread holds it to bind or shut down the socket, the
-        // socket stays open until the process exits.
+        // A fence must not wait for the lock. If another thread is binding or shutting down the socket just
+        // now, the socket stays open until the process exits.
         if let Some(socket) = self.0.try_lock().and_then(|mut socket| socket.take()) {
             let _ = rustix::net::shutdown(&socket, Shutdown::Both);
         }

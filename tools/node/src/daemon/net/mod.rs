@@ -64,7 +64,8 @@ pub(crate) trait NetEvents: Send + Sync {
 pub(crate) struct Sockets {
     log: Log,
     activity: Option<Arc<Activity>>,
-    /// Whether only loopback addresses may be used, because other addresses could reach nodes on another clock.
+    /// Restricts a node on a fast clock to loopback addresses. Other addresses could reach nodes that do not
+    /// share its clock.
     loopback_only: bool,
     owner: Weak<dyn NetEvents>,
     jobs: Arc<Jobs>,
@@ -74,7 +75,8 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// `private_network` is true if all nodes in this node's network are known to use the same clock.
+    /// Creates the interface without opening a socket. `private_network` is true if all nodes in this node's
+    /// network are known to use the same clock.
     pub(crate) fn new(
         log: Log,
         activity: Option<Arc<Activity>>,
@@ -93,7 +95,8 @@ impl Sockets {
         self.loopback_only
     }
 
-    /// The result goes to [`NetEvents::listening`], unless this call itself fails.
+    /// Asks the network thread to listen. Unless this call itself fails, the result goes to
+    /// [`NetEvents::listening`].
     pub(crate) fn listen(&self, request: ListenRequest) -> Result<(), Errno> {
         let address = Ipv4Addr::from(request.address.0);
         if self.loopback_only && !address.is_loopback() {
@@ -103,15 +106,15 @@ impl Sockets {
         let mut running = self.running.lock();
         if running.is_none() {
             *running = Some(self.start().map_err(|error| errno(&error))?);
-            // This may overwrite an idle report from the new thread. That is harmless, because the job below
-            // wakes the thread, which then reports again.
+            // Tell the fast clock that the new thread is busy. The thread may already have reported that it
+            // is idle, but the job below wakes it, and it then reports again.
             self.activity.iter().for_each(|activity| activity.net_busy());
         }
         self.push(Job::Listen(request));
         Ok(())
     }
 
-    /// The port is free when this returns, even if the network thread closes its socket only later.
+    /// Stops listening. The port is free on return, even if the network thread closes its socket only later.
     pub(crate) fn stop_listening(&self) {
         self.listening.shut_down();
         self.push(Job::StopListening);

@@ -13,8 +13,8 @@ use uo2cb_sys::procfs::is_capable;
 /// Moves the calling thread into the network namespace of `thread`. Falls back on this process's namespace if
 /// `thread` is 0 or the move fails.
 pub(super) fn enter(thread: u32) -> io::Result<()> {
-    // Switch even if `thread` is 0, because an earlier call may have left the calling thread in another
-    // namespace.
+    // A switch is needed even to get this process's own namespace, because an earlier call may have left the
+    // calling thread in another one.
     switch_to(if thread == 0 { std::process::id() } else { thread }).inspect_err(|_| leave())
 }
 
@@ -52,9 +52,9 @@ pub(super) fn may_listen(thread: u32, port: u16) -> bool {
     is_capable(thread, CAP_NET_BIND_SERVICE) && capabilities_apply(thread).unwrap_or(false)
 }
 
-/// Whether the capabilities of `thread` apply in the calling thread's network namespace. Any user can gain
-/// all capabilities in a new user namespace, so the thread's user namespace must own the network namespace or
-/// be an ancestor of its owner.
+/// Whether the capabilities of `thread` apply in the current network namespace. They apply only if the user
+/// namespace of `thread` owns that network namespace, or is an ancestor of its owner. The check is needed
+/// because any user can gain all capabilities in a new user namespace.
 fn capabilities_apply(thread: u32) -> io::Result<bool> {
     let wanted = identity(&File::open(format!("/proc/{thread}/ns/user"))?)?;
     let mut namespace = related_namespace(&File::open("/proc/thread-self/ns/net")?, NS_GET_USERNS)?;

@@ -24,8 +24,8 @@ enum Recorded {
     Closed(ConnectionId, Closing),
 }
 
-/// Sends socket events to the test over a channel. If the `Jobs` mailbox is set, received bytes are echoed to
-/// the peer instead. Each echo is queued before the next read, just as the monitor queues its replies.
+/// Sends socket events to the test over a channel. If the second field is set, received bytes are echoed to
+/// the peer instead. Each echo is queued before the next read, as the monitor's replies are.
 struct Recorder(Sender<Recorded>, std::sync::OnceLock<Arc<Jobs>>);
 
 impl NetEvents for Recorder {

@@ -28,7 +28,7 @@ const LISTENER_TOKEN: u64 = 1;
 const FIRST_CONNECTION_TOKEN: u64 = 2;
 const READ_BUFFER_BYTES: usize = 16 * 1024;
 const MAX_EVENTS: usize = 64;
-/// The limit per wakeup, so that the other sockets are not starved.
+/// The most connections to accept per wakeup, so that the other sockets are not starved.
 const MAX_ACCEPTS: usize = 16;
 /// How long to stop accepting after the system has run out of descriptors or memory.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -219,8 +219,8 @@ impl NetThread {
         Ok(epoll::modify(&self.epoll, &**listener, epoll::EventData::new_u64(LISTENER_TOKEN), interest)?)
     }
 
-    /// Called before each wait, so that accepting resumes even if busy connections keep the wait from timing
-    /// out.
+    /// Resumes accepting once the pause is over. Called before each epoll wait, because with busy connections
+    /// that wait may never time out.
     fn resume_accepting_if_due(&mut self) -> io::Result<()> {
         if self.accept_paused_until.take_if(|until| *until <= Instant::now()).is_some() {
             self.watch_listener(true)?;

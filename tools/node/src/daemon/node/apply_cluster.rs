@@ -8,9 +8,11 @@ use crate::error::Error;
 use crate::setup::{Cluster, Member, Mistakes, bad_name};
 
 impl Cluster {
-    /// Creates the cluster in the tree of a node that has none, like `o2cb register-cluster`. It first adds
-    /// every member with its port, address and number, and then marks the local node, which makes the node
-    /// listen. An error names the step that failed. Earlier steps are not rolled back.
+    /// Creates this cluster in the tree of `node`, like `o2cb register-cluster`. The node must not have a
+    /// cluster yet.
+    ///
+    /// Every member is added with its port, address and number. Then the local node is marked, which makes
+    /// the node listen. An error names the step that failed. Earlier steps are not rolled back.
     pub fn apply(&self, node: &Node, local: &str) -> Result<(), Error> {
         let local = self.local(Some(local)).map_err(Error::Cluster)?;
         if let Some(why) = bad_name(&self.name) {
@@ -71,7 +73,8 @@ impl Cluster {
     }
 }
 
-/// Writes below a cluster's directory, and includes the path and the value in errors.
+/// Creates directories and writes attributes in a cluster's directory. Its errors name the path and the
+/// value.
 struct Writer<'a> {
     node: &'a Node,
     dir: String,

@@ -217,8 +217,8 @@ impl Builder {
 
     /// Run the node on a clock that skips idle time. All nodes of a cluster must share one clock.
     ///
-    /// The node then accepts only regular files as disks, and only loopback addresses. [`start`](Self::start) fails
-    /// with [`kernel`](Self::kernel) and with a [fence action](Self::fence) that reboots the host.
+    /// The node then accepts only regular files as disks, and only loopback addresses. [`start`](Self::start)
+    /// fails if [`kernel`](Self::kernel) is also set, or if the [fence action](Self::fence) reboots the host.
     #[must_use]
     pub fn clock(mut self, clock: &FastClock) -> Self {
         self.monitor.clock = Some(clock.clone());
@@ -268,11 +268,12 @@ impl Builder {
         self
     }
 
-    /// Mirror the tree into the host's kernel, so that the kernel's OCFS2 file systems follow the tree.
-    /// Requires root.
+    /// Mirror the tree into the host's kernel, so that OCFS2 takes its membership from the tree. Requires
+    /// root.
     ///
-    /// The [fence action](Self::fence) should reboot the host. If the local node's symlink is removed while a
-    /// volume is mounted, other nodes recover this node's journal, so this host must stop writing.
+    /// Use a [fence action](Self::fence) that reboots the host. If the local node's symlink is removed while
+    /// a volume is mounted, the other nodes replay this node's journal. The host must then stop writing to
+    /// the volume, and exiting this process does not stop the kernel.
     #[must_use]
     pub fn kernel(mut self, enable: bool) -> Self {
         self.kernel = enable;

@@ -1,9 +1,8 @@
-//! Builds the reply to `status`, which describes the cluster stack, its disks and its log, as a typed value
-//! or a JSON line.
+//! Builds the reply to `status`, as a typed value or a JSON line. The reply describes the cluster stack, its
+//! disks and its log. Its size depends only on the number of regions and of the nodes in each.
 //!
-//! The engine's state is read in several parts, so that the monitor's lock is held only briefly each time.
-//! Each part is internally consistent. The JSON is serialized outside the lock. The length of the JSON
-//! depends only on the number of regions and the number of nodes in each region.
+//! To hold the monitor's lock only briefly, the engine's state is read in several parts, and the JSON is
+//! serialized outside the lock. Each part is internally consistent.
 
 mod regions;
 #[cfg(test)]
@@ -28,7 +27,7 @@ pub(crate) fn line(monitor: &Monitor, about: About) -> Vec<u8> {
     out
 }
 
-/// `about` contains the information that does not come from the engine.
+/// Builds the status. `about` supplies the information that does not come from the engine.
 pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
     let (overview, cluster, events) =
         monitor.read(|engine| (engine.overview(), cluster(engine), engine.events()));
@@ -190,7 +189,7 @@ fn name(cluster: Option<&protocol::Cluster>, num: NodeNum) -> Option<String> {
     Some(node.name.clone())
 }
 
-/// Returns `None` if quorum is not active.
+/// Builds the `quorum` part of the status. Returns `None` if the quorum module is not active.
 fn quorum(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Option<Quorum> {
     let QuorumStatus { heartbeating, connected, holds, pending, decided } = status.quorum.as_ref()?;
     let numbers = |set: &NodeSet| set.iter().map(NodeNum::get).collect();
