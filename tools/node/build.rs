@@ -58,7 +58,7 @@ fn commit_from_git() -> Option<String> {
     if git(&["rev-parse", "--show-prefix"])? != "tools/node/" {
         return None;
     }
-    // Rerun this script after a new commit only in release builds.
+    // In a release build, rerun this script after each new commit.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         let log = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|log| Path::new(log).exists());
         log.iter().for_each(|log| println!("cargo::rerun-if-changed={log}"));

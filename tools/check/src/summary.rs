@@ -75,7 +75,8 @@ impl Reporter {
         }
     }
 
-    /// `complete` is true if all runs have finished.
+    /// Rewrites the JUnit file with the results so far, unless it is a stream. `complete` is true if all runs
+    /// have finished.
     pub(crate) fn update_junit(&self, summary: &Summary, complete: bool) -> Result<(), CommandError> {
         if self.junit.as_deref().is_some_and(is_stream) {
             return Ok(());

@@ -189,8 +189,8 @@ impl LabLayout {
         self.mode == "user"
     }
 
-    /// Returns the path and content of each file that a VM needs to have the same configuration as a
-    /// sandboxed node.
+    /// Returns the files that give a VM the same configuration as a sandboxed node, as pairs of path and
+    /// content.
     pub(crate) fn guest_files(&self, lab_dir: &LabDir) -> Vec<(PathBuf, String)> {
         let program = std::env::current_exe().unwrap_or_else(|_| "uo2cb".into());
         let etc = etc_files::cluster_files(

@@ -34,8 +34,8 @@ impl LabConfig {
             return Ok((name, None));
         }
         if let Some(user_disk) = user_disk {
-            // Only VMs need this check for heartbeat slots. A process node reports the error itself at
-            // startup.
+            // For VMs, fail now if the disk has no heartbeat slots. A process node reports that error itself
+            // at startup.
             let why = user_disk.slots_error.as_ref().filter(|_| self.is_vm());
             let why = why.map(|why| Err(CommandError::at(&user_disk.disk.path, why)));
             return why.unwrap_or_else(|| Ok((name, Some(user_disk.disk.path.clone()))));

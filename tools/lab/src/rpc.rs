@@ -23,15 +23,15 @@ pub enum LabRequest {
     Status,
     /// Shuts the lab down.
     Down,
-    /// Heals all network faults on these links.
+    /// Heals all faults on these network links.
     Heal(Cables),
-    /// Drops all frames on these links.
+    /// Drops all frames on these network links.
     Cut(Cables),
     /// Drops frames at random.
     Lose {
         /// The loss rate in parts per million.
         ppm: u32,
-        /// The affected links.
+        /// The affected network links.
         #[serde(flatten)]
         cables: Cables,
     },
@@ -42,7 +42,7 @@ pub enum LabRequest {
         /// The maximum additional random delay in milliseconds.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         jitter_ms: Option<u64>,
-        /// The affected links.
+        /// The affected network links.
         #[serde(flatten)]
         cables: Cables,
     },
@@ -128,7 +128,7 @@ pub enum Goal {
     Recovery,
     /// The other nodes have removed this dead node.
     Dead(u8),
-    /// The other nodes continue without this node.
+    /// The given node stays down, and all other nodes remain members.
     Survivors(u8),
 }
 

@@ -90,7 +90,7 @@ impl LabDir {
                 let _ = fs::remove_dir(&lab_dir.0);
             })?;
         }
-        // Ignore an incomplete description left by a killed process.
+        // Ignore an incomplete `lab.json` that a killed process has left under its temporary name.
         let is_content = |entry: fs::DirEntry| !entry.file_name().to_str().is_some_and(is_temp_description);
         let used = fs::read_dir(&lab_dir.0).map_err(failed)?.flatten().any(is_content);
         if used && !lab_dir.is_lab() {
@@ -206,7 +206,8 @@ impl LabDir {
         Ok(Some(dir))
     }
 
-    /// Kills all processes that hold the lock. Each has the lab directory as its standard input.
+    /// Kills all processes that hold the lock on the lab directory. They are recognized by having that
+    /// directory as their standard input.
     pub(crate) fn kill_all(&self) {
         let Ok(lab_dir) = fs::metadata(&self.0) else { return };
         let is_lab_dir = |input: fs::Metadata| (input.dev(), input.ino()) == (lab_dir.dev(), lab_dir.ino());
@@ -256,7 +257,8 @@ impl LabDir {
         let mode = text.as_object_mut().and_then(|text| text.remove(MODE_KEY)?.as_u64());
         if let Some(mode) = mode.and_then(|mode| u32::try_from(mode).ok()) {
             let restored = fs::set_permissions(&self.0, Permissions::from_mode(mode & 0o7777));
-            // Drop the saved mode, because the user may change the permissions before the next lab starts.
+            // Remove the saved mode from `lab.json`, so that the next lab saves the mode afresh. The user may
+            // change it in the meantime.
             let _ = restored.map(|()| self.write(&text));
         }
     }
@@ -280,8 +282,8 @@ impl LabDir {
     }
 
     fn write(&self, text: &Value) -> Result<(), CommandError> {
-        // Write a temporary file and rename it. The description determines which files may be removed, so it
-        // must never be incomplete.
+        // Write a temporary file and rename it. `lab.json` determines which files may be removed, so it must
+        // never be incomplete.
         let (path, temp) = (self.description(), self.temp_description());
         let written = fs::write(&temp, format!("{text}\n")).and_then(|()| fs::rename(&temp, &path));
         written.map_err(|error| CommandError::at(&path, error)).inspect_err(|_| drop(fs::remove_file(&temp)))
@@ -294,8 +296,8 @@ impl LabDir {
         Ok(serde_json::from_slice(&text))
     }
 
-    /// Whether the directory contains a valid description. A file that is merely named `lab.json` is not
-    /// enough, because uo2cb deletes files in a directory that it takes for a lab.
+    /// Whether the directory contains a valid `lab.json`. The name alone is not enough, because uo2cb deletes
+    /// files in a directory that it takes for a lab.
     pub(crate) fn is_lab(&self) -> bool {
         match self.read::<Description>() {
             Ok(description) => description.is_ok(),

@@ -124,7 +124,7 @@ pub(crate) fn take_over(lab_dir: &LabDir) -> Result<File, CommandError> {
     }
 }
 
-/// Fails if a file that no earlier lab created has one of the names in `needed`.
+/// Fails if a name in `needed` is taken by a file that does not belong to an earlier lab.
 pub(crate) fn check_unused(lab_dir: &LabDir, needed: &FileNames) -> Result<(), CommandError> {
     let files = lab_dir.files()?;
     let foreign = needed.iter().filter(|name| owned_kind(files.as_ref(), name).is_none());
@@ -141,7 +141,7 @@ pub fn remove(lab_dir: &LabDir) -> Result<(), CommandError> {
     let created_by_lab = lab_dir.was_created_by_lab();
     remove_files(lab_dir, lab_dir.files()?.as_ref(), false)?;
     lab_dir.restore_mode();
-    // Remove the description last, because it records which files belong to the lab.
+    // Remove `lab.json` last, because it records which files belong to the lab.
     match fs::remove_file(lab_dir.description()) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(cannot_remove(&lab_dir.description(), error));
@@ -155,7 +155,7 @@ pub fn remove(lab_dir: &LabDir) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Removes the files of a stopped lab, except for its description, logs, disks and node data.
+/// Removes the files of a stopped lab, except for `lab.json`, logs, disks and node data.
 pub fn remove_runtime_files(lab_dir: &LabDir) -> Result<(), CommandError> {
     remove_files(lab_dir, lab_dir.files()?.as_ref(), true)
 }
@@ -164,7 +164,7 @@ fn cannot_remove(path: &Path, error: io::Error) -> CommandError {
     CommandError::at(path, format!("cannot remove: {error}"))
 }
 
-/// Removes the lab's files and subdirectories, except for its description file. `files` is the result of
+/// Removes the lab's files and subdirectories, except for `lab.json`. `files` is the result of
 /// [`LabDir::files`]. If `keep` is true, logs, disks and node data are kept, and the lab directory gets its
 /// original permissions back.
 pub(crate) fn remove_files(
@@ -234,7 +234,7 @@ pub fn would_remove(dir: &Path, path: &Path) -> bool {
     name().is_some_and(|name| name == DESCRIPTION_FILE || entry_kind(&name).is_some())
 }
 
-/// The kind of an entry that a lab creates in its directory. The description file is handled separately.
+/// The kind of an entry that a lab creates in its directory. `lab.json` is handled separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum EntryKind {
     MountPoint,
@@ -261,8 +261,8 @@ pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
         .chain(node_entries)
 }
 
-/// Returns `None` if the entry `name` does not belong to the lab. `files` is the lab's file list. Without a
-/// list, the name alone decides.
+/// Returns the kind of the entry `name`, or `None` if the entry does not belong to the lab. `files` is the
+/// lab's file list. Without a list, the name alone decides.
 fn owned_kind(files: Option<&FileNames>, name: &str) -> Option<EntryKind> {
     let is_listed = files.is_none_or(|files| files.contains(name));
     entry_kind(name).filter(|kind| is_listed || *kind == EntryKind::SocketDir || is_temp_description(name))

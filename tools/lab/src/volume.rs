@@ -16,7 +16,7 @@ use crate::client::{self, query_status, send_request};
 use crate::rpc::LabRequest;
 use crate::state_dir::LabDir;
 
-/// The backing file is sparse.
+/// The default size of a new volume. Its backing file is sparse.
 const DEFAULT_VOLUME_BYTES: u64 = 1 << 30;
 /// The volume's mount point in each VM.
 pub const MOUNT_POINT: &str = "/mnt";
@@ -63,8 +63,8 @@ pub fn create(disk: PathBuf, spec: &VolumeSpec<'_>) -> Result<PathBuf, CommandEr
 /// Replays the journals of an unmounted volume and checks it. Returns the first problem that fsck.ocfs2
 /// reports, if any.
 pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
-    // The first run only replays the journals, because fsck.ocfs2 would need a running cluster to continue
-    // after that.
+    // Replay the journals in a separate run. To go on from the replay to the check, fsck.ocfs2 would need a
+    // running cluster.
     run_tool("fsck.ocfs2", &["-Fy"], disk, Path::new("."))?;
     let checked = run_tool("fsck.ocfs2", &["-Ffy"], disk, Path::new("."))?;
     let stdout = String::from_utf8_lossy(&checked.stdout).into_owned();

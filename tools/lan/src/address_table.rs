@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::frame::{Mac, node_of};
 
-/// A full table is cleared. Frames to unknown addresses are flooded to all ports.
+/// The capacity of the table. A full table is cleared, and frames are then flooded to all ports until their
+/// addresses are learned again.
 const MAX_ADDRESSES: usize = 4096;
 
 /// Maps each learned source address to the ports on which it has been seen.
@@ -16,9 +17,9 @@ const MAX_ADDRESSES: usize = 4096;
 pub(super) struct AddressTable(BTreeMap<Mac, BTreeSet<u8>>);
 
 impl AddressTable {
-    /// Records that a frame with the source address `sender` arrived on `port`. The address counts as having
-    /// moved away from every other port that `port` can reach. `reaches(other)` returns whether frames from
-    /// `port` get through to the port `other`.
+    /// Records that a frame with the source address `sender` arrived on `port`. The address is forgotten on
+    /// the other ports, except for those that `port` cannot reach. `reaches(other)` returns whether frames
+    /// from `port` get through to the port `other`.
     pub(super) fn learn(&mut self, sender: Mac, port: u8, reaches: impl Fn(u8) -> bool) {
         if node_of(sender).is_some() || sender[0] & 1 == 1 {
             return;
@@ -33,8 +34,8 @@ impl AddressTable {
         }
     }
 
-    /// Returns whether `address` was learned on `port` or has not been learned on any port. Always returns
-    /// false for a node's own address.
+    /// Whether frames for `address` should go to `port`: the address was learned there, or is unknown. Always
+    /// false for a node's own MAC address, which the switch delivers without this table.
     pub(super) fn is_at(&self, address: Mac, port: u8) -> bool {
         node_of(address).is_none() && self.0.get(&address).is_none_or(|ports| ports.contains(&port))
     }

@@ -8,7 +8,8 @@ use std::os::fd::AsRawFd;
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
-/// Includes the kernel's per-frame overhead. The kernel drops frames when the buffer is full.
+/// The size of the socket's receive buffer, including the kernel's per-frame overhead. The kernel drops
+/// frames when the buffer is full.
 const RECV_BUFFER_BYTES: usize = 8 << 20;
 /// From linux/if_packet.h. Excludes outgoing frames from the socket's input.
 const PACKET_IGNORE_OUTGOING: libc::c_int = 23;

@@ -10,10 +10,10 @@ use super::netlink::{Request, ifinfomsg, index};
 use super::netns::{VETH_INFO_PEER, add_address, add_default_route};
 
 const INTERFACE: &str = "eth0";
-/// The other end of the pair. Its presence marks a network namespace as one that [`create`] has set up.
+/// The other end of the veth pair. Its presence shows that [`create`] has set up the network namespace.
 const PEER: &str = "uo2cb-peer";
 
-/// The address of a sandbox whose node has no address outside 127.0.0.0/8.
+/// The sandbox's address if its node has no usable one, for example only a loopback address.
 pub const DEFAULT_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 15);
 
 /// Attributes from linux/neighbour.h.

@@ -49,7 +49,7 @@ use port::{DelayedFrames, Port};
 pub use random::Random;
 pub use rx_ring::Cable;
 
-/// Applies to a send to a port that is full.
+/// How long the switch waits before it retries sending to a full port.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// The maximum number of frames that are read from one port before the next port is served.
 const MAX_BATCH: usize = 64;

@@ -13,7 +13,7 @@ const HEADER_LEN: usize = 16;
 pub(super) struct Request(Vec<u8>);
 
 impl Request {
-    /// `head` holds the bytes of the type-specific struct.
+    /// Starts a request of type `kind`. `head` holds the bytes of the type-specific struct.
     pub(super) fn new(kind: u16, flags: i32, head: &[u8]) -> Self {
         let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK | flags) as u16;
         let header = [&[0; 4][..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], head].concat();

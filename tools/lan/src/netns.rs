@@ -20,7 +20,7 @@ const PEER: &str = "cable";
 /// The interface index of the switch's end. If both ends had the same index, the kernel would take up to a
 /// second to detect the carrier.
 const PEER_INDEX: u32 = 9;
-/// The largest possible value, so that using jumbo frames only requires raising the MTU on the nodes.
+/// The MTU of the switch's end. It is the maximum, so jumbo frames only require raising the MTU on the nodes.
 const PEER_MTU: u32 = 65_535;
 
 /// Creates a network namespace in which the loopback device and the node's interface are up. Returns two
@@ -36,7 +36,7 @@ pub fn new(node: u8) -> io::Result<(File, File)> {
     })
 }
 
-/// Keeps the calling thread in its own namespace.
+/// Runs `work` on a new thread, so that the calling thread stays in its own network namespace.
 fn on_temporary_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -99,7 +99,7 @@ pub fn tap(node: u8) -> io::Result<File> {
     cable(node)
 }
 
-/// The switch's end is created in the calling thread's namespace, and the node's interface in `node_ns`.
+/// Creates a veth pair: the switch's end in the calling thread's namespace, and the node's end in `node_ns`.
 fn create_veth_pair(node_ns: &File) -> io::Result<()> {
     let interface = |request: Request| {
         request
@@ -157,7 +157,7 @@ fn configure(node: u8) -> io::Result<()> {
     add_default_route(interface, frame::GATEWAY)
 }
 
-/// `prefix` is the length of the network prefix, from 1 to 32.
+/// Adds an address to an interface. `prefix` is the length of the network prefix, from 1 to 32.
 pub(super) fn add_address(interface: u32, address: Ipv4Addr, prefix: u8) -> io::Result<()> {
     // `struct ifaddrmsg`: family, prefix length, flags, scope and interface index.
     let head = [&[libc::AF_INET as u8, prefix, 0, 0][..], &interface.to_ne_bytes()].concat();

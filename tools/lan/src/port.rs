@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 
 use super::{af_packet, frame};
 
-/// Further frames for a port whose peer is not reading are dropped, as in a hardware switch.
+/// How many frames a port queues while its peer is not reading. Any more are dropped, as in a hardware
+/// switch.
 const MAX_QUEUED_FRAMES: usize = 256;
 
 /// The connection behind a port. Both methods are non-blocking and fail with [`ErrorKind::WouldBlock`]
@@ -89,7 +90,7 @@ impl Port {
         }
     }
 
-    /// Returns false if some frames remain queued.
+    /// Sends as many queued frames as possible. Returns whether the queue is now empty.
     pub(super) fn flush(&self) -> bool {
         let mut queue = self.queue.lock();
         while queue.front().is_some_and(|frame| self.try_send(frame)) {
@@ -104,7 +105,7 @@ impl Port {
     }
 }
 
-/// Further frames are dropped.
+/// How many frames can be delayed at a time. Any more are dropped.
 const MAX_DELAYED_FRAMES: usize = 16 * 1024;
 
 /// A frame with its source and destination ports.

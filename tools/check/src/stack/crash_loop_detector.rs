@@ -49,10 +49,10 @@ struct Streak {
 /// Detects crash loops while the check waits for all nodes to join.
 pub(super) struct CrashLoops {
     nodes: u8,
-    /// How long the stacks may keep exiting if they exit on all nodes.
+    /// How long repeated exits are tolerated if they happen on all nodes.
     limit: Duration,
-    /// How long the stacks may keep exiting if they exit on only some nodes. Those stacks may be waiting for
-    /// a peer that starts slowly.
+    /// How long repeated exits are tolerated if they happen on only some nodes. The stacks on those nodes may
+    /// be waiting for a peer that starts slowly.
     limit_with_peers: Duration,
     streaks: BTreeMap<u8, Streak>,
 }
@@ -71,8 +71,8 @@ impl CrashLoops {
 
     pub(super) fn detect(&mut self, lab: &LabSnapshot) -> bool {
         self.streaks.retain(|node, _| !lab.members.contains(node));
-        // Start counting again if a node is down for a reason other than exits of its stack. The stacks on
-        // the other nodes may be exiting only because that node has not rebooted yet.
+        // Start counting again while a node is down whose stack was not exiting. The stacks on the other
+        // nodes may be exiting only because they cannot reach that node.
         if (1..=self.nodes).any(|node| !lab.running.contains_key(&node) && !self.streaks.contains_key(&node))
         {
             self.streaks.clear();

@@ -11,11 +11,11 @@ use uo2cb_protocol::{Cables, Fault, FaultKind, make};
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
 const SCHEDULE_LENGTH_FACTOR: u32 = 5;
-/// When the first fault starts in a schedule from which faults have been removed.
+/// The start time of the first fault in a reduced schedule.
 const FIRST_FAULT_DELAY: Duration = Duration::from_millis(300);
 /// The durations of short faults, which heal before the stack can detect them.
 const SHORT_DURATIONS_MS: [u64; 2] = [50, 500];
-/// The durations of the other faults, in percent of the failure detection time.
+/// The durations of long faults, in percent of the failure detection time.
 const DURATION_PERCENTS: [u32; 4] = [65, 120, 180, 250];
 /// The severity levels of a network impairment, as pairs of latency in milliseconds and packet loss in parts
 /// per million.
@@ -114,7 +114,8 @@ impl FaultType {
         matches!(self, Cut | CutOut | CutIn | CutPair | Delay | Jitter | Loss)
     }
 
-    /// `other` is the peer for a fault between two nodes. `delay_ms` and `loss_ppm` come from [`SEVERITIES`].
+    /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
+    /// and `loss_ppm` come from [`SEVERITIES`].
     fn to_fault(self, node: u8, other: u8, (delay_ms, loss_ppm): (u64, u32)) -> Fault {
         let all = make!(Cables { node: Some(node) });
         let (kind, cables) = match self {
@@ -157,8 +158,8 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
         0 => vec![nodes, stacks],
         1 => vec![nodes, stacks, networks],
         2 => vec![kill, restart, one],
-        // Combine network faults with stack restarts, but without node faults. A node reboot would erase the
-        // stale state that a stack restart can leave behind.
+        // This mix has no node faults, because a reboot would erase the stale state that a stack restart can
+        // leave behind.
         3 => vec![networks, restart],
         4 => vec![kill, networks],
         _ => vec![kill, restart],

@@ -38,7 +38,7 @@ pub(super) struct RunOutcome {
     pub(super) violations: Vec<Broken>,
     /// Whether the run reached the phase in which one node is killed permanently.
     pub(super) killed_permanently: bool,
-    /// The exits of the stack that the check did not cause, by node.
+    /// For each node, how often its stack exited by itself.
     pub(super) exits: BTreeMap<u8, Exits>,
     /// An error that occurred after a violation. The violation still counts.
     pub(super) error: Option<CommandError>,

@@ -8,7 +8,7 @@ use super::runner::execute_run;
 use crate::admission::AdmissionControl;
 use crate::parallel::run_parallel;
 
-/// The default is high because a run spends most of its time waiting.
+/// The default number of parallel runs per CPU. It is high because a run spends most of its time waiting.
 const LABS_PER_CPU: usize = 8;
 
 pub(super) fn execute_runs(

@@ -237,8 +237,8 @@ pub(super) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
 
 /// The console report of a failed run. `page` is the file name of its timeline.
 fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str) -> String {
-    // List the faults on the node that violated the rule first, because one of them is usually the cause,
-    // even if it is old. Fill the rest of the list with the latest faults on other nodes.
+    // Start the list with the faults on the offending node. One of them is usually the cause, even if it is
+    // old. Fill the rest of the list with the latest faults on other nodes.
     let by = violation.by.as_ref().and_then(|by| by.strip_prefix('n')?.parse().ok());
     let is_own = |fault: &&RecordedFault| by.is_some_and(|by| fault.concerns(by));
     let (own, others): (Vec<_>, Vec<_>) = faults_before(outcome, violation.time.unix()).partition(is_own);

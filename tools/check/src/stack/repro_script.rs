@@ -15,7 +15,7 @@ use uo2cb_sys::escape::shell_quote;
 use super::config::REGION;
 use super::runner::RESTART_DELAY;
 
-/// `boot` is the reboot time of a fenced node.
+/// Returns a shell script that replays `faults`. `boot` is the reboot time of a fenced node.
 pub(super) fn script(
     title: &str,
     nodes: u8,
@@ -99,8 +99,8 @@ fn network_commands(fault: &Fault, still_active: &[&Fault], nodes: u8) -> (Strin
     let pairs = |fault: &Fault| selected_links(&fault.cables, 1..=nodes);
     let all = pairs(fault);
     let begin = link_commands(&fault.order(), &all, nodes);
-    // Do not heal links that another active fault also cuts. Healing them and cutting them again would
-    // briefly let frames through.
+    // Do not heal network links that another active fault also cuts. Healing them and cutting them again
+    // would briefly let frames through.
     let cuts = still_active.iter().filter(|other| other.kind == FaultKind::Cut);
     let healed = cuts.fold(all, |all, cut| &all - &pairs(cut));
     let reapply =

@@ -17,9 +17,9 @@ use super::report::startup_failure;
 use super::shrink_report::{Reproducer, Sample};
 use crate::owned_files::clear;
 
-/// How often each set of faults is tried. A single run may pass by chance.
+/// How many times each set of faults is tried. A single run may pass by chance.
 const ATTEMPTS_PER_SET: usize = 2;
-/// How often the minimal set is re-run at the end, to measure how reliably it fails.
+/// How many times the minimal set is re-run at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -136,8 +136,9 @@ fn run_trials(
     })
 }
 
-/// Returns the violation of a trial in which the stack did not start, unless it violates `rule`, the rule
-/// being reproduced. Such a trial injected no faults, so it is no evidence for or against them.
+/// If the stack did not start in a trial, returns that violation. Such a trial injected no faults, so it says
+/// nothing about which faults are needed. Returns `None` if the violated rule is `rule`, the one being
+/// reproduced.
 fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &str) -> Option<&'a Broken> {
     let is_startup = |found: &str| [Rule::Start, Rule::Ended].iter().any(|rule| rule.to_string() == found);
     outcome

@@ -25,7 +25,7 @@ pub(super) struct Reproducer {
 
 /// One failed run of a reproducer. The console and the timeline both describe this run.
 pub(super) struct Sample {
-    /// The console lines that list its faults and its violation.
+    /// The console lines that list the run's faults and its violation.
     lines: String,
 }
 

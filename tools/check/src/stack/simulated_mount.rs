@@ -25,8 +25,8 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    /// `socket` is the node's control socket. `delayed_calls` counts how often a slow acknowledgement by this
-    /// consumer delays a call that the stack makes.
+    /// Starts a consumer on the node whose control socket is `socket`. `delayed_calls` counts the stack's
+    /// calls that had to wait for a slow acknowledgement.
     pub(super) fn start(
         node: u8,
         socket: &Path,

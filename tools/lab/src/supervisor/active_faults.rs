@@ -9,7 +9,7 @@ use uo2cb_protocol::Fault;
 use super::network::{LinkTable, impair, is_between_nodes, is_impaired};
 use crate::rpc::{ScheduledFault, selected_links};
 
-/// Directed links, each as the switch ports of its sender and its receiver.
+/// A set of directed network links. Each is a pair of switch ports: sender and receiver.
 pub(super) type Links = BTreeSet<(u8, u8)>;
 
 /// The active network faults, both scheduled and manual.
@@ -24,7 +24,7 @@ pub(super) struct ActiveFaults {
 
 struct ActiveFault {
     origin: Origin,
-    /// The links that the fault still affects. A manual heal may have removed some or all of them.
+    /// The network links that the fault still affects. A manual heal may have removed some or all of them.
     links: Links,
 }
 
@@ -55,7 +55,8 @@ impl ActiveFault {
 }
 
 impl ActiveFaults {
-    /// Adds a manual fault on `links`. A loss or delay of zero instead heals all faults of that kind there.
+    /// Adds a manual fault on the network links `links`. A loss or delay of zero is not added. Instead, it
+    /// heals all faults of its kind on those links.
     pub(super) fn inject(&mut self, fault: &Fault, links: Links) {
         let is_zero = is_impaired(Wire::default(), fault);
         self.remove_links(|active, link| {
@@ -66,11 +67,11 @@ impl ActiveFaults {
         }
     }
 
-    /// Heals all faults on `links`, including the scheduled ones that are active now.
+    /// Heals all active faults on these network links, including scheduled faults.
     pub(super) fn heal(&mut self, links: &Links) {
         self.remove_links(|_, link| links.contains(link));
-        // Once all links between a node and its peers are healed, also heal its links to the gateway. A fault
-        // there would be invisible, because `lab status` does not show gateway links.
+        // Once a node has no faults towards any peer, also heal its network links to the gateway. A fault on
+        // those links would be invisible, because `lab status` does not show them.
         let between_nodes = self.link_table().into_keys().filter(is_between_nodes);
         let impaired_nodes: BTreeSet<_> = between_nodes.flat_map(|(from, to)| [from, to]).collect();
         self.remove_links(|_, (from, to)| !impaired_nodes.contains(from.max(to)));
@@ -104,7 +105,7 @@ impl ActiveFaults {
         for active in &mut self.faults {
             active.links = active.links.iter().filter(|link| !is_healed(active, link)).copied().collect();
         }
-        // Keep a scheduled fault even if it has no links left, or `sync_schedule` would inject it again.
+        // Keep a scheduled fault even if it is fully healed, or `sync_schedule` would inject it again.
         self.faults.retain(|active| !active.is_manual() || !active.links.is_empty());
     }
 }

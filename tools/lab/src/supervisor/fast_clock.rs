@@ -13,7 +13,8 @@ use uo2cb_sys::fast_clock::{FastClock, Participant, Waiter};
 
 use super::node::Node;
 
-/// No time is skipped before the first [`set_idle`](Self::set_idle).
+/// The supervisor's handle on the fast clock. No time is skipped before the first
+/// [`set_idle`](Self::set_idle).
 pub(super) struct LabClock(Arc<Participant>);
 
 impl LabClock {
@@ -43,9 +44,8 @@ impl LabClock {
         self.0.publish(false, due.map(|due| self.clock().deadline(due)));
     }
 
-    /// Skips the clock forward by at most `time`, on a background thread, while `client` waits for a reply.
-    /// Stops early if the client disconnects or the node's process exits. The supervisor replies on that
-    /// exit.
+    /// Skips the clock forward by at most `time`, on a background thread, while `client` waits for a delayed
+    /// kill of `node`. Stops early if the client disconnects or the node's process exits.
     pub(super) fn skip_for(&self, client: &UnixStream, node: u8, time: Duration) {
         let (mut waiter, clock) = (Waiter::new(Some(self.clock())), self.clock().clone());
         // If the socket cannot be duplicated or the thread cannot start, time passes at its real rate.

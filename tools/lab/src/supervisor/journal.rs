@@ -82,7 +82,7 @@ impl Journal {
     }
 
     /// Records the scheduled faults that have started or ended since the last call. Each fault gets its own
-    /// start entry and heal entry, even if it overlaps another fault on the same link.
+    /// start entry and heal entry, even if it overlaps another fault on the same network link.
     pub(super) fn record_schedule(&mut self, schedule: &FaultSchedule) {
         let is_active =
             |(planned, _): &(ScheduledFault, Time)| schedule.scheduled().any(|active| active == planned);

@@ -99,7 +99,8 @@ pub struct Supervisor {
     journal: Journal,
     /// Records the history and checks the cluster stack. Present only with the user heartbeat.
     observer: Option<Arc<Observer>>,
-    /// The guest kernel crashes for `lab status`. Used only without an observer, which keeps its own list.
+    /// The crashes of guest kernels, which `lab status` reports. Unused if there is an observer, which keeps
+    /// its own list.
     crashes: Vec<Broken>,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,
@@ -180,7 +181,8 @@ impl Supervisor {
         }
     }
 
-    /// Returns false, and does nothing, if the node has restarted since `incarnation`.
+    /// Sets and logs a node's state. If the node has restarted since `incarnation`, does nothing and returns
+    /// false.
     fn set_node_state(&mut self, incarnation: Incarnation, state: LabNodeState, why: String) -> bool {
         let Some(node) = self.nodes.iter_mut().find(|node| node.incarnation() == incarnation) else {
             return false;

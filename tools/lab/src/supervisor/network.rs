@@ -72,12 +72,12 @@ impl Network {
         Ok(Some(namespace))
     }
 
-    /// Returns the impaired links, including those to and from the [`GATEWAY`].
+    /// Returns the impaired network links, including those to and from the [`GATEWAY`].
     pub(super) fn link_table(&self) -> LinkTable {
         self.switch().map(Switch::wires).unwrap_or_default()
     }
 
-    /// Links that are not in `table` are healed.
+    /// Replaces the switch's impairments with `table`, which heals every network link that is not listed.
     pub(super) fn set_link_table(&self, table: LinkTable) -> Result<(), String> {
         let Some(switch) = self.switch() else {
             let why = "cannot inject or heal faults on the host's loopback network; \
@@ -92,7 +92,7 @@ impl Network {
 /// The impairment of each directed link, keyed by sender and receiver.
 pub(super) type LinkTable = BTreeMap<(u8, u8), Wire>;
 
-/// False for a link between a node and the gateway.
+/// Whether both ends of a network link are nodes. The gateway is not a node.
 pub(super) fn is_between_nodes((from, to): &(u8, u8)) -> bool {
     ![*from, *to].contains(&GATEWAY)
 }
@@ -132,8 +132,8 @@ fn subnet_address([a, b, c]: [u8; 3], last: u8) -> Ipv4Addr {
     Ipv4Addr::new(a, b, c, last)
 }
 
-/// Reserves a subnet and port by binding the subnet's last address. Fails if another process listens on one
-/// of the nodes' addresses.
+/// Keeps other labs from using this loopback subnet and port, by binding a socket to the subnet's last
+/// address. Fails if another process already listens on one of the nodes' addresses.
 fn reserve_subnet(net: [u8; 3], port: u16, nodes: u8) -> io::Result<OwnedFd> {
     let reservation = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     bind(&reservation, &SocketAddrV4::new(subnet_address(net, 255), port))?;

@@ -50,7 +50,7 @@ pub(super) type StateCallback = Box<dyn Fn(StateChange) + Send>;
 pub(super) type Forwarder = Box<dyn FnOnce(UnixStream) -> io::Result<()> + Send>;
 
 pub(super) enum StateChange {
-    /// The value is the pid of the process whose exit takes the node down.
+    /// The node is up. The value is the pid of the process whose exit takes the node down.
     Up(u32),
     /// The node's final state, and the reason.
     Down(LabNodeState, String),

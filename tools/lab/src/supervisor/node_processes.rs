@@ -15,7 +15,7 @@ use uo2cb_sys::procfs::state_and_parent;
 #[derive(Default)]
 pub(super) struct NodeProcesses {
     all: Vec<NodeProcess>,
-    /// Dropping a guard resumes its processes.
+    /// Guards that keep the processes paused. Dropping a guard resumes its processes.
     stopped: Vec<Stopped>,
 }
 
@@ -34,7 +34,8 @@ impl NodeProcess {
 }
 
 impl NodeProcesses {
-    /// Adds the client's process to the node. It stays attached across execve(2).
+    /// Attaches the client's process to the node. The process stays attached across execve(2). `plain` is
+    /// true if the process becomes the user's command itself (`lab run --plain`).
     pub(super) fn attach(&mut self, client: &UnixStream, plain: bool) -> io::Result<()> {
         self.all.retain(NodeProcess::is_running);
         let pid = peer_pid(client).and_then(process_tree::to_pid).ok_or(io::ErrorKind::NotFound)?;
@@ -68,8 +69,8 @@ impl NodeProcesses {
         self.stopped.clear();
     }
 
-    /// Returns the PIDs of all descendants of the attached processes, and of the attached processes that have
-    /// `plain` set.
+    /// Returns the PIDs of the attached processes' descendants. An attached process is itself included only
+    /// if it is the user's command (`plain`).
     fn all_pids(&self) -> HashSet<Pid> {
         let running: Vec<_> = self.all.iter().filter(|process| process.is_running()).collect();
         if running.is_empty() {

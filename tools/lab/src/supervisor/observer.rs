@@ -1,16 +1,15 @@
 //! Collects symlink changes and node exits from all nodes in causal order and feeds them to the checker.
 //!
-//! The observer subscribes to each node's events with a `watch` request. It receives each symlink event
-//! before the symlink(2) or unlink(2) call returns, and therefore before the cluster stack can notify another
-//! node.
+//! The observer subscribes to each node's events with a `watch` request. Each symlink event arrives before
+//! the symlink(2) or unlink(2) call returns, and therefore before the cluster stack can notify another node.
 //!
-//! Node exits produce no event, so the observer polls the nodes' pidfds before it handles each event. `lab
-//! kill` returns only after the pidfd shows the exit, so a fence is always observed before the stack reacts
-//! to it. The resulting order does not depend on any clock.
+//! Node exits produce no event, so the observer polls the nodes' pidfds before it handles each event. A fence
+//! is always observed before the stack reacts to it, because `lab kill` returns only after the pidfd shows
+//! the exit. The resulting order does not depend on any clock.
 //!
-//! A node disconnects the observer if it acknowledges events too slowly, for example because this process was
-//! paused. No violations are then reported until the observer has reconnected and knows the node's symlinks
-//! again.
+//! If the observer acknowledges events too slowly, for example because this process was paused, the node
+//! disconnects it. No violations are then reported until the observer has reconnected and knows the node's
+//! symlinks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -112,7 +111,7 @@ impl State {
     }
 }
 
-/// All symlinks on one node, each as its region and the number of the node that it points to.
+/// All symlinks on one node, as pairs of region name and target node.
 type Links = Vec<(Name, NodeNum)>;
 
 impl Observer {
@@ -216,7 +215,7 @@ impl Observer {
         }
     }
 
-    /// If another node requested the kill, `by` is that node, and a fence is recorded.
+    /// Records that `node` is being killed. If the node `by` requested the kill, also records a fence.
     pub(super) fn record_kill(&self, by: Option<u8>, node: u8) {
         let time = (self.started_unix + self.started.elapsed()).into();
         let mut state = self.state.lock();
@@ -234,7 +233,8 @@ impl Observer {
         }
     }
 
-    /// A violation may be missed during an observation gap, so a run with a gap must not pass.
+    /// Records that `node` cannot be observed. A run with such a gap must not pass, because a violation may
+    /// have been missed.
     fn record_gap(&self, node: u8) {
         self.update(|state, now| state.mark_unobserved(node, self.time(now)));
     }
@@ -250,8 +250,8 @@ impl Observer {
         let process = process.map_err(|error| CommandError::new(error.to_string()))?;
         let observer = Arc::clone(self);
         spawn("ended", move || {
-            // Report the stack's exit only if the node keeps running. When a node goes down, its stack exits
-            // shortly before it, which is not a violation.
+            // Report the stack's exit only if the node keeps running. A node that goes down loses its stack
+            // first, and that is not a violation.
             if !has_exited(&process, EXIT_GRACE_PERIOD) {
                 observer.update(|state, now| state.checker.handle(now, Event::StackEnded(num)));
             }

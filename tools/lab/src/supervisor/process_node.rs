@@ -41,7 +41,7 @@ pub(super) struct ProcessNode {
 }
 
 impl ProcessNode {
-    /// `options` are passed to `uo2cb mount`.
+    /// Starts the node's daemon by running `uo2cb mount` with `options`.
     pub(super) fn start(
         lab_dir: &LabDir,
         num: u8,
@@ -100,8 +100,8 @@ impl ProcessNode {
             }
             on_change(StateChange::Down(state, why));
         };
-        // If the thread cannot be spawned, nothing would notice the daemon's exit, so dropping `daemon` kills
-        // the process.
+        // If the thread cannot be spawned, the early return drops `daemon`, which kills the process. Without
+        // the thread, nothing would notice the daemon's exit.
         std::thread::Builder::new().name(format!("n{num}")).spawn(monitor).map_err(failed)?;
         Ok(daemon)
     }

@@ -117,7 +117,7 @@ impl Supervisor {
             .ok_or_else(|| "checking a cluster stack requires a lab with --mode user".into())
     }
 
-    /// `reply_to_finished_actions` sends the reply later.
+    /// Starts `action` on the node `num`. `reply_to_finished_actions` replies once the action has finished.
     fn start_action(
         &mut self,
         action: NodeAction,

@@ -106,7 +106,7 @@ impl VmNode {
         let identity = Identity {
             hostname: Some(format!("n{num}")),
             node: Some(num),
-            // The other nodes' sockets are unusable in the guest, so it gets a private runtime directory.
+            // The guest gets a private runtime directory, because it cannot use the other nodes' sockets.
             // Only the supervisor's socket is forwarded.
             own: vec![lab_dir.runtime_dir()],
             sockets: vec![lab_dir.supervisor_socket()],
@@ -221,8 +221,8 @@ impl VmSession {
         fenced: Option<Fenced>,
         console: &str,
     ) -> StateChange {
-        // Call `lost` before `crash`. It kills a guest that is still running, so that the console output is
-        // complete.
+        // `lost` kills a guest that is still running. Call it first, so that `crash` sees the complete
+        // console output.
         let lost = self.vm.lost().to_string();
         let crash = self.vm.crash().map(|crash| format!("{crash}; see {console}"));
         let fence_reason = fenced.map(|fenced| fenced.reason().to_owned());
@@ -283,7 +283,8 @@ fn final_state(
     daemon: Result<Exit, String>,
 ) -> StateChange {
     let (state, why) = match (killed, fence_reason, crash, daemon) {
-        // A self-fence may panic the kernel on purpose, which does not count as a crash.
+        // A kernel panic counts as a crash only if the node did not self-fence, because a self-fence may
+        // panic the kernel on purpose.
         (_, None, Some(crash), _) => return StateChange::Crashed(crash),
         (Some((state, why)), ..) => (state, why.into()),
         (_, Some(reason), ..) => (LabNodeState::Fenced, reason),

@@ -14,8 +14,8 @@ pub fn describe_clock(clock: &FastClock) -> Clock {
     make!(Clock { file: clock.path().map(escape_path), skipped_ms: clock.skipped().as_millis() as u64 })
 }
 
-/// Opens the fast clock in the status of a node or a lab. Returns `None` if there is no such clock, or if this
-/// process cannot open it. The caller then waits in real time.
+/// Opens the fast clock that the status of a node or a lab refers to. Returns `None` if there is no such
+/// clock, or if this process cannot open it. The caller then waits in real time.
 pub fn open_clock(clock: &Option<Clock>) -> Option<FastClock> {
     let file = PathBuf::from(OsString::from_vec(unescape_bytes(clock.as_ref()?.file.as_ref()?)));
     FastClock::open_existing(&file).ok()

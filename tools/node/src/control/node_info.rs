@@ -99,10 +99,12 @@ fn hidden_reason(mounts: &Mounts, tree: &MountedTree) -> Option<&'static str> {
     }
 }
 
-/// A record holds a few paths, with each byte written as a number.
+/// The size limit for a mount record. It leaves room for a few paths, with each byte written as a JSON
+/// number.
 const MAX_RECORD_BYTES: u64 = 256 * 1024;
 
-/// Anything but a regular file is treated as empty, because reading a FIFO, for example, could block.
+/// Reads the mount record next to `socket`. Anything but a regular file counts as empty, because a read from
+/// a FIFO, for example, could block.
 fn read_record_bytes(socket: &Path) -> io::Result<Vec<u8>> {
     let flags = libc::O_NONBLOCK | libc::O_NOFOLLOW;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(record_path(socket))?;
@@ -124,8 +126,8 @@ pub(super) fn read(socket: &Path) -> Option<Vec<(PathBuf, Device)>> {
     Some(record.mounts.into_iter().filter_map(tree).collect())
 }
 
-/// Like [`read`], but uses the node's reply to a `node` request, for a node without a mount record. Each
-/// mount is looked up in the node's mount table, because uo2cb's first release reports no device numbers.
+/// Like [`read`], for a node that has no mount record. Takes the mounts from `reply` and looks each one up in
+/// the daemon's mount table, because uo2cb's first release reports no device numbers.
 pub(super) fn mounts_from_reply(reply: &protocol::About, pid: Option<u32>) -> Vec<(PathBuf, Device)> {
     let node_mounts = pid.and_then(|pid| Mounts::of_process(pid).ok());
     let mounts = node_mounts.or_else(|| Mounts::read().ok()).unwrap_or_default();

@@ -15,8 +15,9 @@ pub(super) fn is_backlog_full(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
 
-/// Identifies a node that does not accept connections, by the PID in its socket's file name. A PID from
-/// another PID namespace could refer to an unrelated process here, so the process must have `/dev/fuse` open.
+/// Returns the PID in a socket's file name, to identify a node that does not accept connections. Returns
+/// `None` unless that process has `/dev/fuse` open, because a PID from another PID namespace could name an
+/// unrelated process here.
 pub(super) fn pid_from_socket_name(socket: &Path) -> Option<u32> {
     let name = socket.file_stem()?.to_str()?;
     let pid = name.split('-').next()?.parse().ok()?;
@@ -71,8 +72,8 @@ pub fn peer_pid(socket: &UnixStream) -> Option<u32> {
 /// Listens on `path` with mode 0600, replacing a stale socket.
 ///
 /// # Errors
-/// `AlreadyExists` if the path is a socket with a listener or another type of file, or any error from
-/// creating the socket.
+/// Fails with `AlreadyExists` if the path is taken by anything other than a stale socket. Also fails if the
+/// socket cannot be created.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     bind(path, || Ok(()))
 }
@@ -86,7 +87,7 @@ impl StaleSocket {
         Self::at(path).map_or(Ok(()), |stale| stale.remove(path))
     }
 
-    /// Does not follow symlinks.
+    /// Returns `Some` if `path` is a stale socket. Does not follow symlinks.
     fn at(path: &Path) -> Option<Self> {
         let found = fs::symlink_metadata(path).ok()?;
         if !found.file_type().is_socket() || found.uid() != rustix::process::geteuid().as_raw() {

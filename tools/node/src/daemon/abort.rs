@@ -40,7 +40,7 @@ static ARMED: AtomicU32 = AtomicU32::new(0);
 /// Untouched address space that is released when a fence begins. The fence may have been caused by a failed
 /// allocation, but it needs memory itself, for example to read the mount table.
 static RESERVE: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
-/// Large enough for the heap to grow a few times, in steps of a little over 1 MiB.
+/// The size of `RESERVE`. It lets the heap grow a few times, in steps of a little over 1 MiB.
 const RESERVE_BYTES: usize = 4 << 20;
 
 /// Starts the threads and reserves the memory that a self-fence needs. Does nothing if that has already been
@@ -63,9 +63,11 @@ pub(crate) fn prepare(spawn: SpawnFn) -> io::Result<()> {
     Ok(())
 }
 
-/// The self-fence behavior of a resource that is visible outside the process. An implementation must open,
-/// look up and allocate everything that it needs before a fence begins. The phases run in the order of these
-/// methods, and each phase calls the most recently registered hook first.
+/// The steps that a self-fence performs for a resource with effects outside the process, such as a mount. An
+/// implementation must open, look up and allocate everything that it needs before a fence begins.
+///
+/// Each method is one phase, and the phases run in the order listed. Each phase calls the most recently
+/// registered hook first.
 pub(crate) trait FenceHook: Send + Sync {
     /// Stops all external effects, such as disk writes. Must not block, not even on a lock.
     fn cut_off(&self) {}
@@ -85,7 +87,8 @@ static HOOKS: Mutex<Vec<Weak<dyn FenceHook>>> = Mutex::new(Vec::new());
 /// How long a fence waits for the lock on [`HOOKS`] while another thread is registering a hook.
 const HOOKS_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// The hook is held by a weak reference, so dropping it unregisters it.
+/// Registers a hook for self-fences. Only a weak reference is kept, so the hook is unregistered when it is
+/// dropped.
 pub(crate) fn register<T: FenceHook + 'static>(hook: &Arc<T>) {
     let hook: Weak<T> = Arc::downgrade(hook);
     let mut all = HOOKS.lock();
@@ -132,8 +135,8 @@ pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
 /// Whether the host still uses a shared volume although its node is not up in any region.
 static VOLUME_IN_USE: AtomicBool = AtomicBool::new(false);
 
-/// Like [`self_fence`], for a host that is still writing to a volume that other nodes are recovering. If the
-/// fence action can reboot the host, it does so even though the local node is no longer up in any region.
+/// Like [`self_fence`], for a host that is still writing to a volume that other nodes are recovering. A
+/// rebooting fence action normally spares a host whose node is not up in any region. Here it reboots anyway.
 pub(crate) fn self_fence_with_volume_in_use(why: impl fmt::Display) -> ! {
     VOLUME_IN_USE.store(true, Ordering::SeqCst);
     self_fence(why)

@@ -40,13 +40,13 @@ struct State {
     net_busy: Option<bool>,
     /// The consumers that have not acknowledged an event.
     consumers: BTreeSet<ConsumerId>,
-    /// The calls that wait for the engine. The flag marks a call through a mount for which
-    /// `skip_for_blocked_calls` has yet to skip time.
+    /// The calls that wait for the engine. For a call through a mount, the value is true until
+    /// `skip_for_blocked_calls` starts to skip time for it.
     blocked_calls: BTreeMap<RequestId, bool>,
     /// The number of up and down events that the engine has emitted.
     events: u64,
-    /// Whether something has happened that may end a wait on the fast clock. `after_input` announces the
-    /// change.
+    /// Whether the node's state has changed in a way that a waiter on the fast clock may be waiting for.
+    /// `after_input` then announces the change.
     changed: bool,
     /// Whether the engine is handling the result of a disk request.
     in_input: bool,
@@ -115,7 +115,8 @@ impl Activity {
         }
     }
 
-    /// Call this after the engine has handled an input and all resulting actions have been executed.
+    /// Records the engine's new deadline and announces any change to the fast clock. Call this after the
+    /// engine has handled an input and all resulting actions have been executed.
     pub(crate) fn after_input(&self, deadline: Option<Duration>, events: u64) {
         self.update(|state| {
             (state.deadline, state.in_input) = (deadline, false);
@@ -125,8 +126,8 @@ impl Activity {
         });
     }
 
-    /// Records that a consumer has acknowledged its event or is gone. Call this under the monitor's lock, before
-    /// the engine handles that input.
+    /// Records that a consumer has acknowledged its event or is gone. Call this under the monitor's lock,
+    /// before notifying the engine.
     pub(crate) fn consumer_done(&self, consumer: ConsumerId) {
         self.update(|state| state.changed |= state.consumers.remove(&consumer));
     }
@@ -148,8 +149,8 @@ impl Activity {
         self.update(|state| state.disks.get_mut(&disk).map(|work| work.pending += 1));
     }
 
-    /// Records the result of a request, or of opening the disk. Call this under the monitor's lock, before the engine
-    /// handles that input.
+    /// Records that a disk request or the opening of the disk has completed. Call this under the monitor's
+    /// lock, before passing the result to the engine.
     pub(crate) fn disk_request_done(&self, disk: ItemId) {
         self.update(|state| {
             state.in_input = true;
@@ -214,7 +215,7 @@ impl Activity {
         }
     }
 
-    /// Also ends the threads that run [`run_timer`](Self::run_timer) and
+    /// Leaves the fast clock, and ends the threads that run [`run_timer`](Self::run_timer) and
     /// [`skip_for_blocked_calls`](Self::skip_for_blocked_calls).
     pub(crate) fn leave(&self) {
         self.state.lock().has_left = true;

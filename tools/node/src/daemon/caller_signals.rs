@@ -12,10 +12,10 @@ use uo2cb_sys::procfs::{field, is_gone, proc_is_own, set};
 
 use super::failpoint;
 
-/// Polling one caller takes about 10 microseconds.
+/// How often the callers are polled. Polling one caller takes about 10 microseconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Delay before rechecking a caller whose process has a pending signal that another of its threads may
-/// handle.
+/// The delay before a caller is rechecked if its process has a pending signal. Another thread of the process
+/// may handle the signal in the meantime.
 const RECHECK_DELAY: Duration = Duration::from_millis(20);
 
 const SIGKILL_BIT: u64 = 1 << (libc::SIGKILL - 1);
@@ -25,13 +25,14 @@ const IGNORED_BY_DEFAULT: u64 =
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum InterruptOn {
-    /// Any signal. The kernel's o2cb behaves this way during a write to the configfs attribute `dev`.
+    /// Any signal interrupts the call, as during a write to the `dev` attribute of the kernel's o2cb.
     AnySignal,
     Death,
 }
 
-/// The callers that are blocked in a call. The lock on `list` may be taken while the monitor's lock is held,
-/// but never in the reverse order. It is released while /proc is read.
+/// The callers that are blocked in a call.
+///
+/// Lock order: the monitor's lock first, then `list`. `list` is unlocked while /proc is read.
 #[derive(Debug, Default)]
 pub(crate) struct Callers {
     list: Mutex<List>,
@@ -148,7 +149,7 @@ impl Caller {
     }
 }
 
-/// Pending signals that would have an effect.
+/// A thread's pending signals, except for those that are blocked or ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Signals {
     of_thread: u64,

@@ -29,8 +29,8 @@ impl Clock {
         Self { start: since_boot(fast.as_ref()), fast }
     }
 
-    /// If the result is passed to the engine, call this under the monitor's lock, because the engine's time
-    /// must never go backwards.
+    /// Returns the current time. If the result goes to the engine, call this under the monitor's lock, so
+    /// that the engine's time never goes backwards.
     pub(crate) fn now(&self) -> Now {
         Now { mono: self.mono(), unix: unix_now(self.fast.as_ref()) }
     }
@@ -66,8 +66,8 @@ impl Timer {
         Ok(Self { clock, state: Mutex::default(), timer })
     }
 
-    /// Makes the timer expire at `at` or earlier. An earlier expiry stays armed, because one needless wakeup
-    /// costs less than a timerfd_settime(2) for each call that postpones the deadline.
+    /// Makes the timer expire no later than `at`. If the timer is armed for an earlier time, it is left
+    /// alone. One needless wakeup costs less than a timerfd_settime(2) for each postponed deadline.
     pub(crate) fn set(&self, at: Option<Instant>) {
         let Some(at) = at else { return };
         let mut state = self.state.lock();

@@ -35,7 +35,8 @@ const SYNC_TIMEOUT: Duration = Duration::from_millis(400);
 const PREALLOCATED_BYTES: usize = 4096;
 /// No record is longer than this.
 const MAX_RECORD_BYTES: u64 = 64 * 1024;
-/// The limit for opening a file that another daemon is about to remove. The attempts are 1 ms apart.
+/// How many times `open_locked` retries while another daemon is removing the file. The attempts are 1 ms
+/// apart.
 const MAX_OPEN_ATTEMPTS: u32 = 1000;
 
 #[derive(Debug)]
@@ -54,7 +55,8 @@ pub(crate) struct FenceRecordFile {
 }
 
 impl FenceRecordFile {
-    /// `node_path` is the node's mount point or socket. If `durable` is true, the record survives a reboot.
+    /// Opens or creates a node's record file in `dir`. `node_path` is the node's mount point or socket. If
+    /// `durable` is true, the record survives a reboot.
     pub(crate) fn open(
         dir: &Path,
         node_path: &Path,
@@ -139,7 +141,7 @@ impl FenceRecordFile {
     }
 }
 
-/// Retries if another daemon removes the file concurrently.
+/// Opens the file and takes a shared lock on it. Retries if another daemon removes the file concurrently.
 fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
     for attempt in 0.. {
         let file = options.open(path)?;
@@ -149,8 +151,8 @@ fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
         match locked {
             // The file system does not support locks.
             Err(errno) if errno != Errno::WOULDBLOCK => return Ok(file),
-            // Stop retrying and use the file as it is. The other daemon may have been stopped while holding
-            // the lock, or may be unable to remove the file.
+            // Give up and use the file as it is. The daemon that is removing it may have been stopped while
+            // holding the lock, or may be unable to remove it.
             _ if attempt == MAX_OPEN_ATTEMPTS => return Ok(file),
             Ok(()) if still_linked => return Ok(file),
             _ => std::thread::sleep(Duration::from_millis(1)),

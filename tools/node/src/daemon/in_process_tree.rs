@@ -239,7 +239,7 @@ pub(super) fn wait_for_reply(
     receiver: &Receiver<Result<Answer, Refusal>>,
 ) -> Result<Answer, Refusal> {
     if let Some(clock) = clock.filter(|_| receiver.is_empty()) {
-        // After the limit, the wait continues in real time.
+        // Once `MAX_SKIP_PER_CALL` has been skipped, the wait continues in real time.
         let _ = clock.wait_until(MAX_SKIP_PER_CALL, || !receiver.is_empty());
     }
     receiver.recv().unwrap_or(Err(Refusal::ShuttingDown))

@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// How long a run continues after a violation, so that the logs show its consequences.
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
-/// Longer than `POST_VIOLATION_TIME`, because the file systems in the VMs need more time to react.
+/// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
 const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
 /// The minimum time after a fault during which a fence is still attributed to that fault. The period must be
 /// long enough for the stack to detect the failure, wait for the node to reboot, and detect its return.
@@ -63,7 +63,7 @@ struct Node {
     sandbox_incarnation: Option<u32>,
     /// Set during a clean shutdown. The node is stopped at this time even if its stack is still running.
     shutdown_deadline: Option<Instant>,
-    /// The incarnation of the node that the supervisor was asked to stop.
+    /// The incarnation for which the check has sent a stop request to the supervisor.
     stopped_incarnation: Option<u32>,
     consumer: Option<Consumer>,
     /// The stack's last exit status. It is moved to `outcome.exits` only once it is clear that the stack did
@@ -244,7 +244,8 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Survivors(target))
     }
 
-    /// The caller must keep the returned nodes until the lab is down.
+    /// Returns the run's outcome, and the nodes with their running stacks. Keep the nodes until the lab is
+    /// down, or the checker would report the teardown as stack exits.
     fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
         for (num, node) in &self.nodes {
             if let Some(status) =
@@ -389,7 +390,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Also injects or heals the faults that the supervisor delegates to the check.
+    /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
     fn apply_snapshot(&mut self, snapshot: LabSnapshot) {
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
         let is_enforced = |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.rule);

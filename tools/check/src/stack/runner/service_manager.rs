@@ -18,8 +18,8 @@ use crate::stack::simulated_mount::Consumer;
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 
 impl Runner<'_> {
-    /// Creates one sandbox per node, which all commands on that node share. An error is final: no stack is
-    /// running yet, so a fence cannot have caused it.
+    /// Creates one sandbox per node, which all commands on that node share. A failure is not retried, because
+    /// no stack is running yet that could have fenced the node.
     pub(super) fn create_sandboxes(&mut self) -> Result<(), CommandError> {
         while self.snapshot.running.len() < self.nodes.len() {
             self.check.cancel.check()?;
@@ -39,8 +39,7 @@ impl Runner<'_> {
         for num in 1..=self.check.config.nodes {
             let path = output_path(&self.run.dir, num);
             if fs::metadata(&path).is_ok_and(|file| file.len() > MAX_OUTPUT_BYTES) {
-                // The stack's output is opened with `O_APPEND`, so writing continues at the new end of the
-                // file.
+                // Truncate the file. The stack writes with `O_APPEND`, so its output continues at the start.
                 File::create(&path).map_err(|error| CommandError::at(&path, error))?;
             }
             let is_paused = self.has_active_fault(num, &FaultKind::Pause);

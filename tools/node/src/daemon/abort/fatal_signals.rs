@@ -22,14 +22,14 @@ const FATAL_SIGNALS: [(libc::c_int, &str); 7] = [
     (libc::SIGTRAP, "SIGTRAP"),
 ];
 
-/// 0 until a signal is received.
+/// The number of the fatal signal that was received, or 0 if there was none.
 static RECEIVED_SIGNAL: AtomicU32 = AtomicU32::new(0);
 
 pub(crate) fn signals() -> impl Iterator<Item = libc::c_int> {
     FATAL_SIGNALS.iter().map(|(signal, _)| *signal)
 }
 
-/// Intended for a process that does nothing but run a node.
+/// Installs the handlers for fatal signals. Intended for a process that does nothing but run a node.
 pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
     static STARTED: Mutex<bool> = Mutex::new(false);
     let mut started = STARTED.lock();

@@ -65,7 +65,7 @@ impl EphemeralLinks {
         format!("expect requires within_ms, from {min} to {max}, or null for no limit")
     }
 
-    /// An unknown link is not an error, so that cleanup is idempotent.
+    /// Unbinds a symlink from the session. An unknown symlink is not an error, so that cleanup is idempotent.
     pub(super) fn untie(&mut self, link: &str) -> Value {
         let tied = self.links.remove(&normalize(link));
         if tied { json!({"untied": link}) } else { json!({"untied": link, "tied": false}) }

@@ -19,7 +19,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// If the table is full, first disconnects the non-persistent client that has been idle longest.
+    /// Adds a session. If the table is full, first disconnects the non-persistent client that has been idle
+    /// longest.
     pub(super) fn add(&mut self, session: Session, node: &Backend) {
         if self.sessions.len() >= MAX_PERSISTENT_CLIENTS + RESERVED_CONNECTIONS {
             let idle = self.sessions.iter().filter(|(_, session)| !session.is_persistent());

@@ -12,7 +12,7 @@ use uo2cb_blockio::Waker;
 
 const MAX_QUEUED_LINES: usize = 64;
 
-/// No method blocks, so all of them can be called under the monitor's lock.
+/// The output buffer of one client. Its methods never block, so they can be called under the monitor's lock.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) stream: UnixStream,
@@ -62,7 +62,7 @@ impl Outgoing {
         Self { stream, queue: Mutex::default(), waker }
     }
 
-    /// Drops the connection if [`MAX_QUEUED_LINES`] lines are already queued.
+    /// Sends a line, or drops the connection if [`MAX_QUEUED_LINES`] lines are already queued.
     pub(super) fn send(&self, line: &Value) {
         self.send_raw(format!("{line}\n").into_bytes());
     }
@@ -80,7 +80,7 @@ impl Outgoing {
         self.send(&line(0));
     }
 
-    /// `line` must end with a newline.
+    /// Like `send`, for a line that is already serialized and ends with a newline.
     pub(super) fn send_raw(&self, line: Vec<u8>) {
         let mut queue = self.queue.lock();
         if queue.lines.len() >= MAX_QUEUED_LINES {
@@ -107,7 +107,7 @@ impl Outgoing {
         self.queue.lock().broken
     }
 
-    /// Queued lines are still sent.
+    /// Shuts the socket down for reading. Queued lines are still sent.
     pub(super) fn stop_reading(&self) {
         let _ = self.stream.shutdown(Shutdown::Read);
         self.waker.wake();

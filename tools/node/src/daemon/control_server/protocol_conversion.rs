@@ -33,7 +33,8 @@ pub(crate) fn event(event: &Event) -> protocol::Event {
     })
 }
 
-/// `left_out` is the number of earlier records that were dropped because the client did not read them.
+/// Converts a log record of the engine. `left_out` is the number of earlier records that were dropped because
+/// the client did not read them.
 pub(super) fn engine_record(topic: Topic, note: &Note, left_out: u64, clock: Option<&FastClock>) -> Value {
     let note = make!(protocol::Note {
         about: topic.word().to_owned(),
@@ -73,7 +74,8 @@ pub(super) fn holding(region: String, up: &[UpIn]) -> Value {
     value(make!(Line { holding: Some(make!(protocol::Holding { region, up })) }))
 }
 
-/// With the disk heartbeat, the entries of `up` have no region. They then get the region name `held`.
+/// Converts a list of nodes that are up. With the disk heartbeat, the entries name no region, so the argument
+/// `held` supplies the region name.
 pub(crate) fn up(up: &[UpIn], held: Option<&str>) -> Vec<Up> {
     let one = |up: &UpIn| {
         make!(Up {

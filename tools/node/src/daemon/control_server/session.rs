@@ -112,7 +112,7 @@ impl Session {
         self.out.send(line);
     }
 
-    /// Returns `None` while a registration is pending.
+    /// The events to poll the socket for, or `None` while a `watch` or `hold` request is being registered.
     pub(super) fn poll_events(&self) -> Option<PollFlags> {
         if self.is_pending() {
             return None;
@@ -121,7 +121,8 @@ impl Session {
         Some(if self.out.has_pending() { PollFlags::OUT } else { PollFlags::IN })
     }
 
-    /// `has_room` is true if the limit on persistent clients has not been reached.
+    /// Handles a poll event on the socket. `has_room` is true if the limit on persistent clients has not been
+    /// reached.
     pub(super) fn serve(&mut self, event: PollFlags, node: &Backend, has_room: bool) {
         if event.contains(PollFlags::OUT) {
             self.out.flush();
@@ -131,7 +132,8 @@ impl Session {
             (self.last_input, self.overdue_since) = (Instant::now(), None);
             self.read(node, has_room);
         } else if gone {
-            // If lines are still queued, writing them fails, which ends the session.
+            // The client is gone. If lines are still queued, the flush fails, and that failure closes the
+            // session.
             self.finish(node);
             self.out.flush();
         }
@@ -324,7 +326,8 @@ impl Session {
         self.finish(node);
     }
 
-    /// Does not remove the links, because the node is stopping and its whole tree disappears.
+    /// Forgets the session's ephemeral symlinks without removing them. Used when the node stops, because its
+    /// whole tree then disappears.
     pub(super) fn forget_links(&mut self) {
         self.links = EphemeralLinks::default();
     }

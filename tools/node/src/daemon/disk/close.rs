@@ -16,7 +16,7 @@ use super::super::threads::{self, ThreadKind};
 pub(super) struct Closer(Sender<Arc<dyn Device>>);
 
 impl Closer {
-    /// The thread exits when the `Closer` and all wrapped devices have been dropped.
+    /// Starts the background thread. It exits when the `Closer` and all wrapped devices have been dropped.
     pub(super) fn start() -> io::Result<Self> {
         let (closer, devices) = unbounded();
         threads::spawn("close", ThreadKind::Ordinary, move || close(&devices))?;

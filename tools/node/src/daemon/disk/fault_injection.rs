@@ -55,7 +55,8 @@ impl DiskFaults {
         self.state.lock().disks.iter().filter_map(Weak::upgrade).for_each(|disk| action(&disk));
     }
 
-    /// Returns false if the node was not started with changeable faults.
+    /// Replaces the fault script of all open and future disks. Returns false if the node was not started with
+    /// changeable faults.
     pub(super) fn change(&self, script: Script) -> bool {
         if self.changeable {
             let mut state = self.state.lock();

@@ -119,7 +119,8 @@ fn to_disk_result<'a>(completion: &Completion<'a>, slot_bytes: usize) -> DiskRes
 }
 
 impl OpenDisks {
-    /// Reads the I/O priority of a region's task, and gives this thread the most urgent priority of all tasks.
+    /// Rereads the I/O priority of the region's `o2hb-REGION` thread. Then gives this thread the most urgent
+    /// priority of all regions.
     fn update_priority(&mut self, disk: ItemId, log: &Log) {
         if let Some((task, priority)) = self.tasks.get_mut(&disk) {
             let current = IoPriority::of(*task).unwrap_or(*priority);

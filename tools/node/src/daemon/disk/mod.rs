@@ -1,6 +1,6 @@
 //! The monitor's interface to the heartbeat disks. Requests are queued here and executed by a single thread
-//! ([`io`]). That thread receives all requests from one critical section of the monitor as a batch. Functions
-//! that are called under the monitor's lock never block.
+//! ([`io`]). The requests that the monitor queues in one critical section reach that thread as one batch.
+//! Functions that are called under the monitor's lock never block.
 
 mod close;
 mod fault_injection;
@@ -46,10 +46,11 @@ pub(crate) struct DiskConfig {
     pub(crate) strict: bool,
     pub(crate) faults: Option<Script>,
     pub(crate) changeable: bool,
-    /// Whether a node on a fast clock accepts loop devices. This is set if the node's sandbox has claimed
-    /// their backing files for that clock.
+    /// Whether a node on a fast clock accepts loop devices. Set if the node's sandbox has reserved their
+    /// backing files for nodes on the same clock.
     pub(crate) private_loop_devices: bool,
-    /// The directory of the control socket, in which lab sandboxes offer [proxies](pid_namespace_proxy).
+    /// The directory of the control socket. Lab sandboxes listen there for requests to start a [proxy
+    /// thread](pid_namespace_proxy).
     pub(crate) runtime_dir: Option<PathBuf>,
 }
 
@@ -57,14 +58,14 @@ pub(crate) struct DiskConfig {
 struct RegionDisk {
     device: Weak<dyn Device>,
     _claim: Arc<Claim>,
-    /// Sends reads of the `pid` attribute to the region's [task](region_pid). The task exits when this sender
-    /// is dropped.
+    /// Sends reads of the `pid` attribute to the region's [task](region_pid), its `o2hb-REGION` thread. The
+    /// thread exits when this sender is dropped.
     task: Sender<PidRead>,
 }
 
 enum DiskJob {
-    /// Adds an opened device. The `Extent` locates the region's slots, and the `u32` is the thread ID of the
-    /// region's task.
+    /// Adds an opened device. The `Extent` locates the region's slots, and the `u32` is the ID of the
+    /// region's `o2hb-REGION` thread.
     Add(Extent, Arc<dyn Device>, u32),
     Slots(OpId, Access),
     Close,
@@ -129,7 +130,7 @@ impl Disks {
         }
     }
 
-    /// Only an open request can fail synchronously.
+    /// Starts a request. Only `DiskRequest::Open` can fail synchronously.
     pub(crate) fn request(self: &Arc<Self>, disk: ItemId, request: DiskRequest) -> Result<(), Refusal> {
         let track =
             |record: fn(&Activity, ItemId)| self.activity.iter().for_each(|activity| record(activity, disk));
@@ -151,8 +152,8 @@ impl Disks {
         Ok(())
     }
 
-    /// Opens a device on a new thread, because open(2) may block indefinitely. The thread then becomes the
-    /// region's task (see `region_pid`).
+    /// Opens a device on a new thread, because open(2) may block indefinitely. The thread then lives on as
+    /// the region's `o2hb-REGION` thread (see `region_pid`).
     fn open(self: &Arc<Self>, disk: ItemId, request: OpenRequest) -> Result<(), Refusal> {
         let disks = Arc::clone(self);
         let work = move || {
@@ -163,7 +164,7 @@ impl Disks {
             let opened = disks.open_blocking(disk, &request, queue);
             task.rename_thread();
             events.disk_event(disk, DiskResult::Opened(opened));
-            // The task must not keep the node alive.
+            // Drop these references, so that this thread does not keep the node alive.
             drop((events, disks));
             task.run();
         };
@@ -202,7 +203,9 @@ impl Disks {
         Ok(info)
     }
 
-    /// Fails if nodes on a different clock use the device, or could start to use it without being detected.
+    /// Reserves the device for nodes on this node's clock. Fails if nodes on a different clock use it. On a
+    /// fast clock, accepts only regular files and private loop devices, because other users of any other
+    /// device could go undetected.
     fn claim_for_clock(&self, device: &dyn Device, extent: &Extent, generation: u64) -> Result<(), Refusal> {
         let Some(file) = device.descriptor() else { return Ok(()) };
         let Some(activity) = &self.activity else { return clock_claim::claim(file, None) };
@@ -243,8 +246,8 @@ impl Disks {
         Ok(DiskThreads { thread, closer })
     }
 
-    /// `text` describes the faults in the log. Returns false if the node was not started with changeable
-    /// faults.
+    /// Replaces the injected faults, and logs `text` as their description. Returns false if the node was not
+    /// started with changeable faults.
     pub(crate) fn change_faults(&self, script: Script, text: &str) -> bool {
         let changed = self.disk_faults.change(script);
         if changed {
@@ -253,7 +256,7 @@ impl Disks {
         changed
     }
 
-    /// Ends the injected delays that have expired in a jump of the fast clock.
+    /// After the fast clock has jumped, ends the injected delays whose time is now up.
     pub(crate) fn clock_jumped(&self) {
         self.disk_faults.for_each(Faulty::clock_jumped);
     }
@@ -276,8 +279,8 @@ impl Disks {
         self.devices.lock().contains_key(&region)
     }
 
-    /// Asks the region's task to answer a read of the configfs attribute `pid`. The answer is a thread ID
-    /// that is valid in the PID namespace of the thread `reader`. Does not block.
+    /// Asks the region's `o2hb-REGION` thread to answer a read of the configfs attribute `pid`. The answer is
+    /// a thread ID that is valid in the PID namespace of the thread `reader`. Does not block.
     pub(crate) fn read_pid(&self, region: ItemId, reader: u32, respond: Respond) {
         let task = self.devices.lock().get(&region).map(|region| region.task.clone());
         let Some(task) = task else { return respond(Err(Refusal::Gone)) };

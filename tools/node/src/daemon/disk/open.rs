@@ -14,7 +14,8 @@ use uo2cb_sys::procfs::proc_is_own;
 use super::super::log::Log;
 use super::to_core_errno;
 
-/// Each open occupies a thread, and a hung device may never respond.
+/// How many devices can be opened concurrently. Each open occupies a thread, and a hung device may never
+/// respond.
 const MAX_CONCURRENT_OPENS: usize = 64;
 
 static OPENS_IN_PROGRESS: AtomicUsize = AtomicUsize::new(0);
@@ -103,7 +104,7 @@ pub(super) fn check_volume_uuid(device: &dyn Device, region: &Name) -> Result<()
     }
 }
 
-/// `pid` is the thread ID of the region's task.
+/// Describes an opened device to the engine. `pid` is the ID of the region's `o2hb-REGION` thread.
 pub(super) fn info(device: &Info, generation: u64, pid: u32) -> DiskInfo {
     DiskInfo {
         name: name(device),

@@ -1,9 +1,10 @@
-//! Proxy threads, which represent the [tasks of regions](super::region_pid) in the PID namespace of a lab sandbox.
+//! Proxy threads, which make a region's `o2hb-REGION` thread (its [task](super::region_pid)) visible in the
+//! PID namespace of a lab sandbox.
 //!
 //! The sandbox's init process listens in the daemon's runtime directory, on a socket that is named after the
-//! sandbox's PID namespace. A region's task connects and sends its name and I/O priority. Init starts a proxy
-//! thread with that name and priority, and the proxy replies with its thread ID. From then on, each side
-//! sends its priority whenever it changes. The proxy exits when the connection closes.
+//! sandbox's PID namespace. The task connects and sends its name and I/O priority. Init starts a proxy thread
+//! with that name and priority, and the proxy replies with its thread ID. From then on, each side sends its
+//! priority whenever it changes. The proxy exits when the connection closes.
 
 use std::ffi::CStr;
 use std::fmt::Display;
@@ -24,7 +25,7 @@ use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
 /// Size of a thread name, including the terminating NUL (`TASK_COMM_LEN`).
 pub(super) const NAME_BYTES: usize = 16;
-/// How often a thread checks whether another process has changed its I/O priority.
+/// How often a thread rereads its own I/O priority, which another process may have changed.
 pub(super) const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the daemon waits for a sandbox's init process, which may be stopped.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +50,7 @@ pub(super) fn rename_thread(name: &[u8; NAME_BYTES]) {
     }
 }
 
-/// One end of the connection between a region's task and a proxy.
+/// One end of the connection between a region's `o2hb-REGION` thread and its proxy.
 pub(super) struct Connection {
     stream: UnixStream,
     /// The proxy's thread ID in the sandbox.
@@ -69,7 +70,7 @@ impl Connection {
         Ok(Self { stream, thread, priority })
     }
 
-    /// Turns the calling thread into a proxy, with the name and priority that the region's task sends.
+    /// Turns the calling thread into a proxy, with the name and priority that the daemon sends.
     fn accept(mut stream: UnixStream) -> io::Result<Self> {
         rename_thread(&read_array(&stream)?);
         let (priority, thread) = (adopt(IoPriority(u16::from_ne_bytes(read_array(&stream)?))), thread_id());
@@ -105,7 +106,7 @@ fn read_array<const BYTES: usize>(mut stream: &UnixStream) -> io::Result<[u8; BY
 
 /// Applies `priority` to the calling proxy thread, and returns the priority that the thread really has. The
 /// two can differ, because an unprivileged sandbox cannot use the real-time class. The proxy must not report
-/// that difference to the region's task as a priority change.
+/// that difference to the daemon as a priority change.
 fn adopt(priority: IoPriority) -> IoPriority {
     priority.apply().map_or_else(|_| IoPriority::current(), |()| priority)
 }
@@ -130,7 +131,8 @@ fn run_proxy(stream: UnixStream) -> io::Result<()> {
 /// A proxy thread and a duplicate of its socket.
 type Proxy = (JoinHandle<io::Result<()>>, UnixStream);
 
-/// Serves proxies in the PID namespace of this process. Dropping it sends the last priority changes to the daemon.
+/// A server that starts proxies for the daemon's `o2hb-REGION` threads in this process's PID namespace.
+/// Dropping it sends the last I/O priority changes to the daemon.
 #[derive(Debug)]
 pub struct HeartbeatProxies {
     socket: PathBuf,

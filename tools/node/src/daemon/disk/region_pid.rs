@@ -1,8 +1,9 @@
-//! Implements a region's task, which is the thread that the region's `pid` attribute names.
+//! Provides the thread whose ID appears in a region's `pid` attribute. This thread is called the region's
+//! task.
 //!
 //! The kernel runs one thread per region, called `o2hb-REGION`, and `ocfs2_hb_ctl -P` sets that thread's I/O
 //! priority. In uo2cb, a single thread does the I/O of all regions. To give the tool a target, each region
-//! also has a task, whose priority the I/O thread adopts.
+//! also has a task with the same name as the kernel's thread. The I/O thread adopts the task's priority.
 //!
 //! Commands on a lab node run in PID namespaces that do not contain the daemon. When such a command reads
 //! `pid`, the region's task requests a [proxy](super::pid_namespace_proxy) in that namespace and returns the
@@ -21,7 +22,7 @@ use uo2cb_sys::escape::strip_errno;
 use super::pid_namespace_proxy::{Connection, NAME_BYTES, SYNC_INTERVAL, pid_namespace, socket_path};
 use crate::daemon::log::Log;
 
-/// Further reads of the `pid` attribute fail with EBUSY.
+/// How many reads of the `pid` attribute can be queued. Any more fail with EBUSY.
 const MAX_PENDING_READS: usize = 256;
 
 /// A read of `pid` by the thread `reader`.
@@ -41,7 +42,7 @@ pub(super) struct Task {
 }
 
 impl Task {
-    /// The task ends when the returned sender is dropped.
+    /// Creates the task, and a sender for reads of `pid`. The task ends when the sender is dropped.
     pub(super) fn new(region: &Name, runtime_dir: Option<PathBuf>, log: Log) -> (Self, Sender<PidRead>) {
         let mut name = [0; NAME_BYTES];
         let bytes = b"o2hb-".iter().chain(region.as_bytes()).take(NAME_BYTES - 1);

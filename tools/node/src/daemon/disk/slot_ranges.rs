@@ -22,7 +22,7 @@ pub(super) struct Claim {
     disk: Option<DiskId>,
     bytes: Range<u64>,
     slot_bytes: u64,
-    /// The generation in the heartbeat blocks that the region writes to the local node's slot.
+    /// The region's heartbeat generation, which identifies the blocks that this node writes for it.
     generation: u64,
 }
 
@@ -60,9 +60,10 @@ impl Claim {
         self.bytes.start < bytes.end && bytes.start < self.bytes.end
     }
 
-    /// Returns a region in `others` whose slots overlap this claim's range, if any. The disk is scanned in
-    /// and around the range for heartbeat blocks of those regions. The position of such a block reveals where
-    /// its region's slots begin, even if that region opened the disk through an alias.
+    /// Returns a region in `others` whose slots overlap the claimed range, if any. This works even if that
+    /// region opened the disk through an alias, such as a loop device. The function scans the disk in and
+    /// around the range for heartbeat blocks of those regions. A block's position reveals where its region's
+    /// slots begin.
     fn find_overlap_on_disk(
         &self,
         device: &dyn Device,
@@ -92,7 +93,8 @@ impl Claim {
 pub(super) struct Claims(Mutex<Vec<Weak<Claim>>>);
 
 impl Claims {
-    /// `generation` is the heartbeat generation with which the region starts.
+    /// Reserves a region's slots on `device`. Fails if they overlap the slots of another region. `generation`
+    /// is the heartbeat generation with which the region starts.
     pub(super) fn claim(
         &self,
         region: ItemId,
@@ -140,8 +142,8 @@ mod tests {
         Extent { block_bytes: 512, start_block, blocks: 50 }
     }
 
-    /// An alias of a file that has a different identity and starts 1024 bytes into the file, like a loop
-    /// device with an offset.
+    /// Simulates a loop device with an offset. It starts 1024 bytes into a file, and its `DiskId` differs
+    /// from that file's.
     #[derive(Debug)]
     struct OffsetAlias(DirectFile, std::fs::File);
 

@@ -21,10 +21,10 @@ pub enum FenceAction {
     /// Only exits the process.
     #[default]
     Exit,
-    /// Starts a program, given as a path or as a name that is looked up in `PATH`. The file is opened at node
-    /// startup, and that file is executed even if it has since been replaced. The fence does not wait for the
-    /// program to exit. The program's standard streams are /dev/null. It inherits the node's environment,
-    /// plus these variables:
+    /// Starts a program, given as a path or as a name that is looked up in `PATH`. The program is opened at
+    /// node startup, so replacing its file later has no effect. The fence does not wait for the program to
+    /// exit. The program's standard streams are /dev/null. It inherits the node's environment, plus these
+    /// variables:
     ///
     /// - `UO2CB_FENCE_CLUSTER`, `UO2CB_FENCE_NODE`, `UO2CB_FENCE_NODE_NUM`: the cluster name, the local
     ///   node's name and its number. Each is empty if it is not configured.
@@ -87,8 +87,8 @@ impl fmt::Display for FenceAction {
     }
 }
 
-/// A fence action whose resources have been acquired. A self-fence performs the action as long as this value
-/// exists.
+/// A fence action whose resources have been acquired. The action stays registered for self-fences until this
+/// value is dropped.
 #[derive(Debug)]
 pub(crate) struct PreparedAction {
     action: FenceAction,
@@ -128,7 +128,7 @@ impl PreparedAction {
         Ok(Self { action: action.clone(), identity, reboots, watchdog, exec, reboot })
     }
 
-    /// Call this once the node is running.
+    /// Connects the action to the node's monitor. Call this once the node is running.
     pub(crate) fn attach(&self, monitor: &Arc<Monitor>) -> Result<(), Error> {
         if self.action != FenceAction::Exit {
             monitor.log.info(&format!("fence action: {}", self.action));

@@ -135,7 +135,7 @@ impl Launcher {
         })
     }
 
-    /// Returns once the child has called exec, without waiting for the program to exit.
+    /// Starts the program. Returns once the child has called exec, without waiting for the program to exit.
     fn start(&mut self, identity: &NodeIdentity, why: &str) -> io::Result<()> {
         let names = identity.names();
         let num = names.num.map(|num| num.to_string()).unwrap_or_default();

@@ -20,8 +20,9 @@ const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
 static SYSRQ_FILE: OnceLock<Option<File>> = OnceLock::new();
 /// The command to write to /proc/sysrq-trigger on exit: `b` (reboot), `c` (panic), or 0 for none.
 static SYSRQ_COMMAND: AtomicU8 = AtomicU8::new(0);
-/// The identity of the first node that was started in this process. It determines the SysRq command if the
-/// fence deadline expires before `cut_off` has run. That can happen on a host that was paused.
+/// The identity of the first node that was started in this process. The exit hook derives the SysRq command
+/// from it if `SYSRQ_COMMAND` is not set. On a host that was paused, the fence deadline can expire before
+/// `cut_off` sets the command.
 static FIRST_NODE: OnceLock<Arc<NodeIdentity>> = OnceLock::new();
 
 #[derive(Debug)]
@@ -30,7 +31,8 @@ pub(crate) struct Reboot {
 }
 
 impl Reboot {
-    /// Fails for non-root users, and where even root cannot reboot the host, as in a container.
+    /// Prepares and registers the reboot. Fails if the user is not root, or if even root cannot reboot the
+    /// host, as in a container.
     pub(crate) fn prepare(identity: &Arc<NodeIdentity>) -> Result<Arc<Self>, Error> {
         if !rustix::process::geteuid().is_root() {
             return Err(Error::FenceRoot);

@@ -38,7 +38,7 @@ enum Removal {
     NotStarted,
     /// fusermount3 has been started.
     Delegated(Child),
-    /// Detached, or there is no way to detach it.
+    /// The mount has been detached, or cannot be detached.
     Finished,
 }
 
@@ -52,9 +52,9 @@ struct Connection {
 }
 
 impl MountGuard {
-    /// While the guard exists, a self-fence detaches the tree that is about to be mounted on `dir`. Call this
-    /// before mounting, at a time when no other daemon can mount on `dir`, so that a fence detaches only this
-    /// node's tree.
+    /// Returns a guard for the tree that is about to be mounted on `dir`. While the guard exists, a
+    /// self-fence detaches that tree. Call this before mounting, and only while no other daemon can mount on
+    /// `dir`. Otherwise a fence could detach another node's tree.
     ///
     /// Does not return if a fence has begun, because that fence would not remove the new mount.
     pub(crate) fn guard(dir: &Path) -> Arc<Self> {
@@ -74,8 +74,8 @@ impl MountGuard {
     }
 
     /// Returns the root and the path of the mount, if it is still the topmost mount at its original path.
-    /// This avoids reading the mount table, because on an overloaded host that can take longer than the fence
-    /// deadline.
+    /// Does not read the mount table, which on an overloaded host can take longer than the fence deadline
+    /// allows.
     fn open_in_place(&self) -> Option<(OwnedFd, PathBuf)> {
         let known = self.connection.get()?;
         let root = statx::open(CWD, &self.dir, OFlags::NOFOLLOW).ok()?;
@@ -98,7 +98,7 @@ impl MountGuard {
         self.connection.get().is_none_or(|known| known.id == id).then(|| (root, mount.point.clone()))
     }
 
-    /// Detaches the mount, or starts fusermount3 to do so. None if the mount was not found.
+    /// Detaches the mount, or starts fusermount3 to do so. Returns `None` if the mount was not found.
     fn detach(&self) -> Option<Removal> {
         let (root, point) = self.open_in_place().or_else(|| self.open_from_table())?;
         let detached = unmount(format!("/proc/self/fd/{}", root.as_raw_fd()), UnmountFlags::DETACH);

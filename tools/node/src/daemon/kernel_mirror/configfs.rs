@@ -52,7 +52,7 @@ pub(super) struct ExistingCluster {
 }
 
 impl KernelStack {
-    /// Fails if the kernel has no o2cb stack, or if another stack is in use.
+    /// Opens the kernel's o2cb stack. Fails if the kernel has none, or if another stack is in use.
     pub(super) fn find() -> io::Result<Self> {
         let fail = |message: String| Err(io::Error::other(message));
         if !geteuid().is_root() {
@@ -166,7 +166,7 @@ impl KernelStack {
         Path::new("/proc/self/fd").join(self.config.as_raw_fd().to_string()).join(path)
     }
 
-    /// The kernel supports at most one cluster.
+    /// Returns the directory of the kernel's cluster. The kernel supports at most one.
     fn cluster(&self) -> io::Result<PathBuf> {
         directories(&self.path(""))?.pop().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -186,7 +186,7 @@ impl KernelStack {
         self.add_nodes(cluster)
     }
 
-    /// Does nothing if the kernel does not have the cluster.
+    /// Adds the nodes that the kernel's cluster lacks. Does nothing if the kernel does not have the cluster.
     pub(super) fn add_nodes(&self, cluster: &ClusterStatus) -> io::Result<()> {
         let dir = self.path(&cluster.name.to_string()).join("node");
         if !dir.exists() {
@@ -214,7 +214,7 @@ impl KernelStack {
         Ok(())
     }
 
-    /// Does not start the region's heartbeat.
+    /// Creates a region without starting its heartbeat.
     pub(super) fn create_region(&self, name: &str) -> io::Result<()> {
         let dir = self.region(name)?;
         ensure_dir(&dir)?;
@@ -223,7 +223,7 @@ impl KernelStack {
         write(&dir, "blocks", &SLOT_COUNT.to_string())
     }
 
-    /// Blocks until the region is steady.
+    /// Starts a region's heartbeat on `device`, and blocks until the region is steady.
     pub(super) fn start_region(&self, name: &str, device: &File) -> io::Result<()> {
         write(&self.region(name)?, "dev", &device.as_raw_fd().to_string())
     }
@@ -338,7 +338,7 @@ fn write(dir: &Path, file: &str, value: &str) -> io::Result<()> {
     })
 }
 
-/// Three components are enough for an error message.
+/// Shortens a path to its last three components, for an error message.
 fn short_path(path: &Path) -> String {
     let names: Vec<_> = path.iter().rev().take(3).collect();
     names.into_iter().rev().collect::<PathBuf>().display().to_string()

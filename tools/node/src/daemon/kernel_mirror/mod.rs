@@ -2,16 +2,19 @@
 //! uo2cb tree.
 //!
 //! OCFS2 gets node liveness from the kernel's own cluster stack, which reads it from a heartbeat disk. Each
-//! region in which the local node is linked therefore gets a small private disk. The daemon writes synthetic
-//! heartbeats to it for all other nodes that are up in the tree (see [`SyntheticHeartbeat`]), and the kernel
-//! writes its own. The kernel's timeouts are so long that only the tree decides liveness, and never a missed
-//! heartbeat or a lost connection.
+//! region in which the local node is up therefore gets a small private disk. The kernel writes its own
+//! heartbeat to that disk. The daemon writes synthetic heartbeats on behalf of all other nodes that are up in
+//! the tree (see [`SyntheticHeartbeat`]). The kernel's timeouts are so long that only the tree decides
+//! liveness, and never a missed heartbeat or a lost connection.
 //!
-//! The order of operations keeps a volume safe. The kernel has no region, and refuses to mount the volume,
-//! until the local node and every node that uses the volume (see [`Presence`]) are linked. The symlink(2)
-//! call for the local node returns when the kernel sees all nodes that are linked at that time. If the local
-//! node's symlink is removed while the volume is mounted, other nodes recover a journal that this host is
-//! still writing, so the node must self-fence with a reboot.
+//! The order of operations keeps a volume safe:
+//!
+//! - The kernel gets a region only once the tree has symlinks for the local node and for every node that uses
+//!   the volume (see [`Presence`]). Until then, the kernel refuses to mount the volume.
+//! - The symlink(2) call for the local node returns when the kernel sees all nodes that have a symlink at
+//!   that time.
+//! - If the local node's symlink is removed while the volume is mounted, the node must self-fence with a
+//!   reboot. Other nodes would otherwise recover a journal that this host is still writing.
 
 mod configfs;
 mod observed_state;
@@ -73,7 +76,7 @@ struct Shared {
     /// Whether the fence action may reboot the host.
     reboots: bool,
     state: Mutex<State>,
-    /// Notified after each round of synthetic heartbeats.
+    /// Notified after each round of heartbeat writes to the private disks.
     stepped: Condvar,
     observations: Mutex<observed_state::Observations>,
 }
@@ -86,8 +89,8 @@ struct State {
     up: BTreeMap<String, NodeSet>,
     /// The regions that also exist in the kernel.
     mirrored: BTreeMap<String, Region>,
-    /// The newest region of the tree that `pin_mounted_regions` has examined. That function protects new
-    /// regions from removal by ocfs2-tools.
+    /// The newest region of the tree that `pin_mounted_regions` has examined. Its next call continues with
+    /// the regions created after this one, to keep ocfs2-tools from removing them.
     newest: Option<ItemId>,
     stopping: bool,
 }
@@ -115,21 +118,22 @@ struct Region {
     /// Reboots the host if the daemon is killed while the volume is mounted. Set only with the disk
     /// heartbeat, where the other nodes declare this node dead once the daemon stops writing heartbeats.
     _guard: Option<RebootGuard>,
-    /// The marker on the volume that shows that this node may be using it. Set only with the user heartbeat.
+    /// The on-disk marker that says this node may be using the volume. Set only with the user heartbeat.
     presence: Option<Presence>,
     /// Keeps the region in the uo2cb tree from being removed while its volume is mounted. The kernel pins its
     /// own regions in the same way.
     pin: Option<Subscription>,
-    /// Whether the last round of synthetic heartbeats failed. If so, the disk is read again before the next
-    /// write.
+    /// Whether the last round of heartbeat writes to `disk` failed. If so, the disk is read again before the
+    /// next write.
     failed: bool,
 }
 
 impl KernelMirror {
+    /// Starts mirroring the tree into the kernel. Fails if the kernel has no o2cb stack or another cluster is
+    /// using it.
+    ///
     /// If a previous daemon left a cluster in the kernel, `apply` is called with that cluster and the name of
     /// its local node. `apply` must create the cluster in the node's configfs tree, `config`.
-    ///
-    /// Fails if the kernel has no o2cb stack or another cluster is using it.
     pub(crate) fn start(
         monitor: &Arc<Monitor>,
         config: &Tree<'_>,
@@ -192,8 +196,8 @@ impl KernelMirror {
     }
 }
 
-/// Rebuilds the tree from the cluster that an earlier daemon left in the kernel because volumes were still
-/// mounted.
+/// Rebuilds the tree from a cluster that is already in the kernel. A daemon leaves its cluster there if it
+/// exits while volumes are mounted.
 fn restore(
     monitor: &Arc<Monitor>,
     config: &Tree<'_>,
@@ -293,8 +297,9 @@ impl Shared {
         let is_known = known.is_some();
         drop(state);
         let result = match local_node.filter(|local_node| members.contains(*local_node)) {
-            // The local node is up, but the kernel does not have the region yet. Try to add it on every
-            // node's up event, because an earlier attempt may have failed for lack of that node's symlink.
+            // The local node is up, but the kernel does not have the region yet. Try to add the region on
+            // every up event. An earlier attempt may have failed because a node that uses the volume had no
+            // symlink yet.
             Some(local_node) if up && !is_known => {
                 self.join(&cluster, local_node, &region, linked.then_some(volume))
             }
@@ -315,8 +320,8 @@ impl Shared {
         &self.monitor.log
     }
 
-    /// Adds a region to the kernel after the local node has come up in it. `volume` is set if the region uses
-    /// the user heartbeat.
+    /// Adds a region to the kernel once the local node is up in the tree's region. `volume` is set if the
+    /// region uses the user heartbeat.
     fn join(
         &self,
         cluster: &ClusterStatus,
@@ -349,9 +354,9 @@ impl Shared {
         name: &str,
         presence: &mut Option<Presence>,
     ) -> io::Result<()> {
-        // Copy the heartbeat mode (`local` or `global`) to the kernel. Only the disk heartbeat has this
-        // attribute. Both modes find the same nodes, but the mode must match the one that the volume was
-        // formatted for.
+        // Copy the heartbeat mode (`local` or `global`) to the kernel, because it must match the mode that
+        // the volume was formatted for. The mode does not affect which nodes the kernel finds. The tree has
+        // this attribute only with the disk heartbeat.
         let mode =
             Tree::new(&self.monitor, View::Config).read(format!("cluster/{}/heartbeat/mode", cluster.name));
         self.stack.set_up(cluster, mode.ok().as_deref())?;
@@ -366,11 +371,12 @@ impl Shared {
         let region = Region { disk, synthetic, presence, pin: None, failed: false, _guard: guard };
         state.mirrored.insert(name.to_owned(), region);
         drop(state);
-        // Blocks until the region is steady. The other nodes come up in it meanwhile.
+        // Blocks until the region is steady. Meanwhile, the kernel sees the other nodes come up.
         self.stack.start_region(name, &device)
     }
 
-    /// Call this after a region has been removed from the kernel.
+    /// Releases `presence`, and removes the cluster from the kernel if no regions are left. Call this after a
+    /// region has been removed from the kernel.
     fn clean_up_region(&self, presence: Option<Presence>) {
         if let Some(presence) = presence {
             presence.leave();
@@ -456,7 +462,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Also wakes all threads that are waiting for the kernel.
+    /// Stops the heartbeat thread, and wakes all threads that are waiting for the kernel.
     fn stop(&self) {
         self.state.lock().stopping = true;
         self.stepped.notify_all();
@@ -481,8 +487,8 @@ impl Shared {
             }
         });
         if state.mirrored.is_empty() {
-            // Keep the bind mount over the kernel's configfs tree while the kernel has regions. Otherwise,
-            // ocfs2-tools would see those regions and remove them.
+            // Uncover the kernel's configfs tree only if it has no regions left. Otherwise ocfs2-tools would
+            // see those regions and remove them.
             if let Err(error) = self.stack.uncover() {
                 self.log().warn(&format!(
                     "cannot unmount {KERNEL_CLUSTER_DIR}: {}; run `umount {KERNEL_CLUSTER_DIR}`",

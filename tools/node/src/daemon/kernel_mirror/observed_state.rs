@@ -36,7 +36,8 @@ const SLEEP_FACTOR: u32 = 4;
 /// A recovery counts as finished when the kernel's recovery thread has been absent for this long. A brief
 /// absence proves nothing, because the thread starts slightly after the kernel logs the dead node.
 const RECOVERY_THREAD_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// Name prefixes of the kernel threads that exist while a volume is mounted and while it is being recovered.
+/// Name prefixes of two kernel threads. The commit thread exists while a volume is mounted, and the recovery
+/// thread while the volume is being recovered.
 const COMMIT_THREAD: &str = "ocfs2cmt";
 const RECOVERY_THREAD: &str = "ocfs2rec";
 
@@ -144,8 +145,9 @@ impl KernelState {
         thread_exists: impl Fn(&str) -> bool,
     ) -> Vec<(Duration, Change)> {
         let mut changes = Vec::new();
-        // `used` becomes true before the mount has succeeded, so a new mount counts only once its commit
-        // thread exists. The volume then counts as mounted until `used` is false again.
+        // `used` becomes true before the mount has succeeded. A new mount therefore counts only once the
+        // volume's `ocfs2cmt` kernel thread exists. The volume then counts as mounted until `used` is false
+        // again.
         let mounted = used && (self.mounted.is_some() || thread_exists(COMMIT_THREAD));
         if mounted != self.mounted.is_some() {
             self.mounted = mounted.then_some(now.unix);
@@ -208,7 +210,7 @@ impl Shared {
         }
     }
 
-    /// Returns whether a recovery is in progress.
+    /// Updates the observed state of each mirrored region. Returns whether a recovery is in progress.
     pub(super) fn poll_regions(&self, dead: &[RecoveryNotice]) -> bool {
         let names: Vec<_> = self.state.lock().mirrored.keys().cloned().collect();
         let Observations { regions, unreported: untold } = &mut *self.observations.lock();

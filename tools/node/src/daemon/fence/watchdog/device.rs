@@ -42,9 +42,8 @@ pub(super) struct Device {
 }
 
 impl Device {
-    /// Opening a watchdog arms it, so this function first checks that the device can be disarmed, and disarms
-    /// it immediately after opening. Fails if the device is not a watchdog, lacks a required feature, or is
-    /// in use.
+    /// Opens a watchdog and leaves it disarmed. Because open(2) arms the device, this first checks that it
+    /// can be disarmed. Fails if the device is not a watchdog, lacks a required feature, or is in use.
     pub(super) fn open(path: &Path, write_timeout: Duration) -> Result<Self, String> {
         let found = fs::metadata(path).map_err(|error| strip_errno(&error))?;
         if !found.file_type().is_char_device() {

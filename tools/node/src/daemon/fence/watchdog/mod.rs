@@ -108,7 +108,7 @@ impl Watchdog {
         if let Some(thread) = self.thread.lock().take() {
             let _ = thread.join();
         }
-        // If the thread was never started, `unstarted` still owns the device.
+        // If the thread was never started, `unstarted` still owns the device. Drop it to close the device.
         self.unstarted.lock().take();
     }
 }
@@ -135,8 +135,8 @@ struct WatchdogThread {
 }
 
 impl WatchdogThread {
-    /// `read_beats` returns the heartbeat state and the current time, or `None` if the monitor is
-    /// unavailable.
+    /// Main function of the watchdog thread. `read_beats` returns the heartbeat state and the current time,
+    /// or `None` if the monitor is unavailable.
     fn run(mut self, read_beats: impl Fn(Duration) -> Option<(Beats, Instant)>) {
         loop {
             match self.commands.recv_timeout(POLL_INTERVAL) {

@@ -1,20 +1,21 @@
 //! Decides when to ping the watchdog and with which timeout. The logic is pure and needs no device.
 //!
-//! Other nodes declare a node dead no sooner than one heartbeat period after its write timeout
-//! (`Good::dead`). The host must have started to reboot by then, whatever happens to this process between two
-//! polls:
+//! The host must start to reboot before the other nodes declare this node dead. They do so one heartbeat
+//! period after its write timeout at the earliest (the time `Good::dead`). The policy must meet that deadline
+//! whatever happens to this process between two polls:
 //!
 //! - If the process stalls (stopped, hung or starved of CPU), the device reboots the host one timeout after
 //!   the last ping.
-//! - If the process is killed, the kernel closes the device, which pings it once more and restarts the
-//!   timeout. The timeout is therefore chosen to expire in time even if the process is killed just before the
-//!   next poll ([`MAX_PING_DELAY`]). Right after a successful heartbeat, the
-//!   [normal](RebootRange::normal_timeout) timeout is used. One second later, the timeout starts to shrink,
-//!   until the next heartbeat succeeds.
+//! - If the process is killed, the kernel closes the device. The close counts as one more ping and restarts
+//!   the timeout. Each timeout is therefore short enough even for a kill just before the next poll
+//!   ([`MAX_PING_DELAY`]).
 //! - If the process stalls and is then killed, the timeout runs twice. It is therefore set to half of the
 //!   remaining time, if the device supports that.
 //! - If the node self-fences, the device gets its shortest timeout, so that the host reboots as soon as
 //!   possible.
+//!
+//! Right after a successful heartbeat, the [normal](RebootRange::normal_timeout) timeout is used. One second
+//! later, the timeout starts to shrink, until the next heartbeat succeeds.
 //!
 //! If the device's shortest timeout exceeds one second, there is a point before the write timeout at which
 //! another ping would keep the host alive for too long. The node self-fences at that point.
@@ -27,8 +28,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum time from a poll to the final ping, which the kernel issues when the process exits.
 pub(super) const MAX_PING_DELAY: Duration = Duration::from_secs(1);
 /// Extra safety margin for a device whose shortest timeout exceeds [`MIN_USEFUL_TIMEOUT`]. The margin allows
-/// for a busy host, which takes longer to terminate the process. It costs little, because such a device
-/// forces an early self-fence anyway.
+/// for a busy host, which takes longer to terminate the process. It costs little, because with such a device
+/// the node must self-fence before its write timeout anyway.
 const SLOW_DEVICE_MARGIN: Duration = Duration::from_secs(1);
 /// The longest timeout that is used. A node that has stalled for so long will not recover.
 pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,9 +68,9 @@ impl RebootRange {
         if self.shortest > MIN_USEFUL_TIMEOUT { self.shortest + SLOW_DEVICE_MARGIN } else { self.shortest }
     }
 
-    /// The watchdog timeout while heartbeats succeed. It is half of the heartbeat write timeout, because it
-    /// can run twice: the kernel pings the device once more when the process dies. A shorter timeout would
-    /// let a brief stall reboot the host.
+    /// The watchdog timeout while heartbeats succeed: half of the heartbeat write timeout. The watchdog
+    /// timeout may have to elapse twice, because the kernel pings the device once more when the process dies.
+    /// A shorter timeout would let a brief stall reboot the host.
     pub(super) fn normal_timeout(self, write_timeout: Duration) -> Duration {
         (write_timeout / 2).min(MAX_TIMEOUT).min(self.longest).max(self.shortest)
     }
@@ -192,8 +193,8 @@ mod tests {
         }
     }
 
-    /// When the process is killed, the kernel closes the device, which pings it. In the worst case, this
-    /// happens just before the timeout would have expired.
+    /// When the process is killed, the kernel closes the device, and the close counts as a ping. In the worst
+    /// case, this happens just before the timeout would have expired.
     #[test]
     fn host_reboots_in_time_if_the_process_is_stopped_and_then_killed() {
         for dead_threshold in [3, 7, 31, 61] {

@@ -35,8 +35,9 @@ fn real_second(identity: &str) -> Duration {
 pub(super) struct Timeouts(Vec<Timeout>);
 
 impl Timeouts {
-    /// Tries the longest timeout first. `set` sets a timeout and returns the value that the driver chose.
-    /// Returns `None` if the device accepts no usable timeout.
+    /// Finds the timeouts that a device accepts by trying each one, longest first. The callback `set` applies
+    /// a timeout and returns the value that the driver chose. Returns `None` if no usable timeout is
+    /// accepted.
     pub(super) fn probe<E>(identity: &str, mut set: impl FnMut(u32) -> Result<u32, E>) -> Option<Self> {
         let real = real_second(identity);
         let mut all = Vec::new();
