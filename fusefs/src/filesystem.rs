@@ -16,7 +16,7 @@ use uo2cb_core::{Refusal, View};
 use crate::cache_invalidation::{Invalidator, KnownInodes, time_to_live};
 use crate::inode;
 use crate::open_handles::Handles;
-use crate::service_trait::Service;
+use crate::service_trait::{Respond, Responder, Service};
 use crate::symlink_target::TargetResolver;
 use crate::type_conversion::{self, caller, errno};
 
@@ -44,9 +44,8 @@ impl TreeFilesystem {
         respond: impl FnOnce(&MountState, Result<Answer, Refusal>) + Send + 'static,
     ) {
         self.state.count_request();
-        let state = self.state.clone();
-        let respond = Box::new(move |result| respond(&state, result));
-        self.service.call(self.view, caller(request), op, respond);
+        let mut responder = FuseResponder { state: &self.state, respond: Some(respond) };
+        self.service.call_borrowed(self.view, caller(request), op, &mut responder);
     }
 
     fn read_tree<T: Default>(&self, look: impl Fn(&Tree) -> T) -> T {
@@ -95,6 +94,24 @@ impl TreeFilesystem {
     ) {
         let op = Op::Forbidden { dir: inode::item(parent.0), name: name.as_bytes(), call };
         self.call_with_entry_reply(request, parent, op, reply);
+    }
+}
+
+/// Sends the FUSE reply for one operation.
+struct FuseResponder<'a, F> {
+    state: &'a Arc<MountState>,
+    respond: Option<F>,
+}
+
+impl<F: FnOnce(&MountState, Result<Answer, Refusal>) + Send + 'static> Responder for FuseResponder<'_, F> {
+    fn respond(&mut self, result: Result<Answer, Refusal>) {
+        self.respond.take().expect("a responder is used only once")(self.state, result);
+    }
+
+    fn defer(&mut self) -> Respond {
+        let respond = self.respond.take().expect("a responder is used only once");
+        let state = Arc::clone(self.state);
+        Box::new(move |result| respond(&state, result))
     }
 }
 

@@ -31,7 +31,7 @@ pub use mount::{
     End, Mounted, Options, fusermount, has_lost_its_server, mount, mount_and_notify, mount_on,
     receive_descriptor, unmount,
 };
-pub use service_trait::{Respond, Service};
+pub use service_trait::{Respond, Responder, Service};
 pub use uo2cb_sys::mountinfo::SUBTYPE;
 // These modules were part of this crate up to version 0.3.0.
 #[doc(hidden)]

@@ -10,11 +10,36 @@ use uo2cb_core::{Caller, ItemId, Refusal, View};
 /// call the [`Service`], which may still be processing the operation.
 pub type Respond = Box<dyn FnOnce(Result<Answer, Refusal>) + Send>;
 
+/// A borrowed form of [`Respond`]. Nearly all operations are answered immediately, and then need no allocation.
+/// Exactly one of the two methods must be called, once.
+pub trait Responder {
+    /// Passes the result of the operation.
+    fn respond(&mut self, result: Result<Answer, Refusal>);
+
+    /// Returns the callback for a result that is not known yet.
+    fn defer(&mut self) -> Respond;
+}
+
+impl Responder for Option<Respond> {
+    fn respond(&mut self, result: Result<Answer, Refusal>) {
+        self.defer()(result);
+    }
+
+    fn defer(&mut self) -> Respond {
+        self.take().expect("a responder is used only once")
+    }
+}
+
 /// Executes operations on the trees on behalf of a mount.
 pub trait Service: Send + Sync + 'static {
     /// Executes one operation. `respond` is called exactly once, either immediately or when the result is
     /// known. This method must not block while it waits for the result.
     fn call(&self, view: View, caller: Caller, op: Op<'_>, respond: Respond);
+
+    /// Like [`call`](Self::call), but lets a service avoid the allocation of the callback.
+    fn call_borrowed(&self, view: View, caller: Caller, op: Op<'_>, responder: &mut dyn Responder) {
+        self.call(view, caller, op, responder.defer());
+    }
 
     /// Calls `look` with the current state of a tree. `look` must not call the service.
     fn look(&self, view: View, look: &mut dyn FnMut(&Tree));

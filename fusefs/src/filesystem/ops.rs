@@ -16,7 +16,6 @@ use uo2cb_core::{Refusal, View};
 
 use super::{MountState, TreeFilesystem, errno_or_eio, is_access_due, reply_entry};
 use crate::inode;
-use crate::service_trait::Service;
 use crate::symlink_target::Resolved;
 use crate::type_conversion::{self, caller, errno, read_slice};
 
@@ -172,22 +171,17 @@ impl Filesystem for TreeFilesystem {
     }
 
     fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
-        self.state.count_request();
-        let (view, state, caller) = (self.view, self.state.clone(), caller(request));
-        let create = move |service: &dyn Service, name: &[u8], target: Resolved| {
-            let target = match &target {
-                Ok(object) => Ok(*object),
-                Err((refusal, detail)) => Err(NoTarget { refusal: *refusal, detail: Some(detail) }),
-            };
-            let respond = Box::new(move |result| reply_entry(&state, parent, result, reply));
-            service.call(view, caller, Op::Symlink { dir: inode::item(parent.0), name, target }, respond);
-        };
-        let (name, target) = (name.as_bytes(), target.as_os_str().as_bytes());
+        let (caller, name, target) = (caller(request), name.as_bytes(), target.as_os_str().as_bytes());
         if let Some(target) = self.targets.resolve_now(caller, target) {
-            return create(&*self.service, name, target);
+            return self.call_with_entry_reply(request, parent, symlink_op(parent, name, &target), reply);
         }
-        let (service, name) = (self.service.clone(), name.to_vec());
-        self.targets.resolve_later(caller, target, move |target| create(&*service, &name, target));
+        self.state.count_request();
+        let (view, state, service, name) =
+            (self.view, self.state.clone(), self.service.clone(), name.to_vec());
+        self.targets.resolve_later(caller, target, move |target| {
+            let respond = Box::new(move |result| reply_entry(&state, parent, result, reply));
+            service.call(view, caller, symlink_op(parent, &name, &target), respond);
+        });
     }
 
     fn rename(
@@ -481,4 +475,12 @@ impl Filesystem for TreeFilesystem {
         self.state.count_request();
         if size == 0 { reply.size(0) } else { reply.data(&[]) }
     }
+}
+
+fn symlink_op<'a>(parent: INodeNo, name: &'a [u8], target: &'a Resolved) -> Op<'a> {
+    let target = match target {
+        Ok(object) => Ok(*object),
+        Err((refusal, detail)) => Err(NoTarget { refusal: *refusal, detail: Some(detail) }),
+    };
+    Op::Symlink { dir: inode::item(parent.0), name, target }
 }

@@ -1,26 +1,23 @@
 //! Executes the actions that the engine emits.
 
-use std::collections::VecDeque;
-
 use uo2cb_core::heartbeat::NodeName;
 use uo2cb_core::heartbeat::disk::DiskResult;
+use uo2cb_core::tree::{Answer, Change};
 use uo2cb_core::{Action, Input, Refusal, Reply, RequestId, View};
 
 use super::super::net;
-use super::{CloseReason, InitialState, LockedState, Monitor, PendingRequest, UpIn};
+use super::{CloseReason, CurrentCall, InitialState, LockedState, Monitor, PendingRequest, UpIn};
 
 impl LockedState {
-    pub(super) fn register_request(&mut self, pending: PendingRequest) -> RequestId {
-        let request = RequestId(self.next_request);
+    pub(super) fn new_request_id(&mut self) -> RequestId {
         self.next_request += 1;
-        self.pending.insert(request, pending);
-        request
+        RequestId(self.next_request - 1)
     }
 
-    /// Executes all pending actions of the engine. If an action fails synchronously, the failure is passed to
-    /// the engine before any other input.
-    pub(super) fn run_actions(&mut self, monitor: &Monitor) {
-        let mut failures = VecDeque::new();
+    /// Executes all pending actions of the engine, and takes `current` if one of them answers that call. If an
+    /// action fails synchronously, the failure is passed to the engine before any other input.
+    pub(super) fn run_actions(&mut self, monitor: &Monitor, current: &mut Option<CurrentCall<'_>>) {
+        let mut failures = Vec::new();
         loop {
             // Update the copy of the local node's identity first, because a fence reads it. An action may
             // itself be a fence, or may send a reply that triggers a fence in another thread.
@@ -28,25 +25,62 @@ impl LockedState {
                 identity.update(self.engine.own());
             }
             while let Some(action) = self.engine.poll_action() {
-                if let Some(failure) = self.run_action(action, monitor) {
-                    failures.push_back(failure);
+                monitor.track(|activity| activity.before_action(&action));
+                // Most calls cause only the first two kinds of action.
+                match action {
+                    Action::Reply { request, result } => {
+                        match current.take_if(|call| call.request == request) {
+                            Some(call) => call.responder.respond(result.map(tree_answer)),
+                            None => self.reply_to_pending(monitor, request, result),
+                        }
+                    }
+                    Action::Changed { view, request, change } => {
+                        let through = match (request, &current) {
+                            (Some(request), Some(call)) if call.request == request => call.through,
+                            _ => request.and_then(|request| self.mount_of(request)),
+                        };
+                        self.notify_mounts(view, through, &change);
+                    }
+                    action => failures.extend(self.run_action(action, monitor)),
                 }
             }
-            let Some(input) = failures.pop_front() else { return };
-            self.engine.handle(monitor.clock.now(), input);
+            if failures.is_empty() {
+                return;
+            }
+            self.engine.handle(monitor.clock.now(), failures.remove(0));
         }
     }
 
+    /// The view of the mount through which a pending call came.
+    fn mount_of(&self, request: RequestId) -> Option<View> {
+        match self.pending.get(&request)? {
+            PendingRequest::Call(through, _) => *through,
+            PendingRequest::Registration(..) => None,
+        }
+    }
+
+    /// Reports a change to the mounts of `view`. `through` is the view of the mount that caused the change.
+    fn notify_mounts(&self, view: View, through: Option<View>, change: &Change) {
+        let mounts = || self.views.iter().filter(|(mounted, _)| *mounted == view);
+        // If the tree has several mounts, the originating mount is unknown.
+        let via_mount = through == Some(view) && mounts().count() == 1;
+        mounts().for_each(|(_, mounted)| mounted.changed(change, via_mount));
+    }
+
+    #[inline(never)]
+    fn reply_to_pending(&mut self, monitor: &Monitor, request: RequestId, result: Result<Reply, Refusal>) {
+        // A fence has already failed all requests that were pending.
+        if monitor.fenced.get().is_none() || self.pending.contains_key(&request) {
+            monitor.callers.remove(request);
+            self.complete_request(request, result);
+        }
+    }
+
+    /// Executes an action other than a reply or a change. Returns the input that reports a synchronous failure.
+    #[inline(never)]
     fn run_action(&mut self, action: Action, monitor: &Monitor) -> Option<Input<'static>> {
-        monitor.track(|activity| activity.before_action(&action));
         match action {
-            // The fence has already failed all requests that were pending.
-            Action::Reply { request, .. }
-                if monitor.fenced.get().is_some() && !self.pending.contains(request) => {}
-            Action::Reply { request, result } => {
-                monitor.callers.remove(request);
-                self.complete_request(request, result);
-            }
+            Action::Reply { .. } | Action::Changed { .. } => unreachable!("executed by run_actions"),
             Action::Deliver { consumer, event } => {
                 if let Some(consumer) = self.consumers.get(&consumer) {
                     consumer.deliver(event);
@@ -56,17 +90,6 @@ impl LockedState {
                 if let Some(consumer) = self.consumers.remove(&consumer) {
                     consumer.close(CloseReason::Evicted);
                 }
-            }
-            Action::Changed { view, request, change } => {
-                let through = request.and_then(|request| match self.pending.get(request) {
-                    Some(PendingRequest::Call(through, _)) => *through,
-                    _ => None,
-                });
-                let mounts = || self.views.iter().filter(|(mounted, _)| *mounted == view);
-                // `own` is true if the change was made through the mount that is being notified. If the tree
-                // has several mounts, the originating mount is unknown, so `own` is false.
-                let own = through == Some(view) && mounts().count() == 1;
-                mounts().for_each(|(_, mounted)| mounted.changed(&change, own));
             }
             Action::Listen { request, caller, address, port } => {
                 let listen_request = net::ListenRequest { request, caller, address, port };
@@ -94,9 +117,8 @@ impl LockedState {
     }
 
     pub(super) fn complete_request(&mut self, request: RequestId, result: Result<Reply, Refusal>) {
-        match (self.pending.remove(request), result) {
-            (Some(PendingRequest::Call(_, respond)), Ok(Reply::Tree(answer))) => respond(Ok(answer)),
-            (Some(PendingRequest::Call(_, respond)), Err(refusal)) => respond(Err(refusal)),
+        match (self.pending.remove(&request), result) {
+            (Some(PendingRequest::Call(_, respond)), result) => respond(result.map(tree_answer)),
             (Some(PendingRequest::Registration(_, registered)), Ok(Reply::Subscribed(up))) => {
                 let items = self.engine.tree(View::Config).items();
                 let named = up.into_iter().filter_map(|up| {
@@ -119,5 +141,12 @@ impl LockedState {
                 unreachable!("request {request:?}, awaited: {}, answered with {result:?}", awaiting.is_some())
             }
         }
+    }
+}
+
+fn tree_answer(reply: Reply) -> Answer {
+    match reply {
+        Reply::Tree(answer) => answer,
+        Reply::Subscribed(_) => unreachable!("a call on a tree was answered like a registration"),
     }
 }

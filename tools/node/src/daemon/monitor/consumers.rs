@@ -99,7 +99,8 @@ impl Monitor {
             let id = ConsumerId(state.next_consumer);
             state.next_consumer += 1;
             state.consumers.insert(id, consumer);
-            let request = state.register_request(PendingRequest::Registration(id, registered));
+            let request = state.new_request_id();
+            state.pending.insert(request, PendingRequest::Registration(id, registered));
             let SubscriptionOptions { region, priority, ack_timeout: patience, each_region } = options;
             let subscribe =
                 Subscribe { request, consumer: id, region, edge: None, priority, each_region, patience };

@@ -10,7 +10,6 @@ mod actions;
 mod call_tracing;
 mod consumers;
 mod kernel_mirror;
-mod pending_requests;
 mod shutdown;
 
 use std::collections::BTreeMap;
@@ -28,7 +27,7 @@ use uo2cb_core::tree::{Answer, Op, Tree};
 use uo2cb_core::{
     Caller, Config, ConsumerId, Engine, Errno, Input, Instant, ItemId, Now, Refusal, RequestId, View,
 };
-use uo2cb_fusefs::{Mounted, Respond, Service};
+use uo2cb_fusefs::{Mounted, Respond, Responder, Service};
 use uo2cb_sys::fast_clock::FastClock;
 
 use super::abort;
@@ -47,7 +46,6 @@ use super::threads::{self, ThreadKind};
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
 pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
-use pending_requests::PendingTable;
 use shutdown::StopLatch;
 
 /// The options of a monitor. Its engine has a separate configuration.
@@ -98,7 +96,7 @@ struct LockedState {
     deadline: Option<Instant>,
     next_request: u64,
     next_consumer: u64,
-    pending: PendingTable<PendingRequest>,
+    pending: BTreeMap<RequestId, PendingRequest>,
     consumers: BTreeMap<ConsumerId, Box<dyn Consumer>>,
     views: Vec<(View, Mounted)>,
 }
@@ -116,6 +114,14 @@ enum PendingRequest {
     Call(Option<View>, Respond),
     /// A consumer's registration.
     Registration(ConsumerId, RegistrationCallback),
+}
+
+/// The call on a tree whose input the engine has just handled. It becomes a [`PendingRequest`] only if the
+/// actions of that input do not answer it.
+struct CurrentCall<'a> {
+    request: RequestId,
+    through: Option<View>,
+    responder: &'a mut dyn Responder,
 }
 
 impl Monitor {
@@ -139,7 +145,7 @@ impl Monitor {
             deadline: None,
             next_request: 0,
             next_consumer: 0,
-            pending: PendingTable::default(),
+            pending: BTreeMap::new(),
             consumers: BTreeMap::new(),
             views: Vec::new(),
         };
@@ -177,6 +183,17 @@ impl Monitor {
         op: Op<'_>,
         respond: Respond,
     ) {
+        self.submit(through, view, caller, op, &mut Some(respond));
+    }
+
+    fn submit(
+        &self,
+        through: Option<View>,
+        view: View,
+        caller: Caller,
+        op: Op<'_>,
+        responder: &mut dyn Responder,
+    ) {
         // FUSE does not let signals interrupt the caller. So while a call through a mount is blocked, the
         // calling process is polled for pending signals.
         let interrupt_on = match op {
@@ -185,33 +202,52 @@ impl Monitor {
             Op::Rmdir { .. } => Some(InterruptOn::Death),
             _ => None,
         };
-        self.enter(|state, now| {
-            let respond = match op {
-                Op::Show { item, attribute } if self.is_task_pid(&state.engine, view, item, attribute) => {
-                    let disks = Arc::clone(&self.disks);
-                    Box::new(move |result| match result {
-                        Ok(Answer::Text(text)) if !text.is_empty() && through.is_some() => {
-                            disks.read_pid(item, caller.pid, respond);
-                        }
-                        other => respond(other),
-                    })
-                }
-                _ => respond,
+        self.with_lock(|state| {
+            let now = self.begin_input(state);
+            let mut wrapped;
+            let responder = if self.traces || matches!(op, Op::Show { .. }) {
+                wrapped = Some(self.wrap(&state.engine, through, view, caller, &op, responder.defer()));
+                &mut wrapped
+            } else {
+                responder
             };
-            let respond = match self.traces {
-                true => call_tracing::traced(self, &state.engine, view, caller, &op, respond),
-                false => respond,
-            };
-            let request = state.register_request(PendingRequest::Call(through, respond));
+            let request = state.new_request_id();
             state.engine.handle(now, Input::Tree { request, caller, view, op });
-            if interrupt_on.is_some() || self.activity.is_some() {
-                state.run_actions(self);
-                if state.pending.contains(request) {
-                    interrupt_on.inspect(|on| self.callers.add(request, caller.pid, *on));
-                    self.track(|activity| activity.call_blocked(request, through.is_some()));
-                }
+            let mut current = Some(CurrentCall { request, through, responder });
+            state.run_actions(self, &mut current);
+            if let Some(blocked) = current {
+                state.pending.insert(request, PendingRequest::Call(through, blocked.responder.defer()));
+                interrupt_on.inspect(|on| self.callers.add(request, caller.pid, *on));
+                self.track(|activity| activity.call_blocked(request, through.is_some()));
             }
+            self.end_input(state);
         });
+    }
+
+    /// Extends `respond` for a call that is traced, or that reads the `pid` of a heartbeat task.
+    #[cold]
+    fn wrap(
+        &self,
+        engine: &Engine,
+        through: Option<View>,
+        view: View,
+        caller: Caller,
+        op: &Op<'_>,
+        respond: Respond,
+    ) -> Respond {
+        let respond = match *op {
+            Op::Show { item, attribute } if self.is_task_pid(engine, view, item, attribute) => {
+                let disks = Arc::clone(&self.disks);
+                Box::new(move |result| match result {
+                    Ok(Answer::Text(text)) if !text.is_empty() && through.is_some() => {
+                        disks.read_pid(item, caller.pid, respond);
+                    }
+                    other => respond(other),
+                })
+            }
+            _ => respond,
+        };
+        if self.traces { call_tracing::traced(self, engine, view, caller, op, respond) } else { respond }
     }
 
     /// Whether `attribute` is the `pid` attribute of a region that has a heartbeat task. The value of that
@@ -259,7 +295,7 @@ impl Monitor {
         self.callers.watch(|request| {
             self.enter(|state, now| {
                 // The request may have been answered in the meantime.
-                if state.pending.contains(request) {
+                if state.pending.contains_key(&request) {
                     state.engine.handle(now, Input::Cancel(request));
                 }
             });
@@ -317,28 +353,37 @@ impl Monitor {
     /// Takes the lock, calls `work` to pass one input to the engine, and executes all resulting actions.
     fn enter<T>(&self, work: impl FnOnce(&mut LockedState, Now) -> T) -> T {
         self.with_lock(|state| {
-            debug_assert_eq!(state.engine.poll_action(), None, "left by the input before");
-            let now = self.clock.now();
-            state.extend_consumer_timeouts(now.mono);
+            let now = self.begin_input(state);
             let done = work(state, now);
-            state.run_actions(self);
-            self.disks.flush();
-            self.sockets.flush();
-            state.deadline = state.engine.poll_timeout();
-            match &self.activity {
-                None => self.timer.set(state.deadline),
-                Some(activity) => {
-                    activity.after_input(
-                        state.deadline.map(|at| self.clock.to_boot_time(at)),
-                        state.engine.events(),
-                    );
-                }
-            }
-            if self.fenced.get().is_some() {
-                state.finish_fence(self);
-            }
+            state.run_actions(self, &mut None);
+            self.end_input(state);
             done
         })
+    }
+
+    /// Returns the time for the next input.
+    fn begin_input(&self, state: &mut LockedState) -> Now {
+        debug_assert_eq!(state.engine.poll_action(), None, "an action of the previous input is left");
+        let now = self.clock.now();
+        state.extend_consumer_timeouts(now.mono);
+        now
+    }
+
+    /// Wakes the threads for which the actions of an input have queued jobs, and sets the timer.
+    fn end_input(&self, state: &mut LockedState) {
+        self.disks.flush();
+        self.sockets.flush();
+        state.deadline = state.engine.poll_timeout();
+        match &self.activity {
+            None => self.timer.set(state.deadline),
+            Some(activity) => {
+                activity
+                    .after_input(state.deadline.map(|at| self.clock.to_boot_time(at)), state.engine.events());
+            }
+        }
+        if self.fenced.get().is_some() {
+            state.finish_fence(self);
+        }
     }
 
     /// Calls `work` with the locked state.
@@ -383,16 +428,20 @@ impl NetEvents for Monitor {
 
 impl Service for Monitor {
     fn call(&self, view: View, caller: Caller, op: Op<'_>, respond: Respond) {
+        self.call_borrowed(view, caller, op, &mut Some(respond));
+    }
+
+    fn call_borrowed(&self, view: View, caller: Caller, op: Op<'_>, responder: &mut dyn Responder) {
         // Mark this thread as one of the node's threads. A FUSE thread works only for the node, even if the
         // node did not start it.
         threads::mark_node_thread();
         if matches!(op, Op::Mkdir { .. }) {
             failpoint::hit("fuse");
         }
-        if let (Op::Rmdir { .. }, Some(mirror)) = (&op, self.kernel_mirror()) {
-            mirror.pin_mounted_regions();
+        if matches!(op, Op::Rmdir { .. }) {
+            self.kernel_mirror().inspect(|mirror| mirror.pin_mounted_regions());
         }
-        self.request(Some(view), view, caller, op, respond);
+        self.submit(Some(view), view, caller, op, responder);
     }
 
     fn look(&self, view: View, look: &mut dyn FnMut(&Tree)) {

@@ -87,7 +87,7 @@ impl LockedState {
     /// Fails the pending requests of a node that a fence has stopped, disconnects its consumers, and reports the
     /// fence to the program.
     pub(super) fn finish_fence(&mut self, monitor: &Monitor) {
-        while let Some(request) = self.pending.any() {
+        while let Some(&request) = self.pending.keys().next() {
             monitor.callers.remove(request);
             self.complete_request(request, Err(Refusal::ShuttingDown));
         }
@@ -110,7 +110,7 @@ impl LockedState {
         for consumer in std::mem::take(&mut self.consumers).into_values() {
             consumer.close(CloseReason::Stopping);
         }
-        if self.pending.len() > 0 {
+        if !self.pending.is_empty() {
             monitor.log.warn(&format!("{} requests were left unanswered", self.pending.len()));
         }
     }
