@@ -19,6 +19,8 @@ pub(crate) struct Mailbox<T> {
     /// Whether the mailbox is halted. The flag is outside the lock, because a self-fence must not wait for a
     /// thread that holds the lock.
     halted: AtomicBool,
+    /// False if there are no jobs. It is changed only under the lock, and lets `flush` skip the lock.
+    has_jobs: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -32,7 +34,7 @@ struct Inner<T> {
 impl<T> Default for Mailbox<T> {
     fn default() -> Self {
         let inner = Inner { jobs: Vec::new(), waker: None, awake: false };
-        Self { inner: Mutex::new(inner), halted: AtomicBool::new(false) }
+        Self { inner: Mutex::new(inner), halted: AtomicBool::new(false), has_jobs: AtomicBool::new(false) }
     }
 }
 
@@ -40,11 +42,17 @@ impl<T> Mailbox<T> {
     /// Does not wake the owner; see [`flush`](Self::flush). A halted mailbox drops the job.
     pub(crate) fn push(&self, job: T) {
         if !self.is_halted() {
-            self.inner.lock().jobs.push(job);
+            let mut inner = self.inner.lock();
+            inner.jobs.push(job);
+            self.has_jobs.store(true, Ordering::Relaxed);
         }
     }
 
     pub(crate) fn flush(&self) {
+        // The load sees this thread's own `push`, unless the owner has already taken that job.
+        if !self.has_jobs.load(Ordering::Relaxed) {
+            return;
+        }
         let mut inner = self.inner.lock();
         if !inner.jobs.is_empty() && !inner.awake {
             inner.awake = true;
@@ -67,6 +75,7 @@ impl<T> Mailbox<T> {
     pub(crate) fn take(&self, batch: &mut Vec<T>) -> bool {
         let mut inner = self.inner.lock();
         mem::swap(&mut inner.jobs, batch);
+        self.has_jobs.store(false, Ordering::Relaxed);
         inner.awake = !batch.is_empty();
         !self.is_halted()
     }

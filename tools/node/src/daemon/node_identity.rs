@@ -2,11 +2,12 @@
 //! the failed thread may hold the monitor's lock.
 
 use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_core::{FenceMethod, OwnNode};
+use uo2cb_core::{FenceMethod, Name, NodeNum, OwnNode};
 
 /// How long a fence waits for the lock while another thread is updating the names.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
@@ -34,8 +35,7 @@ impl RefUnwindSafe for NodeIdentity {}
 impl NodeIdentity {
     /// Called under the monitor's lock.
     pub(crate) fn update(&self, own: OwnNode<'_>) {
-        self.up.store(own.up, Ordering::Relaxed);
-        self.panic.store(own.fence_method == FenceMethod::Panic, Ordering::Relaxed);
+        self.update_flags(own);
         let cluster = own.cluster.map(|name| name.as_bytes()).unwrap_or_default();
         let node = own.node.map(|name| name.as_bytes()).unwrap_or_default();
         let num = own.num.map(|num| num.get());
@@ -43,6 +43,11 @@ impl NodeIdentity {
         if names.cluster != cluster || names.node != node || names.num != num {
             *names = Names { cluster: cluster.to_vec(), node: node.to_vec(), num };
         }
+    }
+
+    fn update_flags(&self, own: OwnNode<'_>) {
+        self.up.store(own.up, Ordering::Relaxed);
+        self.panic.store(own.fence_method == FenceMethod::Panic, Ordering::Relaxed);
     }
 
     pub(super) fn up(&self) -> bool {
@@ -55,5 +60,32 @@ impl NodeIdentity {
 
     pub(crate) fn names(&self) -> Names {
         self.names.try_lock_for(LOCK_TIMEOUT).map(|names| names.clone()).unwrap_or_default()
+    }
+}
+
+/// Updates a [`NodeIdentity`] after every input, and takes its lock only when the names have changed.
+pub(crate) struct IdentityUpdater {
+    identity: Arc<NodeIdentity>,
+    cluster: Option<Name>,
+    node: Option<Name>,
+    num: Option<NodeNum>,
+}
+
+impl IdentityUpdater {
+    /// `identity` must not have been updated yet.
+    pub(crate) fn new(identity: Arc<NodeIdentity>) -> Self {
+        Self { identity, cluster: None, node: None, num: None }
+    }
+
+    pub(crate) fn update(&mut self, own: OwnNode<'_>) {
+        let is_same = |old: &Option<Name>, new: Option<&Name>| match (old, new) {
+            (Some(old), Some(new)) => old.is(new),
+            _ => old.is_none() && new.is_none(),
+        };
+        if is_same(&self.cluster, own.cluster) && is_same(&self.node, own.node) && self.num == own.num {
+            return self.identity.update_flags(own);
+        }
+        (self.cluster, self.node, self.num) = (own.cluster.cloned(), own.node.cloned(), own.num);
+        self.identity.update(own);
     }
 }

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -222,9 +222,13 @@ pub fn since_boot(clock: Option<&FastClock>) -> Duration {
     if let Some(clock) = clock {
         return clock.real_time() + clock.skipped();
     }
-    let now = clock_gettime(ClockId::Boottime);
-    // Neither field is ever negative.
-    Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
+    read_clock(ClockId::Boottime)
+}
+
+/// Reads a clock of the kernel. A negative time counts as zero.
+#[inline]
+fn read_clock(id: ClockId) -> Duration {
+    Duration::try_from(clock_gettime(id)).unwrap_or_default()
 }
 
 /// The offset of `CLOCK_BOOTTIME` in this process's time namespace, in nanoseconds; see time_namespaces(7).
@@ -237,7 +241,7 @@ fn boot_offset() -> Option<i64> {
 
 /// The time since 1970, or zero for an earlier date. Uses the real clock if `clock` is `None`.
 pub fn unix_now(clock: Option<&FastClock>) -> Duration {
-    let real = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let real = read_clock(ClockId::Realtime);
     clock.map_or(real, |clock| real + clock.skipped())
 }
 

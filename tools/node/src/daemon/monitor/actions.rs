@@ -21,7 +21,7 @@ impl LockedState {
         loop {
             // Update the copy of the local node's identity first, because a fence reads it. An action may
             // itself be a fence, or may send a reply that triggers a fence in another thread.
-            if let Some(identity) = monitor.identity.get() {
+            if let Some(identity) = &mut self.identity {
                 identity.update(self.engine.own());
             }
             while let Some(action) = self.engine.poll_action() {

@@ -40,7 +40,7 @@ use super::failpoint;
 use super::fence_record_writer::FenceRecordFile;
 use super::log::Log;
 use super::net::{NetEvents, Sockets};
-use super::node_identity::NodeIdentity;
+use super::node_identity::{IdentityUpdater, NodeIdentity};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 pub use consumers::UpIn;
@@ -81,8 +81,6 @@ pub(crate) struct Monitor {
     pub(crate) panics: Panics,
     /// The record of the last fence, if this node keeps one.
     pub(crate) record: OnceLock<Arc<FenceRecordFile>>,
-    /// The local node's identity, kept up to date for the fence actions that need it.
-    identity: OnceLock<Arc<NodeIdentity>>,
     stopped: StopLatch,
     /// Whether each call on the trees is logged.
     traces: bool,
@@ -99,6 +97,8 @@ struct LockedState {
     pending: BTreeMap<RequestId, PendingRequest>,
     consumers: BTreeMap<ConsumerId, Box<dyn Consumer>>,
     views: Vec<(View, Mounted)>,
+    /// Keeps the local node's identity up to date for the fence actions that need it.
+    identity: Option<IdentityUpdater>,
 }
 
 impl fmt::Debug for Monitor {
@@ -148,6 +148,7 @@ impl Monitor {
             pending: BTreeMap::new(),
             consumers: BTreeMap::new(),
             views: Vec::new(),
+            identity: None,
         };
         Ok(Arc::new_cyclic(|me: &Weak<Self>| Self {
             state: Mutex::new(state),
@@ -162,7 +163,6 @@ impl Monitor {
             log,
             panics: Panics::default(),
             record: OnceLock::new(),
-            identity: OnceLock::new(),
             stopped: StopLatch::default(),
             traces,
             mirror: OnceLock::new(),
@@ -321,8 +321,7 @@ impl Monitor {
 
     /// Keeps `identity` up to date from now on.
     pub(crate) fn track_identity(&self, identity: Arc<NodeIdentity>) {
-        let _ = self.identity.set(identity);
-        self.enter(|_, _| ());
+        self.enter(|state, _| state.identity = Some(IdentityUpdater::new(identity)));
     }
 
     /// The current time on the engine's clock.
