@@ -78,6 +78,8 @@ pub struct Engine {
     effects: Effects,
     rate_limiter: RateLimiter,
     actions: VecDeque<Action>,
+    /// The result of [`earliest_timer`](Self::earliest_timer) after the last input.
+    next_timer: Option<Instant>,
     lifecycle: Lifecycle,
     log_watched: bool,
 }
@@ -90,6 +92,7 @@ impl Engine {
         let mut machines = StateMachines { nodes: NodeManager::new(kernel), ..StateMachines::default() };
         methods.into_iter().for_each(|method| machines.heartbeat.register(method));
         Self {
+            next_timer: machines.heartbeat.next_timeout(),
             views: Views::new(config.owner, config.mainline, kernel.order, now),
             machines,
             consumers: Consumers::default(),
@@ -114,7 +117,9 @@ impl Engine {
     /// Handles an input.
     pub fn handle(&mut self, now: Now, input: Input<'_>) {
         debug_assert!(self.actions.is_empty(), "not polled to the end: {:?}", self.actions);
-        self.run_due_timers(now);
+        if self.next_timer.is_some_and(|due| due <= now.mono) {
+            self.run_due_timers(now);
+        }
         match input {
             Input::Tree { request, caller, view, op } => self.call(Call { now, caller, request }, view, &op),
             Input::Cancel(request) => self.cancel(now, request),
@@ -162,15 +167,15 @@ impl Engine {
 
     /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Instant> {
+        debug_assert_eq!(self.next_timer, self.earliest_timer());
+        earlier(self.next_timer, self.consumers.delivery.next_timeout())
+    }
+
+    /// The earliest of the timers that [`run_due_timers`](Self::run_due_timers) runs.
+    fn earliest_timer(&self) -> Option<Instant> {
         let StateMachines { heartbeat, net, quorum, .. } = &self.machines;
-        let timers = [
-            heartbeat.next_timeout(),
-            net.next_timeout(),
-            quorum.next_timeout(),
-            self.consumers.delivery.next_timeout(),
-            self.rate_limiter.next_timeout(),
-        ];
-        timers.into_iter().flatten().min()
+        let others = [net.next_timeout(), quorum.next_timeout(), self.rate_limiter.next_timeout()];
+        others.into_iter().fold(heartbeat.next_timeout(), earlier)
     }
 
     /// Returns the next action for the driver to perform.
@@ -261,6 +266,7 @@ impl Engine {
             self.lifecycle = Lifecycle::Stopped;
             self.actions.push_back(Action::Stopped);
         }
+        self.next_timer = self.earliest_timer();
     }
 
     /// Delivers events until the queue is empty or an acknowledgement is outstanding.
@@ -301,4 +307,8 @@ impl Engine {
         self.pending.stopping.clear();
         self.pending.send_ready_replies(u64::MAX, &mut self.actions);
     }
+}
+
+fn earlier(first: Option<Instant>, second: Option<Instant>) -> Option<Instant> {
+    first.zip(second).map(|(first, second)| first.min(second)).or(first).or(second)
 }

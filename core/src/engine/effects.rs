@@ -53,19 +53,26 @@ impl Engine {
 
     /// Like `run_effects`, but does not run the quorum decision. Use this when more changes may follow at the
     /// same instant.
+    #[inline]
     pub(super) fn drain_effects(&mut self, now: Now, request: Option<RequestId>) {
-        // Most calls have no effects.
+        // This runs several times for each input, and mostly there is nothing to do.
         if !self.effects.is_empty() {
-            let mut effects = self.effects.take();
-            for effect in effects.drain(..) {
-                self.apply_effect(now, request, effect);
-                if !self.effects.is_empty() {
-                    self.drain_effects(now, request);
-                }
-            }
-            self.effects.restore(effects);
+            self.apply_effects(now, request);
         }
-        self.report_changes(request);
+        if self.views.has_changes() {
+            self.report_changes(request);
+        }
+    }
+
+    fn apply_effects(&mut self, now: Now, request: Option<RequestId>) {
+        let mut effects = self.effects.take();
+        for effect in effects.drain(..) {
+            self.apply_effect(now, request, effect);
+            if !self.effects.is_empty() {
+                self.drain_effects(now, request);
+            }
+        }
+        self.effects.restore(effects);
     }
 
     fn apply_effect(&mut self, now: Now, request: Option<RequestId>, effect: Effect) {

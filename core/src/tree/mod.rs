@@ -186,10 +186,13 @@ impl Tree {
 
     /// Passes the changes since the last call to `report`. Unlike `take_changes`, this keeps the buffer.
     pub(crate) fn drain_changes(&mut self, report: impl FnMut(Change)) {
-        // The engine asks each tree several times for each input, and mostly there is nothing.
-        if !self.changes.is_empty() {
+        if self.has_changes() {
             self.changes.drain(..).for_each(report);
         }
+    }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
     }
 
     fn check_name_free(&self, parent: ItemId, name: &Name) -> Result<(), Refusal> {

@@ -118,4 +118,8 @@ impl Views {
         self.sysfs.drain_changes(|change| report(View::Sysfs, change));
         self.debugfs.tree.drain_changes(|change| report(View::Debugfs, change));
     }
+
+    pub(crate) fn has_changes(&self) -> bool {
+        self.config.has_changes() || self.sysfs.has_changes() || self.debugfs.tree.has_changes()
+    }
 }
