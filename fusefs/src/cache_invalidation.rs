@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use fuser::{INodeNo, Notifier};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use uo2cb_core::tree::{Attr, Change, Object, SetAttr};
 use uo2cb_core::{ItemId, View};
 
@@ -30,7 +31,7 @@ pub(crate) fn time_to_live(view: View) -> Duration {
 /// The inodes that the kernel has looked up and not yet forgotten, by item. An item has one inode for
 /// itself and one for each attribute.
 #[derive(Default)]
-pub(crate) struct KnownInodes(Mutex<IdMap<ItemId, Vec<Inode>>>);
+pub(crate) struct KnownInodes(Mutex<IdMap<ItemId, SmallVec<[Inode; 1]>>>);
 
 struct Inode {
     /// The attributes that were last sent to the kernel.
@@ -49,7 +50,7 @@ impl Inode {
 impl KnownInodes {
     pub(crate) fn looked_up(&self, parent: u64, attr: &Attr) {
         let (ino, mut known) = (inode::number(attr.object), self.0.lock());
-        let inodes = known.entry(inode::item(ino)).or_insert_with(|| Vec::with_capacity(1));
+        let inodes = known.entry(inode::item(ino)).or_default();
         match inodes.iter_mut().find(|inode| inode.number() == ino) {
             Some(inode) => *inode = Inode { attr: *attr, parent, lookups: inode.lookups + 1 },
             None => inodes.push(Inode { attr: *attr, parent, lookups: 1 }),

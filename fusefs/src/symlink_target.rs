@@ -162,7 +162,7 @@ impl<'a> TreeLookup<'a> {
 /// search each directory. `.` and `..` are not entries of the tree, so a path with them yields `None`.
 fn descend(tree: &Tree, uid: u32, dir: ItemId, path: &[u8]) -> Option<ItemId> {
     path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).try_fold(dir, |dir, name| {
-        let Meta { mode, owner, .. } = tree.attr(Object::Dir(dir)).ok()?.meta;
+        let Meta { mode, owner, .. } = tree.items().meta(dir)?;
         // If both the group and others may search, the caller's groups do not matter.
         let needed = if uid == owner.uid { 0o100 } else { 0o011 };
         match tree.items().child(dir, name)? {

@@ -155,8 +155,9 @@ impl Tree {
     /// (`__configfs_open_file`). In sysfs, a missing store method makes only the write fail, not the open
     /// (`kernfs_fop_open`, `kobj_attr_store`).
     pub fn may_open(&self, item: ItemId, number: u8, read: bool, write: bool) -> Result<(), Refusal> {
-        let declared = self.attribute(item, number)?.mode;
-        let mode = self.attr(Object::Attribute(item, number))?.meta.mode;
+        let dir = self.items.dir(item)?;
+        let declared = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?.permissions();
+        let mode = dir.attribute_meta.get(&number).map_or(declared, |meta| meta.mode);
         if write && (mode & 0o222 == 0 || declared & 0o222 == 0 && !self.sysfs) {
             return Err(Refusal::ReadOnly);
         }

@@ -117,6 +117,11 @@ impl Items {
         self.entries.get(&item)?.parent
     }
 
+    /// Mode, owner and times of a directory or link.
+    pub fn meta(&self, item: ItemId) -> Option<&Meta> {
+        Some(&self.entries.get(&item)?.meta)
+    }
+
     /// The directory, link or attribute `name` in `dir`.
     pub fn child(&self, dir: ItemId, name: &[u8]) -> Option<Object> {
         self.find_child(dir, name).ok()?
