@@ -151,8 +151,8 @@ impl MountState {
     /// normal size.
     pub(crate) fn file_attr(&self, attr: &Attr) -> fuser::FileAttr {
         let mut file = type_conversion::attr(attr);
-        if let Some(size) = self.handles.size(file.ino.0) {
-            file.size = size;
+        if file.kind == fuser::FileType::RegularFile {
+            file.size = self.handles.size(file.ino.0).unwrap_or(file.size);
         }
         file
     }

@@ -43,8 +43,16 @@ impl Engine {
 
     /// Executes all queued effects and the effects that they cause, and reports changes to the trees. Then
     /// runs the quorum decision if one is due. `request` is the call that caused the changes.
+    #[inline]
     pub(super) fn run_effects(&mut self, now: Now, request: Option<RequestId>) {
         self.drain_effects(now, request);
+        if self.machines.quorum.is_decision_due() {
+            self.decide_quorum(now, request);
+        }
+    }
+
+    #[cold]
+    fn decide_quorum(&mut self, now: Now, request: Option<RequestId>) {
         self.machines.quorum.decide(now.mono, &mut self.effects);
         if !self.effects.is_empty() {
             self.drain_effects(now, request);

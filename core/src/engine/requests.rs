@@ -143,6 +143,7 @@ impl Engine {
 
     /// Replies to `request` once all events that it caused have been delivered. `events` is the result of
     /// `next_number` from just before the request was handled.
+    #[inline]
     fn reply_after_delivery(
         &mut self,
         now: Now,
@@ -150,6 +151,17 @@ impl Engine {
         request: RequestId,
         result: Result<Reply, Refusal>,
     ) {
+        if self.consumers.delivery.delivered() == self.consumers.delivery.next_number()
+            && self.pending.stopping.is_empty()
+        {
+            return self.reply(request, result);
+        }
+        self.reply_or_defer(now, events, request, result);
+    }
+
+    /// The part of `reply_after_delivery` for the case that events are queued or regions are stopping.
+    #[inline(never)]
+    fn reply_or_defer(&mut self, now: Now, events: u64, request: RequestId, result: Result<Reply, Refusal>) {
         let queued = self.consumers.delivery.next_number();
         if queued > events {
             // Start the delivery now. That drops the events that have no consumer, so the call does not wait

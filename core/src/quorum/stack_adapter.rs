@@ -112,6 +112,11 @@ impl Listener {
         }
     }
 
+    /// Whether [`decide`](Self::decide) has anything to do.
+    pub(crate) fn is_decision_due(&self) -> bool {
+        self.quorum.as_ref().is_some_and(|quorum| quorum.due)
+    }
+
     /// Logs the holds that have lasted too long.
     pub(crate) fn timeout(&mut self, now: Instant, effects: &mut Effects) {
         let pending = self.quorum.is_some_and(|quorum| quorum.pending);

@@ -338,20 +338,21 @@ impl Tree {
         if dir.dependents > 0 {
             return Err(Refusal::Depended);
         }
-        self.may_detach(item)?;
+        self.may_detach(dir)?;
         let waits = dir.stores > 0 || subsystem.detains(item);
-        self.items.dir_mut(item)?.dropping = waits;
+        if waits {
+            self.items.dir_mut(item)?.dropping = true;
+        }
         Ok(waits)
     }
 
-    /// Checks the item and its default groups, newest first (`configfs_detach_prep`).
-    fn may_detach(&self, item: ItemId) -> Result<(), Refusal> {
-        let dir = self.items.dir(item)?;
+    /// Checks a directory and its default groups, newest first (`configfs_detach_prep`).
+    fn may_detach(&self, dir: &Dir) -> Result<(), Refusal> {
         if dir.linked_by.len() > 0 {
             return Err(Refusal::LinkedTo);
         }
         dir.by_age.iter().rev().try_for_each(|child| match self.items.dir(child) {
-            Ok(Dir { default: true, .. }) => self.may_detach(child),
+            Ok(group @ Dir { default: true, .. }) => self.may_detach(group),
             _ => Err(Refusal::NotEmpty),
         })
     }

@@ -90,6 +90,8 @@ pub struct Items {
     /// The most recently removed entries. The log uses them to print the path when a call on a removed entry
     /// fails.
     removed: VecDeque<Removed>,
+    /// The allocation of the last removed entry, which the next new entry reuses.
+    spare: Option<Box<Entry>>,
 }
 
 #[derive(Debug)]
@@ -189,6 +191,19 @@ impl Items {
         (path, removed.kind)
     }
 
+    /// Adds an entry. Its parent is not changed.
+    #[inline]
+    pub(super) fn insert(&mut self, id: ItemId, entry: Entry) {
+        let entry = match self.spare.take() {
+            Some(mut spare) => {
+                *spare = entry;
+                spare
+            }
+            None => Box::new(entry),
+        };
+        self.entries.insert(id, entry);
+    }
+
     /// Removes an entry with everything below it, and appends their ids to `ids`. Remembers their names and
     /// kinds. The entry's parent is not changed.
     pub(super) fn remove_recursively(&mut self, id: ItemId, ids: &mut Vec<ItemId>) {
@@ -215,6 +230,9 @@ impl Items {
             }
             self.removed.push_front(Removed { id, parent, name, kind });
         }
+        // A spare entry must not keep the tables of a large directory.
+        entry.body = Body::Link { target: id };
+        self.spare = Some(entry);
     }
 
     /// The oldest link to the item or to one of its default groups. Such a link prevents the item's removal.

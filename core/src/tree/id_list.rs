@@ -76,6 +76,9 @@ impl IdList {
 
     /// The index of the first slot whose id is at least `id`.
     fn index_of(&self, id: ItemId) -> usize {
+        if self.last() == Some(id) {
+            return self.slots.len() - 1;
+        }
         self.slots.partition_point(|slot| slot.id < id)
     }
 }

@@ -13,7 +13,6 @@ mod item_type;
 mod op;
 mod subsystem_trait;
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 pub use self::entry_store::Items;
@@ -94,7 +93,7 @@ impl Tree {
         let (meta, body) =
             (Meta::new(0o755, owner, now.unix.into()), Dir::new(&ROOT, &[], true, now.unix.into()));
         let root = Entry { name: None, parent: None, meta, body: Body::Dir(body) };
-        tree.items.entries.insert(ItemId::ROOT, Box::new(root));
+        tree.items.insert(ItemId::ROOT, root);
         tree
     }
 
@@ -240,7 +239,7 @@ impl Tree {
         }
         let meta = Meta::new(mode, self.owner, now.unix.into());
         let entry = Entry { name: Some(name.clone()), parent: Some(parent), meta, body };
-        self.items.entries.insert(id, Box::new(entry));
+        self.items.insert(id, entry);
         self.changes.push(Change::Added { parent, name });
         id
     }

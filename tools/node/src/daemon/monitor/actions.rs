@@ -24,24 +24,26 @@ impl LockedState {
             if let Some(identity) = &mut self.identity {
                 identity.update(self.engine.own());
             }
-            while let Some(action) = self.engine.poll_action() {
-                monitor.track(|activity| activity.before_action(&action));
-                // Most calls cause only the first two kinds of action.
+            loop {
+                // An action is large, so it is matched in place. Most calls cause only replies and changes.
+                let action = self.engine.poll_action();
+                monitor.track(|activity| action.iter().for_each(|action| activity.before_action(action)));
                 match action {
-                    Action::Reply { request, result } => {
+                    None => break,
+                    Some(Action::Reply { request, result }) => {
                         match current.take_if(|call| call.request == request) {
                             Some(call) => call.responder.respond(result.map(tree_answer)),
                             None => self.reply_to_pending(monitor, request, result),
                         }
                     }
-                    Action::Changed { view, request, change } => {
+                    Some(Action::Changed { view, request, change }) => {
                         let through = match (request, &current) {
                             (Some(request), Some(call)) if call.request == request => call.through,
                             _ => request.and_then(|request| self.mount_of(request)),
                         };
                         self.notify_mounts(view, through, &change);
                     }
-                    action => failures.extend(self.run_action(action, monitor)),
+                    Some(action) => failures.extend(self.run_action(action, monitor)),
                 }
             }
             if failures.is_empty() {
