@@ -1,15 +1,15 @@
 //! The per-handle state of open files and directories.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use crate::id_map::IdMap;
 use crate::readdir::DirCursor;
+use crate::type_conversion::read_slice;
 
 /// The cached text of an open attribute. It is `None` before the first read and after a write.
-type Page = Option<Arc<[u8]>>;
+type Page = Option<Vec<u8>>;
 
 struct OpenFile {
     page: Page,
@@ -58,20 +58,22 @@ impl Handles {
         handle
     }
 
-    pub(crate) fn page(&self, ino: u64, handle: u64) -> Page {
-        self.0.lock().file(ino, handle)?.page.clone()
-    }
-
-    /// Returns the cached text if a read at `offset` continues where the last read ended.
-    pub(crate) fn page_if_sequential(&self, ino: u64, handle: u64, offset: u64) -> Page {
+    /// Reads up to `size` bytes at `offset` from the cached text. Returns `None` if no text is cached, or if
+    /// `sequential_only` is set and the read does not continue where the last read ended.
+    pub(crate) fn read(
+        &self,
+        ino: u64,
+        handle: u64,
+        offset: u64,
+        size: u32,
+        sequential_only: bool,
+    ) -> Option<Vec<u8>> {
         let mut table = self.0.lock();
-        table.file(ino, handle).filter(|open| offset > 0 && offset == open.end)?.page.clone()
-    }
-
-    pub(crate) fn set_read_end(&self, ino: u64, handle: u64, end: u64) {
-        if let Some(file) = self.0.lock().file(ino, handle) {
-            file.end = end;
-        }
+        let file =
+            table.file(ino, handle).filter(|file| !sequential_only || offset > 0 && offset == file.end)?;
+        let part = read_slice(file.page.as_ref()?, offset, size).to_vec();
+        file.end = offset + part.len() as u64;
+        Some(part)
     }
 
     /// `end` is the offset at which the read that generated the text ended.
@@ -148,16 +150,16 @@ mod tests {
         let handles = Handles::default();
         let opened = [1, 1, 2].map(|ino| (ino, handles.open_file(ino, None)));
         for (number, (ino, handle)) in (1..).zip(opened) {
-            handles.set_page(ino, handle, Some([number].as_slice().into()), 1);
+            handles.set_page(ino, handle, Some(vec![number, number]), 1);
         }
         for (number, (ino, handle)) in (1..).zip(opened) {
-            assert_eq!(handles.page(ino, handle).as_deref(), Some([number].as_slice()));
-            assert_eq!(handles.page_if_sequential(ino, handle, 1), handles.page(ino, handle));
-            assert_eq!(handles.page_if_sequential(ino, handle, 2), None);
+            assert_eq!(handles.read(ino, handle, 2, 9, true), None);
+            assert_eq!(handles.read(ino, handle, 1, 9, true), Some(vec![number]));
+            assert_eq!(handles.read(ino, handle, 0, 9, false), Some(vec![number, number]));
         }
         for (ino, handle) in [opened[2], opened[0], opened[1]] {
             handles.close_file(ino, handle);
-            assert_eq!(handles.page(ino, handle), None);
+            assert_eq!(handles.read(ino, handle, 0, 9, false), None);
         }
     }
 }

@@ -237,7 +237,7 @@ impl Filesystem for TreeFilesystem {
             // configfs has no direct I/O.
             Ok(_) if direct => reply.error(Errno::EINVAL),
             Ok(answer) => {
-                let page = if let Answer::Text(text) = answer { Some(text.into()) } else { None };
+                let page = if let Answer::Text(text) = answer { Some(text) } else { None };
                 // stat(2) reports a size larger than the text. `FOPEN_DIRECT_IO` makes the kernel use the
                 // length that a read returns instead.
                 //
@@ -277,21 +277,14 @@ impl Filesystem for TreeFilesystem {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let handles = &self.state.handles;
-        let page = match self.view {
-            // sysfs regenerates the text for every read that does not continue where the previous read ended.
-            View::Sysfs => handles.page_if_sequential(ino.0, handle.0, offset),
-            View::Config | View::Debugfs => handles.page(ino.0, handle.0),
-        };
-        if let Some(page) = page {
+        // sysfs regenerates the text for every read that does not continue where the previous read ended.
+        if let Some(part) = self.state.handles.read(ino.0, handle.0, offset, size, self.view == View::Sysfs) {
             self.state.count_request();
             if self.view != View::Debugfs {
-                let part = read_slice(&page, offset, size);
-                handles.set_read_end(ino.0, handle.0, offset + part.len() as u64);
-                return reply.data(part);
+                return reply.data(&part);
             }
             return self.reply_from_tree(reply, |tree, _, reply| match tree.attr(inode::object(ino.0)) {
-                Ok(_) => reply.data(read_slice(&page, offset, size)),
+                Ok(_) => reply.data(&part),
                 // debugfs returns EIO for a file that has been removed since it was opened.
                 Err(_) => reply.error(Errno::EIO),
             });
@@ -303,7 +296,7 @@ impl Filesystem for TreeFilesystem {
             let part = read_slice(&text, offset, size);
             let end = offset + part.len() as u64;
             reply.data(part);
-            state.handles.set_page(ino.0, handle.0, Some(text.into()), end);
+            state.handles.set_page(ino.0, handle.0, Some(text), end);
         };
         let mut once = Some(reply);
         self.service.show(self.view, item, attribute, &mut |text| {
