@@ -172,7 +172,7 @@ fn watch_ring_timeout(mut known: Duration, reporter: &Reporter) -> Result<(), Co
 impl Bridge {
     fn run_loop(&mut self) -> Result<(), CommandError> {
         loop {
-            let has_unsent = self.regions.values_mut().any(ManagedRegion::flush);
+            let has_unsent = self.regions.values_mut().fold(false, |unsent, region| region.flush() | unsent);
             self.wait(has_unsent);
             let membership = self.regions.values().filter_map(ManagedRegion::membership);
             let groups = membership.filter_map(|membership| membership.connection.as_ref()?.dispatch().err());

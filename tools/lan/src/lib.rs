@@ -242,7 +242,8 @@ impl Shared {
                 plugged(from) && plugged(to) && !self.wire(from, to).cut
             });
             self.clock.iter().for_each(|clock| clock.publish_delays(&mut traffic.delayed));
-            let retry = ports.iter().any(|port| !port.flush()).then_some(RETRY_INTERVAL);
+            let full_ports = ports.iter().filter(|port| !port.flush()).count();
+            let retry = (full_ports > 0).then_some(RETRY_INTERVAL);
             let until_due = traffic.delayed.next().map(|due| due.saturating_duration_since(self.now()));
             let timeout = retry.into_iter().chain(until_due).min();
             // EINTR is harmless, because the reads below do not block.
@@ -344,6 +345,18 @@ mod tests {
             found.sort_unstable();
             assert!(found.into_iter().eq(0..100), "each arrives once");
         }
+    }
+
+    #[test]
+    fn full_port_does_not_stall_later_ports() {
+        let switch = Switch::start(None).unwrap();
+        let [_never_reads, two] = [1, 2].map(|node| plug(&switch, node));
+        // The frames exceed the sockets' buffers, so both ports have to queue some.
+        for port in switch.shared.ports.lock().iter() {
+            (0..100).for_each(|_| port.send(&[0; 60_000]));
+        }
+        switch.shared.waker.wake();
+        (0..100).for_each(|_| assert_eq!(two.recv(&mut [0]).unwrap(), 1));
     }
 
     #[test]
