@@ -75,14 +75,13 @@ fn remount_all(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
         mount_remount(point, flags | (current & locked), c"")
     };
     // During setup, the new root directory is mounted on /proc. The sandbox's procfs is then at /proc/proc.
-    let table = fs::read("/proc/self/mounts").or_else(|_| fs::read("/proc/proc/self/mounts"))?;
-    let points =
-        table.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(1));
-    for inner in
-        points.map(|inner| Path::new(OsStr::from_bytes(inner))).filter(|inner| inner.starts_with(point))
-    {
-        // Ignore errors, because a hidden or inaccessible mount cannot be remounted.
-        let _ = remount(inner);
+    let mounts = Mounts::read()
+        .or_else(|_| fs::read("/proc/proc/self/mountinfo").map(|table| Mounts::parse(&table)))?;
+    for inner in mounts.iter().filter(|inner| inner.point.starts_with(point)) {
+        // A hidden or inaccessible mount cannot be remounted.
+        if inner.open().is_ok() && statvfs(&inner.point).is_ok() {
+            remount(&inner.point).map_err(with_path(&inner.point))?;
+        }
     }
     remount(point).map_err(with_path(point))
 }

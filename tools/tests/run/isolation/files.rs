@@ -1,6 +1,7 @@
 //! File isolation: system files are private or read-only, and the user's files are shared.
 
 use std::fs;
+use std::os::unix::process::CommandExt;
 
 use super::super::{can_run, check_table};
 use super::on_host;
@@ -105,4 +106,36 @@ fn system_directories_are_copy_on_write_in_an_overlay_container() {
         stat -c %a /var/a:b,c; cat /etc/resolv.conf; echo after >/etc/resolv.conf; cat /etc/resolv.conf => 1733 before after";
     let (_env, command) = User::Current.command(&[]);
     check_table(on_host(&format!("mount -n -t tmpfs none /run; {host}"), &command), steps);
+}
+
+#[test]
+#[ignore = "host tier: needs root, to mount in a mount namespace"]
+fn submounts_are_read_only_without_mount_setattr() {
+    if !can_run(User::Nobody) {
+        return;
+    }
+    let host = r#"
+        mount -n -t tmpfs -o mode=755 none /usr/games; mkdir /usr/games/hidden; mount -n -t tmpfs none /usr/games/hidden
+        mount -n -t tmpfs -o mode=755 none /usr/games; mkdir -m 700 /usr/games/closed
+        for dir in ab 'a b' closed/c; do mkdir "/usr/games/$dir"; mount -n -t tmpfs none "/usr/games/$dir"; done
+        "$@""#;
+    let (_env, command) = User::Nobody.command(&[]);
+    let mut host = on_host(host, &command);
+    // This seccomp filter makes mount_setattr(2) fail with ENOSYS, as on Linux 5.11.
+    let filter = [
+        (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        (libc::BPF_JMP | libc::BPF_JEQ, 1, libc::SYS_mount_setattr as u32),
+        (libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
+        (libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    let mut filter = filter.map(|(code, jf, k)| libc::sock_filter { code: code as u16, jt: 0, jf, k });
+    // SAFETY: between fork and exec, the closure only makes one system call, which reads the filter.
+    unsafe {
+        host.pre_exec(move || {
+            let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+            let result = libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program);
+            if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+        })
+    };
+    check_table(host, "for dir in /usr/games/a*; do test -w \"$dir\"; echo $?; done => 1 1");
 }
