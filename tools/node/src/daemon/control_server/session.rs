@@ -142,13 +142,14 @@ impl Session {
     fn read(&mut self, node: &Backend, has_room: bool) {
         let mut buffer = [0; MAX_LINE_BYTES];
         match (&self.out.stream).read(&mut buffer) {
+            Ok(0) if self.input.is_empty() => self.finish(node),
+            // Process the remaining requests first. poll(2) will report the end of the input again.
             Ok(0) => {
                 // The last line needs no newline at its end.
-                if !self.input.is_empty() {
+                if !self.input.ends_with(b"\n") {
                     self.input.push(b'\n');
-                    self.process_input(node, has_room);
                 }
-                self.finish(node);
+                self.process_input(node, has_room);
             }
             Ok(count) => {
                 self.input.extend_from_slice(&buffer[..count]);
@@ -434,6 +435,43 @@ impl Consumer for ClientConsumer {
         })));
         if why == CloseReason::Evicted {
             self.out.stop_reading();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use uo2cb_core::{Config, heartbeat};
+
+    use super::*;
+    use crate::daemon::log::{Log, LogFormat, LogTarget};
+    use crate::daemon::monitor::MonitorConfig;
+
+    #[test]
+    fn requests_are_answered_if_input_ends_while_a_line_is_queued() {
+        let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
+        let monitor = Monitor::new(&Config::default(), heartbeat::methods(), MonitorConfig::default(), log);
+        let info = NodeInfo { trees: Vec::new(), since: protocol::Time::default() };
+        let stop = ShutdownHandle::default();
+        let node = Backend { monitor: monitor.unwrap(), info, stop, ack_timeout: Duration::MAX };
+        for end in ["", "\n"] {
+            let (server, mut client) = UnixStream::pair().unwrap();
+            server.set_nonblocking(true).unwrap();
+            let mut session = Session::new(server, Waker::new().unwrap());
+            write!(client, r#"{{"request":"release"}}{end}"#).unwrap();
+            client.shutdown(std::net::Shutdown::Write).unwrap();
+            // An event fills the socket after poll(2) has reported it as readable.
+            session.send(&json!("x".repeat(4 << 20)));
+            (0..2).for_each(|_| session.serve(PollFlags::IN, &node, true));
+            let reader = std::thread::spawn(|| io::read_to_string(client).unwrap());
+            while !session.is_closed() {
+                session.process_input(&node, true);
+                session.serve(session.poll_events().unwrap(), &node, true);
+            }
+            drop(session);
+            assert!(reader.join().unwrap().lines().skip(1).eq([r#"{"released":true}"#]), "{end:?}");
         }
     }
 }
