@@ -323,7 +323,10 @@ fn errors_are_reported_in_one_line() {
     for condition in ["down n1 Rr", "steady r"] {
         labs.fails(&format!("lab wait {condition}"), "; the lab has: R");
     }
-    labs.fails("lab run 1 ls -l", "put `--` before the command: uo2cb lab run 1 -- ls -l");
+    for nodes in ["1", "1,2", "all"] {
+        let hint = format!("put `--` before the command: uo2cb lab run {nodes} -- ls -l '*'");
+        labs.fails(&format!("lab run {nodes} ls -l *"), &hint);
+    }
     labs.fails("lab run 1 --plain", "uo2cb lab run 1 --plain -- COMMAND");
     labs.fails("lab up 3", "uo2cb lab up --nodes 3");
     labs.fails("lab up other", "uo2cb lab --dir other up");

@@ -25,6 +25,7 @@ use uo2cb_sandbox::{
     BootIdentity, Device, Environment, Log, Net, Sandbox, TreeSource, not_started, reraise_signal,
 };
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::shell_quote;
 use uo2cb_sys::exec_error;
 use uo2cb_sys::{process_tree, which};
 
@@ -113,8 +114,9 @@ impl Run {
 
     fn run_on_node(self, dir: &Path) -> Result<(), CommandError> {
         if !self.misplaced.is_empty() {
-            let args: Vec<_> = self.misplaced.iter().map(|arg| arg.to_string_lossy()).collect();
-            let line = format!("uo2cb lab run {} -- {}", self.node, args.join(" "));
+            let nodes: Vec<_> = self.nodes.iter().map(u8::to_string).collect();
+            let nodes = if nodes.is_empty() { "all".into() } else { nodes.join(",") };
+            let line = format!("uo2cb lab run {nodes} -- {}", shell_quote(&self.misplaced));
             return Err(CommandError::usage(format!("put `--` before the command: {line}")));
         }
         if self.plain && self.command.is_empty() {
