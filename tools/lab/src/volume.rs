@@ -21,9 +21,11 @@ const DEFAULT_VOLUME_BYTES: u64 = 1 << 30;
 /// The volume's mount point in each VM.
 pub const MOUNT_POINT: &str = "/mnt";
 
-/// Returns the path under which the VMs see the lab's disk with this index.
+/// Returns the path under which the VMs see the lab's disk with this index. /dev/vdaa follows /dev/vdz.
 pub(crate) fn device(index: usize) -> PathBuf {
-    PathBuf::from(format!("/dev/vd{}", char::from(b'a' + index as u8)))
+    let digits = [(index / 26).checked_sub(1), Some(index % 26)];
+    let letters: String = digits.into_iter().flatten().map(|digit| char::from(b'a' + digit as u8)).collect();
+    PathBuf::from(format!("/dev/vd{letters}"))
 }
 
 /// The parameters of a new volume.
@@ -178,4 +180,15 @@ fn run_on_all(
         )
     };
     parallel_map(names.iter().map(|name| (name.clone(), script(name))), run).into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_are_named_as_in_linux() {
+        let names = ["a", "z", "aa", "af"].map(|letters| PathBuf::from(format!("/dev/vd{letters}")));
+        assert_eq!([0, 25, 26, 31].map(device), names);
+    }
 }

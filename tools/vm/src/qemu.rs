@@ -31,6 +31,8 @@ use crate::guest::init::{ERROR_PREFIX, MODULES_DIR};
 const QEMU: &str = "qemu-system-x86_64";
 /// Enables all CPU features, because the programs of some distributions require x86-64-v2 or v3.
 const CPU_MODEL: &str = "max";
+/// The number of disks for which [`VmConfig::options`] has PCI addresses.
+const MAX_DISKS: usize = 48;
 /// The modules that the guest's init process needs.
 pub(super) const REQUIRED_MODULES: [&str; 6] =
     ["virtio_pci", "9p", "9pnet_virtio", "overlay", "virtio_console", "configfs"];
@@ -68,7 +70,7 @@ pub struct VmConfig {
     pub modules: Vec<String>,
     /// The host directories that are shared read-write. All other changes stay in the guest's memory.
     pub folders: Vec<PathBuf>,
-    /// The files and devices that appear as /dev/vda, /dev/vdb and so on. All clones share them.
+    /// The files and devices that appear as /dev/vda, /dev/vdb and so on, at most 48. All clones share them.
     pub disks: Vec<PathBuf>,
     /// Whether each VM has a network interface.
     pub network: bool,
@@ -106,6 +108,10 @@ impl VmConfig {
 
     /// A clone must use the same options as its snapshot.
     fn options(&self, hardware: &Hardware, node: u8) -> Result<Vec<String>, Error> {
+        let count = self.disks.len();
+        if count > MAX_DISKS {
+            return Err(Error::new(format!("too many disks ({count}): a VM can have at most {MAX_DISKS}")));
+        }
         let base = "-nodefaults -no-user-config -no-reboot -display none -device virtio-serial-pci \
                      -device virtserialport,chardev=agent,name=agent";
         let mut options: Vec<_> = base.split_whitespace().map(str::to_owned).collect();
@@ -126,7 +132,11 @@ impl VmConfig {
             let path = escape_option_path(disk)?;
             let drive = format!("file={path},format=raw,if=none,id=disk{at},cache={cache},file.locking=off");
             options.extend(["-drive".into(), drive]);
-            options.extend(["-device".into(), format!("virtio-blk-pci,drive=disk{at}")]);
+            // The PCI bus has only 32 slots, so the disks after the 16th share the last four, eight in each.
+            let address = at.checked_sub(16).map_or_else(String::new, |extra| {
+                format!(",multifunction=on,addr={:x}.{}", 28 + extra / 8, extra % 8)
+            });
+            options.extend(["-device".into(), format!("virtio-blk-pci,drive=disk{at}{address}")]);
         }
         if self.network {
             options.extend(["-device".into(), "virtio-net-pci,netdev=link,romfile=".into()]);
