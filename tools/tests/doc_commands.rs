@@ -31,7 +31,11 @@ fn sections(page: &str) -> Vec<(String, String)> {
             sections.push((title.to_owned(), String::new()));
         } else if let Some(command) = line.strip_prefix("    ") {
             let section = sections.last_mut().unwrap();
-            section.1 += &format!("{command}\n");
+            section.1 += &match command.strip_prefix("! ") {
+                // `bash -e` ignores the status of a negated command.
+                Some(failing) => format!("if {failing}\nthen false; fi\n"),
+                None => format!("{command}\n"),
+            };
         }
     }
     sections.retain(|(_, commands)| !commands.is_empty());

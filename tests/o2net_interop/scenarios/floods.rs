@@ -47,14 +47,14 @@ impl Usage {
         let Some(pid) = env.subject.pid() else { return Ok(None) };
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let resident = resident.and_then(|text| text.trim().trim_end_matches(" kB").parse().ok());
+        let resident = resident.ok_or("the daemon's status has no VmRSS")?.trim().trim_end_matches(" kB");
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // User and system time, in hundredths of a second. Parse after the process name, which may contain
         // any character.
-        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
-        let ticks: u64 = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+        let fields = stat.rsplit_once(')').ok_or("the daemon's stat has no name")?.1.split_whitespace();
+        let ticks = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
         Ok(Some(Self {
-            resident: resident.unwrap_or_default(),
+            resident: resident.parse()?,
             descriptors: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
             cpu: Duration::from_millis(ticks * 10),
         }))

@@ -54,7 +54,7 @@ fn data_directory_survives_a_node_restart() {
     labs.ok("lab kill 2");
     labs.ok("lab start 2");
     for mode in ["--join", "--plain", ""] {
-        assert_eq!(sh(mode, "cat $UO2CB_DATA/file; ! test -e /run/lost"), "kept\n", "{mode}");
+        assert_eq!(sh(mode, "cat $UO2CB_DATA/file; test ! -e /run/lost"), "kept\n", "{mode}");
     }
     assert_ne!(sh("", "echo $UO2CB_DATA"), ok(labs.command("lab run 1 -- sh -c").arg("echo $UO2CB_DATA")));
     labs.ok("lab down");
