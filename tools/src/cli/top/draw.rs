@@ -79,9 +79,11 @@ fn tabs(all: &[(usize, &Daemon)], selected: usize, width: u16, now: Instant) -> 
 /// Draws the table, the notices and the events.
 fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, region: &mut usize, now: Instant) {
     let regions: Vec<_> = node.status.regions.iter().collect();
-    let some: Vec<_> = regions.iter().skip(*region).take(MAX_REGION_WIDTH.into()).copied().collect();
-    let names =
-        cell_text::members(&node.status, &some).iter().map(|member| member.name.len() + 2).max().unwrap_or(0);
+    // The first column's width determines how many regions fit, so size it for all regions that might.
+    let max_columns = usize::from(area.width.div_ceil(MIN_REGION_WIDTH));
+    let candidates: Vec<_> = regions.iter().skip(*region).take(max_columns).copied().collect();
+    let members = cell_text::members(&node.status, &candidates);
+    let names = members.iter().map(|member| member.name.len() + 2).max().unwrap_or(0);
     let first = u16::try_from(names).unwrap_or(u16::MAX).min(area.width / 3).max(10);
     let room = area.width.saturating_sub(first + CONNECTION_WIDTH);
     let fit = usize::from(room / MIN_REGION_WIDTH).max(1);
