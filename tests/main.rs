@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod compat;
-#[path = "conformance/mounts.rs"]
+#[path = "conformance/daemon_comparison.rs"]
 mod conformance;
 mod devices;
 #[path = "fuzz/replay.rs"]

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use uo2cb_core::tree::{Attr, Change, Object, SetAttr};
 use uo2cb_core::{ItemId, View};
 
-use crate::id_map::IdMap;
+use crate::id_hash_map::IdMap;
 use crate::service_trait::Service;
 use crate::{inode, type_conversion};
 

@@ -14,7 +14,7 @@ mod cache_invalidation;
 pub mod dlmfs;
 mod filesystem;
 pub mod generated_file;
-mod id_map;
+mod id_hash_map;
 mod inode;
 mod mount;
 mod open_handles;

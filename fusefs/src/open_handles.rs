@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
 
-use crate::id_map::IdMap;
+use crate::id_hash_map::IdMap;
 use crate::readdir::DirCursor;
 use crate::type_conversion::read_slice;
 

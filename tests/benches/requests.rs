@@ -20,8 +20,8 @@
 mod calls;
 #[path = "support/listing.rs"]
 mod listing;
-#[path = "support/nothing.rs"]
-mod nothing;
+#[path = "support/null_fs.rs"]
+mod null_fs;
 #[path = "support/servers.rs"]
 mod servers;
 
@@ -50,7 +50,7 @@ const REQUEST_TOLERANCE: f64 = 0.5;
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let result = match (std::env::var_os(ROLE_VAR), arguments.next()) {
-        (Some(_), Some(dir)) => nothing::serve(Path::new(&dir)).map(|()| true).map_err(Into::into),
+        (Some(_), Some(dir)) => null_fs::serve(Path::new(&dir)).map(|()| true).map_err(Into::into),
         (_, first) => measure(first.into_iter().chain(arguments)),
     };
     match result {

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 
 use serde_json::Value;
 
-use crate::compat::node_session::add;
+use crate::compat::json_keys::add;
 use crate::compat::test_env::{TestDir, can_mount};
 use crate::compat::{RELEASED, expected_keys};
 

@@ -1,13 +1,14 @@
-//! Checks the recordings in `tests/ops/recorded` against real kernels, and renews them. `mounts.rs`, which is
-//! part of the executable `system`, compares uo2cb mounts with the recordings.
+//! Checks the recordings in `tests/ops/recorded` against real kernels, and renews them.
+//! `daemon_comparison.rs`, which is part of the executable `system`, compares uo2cb mounts with the
+//! recordings.
 //!
 //! `UO2CB_SCENARIOS` selects lists: `o2cb`, `nvmet`, `sysfs`, `regions` or `regions/NAME`.
 
 use uo2cb_tests::conformance::{self, RENEW_COMMAND, Recording, Session};
-use uo2cb_tests::cpu_starvation::{Monitor, repeat_if_starved};
 use uo2cb_tests::guest::{self, DEFAULT_SERIES, Error, NEWEST};
 use uo2cb_tests::op_list::OpList;
 use uo2cb_tests::oracle::{self, Tree};
+use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
 use uo2cb_tests::{parallel, skip};
 
 #[test]

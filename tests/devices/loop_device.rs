@@ -7,7 +7,7 @@ use std::process::Command;
 
 use tempfile::NamedTempFile;
 use uo2cb::core::heartbeat::disk::{Block, Found};
-use uo2cb_test_support::fake_peer::FakePeer;
+use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_tests::loop_device::LoopDevice;
 use uo2cb_tests::slot_monitor::fake_peer;
 

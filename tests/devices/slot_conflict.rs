@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use uo2cb_tests::cpu_starvation::{Monitor, repeat_if_starved};
 use uo2cb_tests::poll::until;
+use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
 
 use crate::devices::loop_device::{Device, Layout};
 use crate::devices::test_daemon::Daemon;

@@ -6,13 +6,13 @@
 
 use std::sync::Mutex;
 
-use uo2cb_tests::cpu_starvation::{Monitor, repeat_if_starved};
 use uo2cb_tests::daemon_guest::DaemonGuest;
 use uo2cb_tests::guest::{self, Builder, Guest, Program};
 use uo2cb_tests::nodes::cluster::Cluster;
 use uo2cb_tests::parallel;
 use uo2cb_tests::scenario::{self, MISSING_LAST_MESSAGE};
 use uo2cb_tests::slot_monitor::fake_peer;
+use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
 
 const SCRIPT: &str = include_str!("fencing.scenario");
 const SHELL_VARIABLES: &str =

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::integration::event_consumer::Watcher;
+use crate::integration::event_checker::Watcher;
 use crate::integration::stress_workers::Workers;
 use crate::integration::test_env::TestEnv;
 

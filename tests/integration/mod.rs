@@ -3,7 +3,7 @@
 
 mod bad_callers;
 mod daemon_crash;
-mod event_consumer;
+mod event_checker;
 mod foreign_symlink_targets;
 mod permissions;
 mod stress;

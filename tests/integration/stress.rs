@@ -9,7 +9,7 @@ use std::time::Duration;
 use uo2cb_tests::poll::until;
 use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
-use crate::integration::event_consumer::{Member, Watcher, member};
+use crate::integration::event_checker::{Member, Watcher, member};
 use crate::integration::stress_workers::Workers;
 use crate::integration::test_env::{TestEnv, can_mount};
 

@@ -11,7 +11,7 @@ use uo2cb_tests::poll::TIMEOUT;
 use uo2cb_tests::rng::Rng;
 use uo2cb_tests::stress::is_below;
 
-use crate::integration::event_consumer::{Member, Watcher, member};
+use crate::integration::event_checker::{Member, Watcher, member};
 
 /// The longest time that a worker's call may take. It is generous, because the host may be busy.
 const MAX_CALL_TIME: Duration = Duration::from_secs(20);

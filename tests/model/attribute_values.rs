@@ -2,7 +2,7 @@
 //! engine, so that they can detect bugs in the engine's parsers.
 
 use uo2cb_core::Errno;
-use uo2cb_tests::op_encoding::unescape;
+use uo2cb_tests::op_escaping::unescape;
 
 /// Boundary values of the attributes and some invalid values, escaped as in `op_encoding`.
 const TEXTS: &str = "

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use uo2cb_core::heartbeat::disk::Block;
-use uo2cb_test_support::background::PeriodicJob;
+use uo2cb_test_support::periodic_job::PeriodicJob;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::cluster::{BLOCK, DEAD_THRESHOLD, START_BLOCK};
 

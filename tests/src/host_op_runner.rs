@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::cpu_starvation::Monitor;
 use crate::guest::Error;
 use crate::host_programs;
 use crate::log_lines::Lines;
 use crate::op_list::OpList;
+use crate::starvation_monitor::Monitor;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
 

@@ -7,15 +7,14 @@
 //! - Interoperability tests form clusters of [`nodes`], in which daemons and kernels heartbeat on one disk.
 //!   For [`partition`] tests, every node is attached to one [`switch`].
 //! - A [`scenario`] is a script of commands to run on nodes and of the results to expect.
-//! - Tests that check timing compensate for the host's [`disk_latency`].
+//! - Tests that check timing compensate for the host's [`disk_latency_monitor`].
 //! - [`sim`] simulates whole clusters in virtual time, and [`stress`] loads a mount from many processes.
 //!   Neither needs a guest.
 
 pub mod conformance;
-pub mod cpu_starvation;
 pub mod daemon_guest;
 pub mod dedicated_thread;
-pub mod disk_latency;
+pub mod disk_latency_monitor;
 pub mod fs_workload;
 pub mod fuse_server;
 pub mod guest;
@@ -26,7 +25,7 @@ pub mod log_lines;
 pub mod nodes;
 pub mod o2net_wire;
 pub mod ocfs2_volume;
-pub mod op_encoding;
+pub mod op_escaping;
 pub mod op_generator;
 pub mod op_list;
 pub mod oracle;
@@ -37,6 +36,7 @@ pub mod result_diff;
 pub mod scenario;
 pub mod sim;
 pub mod slot_monitor;
+pub mod starvation_monitor;
 pub mod stress;
 pub mod switch;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::cpu_starvation::Monitor;
 use crate::guest::{self, Builder, Error, Guest, Program};
 use crate::heartbeat_disks::Images;
 use crate::host_programs;
 use crate::op_list::OpList;
+use crate::starvation_monitor::Monitor;
 
 /// The tree that a list runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use uo2cb_blockio::{Device as _, DirectFile};
 use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_sys::fast_clock::{FastClock, Participant, now, since_boot};
-use uo2cb_test_support::background::PeriodicJob;
-use uo2cb_test_support::fake_peer::FakePeer;
+use uo2cb_test_support::heartbeat_peer::FakePeer;
+use uo2cb_test_support::periodic_job::PeriodicJob;
 
 use crate::guest::Error;
 use crate::nodes::cluster::{BLOCK, START_BLOCK};

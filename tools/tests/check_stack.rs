@@ -2,7 +2,7 @@
 
 mod aborted_checks;
 mod buggy_stacks;
-mod detection_table;
+mod detection_rate;
 mod timelines;
 
 use std::fs;

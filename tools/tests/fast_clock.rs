@@ -261,7 +261,8 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
             .encode(&mut slot);
         slot
     };
-    let _peer = uo2cb_test_support::fake_peer::FakePeer::on([env.path("disk").as_path()], 3, block).unwrap();
+    let _peer =
+        uo2cb_test_support::heartbeat_peer::FakePeer::on([env.path("disk").as_path()], 3, block).unwrap();
     env.fails(&mount("n1", reserve(), "--fast"), 1, OTHER_CLOCK);
 }
 

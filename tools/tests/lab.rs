@@ -3,14 +3,14 @@
 
 mod environment;
 mod exit_status;
-mod file_ownership;
+mod file_safety;
 mod impairment;
 mod network_interfaces;
 mod node_processes;
 mod observation_gap;
 mod resource_limits;
 mod run_join;
-mod volumes;
+mod user_disks;
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, ErrorKind, Write};

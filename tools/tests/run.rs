@@ -11,7 +11,7 @@ mod kill_cleanup;
 mod log_backpressure;
 mod network;
 mod ocfs2_tools;
-mod partitions;
+mod partition_devices;
 mod services;
 mod system_config;
 mod terminal;

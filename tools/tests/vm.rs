@@ -3,7 +3,7 @@
 
 mod kernel;
 mod mock_qemu;
-mod ssh;
+mod ssh_replacement;
 
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -8,7 +8,7 @@ use crate::deferred_replies::PendingStore;
 use crate::driver_interface::{Action, Reply, Subscribe};
 use crate::effect::Effect;
 use crate::error::{Errno, Refusal};
-use crate::error_context::error_context;
+use crate::failure_details::error_context;
 use crate::ids::{Caller, ConsumerId, ItemId, RequestId, View};
 use crate::log_record::Note;
 use crate::time::Now;

@@ -15,7 +15,7 @@
 //! [`Checker::poll_verdict`]. [`Engine`](crate::Engine) does not use this module, because an engine knows
 //! only one node.
 
-mod region;
+mod region_model;
 pub mod service;
 #[cfg(test)]
 mod tests;
@@ -25,7 +25,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use self::region::Region;
+use self::region_model::Region;
 use crate::entry_name::Name;
 use crate::ids::{NodeNum, NodeSet};
 use crate::time::Instant;

@@ -126,7 +126,7 @@ fn patched_superblock(changes: &[(u64, &[u8])]) -> Result<Superblock, AreaError<
     superblock(|at, into| image.read(at, into))
 }
 
-/// The expected values match the output of mkfs.ocfs2. The tests in tools/tests/lab/volumes.rs run the real
+/// The expected values match the output of mkfs.ocfs2. The tests in tools/tests/lab/user_disks.rs run the real
 /// mkfs.ocfs2.
 #[test]
 fn superblock_reports_cluster_information() {

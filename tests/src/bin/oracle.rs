@@ -4,11 +4,11 @@
 
 use std::process::ExitCode;
 
-use uo2cb_tests::cpu_starvation::Monitor;
 use uo2cb_tests::guest::{self, Error};
 use uo2cb_tests::op_generator;
 use uo2cb_tests::op_list::OpList;
 use uo2cb_tests::oracle::{self, Tree};
+use uo2cb_tests::starvation_monitor::Monitor;
 
 fn main() -> ExitCode {
     match print() {

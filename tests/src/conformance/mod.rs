@@ -8,13 +8,13 @@ use std::process::Command;
 
 use uo2cb::core::Release;
 
-use crate::cpu_starvation::{Monitor, repeat_if_starved};
 use crate::fuse_server::Mount;
 use crate::guest::{self, Error};
 use crate::heartbeat_disks::Loops;
 use crate::op_list::OpList;
 use crate::oracle::Tree;
 use crate::result_diff::{Report, Table};
+use crate::starvation_monitor::{Monitor, repeat_if_starved};
 use crate::{host_op_runner, host_programs, op_generator, parallel};
 pub use recording::{RENEW_COMMAND, Recording};
 

@@ -7,7 +7,7 @@ use std::str::Split;
 use rustix::fs::Mode;
 
 use super::{BasePaths, Failure};
-use crate::op_encoding::unescape;
+use crate::op_escaping::unescape;
 
 pub(super) struct Args<'a> {
     tokens: Split<'a, char>,

@@ -13,7 +13,7 @@ use super::args::Args;
 use super::path_ops::no_data;
 use super::stat::describe;
 use super::{Failure, OpResult, Probe, flags, readdir};
-use crate::op_encoding::escape;
+use crate::op_escaping::escape;
 
 impl Probe {
     fn descriptor(&self, args: &mut Args<'_>) -> Result<&OwnedFd, Failure> {

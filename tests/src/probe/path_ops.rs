@@ -8,7 +8,7 @@ use rustix::{fs, io, process};
 
 use super::args::Args;
 use super::{Failure, OpResult, Probe, flags};
-use crate::op_encoding::escape;
+use crate::op_escaping::escape;
 
 impl Probe {
     /// Passes unknown verbs on to `status_verb`.

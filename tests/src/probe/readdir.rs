@@ -10,7 +10,7 @@ use rustix::io;
 use super::args::Args;
 use super::path_ops::no_data;
 use super::{Failure, OpResult, Probe, flags};
-use crate::op_encoding::escape;
+use crate::op_escaping::escape;
 
 /// The buffer size that glibc's readdir(3) passes to getdents64(2).
 const LIBC_BUFFER_SIZE: usize = 32_768;

@@ -11,7 +11,7 @@ use uo2cb_core::heartbeat::disk::Block;
 use super::args::Args;
 use super::path_ops::{contents, no_data};
 use super::{Failure, OpResult, Probe, flags};
-use crate::op_encoding::escape;
+use crate::op_escaping::escape;
 use crate::slot_monitor::Page;
 
 /// The interval between the synthetic heartbeats written by `beats`.

@@ -35,7 +35,7 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::disk_latency::DiskLatency;
+use crate::disk_latency_monitor::DiskLatency;
 use crate::guest::Error;
 use crate::host_programs;
 use crate::log_lines::Line;

@@ -11,7 +11,6 @@ pub mod clock;
 pub mod consumers;
 pub mod convergence_checks;
 pub mod disk;
-pub mod event_delivery;
 pub mod event_loop;
 pub mod fencing_invariants;
 pub mod generator;
@@ -20,16 +19,17 @@ pub mod negotiation_model;
 pub mod network;
 pub mod node;
 pub mod node_boot;
+pub mod node_faults;
 pub mod partition_invariants;
 pub mod quorum_model;
 pub mod region_model;
 pub mod run_config;
 pub mod shrink;
-pub mod simulated_links;
 pub mod simulated_tcp;
 pub mod simulated_tcp_stream;
 pub mod slot_model;
 pub mod tree_setup;
+pub mod user_heartbeat;
 
 /// Virtual time in microseconds since the start of the run.
 pub type Us = u64;

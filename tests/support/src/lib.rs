@@ -2,11 +2,11 @@
 //! seeded random number generator and shrinking. This crate depends on no other crate of the workspace, so
 //! the tests of any crate can use it.
 
-pub mod background;
 pub mod configfs_setup;
 pub mod create_executable;
-pub mod fake_peer;
+pub mod heartbeat_peer;
 pub mod loop_device;
+pub mod periodic_job;
 pub mod poll;
 pub mod port;
 pub mod rng;

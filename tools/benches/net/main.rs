@@ -10,7 +10,7 @@
 //! is not a failure.
 #![allow(clippy::unwrap_used, missing_docs)]
 
-mod cluster;
+mod idle_cpu;
 mod latency;
 
 fn main() {
@@ -21,7 +21,7 @@ fn main() {
         latency::measure();
     }
     if wanted("cost") {
-        cluster::measure();
+        idle_cpu::measure();
     }
 }
 

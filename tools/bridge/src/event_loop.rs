@@ -20,10 +20,10 @@ use uo2cb_protocol::make;
 use uo2cb_sys::error::CommandError;
 
 use super::corosync::{Corosync, CorosyncEvent, NodeList};
+use super::daemon_keepalive;
 use super::fence_confirm::{ClaimContext, FenceConfirmation};
 use super::local_node_client::BridgedNode;
 use super::loop_events::{BridgeEvent, BridgeRequest, Reporter, now};
-use super::mutual_liveness;
 use super::region::{ManagedRegion, Membership, RegionState};
 use super::symlink_worker::{self, LinkJob};
 
@@ -72,7 +72,7 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
     serve_requests(&socket, &reporter)?;
     let result = (|| {
         handle_signals(&reporter)?;
-        mutual_liveness::start(&node, &reporter)?;
+        daemon_keepalive::start(&node, &reporter)?;
         watch_ring_timeout(nodes.ring_timeout, &reporter)?;
         let mut bridge = Bridge {
             node,
@@ -253,7 +253,7 @@ impl Bridge {
     fn wait(&self, has_unsent: bool) {
         let fds = [self.reporter.fd(), self.corosync.fd()].into_iter();
         let mut fds: Vec<_> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
-        let mut timeout = if has_unsent { RESEND_INTERVAL } else { mutual_liveness::KEEPALIVE_INTERVAL };
+        let mut timeout = if has_unsent { RESEND_INTERVAL } else { daemon_keepalive::KEEPALIVE_INTERVAL };
         for region in self.regions.values() {
             if let Some(membership) = region.membership() {
                 let group = membership.connection.as_ref().map(|group| group.fd());
@@ -442,7 +442,7 @@ impl Bridge {
         let inside = || self.regions.values().filter_map(ManagedRegion::membership);
         let links = inside().map(|inside| self.node.relative_path(&inside.own_link)).collect();
         let expiry = inside().filter_map(|inside| inside.group.good_until()).min();
-        mutual_liveness::update(links, expiry.map(|expiry| Instant::now() + expiry.since(now())));
+        daemon_keepalive::update(links, expiry.map(|expiry| Instant::now() + expiry.since(now())));
     }
 
     fn serve(&mut self, request: BridgeRequest, stream: UnixStream) {

@@ -6,11 +6,11 @@
 //! symlinks are ephemeral, which means that the daemon removes them if the bridge dies or hangs.
 
 mod corosync;
+mod daemon_keepalive;
 mod event_loop;
 mod fence_confirm;
 mod local_node_client;
 mod loop_events;
-mod mutual_liveness;
 mod region;
 mod symlink_worker;
 

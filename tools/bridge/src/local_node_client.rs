@@ -8,7 +8,7 @@ use uo2cb_node::control::{Client, Failure, choose};
 use uo2cb_protocol::{About, Time, View};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::name_matching::find_by_name;
+use uo2cb_sys::escaped_names::find_by_name;
 
 #[derive(Clone, Debug)]
 pub(super) struct BridgedNode {

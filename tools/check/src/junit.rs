@@ -6,7 +6,7 @@ use uo2cb_protocol::BrokenRule;
 use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 use uo2cb_sys::escape::escape_xml;
 
-use crate::artifacts::TIMELINE_FILE;
+use crate::artifact_paths::TIMELINE_FILE;
 
 pub(crate) struct TestCase {
     pub(crate) name: String,

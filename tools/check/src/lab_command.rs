@@ -7,7 +7,7 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{self, query_status};
 use uo2cb_sys::error::CommandError;
 
-use crate::artifacts::{LAB_SUBDIR, TIMELINE_FILE};
+use crate::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
 
 /// The environment variable that sets how long a node waits for a consumer to acknowledge an event.
 const ACK_TIMEOUT_VAR: &str = "UO2CB_PATIENCE";

@@ -11,22 +11,22 @@
 //! The other modules are shared. They manage the output directory, run labs in parallel, and report the verdict.
 
 mod admission;
-mod artifacts;
+mod artifact_paths;
 mod cancel;
 mod config;
-mod console_text;
 mod entry_point;
+mod error_extraction;
 mod journal_writer;
 mod junit;
 mod lab_command;
-mod last_error;
-mod node_command;
 mod output_dir_lock;
 mod owned_files;
 mod pacemaker;
 mod parallel;
 mod stack;
+mod stack_process;
 mod summary;
+mod text_format;
 
 pub use cancel::Cancel;
 pub use config::CommonConfig;

@@ -19,7 +19,7 @@ use uo2cb_process::json_line;
 use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
 
-use crate::artifacts::{
+use crate::artifact_paths::{
     FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, REPRO_SCRIPT_FILE, TIMELINE_FILE, VIOLATION_FILE,
     failure_path, log_paths, output_path, volume_path, write_log_path,
 };

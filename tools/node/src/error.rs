@@ -9,7 +9,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::mountinfo::Device;
 
-use crate::error_context;
+use crate::last_failed_call;
 use crate::setup::Mistakes;
 
 /// An error from this library. Its `Debug` output, which is printed when `main` returns the error, is the
@@ -83,7 +83,7 @@ impl From<Refusal> for Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(refusal) => error_context::describe(*refusal, f),
+            Self::Refused(refusal) => last_failed_call::describe(*refusal, f),
             // `what` already describes the system error, so append only the errno's name.
             Self::Setup(what, Refusal::System(errno)) => write!(f, "{what} ({errno:?})"),
             Self::Setup(what, refusal) => write!(f, "{what}: {refusal}"),

@@ -11,7 +11,7 @@ mod daemon;
 #[doc(hidden)]
 pub mod device;
 mod error;
-mod error_context;
+mod last_failed_call;
 pub mod mountpoint;
 pub mod setup;
 mod version;

@@ -1,7 +1,7 @@
 //! Computes the probability of a fencing race between two nodes whose fencing delays are random.
 
 use super::fence_agents::FenceKind;
-use super::fencing::{Delay, FenceDevice, devices_for};
+use super::fence_devices::{Delay, FenceDevice, devices_for};
 
 /// Seconds from a fence request to power-off. If the target sends its own request within this window, both
 /// nodes are fenced.

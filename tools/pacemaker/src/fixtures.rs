@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::cib::Cib;
 use super::fence_agents::FenceAgent;
-use super::fencing::{FenceDevice, assign_targets};
+use super::fence_devices::{FenceDevice, assign_targets};
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 use super::model::ClusterModel;
-use super::portable_cib::PortableCib;
+use super::normalized_cib::PortableCib;
 use super::scheduler::Parameters;
 use super::tools::Tools;
 

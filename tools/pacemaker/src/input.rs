@@ -6,9 +6,9 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use roxmltree::Node;
-use uo2cb_sys::encoding;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{as_operand, escape_path, shell_quote};
+use uo2cb_sys::magic_bytes;
 
 use super::cib::{Cib, Setting, id, line};
 use super::corosync_conf::Section;
@@ -235,7 +235,7 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
         }
         _ => CommandError::at(path, error),
     })?;
-    let compressed = encoding::decompressor_for(&bytes);
+    let compressed = magic_bytes::decompressor_for(&bytes);
     let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| display_name(path).contains(end));
     let extract_error = |what, command: &str, then| {
         Err(CommandError::at(
@@ -257,7 +257,7 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
             ),
         ));
     }
-    let text = match encoding::byte_order(&bytes) {
+    let text = match magic_bytes::byte_order(&bytes) {
         Some(unit) => {
             let units: Vec<_> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
             String::from_utf16_lossy(&units)

@@ -10,7 +10,7 @@ use uo2cb_sys::escape::escape_xml;
 
 use super::cib::{Cib, id};
 use super::fence_agents::FenceKind;
-use super::fencing::FenceDevice;
+use super::fence_devices::FenceDevice;
 use super::secrets;
 use super::xml_edit::{Edits, added_property_id, instance_attributes_xml};
 

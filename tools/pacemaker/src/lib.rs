@@ -12,10 +12,10 @@
 
 mod cib;
 mod corosync_conf;
+mod descriptions;
 mod diagnosis;
-mod expectations;
 mod fence_agents;
-mod fencing;
+mod fence_devices;
 mod fencing_race;
 #[cfg(test)]
 mod fixtures;
@@ -24,10 +24,9 @@ mod input;
 mod lab_cib;
 mod lab_corosync;
 mod list_format;
-mod messages;
 mod mock_config;
 mod model;
-mod portable_cib;
+mod normalized_cib;
 mod replay;
 mod resource_agents;
 mod sbd;
@@ -35,13 +34,13 @@ mod scenario;
 mod scheduler;
 mod secrets;
 pub mod status_parser;
+mod stopped_resources;
 mod tools;
 mod verdict;
 mod xml_edit;
 
 pub use diagnosis::{Diagnosis, Fix};
-pub use expectations::Excuse;
-pub use fencing::FenceDevice;
+pub use fence_devices::FenceDevice;
 pub use fencing_race::{DelaySample, FencingRace};
 pub use history::{Entry, Event, FenceStep, History};
 pub use input::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles};
@@ -52,5 +51,6 @@ pub use model::{ClusterModel, Resource, Role};
 pub use replay::{Injection, Replay};
 pub use sbd::Sbd;
 pub use scenario::Scenario;
+pub use stopped_resources::Excuse;
 pub use tools::{Tools, clear_cib_env};
 pub use verdict::{Rule, Verdict, Violation};

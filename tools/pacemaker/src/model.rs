@@ -11,18 +11,18 @@ use uo2cb_sys::error::CommandError;
 use super::cib::{
     Cib, Setting, children, collective_parents, id, is_true, parse_seconds, parse_version, referable_ids,
 };
-use super::expectations::Excuse;
 use super::fence_agents::{FenceAgent, FenceKind};
-use super::fencing::{self, FenceDevice};
+use super::fence_devices::{self, FenceDevice};
 use super::fencing_race::FencingRace;
 use super::input::ClusterFiles;
 use super::lab_cib::{self, Formation};
 use super::lab_corosync::LabCorosyncConf;
-use super::portable_cib::PortableCib;
+use super::normalized_cib::PortableCib;
 use super::resource_agents::{Refusal, ResourceAgent};
 use super::sbd::Sbd;
 use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
 use super::secrets::References;
+use super::stopped_resources::Excuse;
 use super::tools::Tools;
 
 /// The promotion score of a node for which the status section records none.
@@ -332,7 +332,7 @@ impl ClusterModel {
         for device in &mut self.devices {
             device.allowed_on = placement.allowed.get(&device.name).cloned().unwrap_or_default();
         }
-        fencing::assign_targets(&mut self.devices, cib, &self.scheduler.network.nodes);
+        fence_devices::assign_targets(&mut self.devices, cib, &self.scheduler.network.nodes);
         self.placement = self.roles(&placement);
         self.excuses = self
             .excuse_stopped(self.all_roles().filter(|role| !self.placement.contains_key(role)).collect())?;
@@ -395,7 +395,7 @@ impl ClusterModel {
     }
 
     pub(crate) fn has_only_bmc(&self, node: usize) -> bool {
-        let devices = fencing::devices_for(&self.devices, node);
+        let devices = fence_devices::devices_for(&self.devices, node);
         !devices.is_empty() && devices.iter().all(|device| device.kind() == FenceKind::Bmc)
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::cib::{Cib, Setting, parse_seconds};
 use super::fence_agents::FenceKind;
-use super::fencing::FenceDevice;
+use super::fence_devices::FenceDevice;
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 

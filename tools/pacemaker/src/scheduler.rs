@@ -12,7 +12,7 @@ use uo2cb_sys::escape::escape_xml;
 use super::cib::{Cib, children, id, parse_score};
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
-use super::portable_cib::PortableCib;
+use super::normalized_cib::PortableCib;
 use super::resource_agents::AgentAttribute;
 use super::tools::{CIB_FILE, Tools};
 use super::xml_edit::Edits;

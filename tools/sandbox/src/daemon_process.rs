@@ -10,7 +10,7 @@ use uo2cb_node::{CRASH_STATUS, mountpoint};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
 
-use super::host_configfs;
+use super::configfs_passthrough;
 use super::paths::{CONFIG, DEBUGFS, RUNTIME_DIR, RUNTIME_DIR_ENV, SYSFS};
 use crate::config::sandbox_error;
 
@@ -21,7 +21,7 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     let mut command = Command::new(daemonize::runnable_exe(program.to_owned()));
     command.args(["mount", "--report", &mount_identities, CONFIG, "--allow-other"]);
     command.args(["--sysfs", SYSFS, "--debugfs", DEBUGFS]);
-    let others = host_configfs::names();
+    let others = configfs_passthrough::names();
     if !others.is_empty() {
         command.arg(format!("--others={}", others.join(",")));
     }
@@ -33,7 +33,7 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     // because that owner has no PID in the sandbox's PID namespace.
     let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
         .map_err(|fail| CommandError { code: 125, ..fail })?;
-    host_configfs::bind_subsystems(&others)
+    configfs_passthrough::bind_subsystems(&others)
         .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
     Ok(Pid::from_child(&child))
 }

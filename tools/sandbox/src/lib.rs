@@ -33,11 +33,11 @@
 
 mod boot_id;
 mod config;
+mod configfs_passthrough;
 mod daemon_process;
 mod disk_images;
 pub mod etc_hosts;
 mod etc_overlay;
-mod host_configfs;
 mod host_identity;
 mod init;
 pub mod isolation;
@@ -50,8 +50,8 @@ mod network;
 mod parent_process;
 mod partition_devices;
 mod paths;
+mod proc_and_sys;
 mod proc_files;
-mod proc_sys;
 mod replacement_programs;
 mod replacement_support;
 mod rootfs;

@@ -21,7 +21,7 @@ use super::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs, 
 use super::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount};
 use super::replacement_support::{HOST_PROGRAMS, STATE, exec, host_program};
 use super::services::{self, SystemctlParser};
-use super::{Sandbox, modprobe_replacement, proc_sys};
+use super::{Sandbox, modprobe_replacement, proc_and_sys};
 
 /// This executable, at a path that every user of the sandbox can reach.
 const EXECUTABLE: &str = "/run/world/uo2cb";
@@ -122,7 +122,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
             }
         }
     }
-    match proc_sys::boot_state_dir(sandbox, "state") {
+    match proc_and_sys::boot_state_dir(sandbox, "state") {
         Some(shared) => fs::create_dir_all(&shared).and_then(|()| symlink(shared, STATE))?,
         None => fs::create_dir(STATE)?,
     }

@@ -23,7 +23,8 @@ use super::paths::{
     CLUSTER_CONF, CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root,
 };
 use super::{
-    Sandbox, TreeSource, etc_overlay, host_configfs, host_identity, kernel_modules, proc_files, proc_sys,
+    Sandbox, TreeSource, configfs_passthrough, etc_overlay, host_identity, kernel_modules, proc_and_sys,
+    proc_files,
 };
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace.
@@ -35,7 +36,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         ),
         other => other.into(),
     })?;
-    let (mounts, subsystems) = (Mounts::read()?, host_configfs::is_mounted()?);
+    let (mounts, subsystems) = (Mounts::read()?, configfs_passthrough::is_mounted()?);
     let named: Vec<_> = sandbox
         .shared_paths
         .iter()
@@ -66,12 +67,12 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     }
     let mainline = |options: &[OsString]| options.iter().any(|option| option == "--mainline");
     let has_legacy_link = !matches!(&sandbox.trees, TreeSource::Start { options, .. } if mainline(options));
-    proc_sys::set_up_sys(root, has_legacy_link, disks, sandbox, &mounts)
+    proc_and_sys::set_up_sys(root, has_legacy_link, disks, sandbox, &mounts)
         .map_err(with_path(Path::new("/sys")))?;
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
     dev::populate(root, disks, shm, &mounts).map_err(with_path(Path::new("/dev")))?;
     if subsystems {
-        host_configfs::bind_into_root(root, &named)?;
+        configfs_passthrough::bind_into_root(root, &named)?;
     }
     kernel_modules::mount_dlmfs(
         root,
@@ -118,7 +119,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
     // `set_up_proc` stats the entries of /proc, so it must run before `proc_files::install` covers some of
     // them with FUSE files that this process serves.
-    proc_sys::set_up_proc(sandbox)
+    proc_and_sys::set_up_proc(sandbox)
         .and_then(|()| proc_files::install(disks))
         .map_err(with_path(Path::new("/proc")))?;
     // The root directory itself is read-only, since new files in it would be lost.

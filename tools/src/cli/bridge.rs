@@ -13,9 +13,9 @@ use uo2cb::protocol::{self, BridgedLink};
 use uo2cb_bridge::BridgeRequest;
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::name_matching;
+use uo2cb_sys::escaped_names;
 
-use crate::cli::args::{self, NodeSelector};
+use crate::cli::common_args::{self, NodeSelector};
 
 /// Drive the user heartbeat from Corosync membership
 ///
@@ -91,7 +91,7 @@ Examples:
         /// Name of the fenced node
         node: String,
         /// Confirm for this region only [default: all regions that this node has joined]
-        #[arg(long, value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(args::regions))]
+        #[arg(long, value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(common_args::regions))]
         region: Option<String>,
     },
     /// Show quorum, regions, their members, and nodes that await fencing
@@ -109,10 +109,10 @@ Examples:
 #[derive(Args)]
 struct RegionRequest {
     /// Name of the region (a directory in cluster/NAME/heartbeat/)
-    #[arg(value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(args::regions))]
+    #[arg(value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(common_args::regions))]
     region: String,
     /// How long to wait, with a unit (ms, s, m). A timeout does not cancel the request
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = args::time)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = common_args::time)]
     timeout: Duration,
 }
 
@@ -138,9 +138,9 @@ impl Bridge {
             let status = send_request(&self.which, &BridgeRequest::Status)?["status"].take();
             let status: protocol::Bridge = serde_json::from_value(status).map_err(protocol_error)?;
             let names = || status.regions.iter().map(|region| region.name.as_str());
-            if names().next().is_some() && !names().any(|name| name_matching::name_matches(name, region)) {
+            if names().next().is_some() && !names().any(|name| escaped_names::name_matches(name, region)) {
                 let (region, names) =
-                    (name_matching::display_name(region), super::status_text::join_or_none(names(), ", "));
+                    (escaped_names::display_name(region), super::status_text::join_or_none(names(), ", "));
                 uo2cb_sys::error::warn(&format!(
                     "the bridge is not in region {region} (its regions: {names})"
                 ));
@@ -207,7 +207,7 @@ fn format_status(status: &protocol::Bridge) -> String {
 
 /// Parses a region name, applying the same checks as mkdir(2) in the configfs tree.
 fn region_name(text: &str) -> Result<String, String> {
-    let text = args::region_name(text);
+    let text = common_args::region_name(text);
     match Name::new(text.as_bytes()) {
         Ok(_) if text.len() <= REGION_NAME_MAX => Ok(text),
         Ok(_) | Err(Refusal::NameTooLong) => {
@@ -222,7 +222,7 @@ fn fence(text: &str) -> Result<Fence, String> {
         return Ok(Fence::Confirm);
     }
     let time = text.strip_prefix("wait=").ok_or("expected `confirm` or `wait=TIME`")?;
-    let time = args::time(time)?;
+    let time = common_args::time(time)?;
     // The minimum of 6 s covers the time to detect a hung bridge (3 s) and the time for Corosync to form a
     // new ring (at least 2 s).
     if time < Duration::from_secs(6) {

@@ -22,7 +22,7 @@ use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// Ample for a cluster.conf with 255 nodes and 32 regions.
 const MAX_CONF_BYTES: u64 = 256 * 1024;
@@ -325,7 +325,7 @@ impl NewRegion {
         {
             return Err("expected NAME or NAME=DEVICE".into());
         }
-        Ok(Self { name: args::region_name(name), device })
+        Ok(Self { name: common_args::region_name(name), device })
     }
 }
 

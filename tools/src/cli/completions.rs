@@ -21,7 +21,7 @@ use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
 
 use super::embedded_docs;
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// The environment variable with which a shell requests completions. Its value is the name of the shell.
 const COMPLETE_ENV: &str = "UO2CB_COMPLETE";
@@ -129,7 +129,7 @@ fn candidates(
     // A name that starts with a hyphen is valid only after `--`.
     found.retain(|candidate| {
         after_separator
-            || !args::is_name(candidate)
+            || !common_args::is_name(candidate)
             || !candidate.get_value().as_encoded_bytes().starts_with(b"-")
     });
     Ok(found)

@@ -16,7 +16,7 @@ use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{self, Waiter};
 
-use crate::cli::args::SlotArgs;
+use crate::cli::common_args::SlotArgs;
 
 /// Decode the heartbeat slots on a device or file
 ///

@@ -7,7 +7,7 @@ use uo2cb_node::device::format::{START_BLOCK, create};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
 
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// Create a file that nodes can share as a heartbeat device
 ///
@@ -31,7 +31,7 @@ pub(crate) struct Format {
     slots: u32,
     /// Slot size in bytes, a power of two from 512 to 4096 [default: the file system's smallest direct I/O
     /// size, usually 512]
-    #[arg(long, value_name = "N", value_parser = args::block_bytes)]
+    #[arg(long, value_name = "N", value_parser = common_args::block_bytes)]
     block_bytes: Option<u32>,
 }
 

@@ -10,7 +10,7 @@ use uo2cb_process::print_text;
 use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
 
-use crate::cli::args::NodeSelector;
+use crate::cli::common_args::NodeSelector;
 
 /// The output file is world-readable, because the exporter runs as another user.
 const OUTPUT_MODE: u32 = 0o644;

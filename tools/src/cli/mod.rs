@@ -1,9 +1,9 @@
 //! The command line. Each subcommand has its own module. Shared options are in `args` and `cluster_args`, and
 //! shared text formatting is in `status_text`.
 
-mod args;
 mod bridge;
 mod cluster_args;
+mod common_args;
 mod completions;
 mod demo;
 mod dump;

@@ -21,7 +21,7 @@ use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::timeout::run_with_timeout;
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// Start a node and mount its configfs tree
 ///
@@ -430,7 +430,7 @@ fn fault_help() -> String {
 }
 
 fn parse_consumer_timeout(text: &str) -> Result<Duration, String> {
-    let time = args::time(text)?;
+    let time = common_args::time(text)?;
     if time.is_zero() { Err("must be greater than 0".into()) } else { Ok(time) }
 }
 

@@ -12,7 +12,7 @@ use uo2cb_sys::error::CommandError;
 use super::cluster_args::ClusterArgs;
 use super::mount::{LogFormatArg, NodeOptions, check_log};
 use super::vm;
-use crate::cli::args::ShareOption;
+use crate::cli::common_args::ShareOption;
 
 /// Run a command in a sandbox that emulates the o2cb kernel modules
 ///
@@ -61,7 +61,7 @@ pub(crate) struct Run {
     ///
     /// Without root, /dev/NAME is a regular file instead of a block device, and has no partitions. Some
     /// tools reject it.
-    #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::args::device(), value_hint = ValueHint::FilePath)]
+    #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::common_args::device(), value_hint = ValueHint::FilePath)]
     device: Vec<Device>,
     #[command(flatten)]
     shared: ShareOption,

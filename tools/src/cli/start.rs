@@ -21,10 +21,10 @@ use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::name_matching;
+use uo2cb_sys::escaped_names;
 
 use super::status_text;
-use crate::cli::args::{self, NodeSelector, SlotArgs};
+use crate::cli::common_args::{self, NodeSelector, SlotArgs};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between progress lines if there is no terminal.
@@ -46,7 +46,7 @@ Examples:
   uo2cb start R /tmp/shared")]
 pub(crate) struct Start {
     /// Name of the region (its directory under cluster/NAME/heartbeat/)
-    #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
+    #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
     region: String,
     /// Block device or file: an ocfs2 volume, or a file created by `uo2cb format`
     #[arg(value_hint = ValueHint::AnyPath)]
@@ -75,7 +75,7 @@ impl Start {
                 text: message.to_owned(),
             })));
         } else if result.is_ok() {
-            let region = name_matching::display_name(&self.region);
+            let region = escaped_names::display_name(&self.region);
             print_text(&format!("region {region} is steady after {:.1} s\n", elapsed.as_secs_f64()));
         }
         result
@@ -156,7 +156,7 @@ impl Start {
     }
 
     fn region<'a>(&self, status: &'a Status) -> Option<&'a Region> {
-        name_matching::find_by_name(&status.regions, |region| &region.name, &self.region)
+        escaped_names::find_by_name(&status.regions, |region| &region.name, &self.region)
     }
 
     /// Determines the slot layout from the options, the region's attributes or the device, in that order of

@@ -12,7 +12,7 @@ use super::status_text::{
     QUORUM, describe_connection, describe_quorum, describe_recovery, describe_with_device,
     describe_without_device, name_and_number, node_title, or_dash, repeat_suffix, seconds,
 };
-use crate::cli::args::NodeSelector;
+use crate::cli::common_args::NodeSelector;
 
 /// Show a node's cluster, peers, regions and members
 ///

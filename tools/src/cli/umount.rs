@@ -12,7 +12,7 @@ use uo2cb::mountpoint::{self, Tree, parallel_map};
 use uo2cb_process::print_text;
 use uo2cb_sys::error::{CommandError, warn};
 
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// How long a node may take to exit after closing its control socket. It still writes its final heartbeats
 /// and log lines.
@@ -31,7 +31,7 @@ Examples:
   uo2cb umount --all")]
 pub(crate) struct Umount {
     /// Mount point of a node (any of its trees)
-    #[arg(add = ArgValueCompleter::new(args::mounts), required_unless_present = "all", conflicts_with = "all")]
+    #[arg(add = ArgValueCompleter::new(common_args::mounts), required_unless_present = "all", conflicts_with = "all")]
     dirs: Vec<PathBuf>,
     /// Stop all of your nodes, and remove all stale mounts left by killed daemons
     #[arg(long)]

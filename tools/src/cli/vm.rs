@@ -3,7 +3,7 @@
 mod boot_notices;
 mod kernel;
 mod options;
-mod scp;
+mod scp_replacement;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, stdin, stdout};

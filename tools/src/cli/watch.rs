@@ -16,10 +16,10 @@ use uo2cb::protocol::{Cause, Event, Line, NodeRef, Request, Up, Word, make};
 
 use uo2cb_process::{json_line, print_text, signals, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::name_matching;
+use uo2cb_sys::escaped_names;
 
 use super::status_text::{join_or_none, name_and_number};
-use crate::cli::args::{self, NodeSelector};
+use crate::cli::common_args::{self, NodeSelector};
 
 /// Print a node's up/down events as they happen
 ///
@@ -65,7 +65,7 @@ Examples:
   kill %1")]
 pub(crate) struct Hold {
     /// Name of the region (its directory under cluster/NAME/heartbeat/)
-    #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
+    #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
     region: String,
     /// Delivery order. Consumers with a lower value receive each event first
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
@@ -87,7 +87,7 @@ impl Watch {
 impl Hold {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let request = Request::Hold { region: (&self.region).into(), priority: self.priority };
-        let label = format!("hold {}: ", name_matching::display_name(&self.region));
+        let label = format!("hold {}: ", escaped_names::display_name(&self.region));
         stream(&self.which, &request, self.json, &label).map_err(|fail| {
             let regions = fail.message.starts_with("no such region").then(|| self.regions()).flatten();
             let regions = regions.map(|regions| format!("; regions: {regions}")).unwrap_or_default();

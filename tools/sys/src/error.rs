@@ -54,7 +54,7 @@ impl CommandError {
     /// Prefixes the message with the name of a region.
     pub fn in_region(self, region: &str) -> Self {
         Self {
-            message: format!("region {}: {}", crate::name_matching::display_name(region), self.message),
+            message: format!("region {}: {}", crate::escaped_names::display_name(region), self.message),
             ..self
         }
     }

@@ -5,14 +5,14 @@
 //! distinguishes a hung peer from CPU starvation.
 
 pub mod atomic_file;
-pub mod encoding;
 pub mod error;
 pub mod escape;
+pub mod escaped_names;
 pub mod exec_error;
 pub mod fast_clock;
 pub mod loop_device;
+pub mod magic_bytes;
 pub mod mountinfo;
-pub mod name_matching;
 pub mod process_tree;
 pub mod procfs;
 pub mod psi;

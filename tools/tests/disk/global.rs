@@ -2,7 +2,7 @@
 
 use super::*;
 use uo2cb::core::heartbeat::disk::Block;
-use uo2cb_test_support::fake_peer::FakePeer;
+use uo2cb_test_support::heartbeat_peer::FakePeer;
 
 /// A dead threshold of 4 gives a write timeout of 6 s.
 const DEAD_THRESHOLD: u32 = 4;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use uo2cb_sys::escape::escape_xml;
 
 use super::fault_intervals::{Fault, heal_text, is_fence};
-use super::labels::Subject;
 use super::log_entry::EntryKind;
 use super::node_history::{Event, History, subject};
 use super::svg::Axis;
+use super::terminology::Subject;
 use super::time::format_duration;
 use super::violations::Violation;
 

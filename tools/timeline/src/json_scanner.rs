@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use uo2cb_sys::encoding;
+use uo2cb_sys::magic_bytes;
 
 /// The maximum size of a JSON object. A longer object is abandoned, but the objects nested in it are still
 /// returned.
@@ -34,10 +34,10 @@ pub(super) fn open(
 ) -> io::Result<Result<Records<Box<dyn BufRead>>, &'static str>> {
     let mut first = Vec::new();
     input.by_ref().take(2).read_to_end(&mut first)?;
-    if let Some(program) = encoding::decompressor_for(&first) {
+    if let Some(program) = magic_bytes::decompressor_for(&first) {
         return Ok(Err(program));
     }
-    let Some(units) = encoding::byte_order(&first) else {
+    let Some(units) = magic_bytes::byte_order(&first) else {
         let whole = CriLineJoiner::new(Cursor::new(first).chain(input));
         return Ok(Ok(Records::new(Box::new(BufReader::new(whole)))));
     };

@@ -6,9 +6,9 @@ use std::io::{self, BufRead};
 
 use super::collector_envelope::{Payload, Unwrapper, is_frame, parse_object};
 use super::json_scanner::{self, Record};
-use super::labels::Subject;
 use super::log_entry;
 use super::node_history::History;
+use super::terminology::Subject;
 use super::time;
 
 /// Reads `input` to its end. The inner error explains why the file has nothing to show.

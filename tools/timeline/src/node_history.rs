@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use uo2cb_protocol::journal::TimeZero;
 
-use super::labels::Subject;
 use super::legacy_journal::parse_legacy;
 use super::log_entry::{EntryKind, LogEntry, NodeId, Origin};
+use super::terminology::Subject;
 use super::time::format_duration;
 
 /// The maximum number of events kept per log, not counting faults.

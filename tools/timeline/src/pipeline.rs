@@ -13,9 +13,9 @@ use uo2cb_sys::escape::escape_path;
 
 use crate::fault_intervals::{self, Fault};
 use crate::html::{self, Link, Page};
-use crate::labels::Subject;
 use crate::node_history::History;
 use crate::svg::{self, Axis};
+use crate::terminology::Subject;
 use crate::{clock_skew, log_reader, violations};
 
 /// A timeline that is to be rendered from logs.

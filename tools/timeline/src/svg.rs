@@ -3,7 +3,7 @@
 
 mod axis;
 mod fault_bars;
-mod lanes;
+mod interval_packing;
 mod legend;
 mod shapes;
 mod violation_markers;
@@ -18,9 +18,9 @@ use self::shapes::{MarkKind, STATES, Shape, bar_style};
 pub(super) use self::axis::Axis;
 use self::violation_markers::Markers;
 use super::fault_intervals::Fault;
-use super::labels::Subject;
 use super::log_entry::EntryKind;
 use super::node_history::{Event, History, RowKey, RowState, Span, subject};
+use super::terminology::Subject;
 use super::violations::Violation;
 
 /// Colors and fonts for light screens, dark screens and print.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use uo2cb_protocol::Broken;
 
-use super::labels::Subject;
 use super::log_entry::EntryKind;
 use super::node_history::{Event, History, RowKey, RowState};
+use super::terminology::Subject;
 
 #[derive(Clone, Debug)]
 pub(super) struct Violation {

@@ -23,8 +23,8 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, bind, 
 use rustix::process::Signal;
 use rustix::rand::{GetRandomFlags, getrandom};
 
-use super::guest_messages::{Exit, Task};
 use super::host_guest_protocol::{Port, Streams, forward_socket, kind, send_error};
+use super::host_requests::{Exit, Task};
 use uo2cb_sys::unix_socket;
 
 /// How long the lab supervisor may take to accept a connection.

@@ -26,11 +26,11 @@
 mod agent_client;
 #[doc(hidden)]
 pub mod apt;
-mod depmod_index;
 mod error;
 mod guest;
-mod guest_messages;
+mod guest_modules;
 mod host_guest_protocol;
+mod host_requests;
 mod initramfs;
 mod kernel;
 mod kernel_search;
@@ -44,7 +44,7 @@ mod snapshot;
 pub use agent_client::{Agent, Control, Running, own_streams};
 pub use error::Error;
 pub use guest::init::run_if_guest_init;
-pub use guest_messages::{Exit, Identity, KillScope, Task};
+pub use host_requests::{Exit, Identity, KillScope, Task};
 pub use initramfs::Initramfs;
 pub use kernel::Kernel;
 pub use qemu::{Hardware, Machine, VmConfig};

@@ -22,10 +22,10 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::which;
 
-use super::guest_messages::GuestConfig;
 use super::host_guest_protocol::kind;
+use super::host_requests::GuestConfig;
 use super::initramfs::LIBRARY_PATH;
-use super::{Agent, Error, Identity, Initramfs, Kernel, depmod_index};
+use super::{Agent, Error, Identity, Initramfs, Kernel, guest_modules};
 use crate::guest::init::{ERROR_PREFIX, MODULES_DIR};
 
 const QEMU: &str = "qemu-system-x86_64";
@@ -102,7 +102,7 @@ impl VmConfig {
         for (at, (name, content)) in self.kernel.modules(wanted)?.iter().enumerate() {
             image.file(&format!("{MODULES_DIR}/{at:03}-{name}.ko"), 0o644, content);
         }
-        depmod_index::add(&mut image, &self.kernel)?;
+        guest_modules::add(&mut image, &self.kernel)?;
         Ok(image.finish())
     }
 

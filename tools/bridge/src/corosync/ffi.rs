@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use uo2cb_sys::error::CommandError;
 
-use crate::mutual_liveness::BlockingCallGuard;
+use crate::daemon_keepalive::BlockingCallGuard;
 
 pub(super) const CS_OK: c_int = 1;
 const CS_ERR_LIBRARY: c_int = 2;

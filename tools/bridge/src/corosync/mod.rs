@@ -21,7 +21,7 @@ use self::ffi::{
     CPG_MAX_NAME_LENGTH, CS_ERR_TRY_AGAIN, CS_OK, Cpg, CpgModel, GroupMember, GroupName, Quorum, QuorumModel,
     RingId, call_with_retry,
 };
-use super::mutual_liveness::BlockingCallGuard;
+use super::daemon_keepalive::BlockingCallGuard;
 use uo2cb_sys::error::CommandError;
 
 const CS_DISPATCH_ALL: c_int = 2;

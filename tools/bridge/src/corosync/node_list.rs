@@ -8,7 +8,7 @@ use std::time::Duration;
 use uo2cb_sys::error::CommandError;
 
 use super::ffi::{CS_OK, Cmap, call_with_retry};
-use crate::mutual_liveness::BlockingCallGuard;
+use crate::daemon_keepalive::BlockingCallGuard;
 
 /// Includes the terminating NUL.
 const KEY_BUFFER_SIZE: usize = 256;

@@ -7,10 +7,10 @@
 pub(crate) mod config;
 mod driver;
 mod history_file;
+mod node_files;
 mod outcome;
 mod report;
 mod run;
-mod setup;
 mod terminal_progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,13 +28,13 @@ use self::outcome::{ScenarioOutcome, ScenarioRun};
 use self::report::{ScenarioResult, Verification, format_failure};
 use self::run::layout;
 use self::terminal_progress::ProgressLine;
-use crate::artifacts::TIMELINE_FILE;
+use crate::artifact_paths::TIMELINE_FILE;
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
-use crate::console_text::format_elapsed;
 use crate::owned_files;
 use crate::parallel::run_parallel;
 use crate::summary::{Reporter, Summary};
+use crate::text_format::format_elapsed;
 
 const LABS_PER_CPU: usize = 3;
 /// At most this many causes are verified by re-runs, and at most this many fixes are applied for each cause.

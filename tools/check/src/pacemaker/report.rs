@@ -5,8 +5,8 @@ use uo2cb_protocol::violation_names::pacemaker_violation;
 use uo2cb_protocol::{BrokenRule, CheckedScenario, make};
 
 use super::outcome::ScenarioOutcome;
-use crate::console_text::INDENT;
 use crate::junit::TestCase;
+use crate::text_format::INDENT;
 
 pub(super) struct ScenarioResult {
     pub(super) scenario: Scenario,

@@ -7,9 +7,9 @@ use uo2cb_pacemaker::ClusterModel;
 use uo2cb_sys::error::CommandError;
 
 use super::driver::Driver;
+use super::node_files::write_scenario_files;
 use super::outcome::{ScenarioOutcome, ScenarioRun};
-use super::setup::write_scenario_files;
-use crate::artifacts::LAB_SUBDIR;
+use crate::artifact_paths::LAB_SUBDIR;
 use crate::lab_command::{run_lab_command, stop_with_timeline};
 use crate::owned_files::{FAULT_MARKERS, Layout, claim, clear};
 

@@ -21,12 +21,14 @@ use super::report::{Report, headline, pass_line, startup_failure};
 use super::repro_script::script;
 use super::shrink::shrink;
 use super::shrink_report::{rerun_line, write_timelines};
-use crate::artifacts::{FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, TIMELINE_FILE, VIOLATION_FILE, clear_minimal};
+use crate::artifact_paths::{
+    FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, TIMELINE_FILE, VIOLATION_FILE, clear_minimal,
+};
 use crate::cancel::Cancel;
 use crate::config::CommonConfig;
 use crate::lab_command::probe_lab;
 use crate::summary::{Reporter, Summary};
-use crate::{node_command, owned_files};
+use crate::{owned_files, stack_process};
 
 /// Removes the results of earlier checks for the planned seeds. Fails if a run would overwrite a file that no
 /// check created.
@@ -78,7 +80,7 @@ struct Campaign<'a> {
 impl Campaign<'_> {
     fn run_and_report(&mut self, report: &mut Report) -> Result<(), CommandError> {
         let (first, count) = self.check.config.seeds();
-        node_command::check_executable(&self.check.config.command)?;
+        stack_process::check_executable(&self.check.config.command)?;
         if !self.check.config.vm {
             self.choose_network()?;
         }

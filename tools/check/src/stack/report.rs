@@ -12,11 +12,11 @@ use uo2cb_timeline::{RecordedFault, seconds_since};
 
 use super::outcome::{Run, RunOutcome};
 use super::workload::DATA_RULE;
-use crate::artifacts::output_path;
-use crate::console_text::{INDENT, format_elapsed};
+use crate::artifact_paths::output_path;
+use crate::error_extraction::last_error_in;
 use crate::junit::TestCase;
-use crate::last_error::last_error_in;
 use crate::summary::Summary;
+use crate::text_format::{INDENT, format_elapsed};
 
 /// The maximum number of preceding faults that are listed with a violation.
 const MAX_LISTED_FAULTS: usize = 5;
@@ -259,7 +259,7 @@ fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::artifacts::TIMELINE_FILE;
+    use crate::artifact_paths::TIMELINE_FILE;
 
     #[test]
     fn junit_report_lists_passes_failures_and_errors() {

@@ -13,8 +13,10 @@ use uo2cb_timeline::{Link, Subject, Timeline, seconds_since};
 use super::context::StackContext;
 use super::outcome::{Run, RunOutcome};
 use super::report::{fault_line, faults_before, headline};
-use crate::artifacts::{FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path};
-use crate::console_text::INDENT;
+use crate::artifact_paths::{
+    FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path,
+};
+use crate::text_format::INDENT;
 
 /// The smallest set of faults that still caused a violation.
 pub(super) struct Reproducer {

@@ -10,8 +10,8 @@ use std::process::Child;
 use uo2cb_lab::volume::{self, MOUNT_POINT};
 use uo2cb_sys::error::CommandError;
 
-use crate::artifacts::{output_path, volume_path, write_log_path};
-use crate::node_command::StackLauncher;
+use crate::artifact_paths::{output_path, volume_path, write_log_path};
+use crate::stack_process::StackLauncher;
 
 pub(super) const DATA_RULE: &str = "data";
 

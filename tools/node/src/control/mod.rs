@@ -4,8 +4,8 @@
 //! `docs/control-socket-and-json.md` describes the messages and the location of the sockets.
 
 mod client;
-mod clock;
 mod discovery;
+mod fast_clock_status;
 pub(crate) mod fence_record;
 mod lab_discovery;
 mod node_info;
@@ -15,12 +15,12 @@ pub(crate) mod socket_file;
 use std::time::Duration;
 
 pub use client::{Client, Failure};
-#[doc(hidden)]
-pub use clock::{describe_clock, open_clock};
 #[allow(deprecated)]
 pub use discovery::mounted_by;
 pub(crate) use discovery::serving_pid;
 pub use discovery::{Found, LazyStatus, choose, running, states, statuses};
+#[doc(hidden)]
+pub use fast_clock_status::{describe_clock, open_clock};
 pub use fence_record::Fenced;
 #[doc(hidden)]
 pub use lab_discovery::{lab_command, running_labs, supervisors};

@@ -9,10 +9,10 @@ use uo2cb_core::tree::{Answer, Attr, FileType, Items, NoTarget, Object, Op};
 use uo2cb_core::{Caller, ItemId, Name, Refusal, View};
 use uo2cb_sys::fast_clock::FastClock;
 
-use super::activity::MAX_SKIP_PER_CALL;
+use super::fast_clock_activity::MAX_SKIP_PER_CALL;
 use super::monitor::Monitor;
 use super::threads::{self, ThreadKind};
-use crate::error_context;
+use crate::last_failed_call;
 
 /// An entry of a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -43,21 +43,21 @@ impl<'a> Tree<'a> {
     pub fn mkdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         let path = path.as_ref();
         let result = self.entry(path).and_then(|(dir, name)| self.call(Op::Mkdir { dir, name }));
-        error_context::record("mkdir", path, result.map(drop))
+        last_failed_call::record("mkdir", path, result.map(drop))
     }
 
     /// Removes a directory, like rmdir(2).
     pub fn rmdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         let path = path.as_ref();
         let removed = self.entry(path).and_then(|(dir, name)| self.call(Op::Rmdir { dir, name }));
-        error_context::record("rmdir", path, removed.map(drop))
+        last_failed_call::record("rmdir", path, removed.map(drop))
     }
 
     /// Creates `link` pointing to `target`, like symlink(2). Returns when every consumer has handled the
     /// event.
     pub fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<(), Refusal> {
         let (target, link) = (target.as_ref(), link.as_ref());
-        error_context::record("symlink", link, self.make_link(target, link))
+        last_failed_call::record("symlink", link, self.make_link(target, link))
     }
 
     fn make_link(&self, target: &Path, link: &Path) -> Result<(), Refusal> {
@@ -75,7 +75,7 @@ impl<'a> Tree<'a> {
     pub fn unlink(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         let path = path.as_ref();
         let removed = self.entry(path).and_then(|(dir, name)| self.call(Op::Unlink { dir, name }));
-        error_context::record("unlink", path, removed.map(drop))
+        last_failed_call::record("unlink", path, removed.map(drop))
     }
 
     /// Like [`unlink`](Self::unlink), but on behalf of the process `pid` and without waiting for the result.
@@ -88,7 +88,7 @@ impl<'a> Tree<'a> {
 
     /// Reads the text of an attribute.
     pub fn read(&self, path: impl AsRef<Path>) -> Result<String, Refusal> {
-        error_context::record("read", path.as_ref(), self.show(path.as_ref()))
+        last_failed_call::record("read", path.as_ref(), self.show(path.as_ref()))
     }
 
     fn show(&self, path: &Path) -> Result<String, Refusal> {
@@ -107,7 +107,7 @@ impl<'a> Tree<'a> {
         let stored = self
             .begin_write(path, data, None)
             .and_then(|receiver| wait_for_reply(self.monitor.fast_clock(), &receiver));
-        match error_context::record("write", path, stored)? {
+        match last_failed_call::record("write", path, stored)? {
             Answer::Stored(length) => Ok(length),
             _ => Ok(0),
         }
@@ -138,7 +138,7 @@ impl<'a> Tree<'a> {
 
     /// Lists a directory: its items and links, newest first, followed by its attributes.
     pub fn list(&self, path: impl AsRef<Path>) -> Result<Vec<Entry>, Refusal> {
-        error_context::record("list", path.as_ref(), self.entries(path.as_ref()))
+        last_failed_call::record("list", path.as_ref(), self.entries(path.as_ref()))
     }
 
     fn entries(&self, path: &Path) -> Result<Vec<Entry>, Refusal> {
@@ -154,7 +154,7 @@ impl<'a> Tree<'a> {
 
     /// Reads the target of a symlink, like readlink(2).
     pub fn readlink(&self, path: impl AsRef<Path>) -> Result<String, Refusal> {
-        error_context::record("readlink", path.as_ref(), self.target(path.as_ref()))
+        last_failed_call::record("readlink", path.as_ref(), self.target(path.as_ref()))
     }
 
     fn target(&self, path: &Path) -> Result<String, Refusal> {
@@ -169,7 +169,7 @@ impl<'a> Tree<'a> {
     pub fn stat(&self, path: impl AsRef<Path>) -> Result<Attr, Refusal> {
         let path = path.as_ref();
         let found = self.find(path, false).and_then(|object| self.call(Op::Stat(object)));
-        match error_context::record("stat", path, found)? {
+        match last_failed_call::record("stat", path, found)? {
             Answer::Attr(attr) => Ok(attr),
             _ => Err(Refusal::Gone),
         }

@@ -8,14 +8,15 @@
 //! `kernel_mirror`, which can rebuild the tree of a killed daemon.
 
 pub(crate) mod abort;
-mod activity;
 mod callback_panics;
 mod caller_signals;
 pub(crate) mod clock;
 mod control_server;
 pub(crate) mod disk;
 pub(crate) mod failpoint;
+mod fast_clock_activity;
 pub(crate) mod fence;
+mod fence_identity;
 mod fence_record_writer;
 pub(crate) mod in_process_consumers;
 pub(crate) mod in_process_tree;
@@ -25,7 +26,6 @@ mod mailbox;
 pub(crate) mod monitor;
 pub(crate) mod net;
 pub(crate) mod node;
-mod node_identity;
 mod prefault;
 pub(crate) mod shutdown_handle;
 pub(crate) mod status;

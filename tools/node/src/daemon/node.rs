@@ -34,7 +34,7 @@ use super::threads::{self, ThreadKind};
 use super::{abort, failpoint, fence, prefault, status};
 use crate::control::{self, NodeInfo};
 use crate::error::{Error, view_name};
-use crate::error_context;
+use crate::last_failed_call;
 use crate::mountpoint::Prepared;
 use crate::setup::Cluster;
 
@@ -240,14 +240,14 @@ impl Node {
         // write to `dev` has been answered.
         let answer = self.config().begin_write(&region, number, Some(device));
         let clock = self.monitor.fast_clock().cloned();
-        Ok(Starting { answer: error_context::record("write", &region, answer)?, region, clock })
+        Ok(Starting { answer: last_failed_call::record("write", &region, answer)?, region, clock })
     }
 
     /// Like [`begin_region`](Self::begin_region), but returns only when the region is steady, after some seconds.
     pub fn start_region(&self, region: impl AsRef<Path>, device: impl AsRef<Path>) -> Result<(), Error> {
         let starting = self.begin_region(region, device)?;
         let answer = wait_for_reply(starting.clock.as_ref(), &starting.answer);
-        Ok(error_context::record("write", &starting.region, answer.map(drop))?)
+        Ok(last_failed_call::record("write", &starting.region, answer.map(drop))?)
     }
 
     /// Calls `callback` for each event that `uo2cb watch` would show: which node went up or down, in which
@@ -313,7 +313,7 @@ impl Node {
         in_process_consumers::register(&self.monitor, options, callback).inspect_err(|error| {
             if let Error::Refused(refusal) = error {
                 let region = Path::new(region.unwrap_or_default());
-                let _ = error_context::record(call, region, Err::<(), _>(*refusal));
+                let _ = last_failed_call::record(call, region, Err::<(), _>(*refusal));
             }
         })
     }
@@ -432,7 +432,7 @@ impl Starting {
             let _ = clock.wait_until(std::mem::take(&mut timeout), || !self.answer.is_empty());
         }
         match self.answer.recv_timeout(timeout) {
-            Ok(result) => Some(error_context::record("write", &self.region, result.map(drop))),
+            Ok(result) => Some(last_failed_call::record("write", &self.region, result.map(drop))),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => Some(Err(Refusal::ShuttingDown)),
         }

@@ -6,9 +6,8 @@ use roxmltree::Node;
 
 use super::cib::{Cib, Setting, id, parse_seconds};
 use super::corosync_conf::Section;
-use super::expectations::{Obstacle, ObstacleFinder, Relaxation};
 use super::fence_agents::{DelayParameter, FenceKind};
-use super::fencing::{self, FenceDevice};
+use super::fence_devices::{self, FenceDevice};
 use super::fencing_race::SAFE_DELAY_GAP_SECS;
 use super::input::{ClusterFiles, display_name};
 use super::list_format::join_with_and;
@@ -17,6 +16,7 @@ use super::resource_agents::Refusal;
 use super::sbd::{SbdMode, watchdog_setting};
 use super::scenario::Scenario;
 use super::scheduler::Placement;
+use super::stopped_resources::{Obstacle, ObstacleFinder, Relaxation};
 use super::verdict::{Rule, Verdict, Violation};
 use super::xml_edit::{Edits, instance_attributes_xml};
 
@@ -170,7 +170,7 @@ impl<'a> Diagnoser<'a> {
             .nodes()
             .iter()
             .enumerate()
-            .filter(|(node, _)| fencing::devices_for(&self.model.devices, *node).is_empty());
+            .filter(|(node, _)| fence_devices::devices_for(&self.model.devices, *node).is_empty());
         let (new, resources): (String, _) = (missing.map(device).collect(), self.cib.section("resources")?);
         let remedy =
             if new.is_empty() { "with fencing enabled" } else { "with a fence device for each node" };
@@ -306,7 +306,7 @@ impl<'a> Diagnoser<'a> {
         let (model, target) = (self.model, self.target());
         if !model.options.fencing_enabled
             || model.has_watchdog_fencing()
-            || !fencing::devices_for(&model.devices, target).is_empty()
+            || !fence_devices::devices_for(&model.devices, target).is_empty()
         {
             return None;
         }
@@ -349,7 +349,7 @@ impl<'a> Diagnoser<'a> {
     /// that applies to it.
     fn missing_from_levels(&self) -> Option<Diagnosis> {
         let (level, target) = (self.cib.elements("fencing-level").next()?, self.target());
-        let devices = fencing::devices_for(&self.model.devices, target);
+        let devices = fence_devices::devices_for(&self.model.devices, target);
         let device = devices
             .first()
             .filter(|device| device.targets[&target].level.is_none() && self.verdict.fences == 0)?;
@@ -475,7 +475,7 @@ impl<'a> Diagnoser<'a> {
     /// Explains why the fencing delays did not prevent a fencing race between two nodes.
     fn fencing_race(&self) -> Option<Diagnosis> {
         let (delays, target, nodes) = (self.model.race?.delays, self.target(), self.nodes());
-        let devices = [0, 1].map(|node| fencing::devices_for(&self.model.devices, node)[0]);
+        let devices = [0, 1].map(|node| fence_devices::devices_for(&self.model.devices, node)[0]);
         let setting = |node: usize, name| self.device_setting(devices[node], 1 - node, name);
         let mut settings: Vec<_> = ["pcmk_delay_base", "delay", "pcmk_delay_max"]
             .into_iter()

@@ -11,15 +11,15 @@ use uo2cb_core::Instant;
 use uo2cb_core::judge::service::{self, Checker, Fence};
 use uo2cb_sys::error::CommandError;
 
-use super::expectations::Excuse;
 use super::fence_agents::FenceKind;
-use super::fencing::FenceDevice;
+use super::fence_devices::FenceDevice;
 use super::history::FenceStep;
 use super::list_format::{MAX_LISTED, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
 use super::resource_agents::{is_address, writes_data};
 use super::scenario::Scenario;
+use super::stopped_resources::Excuse;
 
 /// A resource that starts this many times on each node after the fault was healed is flapping.
 const FLAPPING_STARTS: usize = 3;

@@ -2,7 +2,7 @@
 //! else stay inside the sandbox or are refused, unless an option shares that state with the host.
 //!
 //! This protects against accidents and is not a security boundary. `docs/sandbox-isolation.md` lists each
-//! kind of state. /proc and /sys are isolated in `proc_sys.rs`, and /etc in `etc_overlay.rs`.
+//! kind of state. /proc and /sys are isolated in `proc_and_sys.rs`, and /etc in `etc_overlay.rs`.
 
 pub(super) mod capabilities;
 pub(super) mod dev;

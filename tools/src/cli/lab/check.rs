@@ -13,7 +13,7 @@ use uo2cb_protocol::violation_names::STACK_RULES;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 
-use crate::cli::args;
+use crate::cli::common_args;
 use crate::cli::vm::VmOptions;
 
 const STACK_ONLY_OPTIONS: [&str; 8] =
@@ -64,7 +64,7 @@ pub(crate) struct Check {
     #[arg(long, value_name = "NUMBERS", requires = "seed", value_parser = parse_fault_numbers)]
     only: Option<FaultNumbers>,
     /// Failure detection time of the stack. Faults last up to about three times as long [default: measured]
-    #[arg(long, value_name = "TIME", value_parser = args::time)]
+    #[arg(long, value_name = "TIME", value_parser = common_args::time)]
     notice: Option<Duration>,
     /// Do not minimize the first failed run. With --pacemaker, do not re-run a scenario to verify a suggested fix
     #[arg(long)]
@@ -79,13 +79,13 @@ pub(crate) struct Check {
     at_most: Option<u64>,
     /// Time limit for the nodes to agree on membership. The limit is extended while the host is short of CPU
     /// [default: 30s at startup and 60s after faults, or 300s with --vm]
-    #[arg(long, value_name = "TIME", value_parser = args::time)]
+    #[arg(long, value_name = "TIME", value_parser = common_args::time)]
     within: Option<Duration>,
     /// Rules to ignore. For example, ignore `survivors` if the stack is designed to stop when a node dies
     #[arg(long, value_name = "RULES", value_delimiter = ',', value_parser = STACK_RULES)]
     without: Vec<String>,
     /// Reboot time of a fenced node [default: 4s, or 8s with --pacemaker; longer if failure detection is slow]
-    #[arg(long, value_name = "TIME", value_parser = args::time)]
+    #[arg(long, value_name = "TIME", value_parser = common_args::time)]
     boot: Option<Duration>,
     /// Maximum number of parallel labs. Fewer run on a busy host [default: 8 per CPU, 3 per CPU with --pacemaker, or 1 with --vm]
     #[arg(long, value_name = "LABS")]

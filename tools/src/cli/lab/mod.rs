@@ -19,7 +19,7 @@ use uo2cb_lab::rpc::{LabRequest, NodeAction};
 use uo2cb_sys::error::CommandError;
 
 use super::top;
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// Run a multi-node cluster on this host and inject faults
 ///
@@ -43,7 +43,7 @@ Examples:
 pub(crate) struct Lab {
     /// The lab directory
     #[arg(long, global = true, value_name = "DIR", default_value = "lab", env = "UO2CB_LAB",
-          value_hint = ValueHint::DirPath, value_parser = args::maybe_empty())]
+          value_hint = ValueHint::DirPath, value_parser = common_args::maybe_empty())]
     dir: PathBuf,
     /// Run as the lab supervisor: report startup on standard output, then detach from the terminal
     #[arg(long, hide = true, value_name = "SEEN")]

@@ -14,7 +14,7 @@ use uo2cb_lab::rpc::{LabRequest, NodeAction};
 use uo2cb_process::Progress;
 use uo2cb_sys::error::CommandError;
 
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// Parses `3` or `n3`. Ignores a trailing comma, which separates the items of a list.
 pub(super) fn parse_node(text: &str) -> Result<u8, String> {
@@ -134,7 +134,7 @@ pub(super) fn parse_ppm(text: &str) -> Result<u32, String> {
 }
 
 pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
-    args::time(text).map(|time| time.as_millis() as u64)
+    common_args::time(text).map(|time| time.as_millis() as u64)
 }
 
 #[cfg(test)]

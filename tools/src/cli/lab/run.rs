@@ -31,7 +31,7 @@ use uo2cb_sys::{process_tree, which};
 
 use super::node_args::{NodeList, parse_nodes};
 use super::run_join;
-use crate::cli::args::ShareOption;
+use crate::cli::common_args::ShareOption;
 use crate::cli::vm::{self, SignalForwarder};
 
 /// Run a command on a node
@@ -81,7 +81,7 @@ pub(crate) struct Run {
     /// Expose a file as the disk /dev/NAME
     ///
     /// Without root, /dev/NAME is a regular file instead of a block device, and some tools reject it.
-    #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::args::device(), conflicts_with = "plain", value_hint = ValueHint::FilePath)]
+    #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::common_args::device(), conflicts_with = "plain", value_hint = ValueHint::FilePath)]
     device: Vec<Device>,
     #[command(flatten)]
     shared: ShareOption,

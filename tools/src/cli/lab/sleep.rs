@@ -10,7 +10,7 @@ use uo2cb_lab::client::query_status;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::Waiter;
 
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// Let time pass on the lab's clock
 ///
@@ -23,7 +23,7 @@ Examples:
   uo2cb lab cut 2; uo2cb lab sleep 9s; uo2cb lab heal")]
 pub(crate) struct Sleep {
     /// How long to sleep, with a unit (ms, s, m)
-    #[arg(value_parser = args::time)]
+    #[arg(value_parser = common_args::time)]
     time: Duration,
 }
 

@@ -12,7 +12,7 @@ use uo2cb_lab::{LabConfig, NetworkMode, Supervisor, teardown, volume};
 use uo2cb_process::{daemonize, exit_on_panic, parent_death, plural};
 use uo2cb_sys::error::CommandError;
 
-use crate::cli::args;
+use crate::cli::common_args;
 use crate::cli::mount::{self, LogFormatArg};
 use crate::cli::vm::{BootNotices, MODULES, VmOptions};
 
@@ -102,7 +102,7 @@ pub(crate) struct Up {
     #[command(flatten)]
     machines: VmOptions,
     /// Size of the volume that --mount creates [default: 1G]
-    #[arg(long, value_name = "SIZE", requires = "mount", conflicts_with = "disk", value_parser = args::bytes)]
+    #[arg(long, value_name = "SIZE", requires = "mount", conflicts_with = "disk", value_parser = common_args::bytes)]
     size: Option<u64>,
     /// Extra options for mkfs.ocfs2, separated by spaces, such as '-b 4K -C 64K --fs-features=noinline-data'
     #[arg(

@@ -17,12 +17,12 @@ use uo2cb_lab::client::{check_nodes, query_status};
 use uo2cb_lab::rpc::unknown_node_message;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escaped_names;
 use uo2cb_sys::fast_clock::Waiter;
-use uo2cb_sys::name_matching;
 
 use super::node_args::{NodeList, parse_node, parse_nodes};
 use super::status::{NodeReport, format_node_ranges, query_all};
-use crate::cli::args;
+use crate::cli::common_args;
 use crate::cli::wait::{self, Satisfied, Wait, WaitOptions, json_result, matches_node, progress_message};
 
 /// The interval, in real time, for polling a condition about the whole lab.
@@ -76,7 +76,7 @@ Examples:
   uo2cb lab wait agreed R --timeout 20s")]
     Agreed {
         /// Name of the region
-        #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
+        #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
         region: String,
     },
     /// Wait until a node has fenced itself, or has been fenced by another node with `lab kill`
@@ -256,7 +256,7 @@ fn check_agreement(
             LabNodeState::Up => format!("{name} is not responding"),
             state => format!("{name} is {state}"),
         })?;
-        let up = name_matching::find_by_name(&status.regions, |one| &one.name, region)
+        let up = escaped_names::find_by_name(&status.regions, |one| &one.name, region)
             .into_iter()
             .flat_map(|region| &region.up);
         let up: Vec<_> = up.map(|node| node.name.clone()).collect();
@@ -295,7 +295,7 @@ fn validate_names(
     // ocfs2-tools may create a region later and name it after a volume's UUID, so accept any UUID.
     let region = region.filter(|name| {
         name.parse::<Uuid>().is_err()
-            && !lab.regions.iter().any(|one| name_matching::name_matches(&one.name, name))
+            && !lab.regions.iter().any(|one| escaped_names::name_matches(&one.name, name))
     });
     if node.is_none() && region.is_none() {
         return Ok(());
@@ -311,7 +311,7 @@ fn validate_names(
     }
     let mut regions: BTreeSet<_> = lab.regions.iter().map(|region| region.name.as_str()).collect();
     regions.extend(trees.iter().flat_map(|tree| &tree.regions).map(|region| &*region.name));
-    let Some(name) = region.filter(|name| !regions.iter().any(|one| name_matching::name_matches(one, name)))
+    let Some(name) = region.filter(|name| !regions.iter().any(|one| escaped_names::name_matches(one, name)))
     else {
         return Ok(());
     };

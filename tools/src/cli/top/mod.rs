@@ -23,7 +23,7 @@ use uo2cb::control::{Found, LAB, choose, running_labs, sockets, sockets_in};
 use uo2cb_sys::error::CommandError;
 
 use self::terminal::Screen;
-use crate::cli::args;
+use crate::cli::common_args;
 
 /// How often the screen is redrawn if no key is pressed.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,7 +47,7 @@ Examples:
 pub(crate) struct Top {
     /// Show only the nodes mounted on these directories. Any path inside one of a node's trees also selects
     /// the node
-    #[arg(long, value_name = "DIR", num_args = 1.., add = ArgValueCompleter::new(args::mounts), env = "UO2CB_MOUNT", value_parser = args::maybe_empty())]
+    #[arg(long, value_name = "DIR", num_args = 1.., add = ArgValueCompleter::new(common_args::mounts), env = "UO2CB_MOUNT", value_parser = common_args::maybe_empty())]
     mount: Vec<PathBuf>,
 }
 

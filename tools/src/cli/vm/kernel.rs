@@ -62,7 +62,7 @@ Examples:
 impl Vm {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         if let VmCommand::Scp { arguments } = &self.command {
-            return super::scp::run(arguments);
+            return super::scp_replacement::run(arguments);
         }
         let (kernel, dir) = update_cache()
             .map_err(|fail| CommandError { message: format!("vm kernel: {}", fail.message), ..fail })?;

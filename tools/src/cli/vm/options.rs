@@ -8,7 +8,7 @@ use uo2cb::vm::{Hardware, VmConfig};
 use uo2cb_sys::error::CommandError;
 
 use super::kernel::choose;
-use crate::cli::args;
+use crate::cli::common_args;
 
 const DEFAULT_MEMORY_MIB: u32 = 512;
 
@@ -72,7 +72,7 @@ impl VmOptions {
 }
 
 fn megabytes(text: &str) -> Result<u32, String> {
-    let bytes = args::bytes(text)?;
+    let bytes = common_args::bytes(text)?;
     let fits = u32::try_from(bytes >> 20).ok().filter(|size| *size >= 128);
     fits.ok_or_else(|| "a VM needs at least 128M".into())
 }

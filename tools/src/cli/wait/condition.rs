@@ -6,9 +6,9 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
 use uo2cb::protocol::{Cluster, Event, Peer, PeerPhase, Region, RegionPhase, Status, Word};
-use uo2cb_sys::name_matching;
+use uo2cb_sys::escaped_names;
 
-use crate::cli::{args, status_text};
+use crate::cli::{common_args, status_text};
 
 /// A condition of `uo2cb wait`.
 #[derive(Subcommand, Clone, Debug)]
@@ -38,7 +38,7 @@ Examples:
   uo2cb lab wait steady R")]
     Steady {
         /// Name of the region
-        #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
+        #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
         region: String,
     },
     /// Wait until a peer is connected to the local node
@@ -49,7 +49,7 @@ Examples:
   uo2cb lab wait connected n2")]
     Connected {
         /// Name or number of the node
-        #[arg(value_parser = args::node(), add = ArgValueCompleter::new(args::nodes))]
+        #[arg(value_parser = common_args::node(), add = ArgValueCompleter::new(common_args::nodes))]
         node: String,
     },
     /// Wait for a quorum hold, its release, or a quorum decision
@@ -76,10 +76,10 @@ Examples:
         #[arg(value_parser = event_kinds())]
         what: String,
         /// Match only events about this node
-        #[arg(value_parser = args::node(), add = ArgValueCompleter::new(args::nodes))]
+        #[arg(value_parser = common_args::node(), add = ArgValueCompleter::new(common_args::nodes))]
         node: Option<String>,
         /// Match only events in this region. Disk heartbeat events have no region
-        #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
+        #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
         region: Option<String>,
     },
 }
@@ -87,10 +87,10 @@ Examples:
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NodeInRegion {
     /// Name or number of the node
-    #[arg(value_parser = args::node(), add = ArgValueCompleter::new(args::nodes))]
+    #[arg(value_parser = common_args::node(), add = ArgValueCompleter::new(common_args::nodes))]
     node: String,
     /// Check only this region
-    #[arg(value_parser = args::region(), add = ArgValueCompleter::new(args::regions))]
+    #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
     region: Option<String>,
 }
 
@@ -136,13 +136,13 @@ impl fmt::Display for Condition {
         let (node, region) = self.names();
         f.write_str(first)?;
         let words = [state.as_deref(), node, region].into_iter().flatten();
-        words.map(name_matching::display_name).try_for_each(|word| write!(f, " {word}"))
+        words.map(escaped_names::display_name).try_for_each(|word| write!(f, " {word}"))
     }
 }
 
 /// Whether `wanted` is this node's name or number.
 pub(crate) fn matches_node(name: &str, num: Option<u8>, wanted: &str) -> bool {
-    name_matching::name_matches(name, wanted) || num.is_some() && wanted.parse().ok() == num
+    escaped_names::name_matches(name, wanted) || num.is_some() && wanted.parse().ok() == num
 }
 
 impl Condition {
@@ -170,7 +170,7 @@ impl Condition {
         [event.edge.word(), event.cause.word()].contains(&what.as_str())
             && node.as_ref().is_none_or(|node| matches_node(&event.node.name, Some(event.node.num), node))
             && region.as_ref().is_none_or(|wanted| {
-                event.region.as_ref().is_some_and(|region| name_matching::name_matches(region, wanted))
+                event.region.as_ref().is_some_and(|region| escaped_names::name_matches(region, wanted))
             })
     }
 
@@ -179,7 +179,7 @@ impl Condition {
     pub(super) fn warning(&self, status: &Status) -> Option<String> {
         let Self::Down(NodeInRegion { node, region: Some(region) }) = self else { return None };
         let unknown = find_region(status, region).err()?;
-        Some(format!("{unknown}, so {} counts as down", name_matching::display_name(node)))
+        Some(format!("{unknown}, so {} counts as down", escaped_names::display_name(node)))
     }
 
     /// Returns a description of the current state, as `Ok` if the condition is true and as `Err` otherwise.
@@ -187,7 +187,7 @@ impl Condition {
         let cluster = status.cluster.as_ref().ok_or("no cluster is configured")?;
         // Resolves a node's name or number to its name.
         let member = |wanted: &str| {
-            let named = name_matching::find_by_name(&cluster.nodes, |node| &node.name, wanted);
+            let named = escaped_names::find_by_name(&cluster.nodes, |node| &node.name, wanted);
             let by_number = || cluster.nodes.iter().find(|node| matches_node(&node.name, node.num, wanted));
             let found = named.or_else(by_number);
             let names = cluster.nodes.iter().map(|node| &node.name);
@@ -208,7 +208,7 @@ impl Condition {
                 });
                 let is_up = regions.flat_map(|region| &region.up).any(|up| up.name == node);
                 let not = if is_up { "" } else { "not " };
-                let name = region.as_deref().map(name_matching::display_name);
+                let name = region.as_deref().map(escaped_names::display_name);
                 let place = name.map_or_else(String::new, |region| format!(" in region {region}"));
                 (is_up == wanted, format!("{node} is {not}up{place}"))
             }
@@ -260,14 +260,14 @@ impl Condition {
 }
 
 fn find_region<'a>(status: &'a Status, name: &str) -> Result<&'a Region, String> {
-    let found = name_matching::find_by_name(&status.regions, |region| &region.name, name);
+    let found = escaped_names::find_by_name(&status.regions, |region| &region.name, name);
     found.ok_or_else(|| does_not_exist("region", name, status.regions.iter().map(|region| &region.name)))
 }
 
 fn does_not_exist<'a>(kind: &str, name: &str, existing: impl Iterator<Item = &'a String>) -> String {
     format!(
         "{kind} {} does not exist ({kind}s: {})",
-        name_matching::display_name(name),
+        escaped_names::display_name(name),
         status_text::join_or_none(existing, ", ")
     )
 }

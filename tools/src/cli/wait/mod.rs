@@ -15,7 +15,7 @@ use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::condition::{Condition, matches_node};
 use super::watch::stream_error;
-use crate::cli::args::{self, NodeSelector};
+use crate::cli::common_args::{self, NodeSelector};
 use crate::cli::node_subscription::{Watcher, is_evicted};
 
 /// The interval between connection attempts, and between status requests. The status must be polled because
@@ -59,7 +59,7 @@ pub(crate) struct Wait {
 pub(super) struct WaitOptions {
     /// Maximum time to wait, with a unit (ms, s, m) [default: 60s; 180s in a VM lab with disk heartbeat; 300s on a
     /// fast clock, on which the time counts]
-    #[arg(long, value_name = "TIME", value_parser = args::time, global = true)]
+    #[arg(long, value_name = "TIME", value_parser = common_args::time, global = true)]
     pub(super) timeout: Option<Duration>,
     /// Print the result as one line of JSON, on success and on failure
     #[arg(long, global = true)]

@@ -1,7 +1,7 @@
 //! Draws one labeled bar for each fault and each fence, in lanes above the nodes.
 
 use super::super::fault_intervals::Fault;
-use super::{Axis, LEFT, MIN_BAR_WIDTH, RIGHT, Shape, ellipsize, lanes, width};
+use super::{Axis, LEFT, MIN_BAR_WIDTH, RIGHT, Shape, ellipsize, interval_packing, width};
 
 const LANE_HEIGHT: f64 = 21.0;
 const BAR_HEIGHT: f64 = 17.0;
@@ -98,10 +98,11 @@ fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut 
         return top;
     }
     let mut bars: Vec<_> = faults.iter().map(|fault| Bar::new(fault, axis)).collect();
-    let assign = |bars: &[Bar<'_>]| lanes::assign(&bars.iter().map(Bar::extent).collect::<Vec<_>>());
+    let assign =
+        |bars: &[Bar<'_>]| interval_packing::assign(&bars.iter().map(Bar::extent).collect::<Vec<_>>());
     let mut assigned =
         if bars.len() <= MAX_UNSHARED_LANES { (0..bars.len()).collect() } else { assign(&bars) };
-    if lanes::count(&assigned) > MAX_LABELED_LANES {
+    if interval_packing::count(&assigned) > MAX_LABELED_LANES {
         for bar in &mut bars {
             bar.label.take_if(|(x, _)| !(bar.left..bar.right).contains(x));
         }
@@ -112,7 +113,7 @@ fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut 
     for (bar, lane) in bars.into_iter().zip(&assigned) {
         bar.draw(axis, top + LANE_HEIGHT * *lane as f64, shapes);
     }
-    top + LANE_HEIGHT * lanes::count(&assigned) as f64
+    top + LANE_HEIGHT * interval_packing::count(&assigned) as f64
 }
 
 /// The legend entries for the shapes of this module, each drawn at the origin.

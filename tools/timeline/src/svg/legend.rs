@@ -1,6 +1,6 @@
 //! The legend below the chart.
 
-use super::super::labels::Subject;
+use super::super::terminology::Subject;
 use super::shapes::{MarkKind, STATES, Shape, bar_style};
 use super::violation_markers;
 use super::{FONT_SIZE, LINE_HEIGHT, RIGHT, fault_bars, width};

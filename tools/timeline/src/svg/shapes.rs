@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use uo2cb_sys::escape::escape_xml;
 
-use super::super::labels::Subject;
 use super::super::log_entry::EntryKind;
 use super::super::node_history::RowState;
+use super::super::terminology::Subject;
 
 /// An element of the chart. Within a layer, later shapes are drawn on top of earlier ones.
 #[derive(Clone, PartialEq, Debug)]

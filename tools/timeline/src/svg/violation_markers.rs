@@ -6,7 +6,7 @@ use uo2cb_sys::word_wrap::wrap_text;
 
 use super::super::node_history::{History, RowKey};
 use super::super::violations::Violation;
-use super::{Axis, FONT_SIZE, LEFT, LINE_HEIGHT, RIGHT, Shape, WIDTH, ellipsize, lanes, width};
+use super::{Axis, FONT_SIZE, LEFT, LINE_HEIGHT, RIGHT, Shape, WIDTH, ellipsize, interval_packing, width};
 
 /// The SVG path of a violation marker, an octagon with an exclamation mark cut out. `RADIUS` is half its
 /// width.
@@ -70,7 +70,8 @@ impl<'a> Markers<'a> {
     ) -> f64 {
         let violations = self.on(row);
         let labels: Vec<_> = violations.iter().map(|violation| self.label(violation)).collect();
-        let assigned = lanes::assign(&labels.iter().map(|(extent, _)| *extent).collect::<Vec<_>>());
+        let assigned =
+            interval_packing::assign(&labels.iter().map(|(extent, _)| *extent).collect::<Vec<_>>());
         for ((violation, ((left, right), text)), lane) in violations.iter().zip(labels).zip(&assigned) {
             let (x, title) = (self.axis.x(violation.at), tooltip(violation, self.axis));
             shapes.push(Shape::Symbol { x, y, class: "violation", path: MARKER, title: title.clone() });
@@ -87,7 +88,7 @@ impl<'a> Markers<'a> {
                 });
             }
         }
-        bottom + (LABEL_HEIGHT + 2.0) * lanes::count(&assigned).min(MAX_LABEL_LANES) as f64
+        bottom + (LABEL_HEIGHT + 2.0) * interval_packing::count(&assigned).min(MAX_LABEL_LANES) as f64
     }
 
     /// The extent and text of a label, which is centered below its marker if there is room.

@@ -25,8 +25,8 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 use super::shared_dirs::Shares;
-use crate::guest_messages::{KillScope, Task};
 use crate::host_guest_protocol::{Port, Streams, forward_socket, kind, send_error};
+use crate::host_requests::{KillScope, Task};
 
 /// The parent cgroup of all commands except those with `KillScope::System`.
 pub(super) const USERS_CGROUP: &str = "/sys/fs/cgroup/users";

@@ -18,9 +18,9 @@ use uo2cb_lan::netns::{raise_loopback, set_up_interface};
 
 use super::agent::{USERS_CGROUP, serve};
 use super::shared_dirs::{EXCLUSIVE_FLAGS, Shares};
-use crate::depmod_index;
-use crate::guest_messages::GuestConfig;
+use crate::guest_modules;
 use crate::host_guest_protocol::{Port, kind};
+use crate::host_requests::GuestConfig;
 
 /// The initramfs directory that holds the kernel modules. Their names sort in load order.
 pub(crate) const MODULES_DIR: &str = "modules";
@@ -63,7 +63,7 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     // Free the memory that the initramfs files occupy.
     fs::remove_dir_all(MODULES_DIR)?;
     fs::remove_file("/init")?;
-    let lists = depmod_index::open_index_dir();
+    let lists = guest_modules::open_index_dir();
     mount_fs("devtmpfs", "/dev", "devtmpfs", MountFlags::empty(), "")?;
     let port = open_port()?;
     // The snapshot is taken here, so all earlier steps are common to all clones.
@@ -72,7 +72,7 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     clock_settime(ClockId::Realtime, now)?;
     reseed_rng(&seed)?;
     let shared = mount_root(cache)?;
-    lists.as_ref().map(depmod_index::install).transpose()?;
+    lists.as_ref().map(guest_modules::install).transpose()?;
     for dir in &shared_dirs {
         let result = shared.share(Path::new(dir));
         result.map_err(|error| io::Error::other(format!("{}: {error}", Path::new(dir).display())))?;

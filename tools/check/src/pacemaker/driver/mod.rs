@@ -23,10 +23,10 @@ use uo2cb_sys::error::CommandError;
 
 use super::history_file::HistoryFile;
 use super::outcome::{ScenarioOutcome, ScenarioRun};
-use crate::artifacts::output_path;
+use crate::artifact_paths::output_path;
 use crate::journal_writer::record_scenario;
 use crate::lab_command::check_logs;
-use crate::node_command::{StackLauncher, StackProcess};
+use crate::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);

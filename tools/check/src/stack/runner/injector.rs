@@ -10,8 +10,8 @@ use uo2cb_process::spawn;
 use uo2cb_protocol::{Fault, FaultKind};
 
 use super::Runner;
-use crate::node_command::StackProcess;
 use crate::stack::simulated_mount::Consumer;
+use crate::stack_process::StackProcess;
 
 /// How long a stack may take to exit when its node is shut down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -33,11 +33,11 @@ use super::generator::Random;
 use super::outcome::{Run, RunOutcome};
 use super::simulated_mount::Consumer;
 use super::workload::{DATA_RULE, Workload};
-use crate::artifacts::{LAB_SUBDIR, check_writable, output_path, volume_path};
+use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path};
 use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
-use crate::node_command::{StackLauncher, StackProcess};
 use crate::owned_files::{claim, clear};
+use crate::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) const RESTART_DELAY: Duration = Duration::from_millis(500);

@@ -10,9 +10,9 @@ use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 
 use super::{RESTART_DELAY, Runner};
-use crate::artifacts::output_path;
-use crate::node_command::{StackExit, StackProcess};
+use crate::artifact_paths::output_path;
 use crate::stack::simulated_mount::Consumer;
+use crate::stack_process::{StackExit, StackProcess};
 
 /// A stack's output file is truncated when it exceeds this size.
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;

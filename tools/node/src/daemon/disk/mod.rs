@@ -7,8 +7,8 @@ mod fault_injection;
 mod io;
 mod open;
 pub(crate) mod pid_namespace_proxy;
+mod region_overlap;
 mod region_pid;
-mod slot_ranges;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,8 +25,8 @@ use uo2cb_fusefs::Respond;
 use uo2cb_sys::loop_device;
 
 use super::abort;
-use super::activity::Activity;
 use super::failpoint;
+use super::fast_clock_activity::Activity;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
@@ -34,8 +34,8 @@ use crate::device::clock_claim;
 use crate::error::errno;
 use close::Closer;
 use fault_injection::DiskFaults;
+use region_overlap::{Claim, Claims};
 use region_pid::{PidRead, Task};
-use slot_ranges::{Claim, Claims};
 
 /// How long shutdown waits for the I/O thread, which may be stuck in a system call on a hung disk.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use super::exec_action::Exec;
 use super::reboot_action::Reboot;
 use super::watchdog::Watchdog;
+use crate::daemon::fence_identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
-use crate::daemon::node_identity::NodeIdentity;
 use crate::error::Error;
 
 /// The action that a self-fence performs. In addition, the process always exits with

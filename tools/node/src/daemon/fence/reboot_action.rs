@@ -10,7 +10,7 @@ use uo2cb_core::FenceMethod;
 use uo2cb_sys::procfs::is_capable;
 
 use crate::daemon::abort::{FenceHook, is_volume_in_use, register, set_exit_hook};
-use crate::daemon::node_identity::NodeIdentity;
+use crate::daemon::fence_identity::NodeIdentity;
 use crate::error::Error;
 
 const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";

@@ -18,10 +18,10 @@
 
 mod configfs;
 mod observed_state;
+mod ocfs2_tools_refcount;
+mod presence_markers;
 mod private_disk;
 mod reboot_guard;
-mod region_refcount;
-mod volume_presence;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -49,9 +49,9 @@ use crate::error::Error;
 use crate::setup::{Cluster, Member};
 pub(crate) use configfs::KERNEL_CLUSTER_DIR;
 use configfs::{ExistingCluster, KernelStack};
+use presence_markers::Presence;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
-use volume_presence::Presence;
 
 /// A call that has waited this long for the kernel logs a warning. The wait normally takes a few seconds.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(30);
@@ -101,7 +101,7 @@ impl State {
     /// region, so that ocfs2-tools does not remove the region.
     fn members(&mut self, region: &str, linked: bool, log: &Log) -> &mut NodeSet {
         self.up.entry(region.to_owned()).or_insert_with(|| {
-            if let Some(error) = linked.then(|| region_refcount::add_reference(region).err()).flatten() {
+            if let Some(error) = linked.then(|| ocfs2_tools_refcount::add_reference(region).err()).flatten() {
                 log.warn(&format!(
                     "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
                      after a failed mount: {error}"

@@ -35,7 +35,7 @@ use self::recent_errors::{RecentErrors, with_caller};
 pub use self::writer::LogFormat;
 use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
 use super::abort;
-use super::node_identity::{Names, NodeIdentity};
+use super::fence_identity::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};

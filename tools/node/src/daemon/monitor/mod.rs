@@ -31,16 +31,16 @@ use uo2cb_fusefs::{Mounted, Respond, Responder, Service};
 use uo2cb_sys::fast_clock::FastClock;
 
 use super::abort;
-use super::activity::Activity;
 use super::callback_panics::Panics;
 use super::caller_signals::{Callers, InterruptOn};
 use super::clock::{Clock, Timer};
 use super::disk::{DiskConfig, DiskEvents, Disks};
 use super::failpoint;
+use super::fast_clock_activity::Activity;
+use super::fence_identity::{IdentityUpdater, NodeIdentity};
 use super::fence_record_writer::FenceRecordFile;
 use super::log::Log;
 use super::net::{NetEvents, Sockets};
-use super::node_identity::{IdentityUpdater, NodeIdentity};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 pub use consumers::UpIn;

@@ -23,7 +23,7 @@ use self::connection::OpenConnections;
 use self::listener::ListenSocket;
 pub use self::listener::on_missing_address;
 use super::abort::{self, FenceHook};
-use super::activity::Activity;
+use super::fast_clock_activity::Activity;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};

@@ -18,8 +18,8 @@ use uo2cb_sys::escape::strip_errno;
 use super::connection::{Connection, OpenConnections, ReadResult};
 use super::listener::{AcceptResult, ListenSocket, accept};
 use super::{Job, Jobs, ListenRequest, NetEvents, netns};
-use crate::daemon::activity::Activity;
 use crate::daemon::failpoint;
+use crate::daemon::fast_clock_activity::Activity;
 use crate::daemon::log::Log;
 use crate::error::errno;
 

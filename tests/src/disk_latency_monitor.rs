@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use uo2cb_blockio::{Device, DirectFile};
-use uo2cb_test_support::background::PeriodicJob;
+use uo2cb_test_support::periodic_job::PeriodicJob;
 
 use crate::guest::Error;
 use crate::slot_monitor::Page;

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::background::PeriodicJob;
+use crate::periodic_job::PeriodicJob;
 
 const SLOT: usize = 512;
 /// Short enough that the block changes at least once in every heartbeat period.

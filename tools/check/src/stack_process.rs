@@ -15,7 +15,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::{exec_error, which};
 
-use crate::artifacts::{failure_path, output_path};
+use crate::artifact_paths::{failure_path, output_path};
 
 /// The exit statuses of `lab run` for a command that is not executable or was not found.
 const EXEC_FAILURE_STATUSES: [i32; 2] = [126, 127];

@@ -1,7 +1,7 @@
 //! Measures how many runs `uo2cb lab check` needs to detect each buggy stack, and how many faults remain
 //! after shrinking.
 //!
-//! `cargo test -p uo2cb --test cli detection_table -- --ignored --nocapture` prints the table.
+//! `cargo test -p uo2cb --test cli detection_rate -- --ignored --nocapture` prints the table.
 //! `UO2CB=$PWD/target/release/uo2cb` reduces the CPU load. `UO2CB_WRONG=fence` selects the stacks whose names
 //! contain `fence`, and `UO2CB_FIRST=101` sets the first seed.
 

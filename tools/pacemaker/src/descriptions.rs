@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::expectations::Excuse;
 use super::fence_agents::FenceKind;
-use super::fencing;
+use super::fence_devices;
 use super::history::{Entry, Event, FenceStep};
 use super::list_format::{abbreviate, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
 use super::scenario::Scenario;
+use super::stopped_resources::Excuse;
 
 const MAX_FENCINGS: usize = 4;
 
@@ -62,9 +62,10 @@ impl ClusterModel {
                 (0..self.nodes().len()).filter(|node| relies_on_devices && applies(*node)).collect();
             (!all.is_empty()).then(|| self.node_list(&all, " or "))
         };
-        let unfenceable = nodes(&|node| fencing::devices_for(&self.devices, node).is_empty()).map(|names| {
-            format!("no fence device can fence {names}, so resources cannot fail over from there")
-        });
+        let unfenceable =
+            nodes(&|node| fence_devices::devices_for(&self.devices, node).is_empty()).map(|names| {
+                format!("no fence device can fence {names}, so resources cannot fail over from there")
+            });
         let bmc_only = nodes(&|node| self.has_only_bmc(node)).map(|names| {
             format!("if {names} loses power, so does its BMC, and without a second fencing level nothing fails over")
         });

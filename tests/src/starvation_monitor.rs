@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_test_support::background::PeriodicJob;
+use uo2cb_test_support::periodic_job::PeriodicJob;
 
 use crate::guest::Error;
 
