@@ -66,29 +66,29 @@ fn main() -> ExitCode {
 fn measure(arguments: impl Iterator<Item = OsString>) -> Result<bool, Error> {
     let operations = select_operations(arguments);
     if operations.is_empty() {
-        println!("requests: nothing measured, as no operation has one of these words in its name");
+        println!("requests: no operation matches the filters");
         return Ok(true);
     }
     let cpu = pin_to_last_cpu()?;
     let dir = tempfile::tempdir()?;
     let mut null_fs = Command::new(std::env::current_exe()?);
-    null_fs.env(ROLE_VAR, "nothing");
+    null_fs.env(ROLE_VAR, "null-fs");
     let servers = [Server::uo2cb(&dir.path().join("log"))?, Server::null_fs(null_fs)?];
     println!("all on CPU {cpu}; {TRIALS} trials of {ROUNDS} rounds of {CALLS} calls, lower quartiles");
     println!("reading the clock takes {:.0} ns here", clock_read_nanos());
     println!(
         "{:14} | {:^17} | {:^20} | {:^17} | {:^17}",
-        "", "microseconds", "ratio", "of these, server's", "requests"
+        "", "microseconds", "ratio", "server CPU time", "requests"
     );
-    let columns = format!("{:>8} {:>8}", "uo2cb", "nothing");
+    let columns = format!("{:>8} {:>8}", "uo2cb", "null FS");
     println!("{:14} | {columns} | {:>6} {:>13} | {columns} | {columns}", "", "median", "range");
     let mut passed = true;
     for operation in operations {
         let measurement = Measurement::measure(operation, &servers)?;
         passed &= measurement.print(operation);
     }
-    println!("\nratio: at most {MAX_RATIO} is wanted; requests: kernel's questions for one operation");
-    println!("{}", if passed { "no more requests than needed" } else { "too many requests" });
+    println!("\nratio: slow means above {MAX_RATIO}; requests: FUSE requests per operation");
+    println!("{}", if passed { "no more requests than the null FS" } else { "too many requests" });
     Ok(passed)
 }
 

@@ -38,7 +38,7 @@ struct NullFs {
 /// Mounts the file system and serves it until it is unmounted.
 pub(crate) fn serve(dir: &Path) -> io::Result<()> {
     let mut config = fuser::Config::default();
-    config.mount_options = vec![MountOption::FSName("nothing".into()), MountOption::DefaultPermissions];
+    config.mount_options = vec![MountOption::FSName("null-fs".into()), MountOption::DefaultPermissions];
     Session::new(NullFs { next_inode: AtomicU64::new(FIRST_NEW_INODE) }, dir, &config)?.spawn()?.join()
 }
 
