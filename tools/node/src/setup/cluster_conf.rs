@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::SocketAddrV4;
 
-use super::conf_syntax::{KINDS, Stanza, TOOLS_WOULD_REJECT, decode, stanzas};
+use super::conf_syntax::{KINDS, Stanza, decode, stanzas};
 use super::validation::{Diagnostics, Mistake, bad_name, conflicts, ip, number, port};
 use super::{Cluster, Member, Mistakes, Settings};
 
@@ -32,19 +32,11 @@ impl Conf {
         let mut unknown = Diagnostics::default();
         let is_unknown = |stanza: &&Stanza<'_>| !stanza.kind.is_empty() && !KINDS.contains(&stanza.kind);
         for Stanza { line, kind, .. } in stanzas.iter().filter(is_unknown) {
-            let suggestion = KINDS.iter().find(|known| known.eq_ignore_ascii_case(kind));
-            unknown.error(
-                *line,
-                match suggestion {
-                    Some(suggestion) => format!(
-                        "stanza \"{kind}:\" is ignored, as in ocfs2-tools; did you mean \"{suggestion}:\"?"
-                    ),
-                    None => format!(
-                        "stanza \"{kind}:\" is ignored, as in ocfs2-tools; \
-                                 expected cluster, node or heartbeat"
-                    ),
-                },
-            );
+            let hint = match KINDS.iter().find(|known| known.eq_ignore_ascii_case(kind)) {
+                Some(known) => format!("did you mean \"{known}:\"?"),
+                None => "expected cluster, node or heartbeat".into(),
+            };
+            unknown.error(*line, format!("stanza \"{kind}:\" is ignored, as in ocfs2-tools; {hint}"));
         }
         let clusters = clusters(&stanzas, &mut diagnostics);
         diagnostics.check()?;
@@ -72,7 +64,7 @@ impl Conf {
             };
             let Some(name) = name else { continue };
             if !seen.insert((kind, cluster, name)) {
-                diagnostics.warning(stanza.line, format!("duplicate {kind} {name}; {TOOLS_WOULD_REJECT}"));
+                diagnostics.tools_would_reject(stanza.line, &format!("duplicate {kind} {name}"));
             } else if is_selected {
                 regions.push(name.to_owned());
             }
@@ -101,11 +93,8 @@ fn clusters<'a>(stanzas: &'a [Stanza<'a>], diagnostics: &mut Diagnostics) -> Vec
         let global = is_global(stanza, diagnostics);
         match stanza.get("node_count").map(|count| (count.line, check_non_negative(count.value))) {
             Some((_, Ok(()))) => {}
-            Some((line, Err(why))) => {
-                diagnostics.warning(line, format!("node_count: {why}; {TOOLS_WOULD_REJECT}"))
-            }
-            None => diagnostics
-                .warning(stanza.line, format!("this cluster stanza has no node_count; {TOOLS_WOULD_REJECT}")),
+            Some((line, Err(why))) => diagnostics.tools_would_reject(line, &format!("node_count: {why}")),
+            None => diagnostics.tools_would_reject(stanza.line, "this cluster stanza has no node_count"),
         }
         let Some(name) = stanza.required("name", diagnostics, Ok) else { continue };
         if clusters.iter().any(|other| other.name == name) {
@@ -120,7 +109,7 @@ fn is_global(stanza: &Stanza<'_>, diagnostics: &mut Diagnostics) -> bool {
     let Some(mode) = stanza.get("heartbeat_mode") else { return false };
     let global = mode.value.eq_ignore_ascii_case("global");
     if mode.value.is_empty() {
-        diagnostics.warning(mode.line, format!("heartbeat_mode is empty; {TOOLS_WOULD_REJECT}"));
+        diagnostics.tools_would_reject(mode.line, "heartbeat_mode is empty");
     } else if !global && !mode.value.eq_ignore_ascii_case("local") {
         diagnostics.error(mode.line, format!("heartbeat_mode must be local or global, not {}", mode.value));
     }
@@ -382,12 +371,8 @@ mod tests {
             ),
         ] {
             assert_diagnostics(&file, warnings);
-            assert_eq!(
-                Conf::read(&file, None).unwrap().cluster,
-                expected,
-                "{}",
-                String::from_utf8_lossy(&file)
-            );
+            let cluster = Conf::read(&file, None).unwrap().cluster;
+            assert_eq!(cluster, expected, "{}", String::from_utf8_lossy(&file));
         }
     }
 }

@@ -4,10 +4,6 @@ use std::borrow::Cow;
 
 use super::validation::Diagnostics;
 
-/// The suffix for a warning that ocfs2-tools would reject the file. uo2cb understands such a file, but a real
-/// host could not join its cluster with it.
-pub(super) const TOOLS_WOULD_REJECT: &str = "ocfs2-tools would reject this file";
-
 /// The stanza types that ocfs2-tools knows.
 pub(super) const KINDS: [&str; 3] = ["cluster", "node", "heartbeat"];
 
@@ -31,10 +27,7 @@ impl<'a> Stanza<'a> {
     fn add(&mut self, parameter: Parameter<'a>, diagnostics: &mut Diagnostics) {
         let Parameter { line, name, value } = parameter;
         if !is_identifier(name) {
-            diagnostics.warning(
-                line,
-                format!("{name:?} may contain only letters, digits and _; {TOOLS_WOULD_REJECT}"),
-            );
+            diagnostics.tools_would_reject(line, &format!("{name:?} may contain only letters, digits and _"));
         }
         if let Some(odd) = find_unusual_space(value) {
             diagnostics.warning(line, format!("found {odd}, which ocfs2-tools treats as part of the value"));
@@ -74,11 +67,8 @@ impl<'a> Stanza<'a> {
 
     /// The line and message for a missing parameter. Points to a misspelled parameter if there is one.
     pub(super) fn missing(&self, name: &str) -> (usize, String) {
-        let misspelled = self
-            .parameters
-            .iter()
-            .find(|other| other.name != name && normalize(other.name) == normalize(name));
-        match misspelled {
+        let is_misspelled = |other: &str| other != name && normalize(other) == normalize(name);
+        match self.parameters.iter().find(|other| is_misspelled(other.name)) {
             Some(misspelled) => (misspelled.line, format!("{} must be spelled {name}", misspelled.name)),
             None => (self.line, format!("this {} stanza has no {name}", self.kind)),
         }
@@ -93,24 +83,21 @@ pub(super) fn decode<'a>(file: &'a [u8], diagnostics: &mut Diagnostics) -> Cow<'
         _ => None,
     };
     if let Some(unit) = unit {
-        diagnostics
-            .warning(1, format!("the file is encoded in UTF-16 instead of UTF-8; {TOOLS_WOULD_REJECT}"));
+        diagnostics.tools_would_reject(1, "the file is encoded in UTF-16 instead of UTF-8");
         let units = file.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
         let text = char::decode_utf16(units).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER));
         return text.skip_while(|char| *char == '\u{feff}').collect::<String>().into();
     }
     let text = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
     if text.len() < file.len() {
-        diagnostics.warning(1, format!("the file begins with a byte-order mark; {TOOLS_WOULD_REJECT}"));
+        diagnostics.tools_would_reject(1, "the file begins with a byte-order mark");
     }
     let end = text.iter().position(|byte| *byte == 0);
     if let Some(end) = end {
         let line = 1 + text[..end].iter().filter(|byte| **byte == b'\n').count();
-        diagnostics.warning(
-            line,
-            "found a NUL byte; the rest of the file is ignored, but ocfs2-tools may parse it differently"
-                .into(),
-        );
+        let message =
+            "found a NUL byte; the rest of the file is ignored, but ocfs2-tools may parse it differently";
+        diagnostics.warning(line, message.into());
     }
     String::from_utf8_lossy(&text[..end.unwrap_or(text.len())])
 }
@@ -127,24 +114,20 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
         // Warn about a CRLF only on a blank line or a stanza header. After a parameter's value, ocfs2-tools
         // treats the CR as white space. Always warn if the lines end with a lone CR.
         if end == '\r' || text.ends_with('\r') && (bare.is_empty() || kind.is_some()) {
-            let what =
-                format!("the line ends with a carriage return (Windows line ending); {TOOLS_WOULD_REJECT}");
-            diagnostics.warning(line, what);
+            diagnostics
+                .tools_would_reject(line, "the line ends with a carriage return (Windows line ending)");
         }
         if bare.is_empty() {
             open = false;
         } else if bare.starts_with('#') {
             if indented {
-                diagnostics.warning(line, format!("the comment is indented; {TOOLS_WOULD_REJECT}"));
+                diagnostics.tools_would_reject(line, "the comment is indented");
             }
         } else if let Some(kind) = kind.filter(|_| !indented) {
             stanzas.push(Stanza { line, kind, parameters: Vec::new() });
             open = true;
         } else if !indented && is_invalid_unknown_header(bare) {
-            diagnostics.warning(
-                line,
-                format!("{bare:?} may contain only letters, digits and _; {TOOLS_WOULD_REJECT}"),
-            );
+            diagnostics.tools_would_reject(line, &format!("{bare:?} may contain only letters, digits and _"));
             stanzas.push(Stanza { line, kind: "", parameters: Vec::new() });
             open = true;
         } else if let Some((name, value)) = bare.split_once('=').filter(|(name, _)| indented && is_name(name))

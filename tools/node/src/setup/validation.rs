@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::str::FromStr;
 use std::{error, fmt};
 
 use super::Member;
@@ -64,6 +65,12 @@ impl Diagnostics {
 
     pub(super) fn warning(&mut self, line: usize, message: String) {
         self.warnings.push(Mistake { line: Some(line), what: message });
+    }
+
+    /// Warns about a problem for which ocfs2-tools would reject the file. uo2cb understands such a file, but a
+    /// real host could not join its cluster with it.
+    pub(super) fn tools_would_reject(&mut self, line: usize, problem: &str) {
+        self.warning(line, format!("{problem}; ocfs2-tools would reject this file"));
     }
 
     pub(super) fn add_as_warnings(&mut self, others: Self) {
@@ -138,13 +145,12 @@ pub(crate) fn bad_name(name: &str) -> Option<&'static str> {
 }
 
 pub(super) fn number(text: &str) -> Result<u8, String> {
-    let num = decimal(text).filter(|num| *num <= 254).and_then(|num| u8::try_from(num).ok());
+    let num = decimal(text).filter(|num| *num <= 254);
     num.ok_or_else(|| format!("{} is not a valid node number (0 to 254)", quote_if_needed(text)))
 }
 
 pub(super) fn port(text: &str) -> Result<u16, String> {
-    let port =
-        decimal(text).filter(|port| (1..=65534).contains(port)).and_then(|port| u16::try_from(port).ok());
+    let port = decimal(text).filter(|port| (1..=65534).contains(port));
     port.ok_or_else(|| format!("{} is not a valid port (1 to 65534)", quote_if_needed(text)))
 }
 
@@ -158,6 +164,6 @@ fn quote_if_needed(text: &str) -> Cow<'_, str> {
 }
 
 /// Accepts only digits. `str::parse` would also accept a sign.
-fn decimal(text: &str) -> Option<u32> {
+fn decimal<T: FromStr>(text: &str) -> Option<T> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
