@@ -20,19 +20,20 @@ fn main() {
     // A release build watches all crates, so that a change to any of them marks it `-dirty`. A debug build
     // watches only this crate. Otherwise every edit of the CLI would rebuild this crate and all crates that
     // depend on it.
-    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release")
-        && Path::new("../../tools/node").exists()
-    {
+    if is_release() && Path::new("../../tools/node").exists() {
         let siblings = fs::read_dir("..").into_iter().flatten().flatten();
         watched.extend(siblings.map(|entry| entry.path().join("src")));
-        watched.extend(
-            ["../src", "../../core/src", "../../blockio/src", "../../fusefs/src", "../../Cargo.lock"]
-                .map(PathBuf::from),
-        );
+        let others =
+            ["../src", "../../core/src", "../../blockio/src", "../../fusefs/src", "../../Cargo.lock"];
+        watched.extend(others.map(PathBuf::from));
     }
     for path in watched.iter().filter(|path| path.exists()) {
         println!("cargo::rerun-if-changed={}", path.display());
     }
+}
+
+fn is_release() -> bool {
+    std::env::var("PROFILE").is_ok_and(|profile| profile == "release")
 }
 
 fn commit_from_archive() -> Option<String> {
@@ -59,7 +60,7 @@ fn commit_from_git() -> Option<String> {
         return None;
     }
     // In a release build, rerun this script after each new commit.
-    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+    if is_release() {
         let log = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|log| Path::new(log).exists());
         log.iter().for_each(|log| println!("cargo::rerun-if-changed={log}"));
     }

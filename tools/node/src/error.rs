@@ -185,6 +185,11 @@ pub(crate) fn errno(error: &io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno)
 }
 
+/// Puts `context`, such as a path, before the error's message. The error keeps its kind.
+pub(crate) fn with_context(context: impl fmt::Display, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{context}: {error}"))
+}
+
 pub(crate) fn view_name(view: View) -> &'static str {
     match view {
         View::Config => "config",

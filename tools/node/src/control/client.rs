@@ -1,22 +1,23 @@
 //! The client side of the control socket. Operations time out by default, in case the node is unresponsive.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use std::{error, fmt};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value};
 use uo2cb_protocol::{About, Line, Refused, Request, Status, utc};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::procfs::state_and_parent;
 use uo2cb_sys::timeout::{self, WaitTarget};
 use uo2cb_sys::unix_socket::connect_with_timeout;
 
 use super::Fenced;
-use super::socket_file::{error_with_path, is_backlog_full, peer_pid, pid_from_socket_name};
+use super::socket_file::{error_with_path, peer_pid, pid_from_socket_name};
 
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
@@ -51,7 +52,7 @@ impl Read for DeadlineStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let remaining = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         if remaining.is_some_and(|remaining| remaining.is_zero()) {
-            return Err(io::ErrorKind::WouldBlock.into());
+            return Err(ErrorKind::WouldBlock.into());
         }
         self.stream.set_read_timeout(remaining)?;
         self.stream.read(buffer)
@@ -136,40 +137,23 @@ impl Client {
     /// function still succeeds in that case. Each request then fails immediately with [`Failure::Silent`], so
     /// that the caller does not wait for the timeout a second time.
     pub fn connect(socket: &Path) -> Result<Self, Failure> {
-        match connect_with_timeout(socket, REPLY_TIMEOUT) {
+        let (pid, stream, backlog_full) = match connect_with_timeout(socket, REPLY_TIMEOUT) {
             Ok(stream) => {
                 stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-                let pid = peer_pid(&stream);
-                Self::from_stream(stream, pid, socket)
+                (peer_pid(&stream), stream, false)
             }
-            Err(error) if is_backlog_full(&error) => {
-                let (stream, _) = UnixStream::pair()?;
-                Ok(Self {
-                    backlog_full: true,
-                    ..Self::from_stream(stream, pid_from_socket_name(socket), socket)?
-                })
+            // The listen backlog is full.
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                let (placeholder, _) = UnixStream::pair()?;
+                (pid_from_socket_name(socket), placeholder, true)
             }
-            Err(error) => Err(error_with_path(socket, &error).into()),
-        }
-    }
-
-    fn from_stream(stream: UnixStream, pid: Option<u32>, socket: &Path) -> Result<Self, Failure> {
+            Err(error) => return Err(error_with_path(socket, &error).into()),
+        };
         let lines = BufReader::new(DeadlineStream { stream: stream.try_clone()?, deadline: None });
         // Allow for the wall clock being set back by up to a minute while this client is connected.
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let since = utc(now.saturating_sub(Duration::from_secs(60)));
-        let socket = socket.to_owned();
-        let patient = AtomicBool::new(false);
-        Ok(Self {
-            stream,
-            lines,
-            partial_line: Vec::new(),
-            pid,
-            socket,
-            since,
-            no_timeout: patient,
-            backlog_full: false,
-        })
+        let since = utc(unix_now(None).saturating_sub(Duration::from_secs(60)));
+        let (socket, no_timeout) = (socket.to_owned(), AtomicBool::new(false));
+        Ok(Self { stream, lines, partial_line: Vec::new(), pid, socket, since, no_timeout, backlog_full })
     }
 
     /// The node's PID, as reported by the kernel.
@@ -197,16 +181,12 @@ impl Client {
         if self.backlog_full {
             return Err(self.timeout_error(REPLY_TIMEOUT));
         }
-        match self.stream.write_all(format!("{line}\n").as_bytes()) {
-            Ok(()) => Ok(()),
+        let Err(error) = self.stream.write_all(format!("{line}\n").as_bytes()) else { return Ok(()) };
+        match error.kind() {
             // The node has closed the connection. Its unread replies may contain the reason.
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
-            {
-                Ok(())
-            }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(self.timeout_error(REPLY_TIMEOUT)),
-            Err(error) => Err(error.into()),
+            ErrorKind::BrokenPipe | ErrorKind::ConnectionReset => Ok(()),
+            ErrorKind::WouldBlock => Err(self.timeout_error(REPLY_TIMEOUT)),
+            _ => Err(error.into()),
         }
     }
 
@@ -216,11 +196,8 @@ impl Client {
 
     /// Waits for the next line. An error line is returned as [`Failure::Refused`].
     pub fn receive(&mut self) -> Result<Value, Failure> {
-        self.receive_or_time_out(if self.no_timeout.load(Ordering::Relaxed) {
-            None
-        } else {
-            Some(REPLY_TIMEOUT)
-        })
+        let timeout = if self.no_timeout.load(Ordering::Relaxed) { None } else { Some(REPLY_TIMEOUT) };
+        self.receive_or_time_out(timeout)
     }
 
     /// Like [`receive`](Self::receive), but deserializes the line. Unknown keys are ignored.
@@ -256,7 +233,7 @@ impl Client {
         match self.lines.read_until(b'\n', &mut self.partial_line) {
             Ok(0) if self.partial_line.is_empty() => return Err(Failure::Closed),
             Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
             Err(error) => return Err(error.into()),
         }
         let line = serde_json::from_slice::<Value>(&std::mem::take(&mut self.partial_line));
@@ -311,7 +288,7 @@ impl Client {
             match self.receive_or_time_out(Some(SHUTDOWN_TIMEOUT)) {
                 Ok(_) => {}
                 Err(Failure::Closed) => return Ok(()),
-                Err(Failure::Connection(error)) if error.kind() == io::ErrorKind::ConnectionReset => {
+                Err(Failure::Connection(error)) if error.kind() == ErrorKind::ConnectionReset => {
                     return Ok(());
                 }
                 Err(other) => return Err(other),

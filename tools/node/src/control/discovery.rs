@@ -5,23 +5,24 @@ use std::fmt;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::Value;
 use uo2cb_protocol::{Status, utc};
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::mountinfo::Device;
 
 use super::client::{Client, Failure, REPLY_TIMEOUT};
 use super::fence_record::Fenced;
 use super::lab_discovery::{lab_command, running_labs};
 use super::node_info;
-use super::runtime_dir::{LAB, is_generated_name, is_private_dir, runtime_dirs, sockets, sockets_in};
-use super::socket_file::StaleSocket;
+use super::runtime_dir::{LAB, is_private_dir, remove_stale_socket, runtime_dirs, sockets, sockets_in};
 use crate::mountpoint::{Tree, canonical, parallel_map};
 
 /// How long after a fence the "no such node" errors still mention it.
 const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
+
 /// A running node that was found through its control socket.
 #[derive(Debug)]
 pub struct Found {
@@ -40,25 +41,20 @@ pub struct Found {
 impl Found {
     /// Returns the node that listens on `socket`, if any. Removes a stale socket left by a killed node.
     pub fn at(socket: PathBuf) -> Option<Self> {
-        match Client::connect(&socket) {
-            Ok(client) => {
-                let query_mounts = || {
-                    // Use a separate connection, so that a late reply is not mistaken for the reply to a
-                    // later request.
-                    let reply = Client::connect(&socket).ok()?.node_info().ok()?;
-                    Some(node_info::mounts_from_reply(&reply, client.pid()))
-                };
-                let trees = node_info::read(&socket).or_else(query_mounts);
-                #[allow(deprecated)]
-                Some(Self { status: LazyStatus::of(&socket), trees, socket, client })
-            }
-            Err(_) => {
-                if is_generated_name(&socket, "sock") {
-                    let _ = StaleSocket::remove_if_stale(&socket);
-                }
-                None
-            }
-        }
+        let Ok(client) = Client::connect(&socket) else {
+            remove_stale_socket(&socket);
+            return None;
+        };
+        let query_mounts = || {
+            // Use a separate connection, so that a late reply is not mistaken for the reply to a later
+            // request.
+            let reply = Client::connect(&socket).ok()?.node_info().ok()?;
+            Some(node_info::mounts_from_reply(&reply, client.pid()))
+        };
+        let trees = node_info::read(&socket).or_else(query_mounts);
+        let status = LazyStatus { socket: socket.clone(), answer: OnceLock::new() };
+        #[allow(deprecated)]
+        Some(Self { status, trees, socket, client })
     }
 
     /// The node's process id, if known.
@@ -101,12 +97,6 @@ impl Found {
 pub struct LazyStatus {
     socket: PathBuf,
     answer: OnceLock<Value>,
-}
-
-impl LazyStatus {
-    fn of(socket: &Path) -> Self {
-        Self { socket: socket.to_owned(), answer: OnceLock::new() }
-    }
 }
 
 impl Deref for LazyStatus {
@@ -220,29 +210,19 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     if no_devices || reply.devices.values().any(in_record) {
         return Ok(Some(found));
     }
-    Err(Failure::Choice(format!(
-        "{}: the daemon (pid {}) no longer serves this mount",
-        escape_path(path),
-        reply.pid
-    )))
+    let (path, pid) = (escape_path(path), reply.pid);
+    Err(Failure::Choice(format!("{path}: the daemon (pid {pid}) no longer serves this mount")))
 }
 
 /// Returns a suffix for an error message, which is empty unless a node mounted at `path` was fenced recently.
 fn describe_recent_fence(path: &Path) -> String {
     let records =
         runtime_dirs().into_iter().filter(|dir| is_private_dir(dir)).flat_map(|dir| Fenced::all(&dir));
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let (since, path) = (utc(now.saturating_sub(RECENT_FENCE_AGE)), path.to_string_lossy());
-    let is_match = |one: &Fenced| one.time > since && one.place == *path;
-    let last = records.filter(is_match).max_by(|one, other| one.time.cmp(&other.time));
-    last.map_or_else(String::new, |last| {
-        format!(
-            "; the node at {} was fenced at {}: {}",
-            escape_path(last.place.as_ref()),
-            last.time,
-            last.reason()
-        )
-    })
+    let (since, path) = (utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE)), path.to_string_lossy());
+    let recent = records.filter(|one| one.time > since && one.place == *path);
+    let Some(last) = recent.max_by(|one, other| one.time.cmp(&other.time)) else { return String::new() };
+    let mount_point = escape_path(last.place.as_ref());
+    format!("; the node at {mount_point} was fenced at {}: {}", last.time, last.reason())
 }
 
 fn describe_runtime_dirs() -> String {

@@ -146,7 +146,10 @@ pub(super) fn mounts_from_reply(reply: &protocol::About, pid: Option<u32>) -> Ve
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::{CWD, FileType, Mode, mknodat};
+
     use super::*;
+    use crate::mountpoint::run_with_timeout;
 
     #[test]
     fn mount_record_round_trips() {
@@ -165,8 +168,7 @@ mod tests {
         assert_eq!(reply.mounts[&protocol::View::Sysfs], "/a\\n\\xff");
         // The mount ID belongs to the root file system, not to a uo2cb tree, so the tree counts as hidden.
         assert!(reply.hidden.contains_key(&protocol::View::Sysfs));
-        for invalid in ["", "[]", "{\"mounts\":[{}]}", "{\"mounts\":[{\"point\":[256],\"device\":\"0:1\"}]}"]
-        {
+        for invalid in ["", "[]", r#"{"mounts":[{}]}"#, r#"{"mounts":[{"point":[256],"device":"0:1"}]}"#] {
             std::fs::write(record_path(&socket), invalid).unwrap();
             assert_eq!(read(&socket), Some(Vec::new()));
         }
@@ -176,21 +178,11 @@ mod tests {
     fn reading_a_special_file_as_record_does_not_block() {
         let dir = tempfile::tempdir().unwrap();
         let (fifo, endless) = (dir.path().join("7.sock"), dir.path().join("8.sock"));
-        rustix::fs::mknodat(
-            rustix::fs::CWD,
-            record_path(&fifo),
-            rustix::fs::FileType::Fifo,
-            rustix::fs::Mode::RUSR,
-            0,
-        )
-        .unwrap();
+        mknodat(CWD, record_path(&fifo), FileType::Fifo, Mode::RUSR, 0).unwrap();
         std::os::unix::fs::symlink("/dev/zero", record_path(&endless)).unwrap();
         let timeout = std::time::Duration::from_secs(60);
         for socket in [fifo, endless] {
-            assert_eq!(
-                crate::mountpoint::run_with_timeout(timeout, move || read(&socket)),
-                Some(Some(Vec::new()))
-            );
+            assert_eq!(run_with_timeout(timeout, move || read(&socket)), Some(Some(Vec::new())));
         }
     }
 }

@@ -4,14 +4,14 @@ use std::env;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use uo2cb_sys::escape::escape_path;
-
 use uo2cb_sys::fast_clock::FastClock;
 
 use super::socket_file::{StaleSocket, files_with_extension, remove_record};
+use crate::error::with_context;
 
 /// Name of the subdirectory of a lab directory that contains the control sockets of its nodes.
 pub const LAB: &str = "run";
@@ -43,7 +43,7 @@ pub(super) fn runtime_dirs() -> Vec<PathBuf> {
 pub(super) fn is_private_dir(dir: &Path) -> bool {
     fs::symlink_metadata(dir).is_ok_and(|found| {
         let mine = found.uid() == rustix::process::geteuid().as_raw();
-        found.is_dir() && mine && found.permissions().mode() & 0o077 == 0
+        found.is_dir() && mine && found.mode() & 0o077 == 0
     })
 }
 
@@ -55,7 +55,7 @@ pub fn new_socket() -> io::Result<PathBuf> {
     for dir in runtime_dirs() {
         match DirBuilder::new().mode(0o700).create(&dir) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                failure = io::Error::new(error.kind(), format!("{}: {error}", escape_path(&dir)));
+                failure = with_context(escape_path(&dir), &error);
             }
             _ if !is_private_dir(&dir) => {
                 let message =
@@ -63,12 +63,7 @@ pub fn new_socket() -> io::Result<PathBuf> {
                 failure = io::Error::new(io::ErrorKind::PermissionDenied, message);
             }
             _ => {
-                for socket in files_with_extension(&dir, "sock")
-                    .iter()
-                    .filter(|socket| is_generated_name(socket, "sock"))
-                {
-                    let _ = StaleSocket::remove_if_stale(socket);
-                }
+                files_with_extension(&dir, "sock").iter().for_each(|socket| remove_stale_socket(socket));
                 remove_stale_files(&dir);
                 return Ok(unused_socket_path(&dir, std::process::id()));
             }
@@ -77,9 +72,16 @@ pub fn new_socket() -> io::Result<PathBuf> {
     Err(failure)
 }
 
+/// Removes a socket that a killed node has left behind.
+pub(super) fn remove_stale_socket(socket: &Path) {
+    if is_generated_name(socket, "sock") {
+        let _ = StaleSocket::remove_if_stale(socket);
+    }
+}
+
 /// Whether [`unused_socket_path`] could have generated this file name. Other files in the directory belong to
 /// the user and must not be removed.
-pub(super) fn is_generated_name(path: &Path, extension: &str) -> bool {
+fn is_generated_name(path: &Path, extension: &str) -> bool {
     let Some(name) = path.file_stem().and_then(OsStr::to_str) else { return false };
     let (pid, other) = name.split_once('-').unwrap_or((name, "2"));
     let number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

@@ -11,10 +11,6 @@ use std::time::Duration;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
-pub(super) fn is_backlog_full(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::WouldBlock
-}
-
 /// Returns the PID in a socket's file name, to identify a node that does not accept connections. Returns
 /// `None` unless that process has `/dev/fuse` open, because a PID from another PID namespace could name an
 /// unrelated process here.
@@ -154,16 +150,11 @@ mod tests {
     #[test]
     fn only_sockets_without_a_listener_are_stale() {
         let dir = tempfile::tempdir().unwrap();
-        let (socket, file, link) =
-            (dir.path().join("a.sock"), dir.path().join("file"), dir.path().join("link"));
+        let [socket, file, link, none] = ["a.sock", "file", "link", "none"].map(|name| dir.path().join(name));
         fs::write(&file, "precious").unwrap();
         let listener = UnixListener::bind(&socket).unwrap();
         std::os::unix::fs::symlink(&socket, &link).unwrap();
-        assert!(
-            [&socket, &file, &link, &dir.path().join("none")]
-                .iter()
-                .all(|path| StaleSocket::at(path).is_none())
-        );
+        assert!([&socket, &file, &link, &none].iter().all(|path| StaleSocket::at(path).is_none()));
         drop(listener);
         // A child that another test has forked holds a copy of the listener until it calls execve(2).
         uo2cb_test_support::poll::until("the listener is closed", || StaleSocket::at(&socket).is_some());

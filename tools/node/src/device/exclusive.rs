@@ -1,6 +1,7 @@
 //! Exclusive access to a disk.
 
 use std::fs::{self, File, OpenOptions};
+use std::iter;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,11 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
-use super::in_use::{DiskWriter, QEMU_WRITE_LOCK_BYTE, identity, lock};
+use super::in_use::{DiskWriter, identity, lock};
+
+/// The byte that QEMU locks in an image that it has open for writing. A lab locks it too, to keep other
+/// writers away.
+const QEMU_WRITE_LOCK_BYTE: u64 = 101;
 
 /// A disk that is locked for this process until the value is dropped.
 #[derive(Debug)]
@@ -35,10 +40,8 @@ impl ExclusiveDevice {
         if !lock(&file, QEMU_WRITE_LOCK_BYTE) {
             let all = DiskWriter::find_all(&path);
             let writer = all.first().map_or_else(|| "another process".into(), ToString::to_string);
-            return Err(CommandError::at(
-                disk,
-                format!("disk is in use by {writer}; stop it or use a different disk"),
-            ));
+            let reason = format!("disk is in use by {writer}; stop it or use a different disk");
+            return Err(CommandError::at(disk, reason));
         }
         super::clock_claim::claim(&file, None).map_err(|refusal| CommandError::at(disk, refusal))?;
         if let Some(reason) = host_usage(&path) {
@@ -52,9 +55,8 @@ impl ExclusiveDevice {
 /// mounted, or part of another device.
 fn host_usage(disk: &Path) -> Option<String> {
     let own = identity(disk)?;
-    let all = dir_entries(Path::new("/sys/block"));
-    let all: Vec<_> =
-        all.iter().flat_map(|block| [vec![block.clone()], partitions(block)].concat()).collect();
+    let disks = dir_entries(Path::new("/sys/block"));
+    let all: Vec<_> = disks.iter().flat_map(|block| with_partitions(block)).collect();
     let device = |block: &Path| Path::new("/dev").join(name(block).replace('!', "/"));
     let is_disk = |block: &Path| identity(&device(block)) == Some(own);
     if let Some(block) = all.iter().find(|block| is_disk(block) && read_attribute(block, "ro") == "1") {
@@ -64,14 +66,11 @@ fn host_usage(disk: &Path) -> Option<String> {
     let is_backed_by_disk =
         |block: &Path| identity(Path::new(&read_attribute(block, "loop/backing_file"))) == Some(own);
     let related = all.iter().filter(|block| is_disk(block) || is_backed_by_disk(block));
-    related.flat_map(|block| [vec![block.clone()], partitions(block)].concat()).find_map(|block| {
+    related.flat_map(|block| with_partitions(block)).find_map(|block| {
         let number = read_attribute(&block, "dev").parse::<Device>().ok()?;
         if let Some(mount) = mounts.iter().find(|mount| mount.device == number) {
-            return Some(format!(
-                "{} is mounted on {1}; run `umount {1}` first",
-                name(&block),
-                escape_path(&mount.point)
-            ));
+            let point = escape_path(&mount.point);
+            return Some(format!("{} is mounted on {point}; run `umount {point}` first", name(&block)));
         }
         if let Some(holder) = dir_entries(&block.join("holders")).first() {
             return Some(format!("{} is in use by {}", name(&block), name(holder)));
@@ -88,8 +87,9 @@ fn dir_entries(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-fn partitions(block: &Path) -> Vec<PathBuf> {
-    dir_entries(block).into_iter().filter(|part| part.join("partition").exists()).collect()
+fn with_partitions(block: &Path) -> Vec<PathBuf> {
+    let partitions = dir_entries(block).into_iter().filter(|part| part.join("partition").exists());
+    iter::once(block.to_owned()).chain(partitions).collect()
 }
 
 fn name(block: &Path) -> String {

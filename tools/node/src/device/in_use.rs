@@ -6,7 +6,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::{Found, PERIOD};
-use uo2cb_core::unescape_bytes;
+use uo2cb_core::{escape_bytes, unescape_bytes};
 use uo2cb_protocol::{Disk, Status, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
-use uo2cb_sys::range_lock;
+use uo2cb_sys::{procfs, range_lock};
 
 use super::clock_claim;
 use super::slot_layout::SlotArea;
@@ -30,9 +30,6 @@ use crate::control::{Client, open_clock, sockets, sockets_in};
 pub const LIVENESS_WINDOW: Duration = PERIOD.saturating_add(Duration::from_millis(500));
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The byte that QEMU locks in an image that it has open for writing. A lab locks it too, to keep other
-/// writers away.
-pub const QEMU_WRITE_LOCK_BYTE: u64 = 101;
 /// The base offset for slot locks. A starting node reserves its slot by locking the byte at `SLOT_LOCK_BASE`
 /// plus the slot's byte offset.
 const SLOT_LOCK_BASE: u64 = 1 << 61;
@@ -98,12 +95,10 @@ impl Slots<'_> {
 
     /// Fails if any node is heartbeating in these slots.
     pub fn check_all(self) -> Result<(), CommandError> {
-        let alive = self.find_live_node(self.occupied_slots()?, |_| true)?;
-        alive.map_or(Ok(()), |alive| {
-            let reason =
-                format!("device is in use by heartbeating {alive}; stop that node or use a different device");
-            Err(CommandError::at(self.path, reason))
-        })
+        let Some(alive) = self.find_live_node(self.occupied_slots()?, |_| true)? else { return Ok(()) };
+        let reason =
+            format!("device is in use by heartbeating {alive}; stop that node or use a different device");
+        Err(CommandError::at(self.path, reason))
     }
 
     /// Returns the slots that have not been released, each with its number. The node of such a slot is either
@@ -173,7 +168,7 @@ impl Slots<'_> {
 
 /// Takes an OFD write lock on one byte, which lasts until the file is closed. Returns false if the byte is
 /// already locked through another open file. Returns true if the file system does not support locks.
-pub fn lock(file: &File, byte: u64) -> bool {
+pub(super) fn lock(file: &File, byte: u64) -> bool {
     range_lock::try_lock(file, byte).unwrap_or(true)
 }
 
@@ -187,7 +182,7 @@ pub struct DiskWriter {
 impl DiskWriter {
     /// Returns all other processes visible to this user that have `disk` open for writing. Lab processes come
     /// first.
-    pub fn find_all(disk: &Path) -> Vec<Self> {
+    pub(super) fn find_all(disk: &Path) -> Vec<Self> {
         let Some(disk) = identity(disk) else { return Vec::new() };
         let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -208,11 +203,10 @@ impl DiskWriter {
 
     /// Returns the fast clock of the nodes that are heartbeating on `disk`, if they have one.
     pub fn find_clock(disk: &Path) -> Option<FastClock> {
-        let is_claimed = clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::FAST_BYTES);
-        is_claimed
-            .then(|| Self::find_all(disk))?
-            .iter()
-            .find_map(|process| open_clock(&process.status()?.clock))
+        if !clock_claim::is_claimed(File::open(disk).ok()?, clock_claim::FAST_BYTES) {
+            return None;
+        }
+        Self::find_all(disk).iter().find_map(|process| open_clock(&process.status()?.clock))
     }
 
     /// Returns the status of the process, if it is a node.
@@ -232,8 +226,8 @@ impl fmt::Display for DiskWriter {
         if let Some(lab) = &self.lab {
             return write!(f, "the lab in {}", escape_path(lab));
         }
-        let name = fs::read(format!("/proc/{}/comm", self.pid)).unwrap_or_default();
-        write!(f, "pid {} ({})", self.pid, escape_path(Path::new(OsStr::from_bytes(name.trim_ascii()))))
+        let name = procfs::name(self.pid).unwrap_or_default();
+        write!(f, "pid {} ({})", self.pid, escape_bytes(name.trim_ascii()))
     }
 }
 
@@ -246,10 +240,7 @@ fn lab_of(pid: u32) -> Option<PathBuf> {
 
 /// Identifies the file at `path` by its device number if it is a block device, and otherwise by its file
 /// system and inode.
-pub fn identity(path: &Path) -> Option<(u64, u64)> {
-    let of = |found: Metadata| match found.file_type().is_block_device() {
-        true => (found.rdev(), 0),
-        false => (found.dev(), found.ino()),
-    };
-    fs::metadata(path).map(of).ok()
+pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
+    let found = fs::metadata(path).ok()?;
+    Some(if found.file_type().is_block_device() { (found.rdev(), 0) } else { (found.dev(), found.ino()) })
 }

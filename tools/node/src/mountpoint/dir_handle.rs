@@ -6,7 +6,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use std::{io, thread};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
@@ -15,7 +15,8 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 use uo2cb_fusefs::resolve::{Met, Names, Walker, follow};
-use uo2cb_sys::mountinfo::{Id, Mount, Mounts};
+use uo2cb_sys::fast_clock::unix_now;
+use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::statx::open;
 
 use super::run_with_timeout;
@@ -41,29 +42,33 @@ struct Link {
 /// Watches the directories of the followed symlinks with inotify. This detects a symlink that was replaced
 /// temporarily and then restored.
 #[derive(Debug, Default)]
-struct LinkWatcher(Option<OwnedFd>);
+struct LinkWatcher {
+    inotify: Option<OwnedFd>,
+    names: Vec<OsString>,
+}
 
 impl LinkWatcher {
-    /// Watches a directory. If that fails, the mount still proceeds, and a change is detected only by
-    /// comparing the symlinks before and after.
-    fn add(&mut self, dir: &OwnedFd) {
-        if self.0.is_none() {
-            self.0 = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
+    /// Watches the symlink `name` in `dir`. If that fails, the mount still proceeds, and a change is detected
+    /// only by comparing the symlinks before and after.
+    fn add(&mut self, dir: &OwnedFd, name: &OsStr) {
+        self.names.push(name.to_owned());
+        if self.inotify.is_none() {
+            self.inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
         }
-        let Some(queue) = &self.0 else { return };
+        let Some(queue) = &self.inotify else { return };
         let flags = WatchFlags::MOVED_FROM | WatchFlags::MOVED_TO | WatchFlags::CREATE | WatchFlags::DELETE;
-        let _ = inotify::add_watch(queue, format!("/proc/self/fd/{}", dir.as_raw_fd()), flags);
+        let _ = inotify::add_watch(queue, fd_path(dir), flags);
     }
 
-    /// Whether an entry with one of these names has changed, or the event queue has overflowed.
-    fn changed(&self, names: &[OsString]) -> bool {
-        let Some(queue) = &self.0 else { return false };
+    /// Whether an entry with the name of a watched symlink has changed, or the event queue has overflowed.
+    fn changed(&self) -> bool {
+        let Some(queue) = &self.inotify else { return false };
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut events = inotify::Reader::new(queue, &mut buffer);
         while let Ok(event) = events.next() {
             let named = event.file_name().map(|name| OsStr::from_bytes(name.to_bytes()));
             if event.events().contains(ReadFlags::QUEUE_OVERFLOW)
-                || named.is_some_and(|name| names.iter().any(|followed| followed == name))
+                || named.is_some_and(|name| self.names.iter().any(|followed| followed == name))
             {
                 return true;
             }
@@ -80,7 +85,6 @@ pub struct Place {
     pub(crate) path: PathBuf,
     pub(crate) id: Id,
     links: Vec<Link>,
-    names: Vec<OsString>,
     watcher: LinkWatcher,
 }
 
@@ -101,20 +105,16 @@ impl Place {
         found.ok_or_else(|| Error::Hangs(path.to_owned()))?
     }
 
-    pub(crate) fn mount<'a>(&self, mounts: &'a Mounts) -> Option<&'a Mount> {
-        mounts.get(self.id)
-    }
-
     /// Whether `later` was reached through the same symlinks as `self`, and those symlinks have not changed
     /// since `self` was opened.
     pub(crate) fn same_links(&self, later: &Self) -> bool {
-        self.links == later.links && !self.watcher.changed(&self.names)
+        self.links == later.links && !self.watcher.changed()
     }
 
     /// Whether the symlinks are unchanged since this handle was opened. If a symlink has a recent ctime,
     /// first waits for [`SETTLED`].
     pub(crate) fn links_are_stable(&self) -> bool {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = unix_now(None);
         let is_recent = |link: &Link| {
             let changed = u64::try_from(link.ctime.0).map_or(Duration::ZERO, Duration::from_secs);
             changed.abs_diff(now) < RECENT_CHANGE_AGE
@@ -122,7 +122,7 @@ impl Place {
         if self.links.iter().any(is_recent) {
             thread::sleep(SETTLED);
         }
-        !self.watcher.changed(&self.names)
+        !self.watcher.changed()
     }
 
     /// A string that identifies the directory, for comparison in another process that also opens it.
@@ -137,11 +137,11 @@ impl Place {
             |handle: &Self| cached_statx(&handle.fd).map(|found| (device_number(&found), found.stx_ino)).ok();
         self.id == other.id && inode(self) == inode(other)
     }
+}
 
-    /// A `/proc/self/fd` path that refers to this directory as long as it is open.
-    pub(crate) fn fd_path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
-    }
+/// A `/proc/self/fd` path that refers to the file as long as `fd` is open.
+pub(crate) fn fd_path(fd: impl AsFd) -> PathBuf {
+    format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd()).into()
 }
 
 /// statx(2) from the kernel's cache, without a request to the file system.
@@ -175,18 +175,12 @@ fn walk(path: &Path, how: Follow) -> Result<Place, Error> {
     if path.as_os_str().is_empty() {
         return Err(failed(Errno::NOENT));
     }
-    let bypassed_mounts = !path.is_absolute();
-    let mut resolver = Resolver {
-        path,
-        how,
-        links: Vec::new(),
-        names: Vec::new(),
-        watcher: LinkWatcher::default(),
-        bypassed_mounts,
-    };
+    let watcher = LinkWatcher::default();
+    let mut resolver =
+        Resolver { path, how, links: Vec::new(), watcher, bypassed_mounts: path.is_relative() };
     let mut fd =
         follow(&mut resolver, start, &dot_after_trailing_slash(path.as_os_str().as_bytes().to_vec()))?;
-    let Resolver { links, names, watcher: watched, bypassed_mounts, .. } = resolver;
+    let Resolver { links, watcher, bypassed_mounts, .. } = resolver;
     if bypassed_mounts {
         fd = topmost(fd);
     }
@@ -197,7 +191,7 @@ fn walk(path: &Path, how: Follow) -> Result<Place, Error> {
     {
         return Err(failed(Errno::NOENT));
     }
-    Ok(Place { fd, path: resolved, id, links, names, watcher: watched })
+    Ok(Place { fd, path: resolved, id, links, watcher })
 }
 
 /// Appends `.` to a path with a trailing slash, so that its last component must be a directory.
@@ -209,7 +203,7 @@ fn dot_after_trailing_slash(mut path: Vec<u8>) -> Vec<u8> {
 }
 
 fn path_of(fd: &OwnedFd) -> Result<PathBuf, Errno> {
-    let path = readlinkat(CWD, format!("/proc/self/fd/{}", fd.as_raw_fd()), Vec::new())?;
+    let path = readlinkat(CWD, fd_path(fd), Vec::new())?;
     Ok(OsString::from_vec(path.into_bytes()).into())
 }
 
@@ -217,7 +211,6 @@ struct Resolver<'a> {
     path: &'a Path,
     how: Follow,
     links: Vec<Link>,
-    names: Vec<OsString>,
     watcher: LinkWatcher,
     /// Whether the directory was reached through `.`, a magic link or another step that looks up no name.
     /// Such a step does not cross into a file system that is mounted on the directory.
@@ -257,8 +250,7 @@ impl Walker for Resolver<'_> {
         if is_other_user(found.stx_uid) {
             return Err(Error::Link(self.path.to_owned(), named.into(), found.stx_uid));
         }
-        self.watcher.add(&fd);
-        self.names.push(named.to_owned());
+        self.watcher.add(&fd, named);
         // Check the symlink again, because it may have been replaced before its directory was watched.
         let next = open(&fd, name, OFlags::NOFOLLOW).map_err(failed)?;
         let again = cached_statx(&next).map_err(failed)?;

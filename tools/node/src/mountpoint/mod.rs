@@ -19,6 +19,7 @@ pub use uo2cb_sys::timeout::parallel_map;
 pub(crate) use uo2cb_sys::timeout::run_with_timeout;
 
 use crate::error::Error;
+pub(crate) use dir_handle::fd_path;
 use dir_handle::{Follow, mount_point_error};
 pub use dir_handle::{Place, SETTLED};
 
@@ -85,7 +86,7 @@ impl Tree {
     pub fn at(path: &Path) -> Result<Option<Self>, Error> {
         let handle = Place::open(path, Follow::IntoTree)?;
         let mounts = Mounts::read().map_err(Error::System)?;
-        let mount = handle.mount(&mounts).filter(|mount| mount.ours);
+        let mount = mounts.get(handle.id).filter(|mount| mount.ours);
         Ok(mount.map(|mount| Self { device: mount.device, id: handle.id }))
     }
 
@@ -149,10 +150,10 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
     if !handle.links_are_stable() {
         return Err(Error::Replaced(dir.to_owned()));
     }
-    let fd_path = handle.fd_path();
+    let path = fd_path(&handle.fd);
     let inspected = run_with_timeout(LOCK_TIMEOUT, move || {
-        let mut names = fs::read_dir(&fd_path)?;
-        Ok((names.next().is_some(), File::open(&fd_path)?))
+        let mut names = fs::read_dir(&path)?;
+        Ok((names.next().is_some(), File::open(&path)?))
     });
     let lock = match inspected.ok_or_else(|| Error::Hangs(dir.to_owned()))? {
         Ok((true, _)) => return Err(Error::NotEmpty(dir.to_owned())),
@@ -180,7 +181,7 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
 /// Fails if the directory is the root of a uo2cb mount.
 fn ensure_not_mounted(dir: &Path, handle: &Place) -> Result<(), Error> {
     let mounts = Mounts::read().map_err(Error::System)?;
-    match handle.mount(&mounts) {
+    match mounts.get(handle.id) {
         Some(mount) if mount.ours && mount.point == handle.path => {
             Err(Error::Mounted(dir.to_owned(), mount.device, None))
         }
