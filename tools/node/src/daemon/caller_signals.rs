@@ -74,17 +74,16 @@ impl Callers {
     /// signal, possibly more than once until the request is removed.
     pub(crate) fn watch(&self, cancel: impl Fn(RequestId)) {
         let mut polled = Vec::new();
-        let mut recheck: Vec<Caller> = Vec::new();
         let mut list = self.list.lock();
         while !list.stop {
             if list.callers.is_empty() {
-                recheck.clear();
                 self.changed.wait(&mut list);
                 continue;
             }
             polled.clone_from(&list.callers);
             MutexGuard::unlocked(&mut list, || {
                 failpoint::hit("signals");
+                // Keep only the callers that must be rechecked.
                 polled.retain(|caller| match caller.poll() {
                     CallerState::Waiting => false,
                     CallerState::MaybeInterrupted => true,
@@ -93,14 +92,12 @@ impl Callers {
                         false
                     }
                 });
-                std::mem::swap(&mut polled, &mut recheck);
             });
             let next = Instant::now() + POLL_INTERVAL;
-            if !recheck.is_empty() && !list.stop {
+            if !polled.is_empty() && !list.stop {
                 self.changed.wait_for(&mut list, RECHECK_DELAY);
                 MutexGuard::unlocked(&mut list, || {
-                    let interrupted =
-                        recheck.drain(..).filter(|caller| caller.poll() != CallerState::Waiting);
+                    let interrupted = polled.iter().filter(|caller| caller.poll() != CallerState::Waiting);
                     interrupted.for_each(|caller| cancel(caller.request));
                 });
             }
@@ -176,6 +173,7 @@ mod tests {
     use std::fs::File;
 
     use super::*;
+    use crate::daemon::threads::thread_id;
 
     fn status(pending: u64, shared: u64, blocked: u64, ignored: u64, caught: u64) -> (u64, u64) {
         let signals = Signals::parse(&format!(
@@ -205,8 +203,7 @@ mod tests {
     }
 
     fn this_thread() -> Caller {
-        let thread = rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs();
-        Caller { request: RequestId(1), thread, interrupt_on: InterruptOn::AnySignal }
+        Caller { request: RequestId(1), thread: thread_id(), interrupt_on: InterruptOn::AnySignal }
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl Timer {
             tv_sec: since_boot.as_secs().try_into().unwrap_or(i64::MAX),
             tv_nsec: since_boot.subsec_nanos().into(),
         };
-        let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: at };
+        let once = Itimerspec { it_interval: Timespec::default(), it_value: at };
         // This fails only for an invalid time, and `at` is valid.
         let set = timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &once);
         debug_assert!(set.is_ok(), "{set:?}");
@@ -165,17 +165,8 @@ mod tests {
         let file = format!("/proc/self/fdinfo/{}", std::os::fd::AsRawFd::as_raw_fd(&timer.timer));
         let info = std::fs::read_to_string(file).unwrap();
         assert!(info.contains(&format!("clockid: {}\n", libc::CLOCK_BOOTTIME)), "{info}");
-        let between = |clock: ClockId, work: &dyn Fn()| {
-            let read_clock = || {
-                let now = clock_gettime(clock);
-                Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec.try_into().unwrap())
-            };
-            let before = read_clock();
-            work();
-            before..=read_clock()
-        };
-        let sample = std::cell::Cell::default();
-        let range = between(ClockId::Boottime, &|| sample.set(since_boot(None)));
-        assert!(range.contains(&sample.get()), "{range:?}, {sample:?}");
+        let boottime = || Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap();
+        let (before, sample, after) = (boottime(), since_boot(None), boottime());
+        assert!((before..=after).contains(&sample), "{before:?}, {sample:?}, {after:?}");
     }
 }

@@ -202,7 +202,10 @@ impl Activity {
                     return;
                 }
                 match state.blocked_calls.iter_mut().find(|(_, skips)| **skips) {
-                    Some((request, skips)) => break (*request, *skips = false).0,
+                    Some((request, skips)) => {
+                        *skips = false;
+                        break *request;
+                    }
                     None => self.call_blocked.wait(&mut state),
                 }
             };

@@ -245,22 +245,20 @@ mod tests {
     #[test]
     fn invalid_records_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).unwrap();
+        let open = || FenceRecordFile::open(dir.path(), Path::new("/a"), true, None);
+        let record = open().unwrap();
         let path = record.path.clone();
         fenced(&record, "why");
         let whole = fs::read(&path).unwrap();
         for bytes in [&b""[..], b"\n", b"{}\n", b"{\"why\":1}\n", &whole[..20], &[0xff; 300]] {
             fs::write(&path, bytes).unwrap();
-            assert_eq!(
-                FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).unwrap().previous(),
-                None
-            );
+            assert_eq!(open().unwrap().previous(), None);
         }
         // Simulate the record of another path with the same hash.
         fs::write(&path, String::from_utf8(whole).unwrap().replace("\"/a\"", "\"/b\"")).unwrap();
-        assert_eq!(FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).unwrap().previous(), None);
+        assert_eq!(open().unwrap().previous(), None);
         fs::remove_file(&path).unwrap();
         std::os::unix::fs::symlink("elsewhere", &path).unwrap();
-        assert!(FenceRecordFile::open(dir.path(), Path::new("/a"), true, None).is_err());
+        assert!(open().is_err());
     }
 }

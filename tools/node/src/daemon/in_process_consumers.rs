@@ -94,13 +94,8 @@ pub(crate) fn register(
         }
     };
     let thread = threads::spawn("callback", ThreadKind::Callback, work).map_err(Error::System)?;
-    let consumer = monitor.subscribe(
-        interest,
-        Box::new(events),
-        Box::new(move |result| {
-            let _ = registered.send(result);
-        }),
-    );
+    let on_registered = Box::new(move |result| drop(registered.send(result)));
+    let consumer = monitor.subscribe(interest, Box::new(events), on_registered);
     let up = result.recv().unwrap_or(Err(Refusal::ShuttingDown))?.up;
     let _ = id_sender.send(consumer);
     Ok(Subscription { monitor: Arc::clone(monitor), consumer, up, thread: Some(thread) })

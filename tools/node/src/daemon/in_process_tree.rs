@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use crossbeam_channel::{Receiver, bounded};
+use rustix::process::{getegid, geteuid};
 use uo2cb_core::tree::{Answer, Attr, FileType, Items, NoTarget, Object, Op};
 use uo2cb_core::{Caller, ItemId, Name, Refusal, View};
 use uo2cb_sys::fast_clock::FastClock;
@@ -94,10 +95,7 @@ impl<'a> Tree<'a> {
     fn show(&self, path: &Path) -> Result<String, Refusal> {
         let (item, attribute) = self.attribute(path)?;
         self.call(Op::Open { item, attribute, read: true, write: false })?;
-        match self.call(Op::Show { item, attribute })? {
-            Answer::Text(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
-            _ => Ok(String::new()),
-        }
+        self.call(Op::Show { item, attribute }).map(into_text)
     }
 
     /// Performs one write(2) to an attribute. Returns the number of bytes accepted, which is at most 4095
@@ -159,10 +157,7 @@ impl<'a> Tree<'a> {
 
     fn target(&self, path: &Path) -> Result<String, Refusal> {
         let Object::Link(link) = self.find(path, false)? else { return Err(Refusal::NotALink) };
-        match self.call(Op::Readlink(link))? {
-            Answer::Text(body) => Ok(String::from_utf8_lossy(&body).into_owned()),
-            _ => Ok(String::new()),
-        }
+        self.call(Op::Readlink(link)).map(into_text)
     }
 
     /// Returns the attributes of a file without following a final symlink, like lstat(2).
@@ -245,6 +240,11 @@ pub(super) fn wait_for_reply(
     receiver.recv().unwrap_or(Err(Refusal::ShuttingDown))
 }
 
+fn into_text(answer: Answer) -> String {
+    let Answer::Text(text) = answer else { return String::new() };
+    String::from_utf8_lossy(&text).into_owned()
+}
+
 fn step(items: &Items, dir: ItemId, name: &[u8]) -> Result<Object, Refusal> {
     match name {
         b"." => Ok(Object::Dir(dir)),
@@ -266,9 +266,5 @@ fn trimmed(path: &Path) -> &[u8] {
 }
 
 fn caller() -> Caller {
-    Caller {
-        pid: rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs(),
-        uid: rustix::process::geteuid().as_raw(),
-        gid: rustix::process::getegid().as_raw(),
-    }
+    Caller { pid: threads::thread_id(), uid: geteuid().as_raw(), gid: getegid().as_raw() }
 }

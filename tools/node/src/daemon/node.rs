@@ -4,6 +4,7 @@
 mod apply_cluster;
 mod builder;
 
+use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use super::{abort, failpoint, fence, prefault, status};
 use crate::control::{self, NodeInfo};
-use crate::error::{Error, view_name};
+use crate::error::{Error, view_name, with_context};
 use crate::last_failed_call;
 use crate::mountpoint::Prepared;
 use crate::setup::Cluster;
@@ -228,13 +229,11 @@ impl Node {
         region: impl AsRef<Path>,
         device: impl AsRef<Path>,
     ) -> Result<Starting, Error> {
-        let mut options = std::fs::OpenOptions::new();
+        let (path, region) = (device.as_ref(), region.as_ref().join("dev"));
         // Use `O_NONBLOCK`, because opening a FIFO, for example, could block. The node rejects files that are
         // not disks.
-        let (path, region) = (device.as_ref(), region.as_ref().join("dev"));
-        let device = options.read(true).custom_flags(libc::O_NONBLOCK).open(path).map_err(|error| {
-            Error::Device(io::Error::new(error.kind(), format!("{}: {error}", escape_path(path))))
-        })?;
+        let device = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
+        let device = device.map_err(|error| Error::Device(with_context(escape_path(path), &error)))?;
         let number = device.as_raw_fd().to_string();
         // The node reopens the file through this descriptor number, so `device` must stay open until the
         // write to `dev` has been answered.
@@ -305,11 +304,8 @@ impl Node {
         priority: i32,
         callback: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Subscription, Error> {
-        let options = SubscriptionOptions {
-            region: region.map(str::as_bytes),
-            priority,
-            ..SubscriptionOptions::default()
-        };
+        let options =
+            SubscriptionOptions { region: region.map(str::as_bytes), priority, ..Default::default() };
         in_process_consumers::register(&self.monitor, options, callback).inspect_err(|error| {
             if let Error::Refused(refusal) = error {
                 let region = Path::new(region.unwrap_or_default());

@@ -56,12 +56,8 @@ pub(crate) fn spawn<T: Send + 'static>(
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     let is_callback = matches!(kind, ThreadKind::Callback);
-    let builder = Builder::new().name(name.into()).stack_size(if is_callback {
-        CALLBACK_STACK_BYTES
-    } else {
-        STACK_BYTES
-    });
-    builder.spawn(move || {
+    let stack_bytes = if is_callback { CALLBACK_STACK_BYTES } else { STACK_BYTES };
+    Builder::new().name(name.into()).stack_size(stack_bytes).spawn(move || {
         if is_callback {
             return body();
         }
@@ -76,6 +72,10 @@ pub(crate) fn spawn<T: Send + 'static>(
 
 pub(crate) fn spawn_urgent(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
     spawn(name, ThreadKind::Urgent, body).map(drop)
+}
+
+pub(crate) fn thread_id() -> u32 {
+    rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs()
 }
 
 /// Waits at most `timeout` for a thread to exit. Use this instead of `join` on a thread that may be stuck.
@@ -168,7 +168,7 @@ pub(crate) fn install_panic_hook() {
     PREPARED.call_once(|| {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            if IS_DEDICATED.load(Ordering::SeqCst) || IS_NODE_THREAD.get() || IN_MONITOR.get() {
+            if is_dedicated() || IS_NODE_THREAD.get() || IN_MONITOR.get() {
                 fence_after_panic(panic);
             }
             previous_hook(panic);
@@ -254,8 +254,7 @@ mod tests {
     fn stacks_are_small_and_suffice() {
         let size = |kind| {
             let inspect = || {
-                let comm_path = format!("/proc/self/task/{}/comm", rustix::thread::gettid().as_raw_nonzero());
-                let name = std::fs::read_to_string(comm_path).unwrap();
+                let name = std::fs::read_to_string("/proc/thread-self/comm").unwrap();
                 // Find the mapping that contains this stack variable.
                 let here = std::ptr::from_ref(&name).addr();
                 let maps = std::fs::read_to_string("/proc/self/maps").unwrap();

@@ -1,15 +1,16 @@
 //! Writes the reason for a self-fence to standard error. The write bypasses the standard library's lock,
 //! which a hung thread may hold. If standard error is a file, its disk may also hang. In that case a thread,
-//! started with the first node, writes the message while the fence continues with its other steps.
+//! started with the first node, writes the message while the fence continues with its other steps. If
+//! standard error was closed, calls on it just fail.
 
 use std::io;
-use std::os::fd::BorrowedFd;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{AtFlags, FileType, StatxFlags, statx};
 use rustix::io::write;
+use rustix::stdio::stderr;
 use uo2cb_core::escape_control_chars;
 
 use super::worker::{SpawnFn, Worker};
@@ -33,10 +34,8 @@ pub(super) struct FinalMessage {
 
 impl FinalMessage {
     pub(super) fn new(why: &str) -> Self {
-        Self {
-            pending: Some(escape_control_chars(&format!("uo2cb: {why}\n")).into_owned()),
-            submitted: false,
-        }
+        let line = escape_control_chars(&format!("uo2cb: {why}\n")).into_owned();
+        Self { pending: Some(line), submitted: false }
     }
 
     /// Writes the message if that cannot block. If standard error is a file, hands the message to the writer
@@ -55,10 +54,8 @@ impl FinalMessage {
     }
 
     pub(super) fn finish(&mut self) {
-        if self.submitted {
-            if let Some(writer) = WRITER.get() {
-                writer.wait(WRITE_TIMEOUT);
-            }
+        if let Some(writer) = WRITER.get().filter(|_| self.submitted) {
+            writer.wait(WRITE_TIMEOUT);
         }
         self.write();
     }
@@ -73,23 +70,17 @@ impl FinalMessage {
 /// Whether standard error is a regular file, a block device, or of unknown type. This uses statx(2), because
 /// lseek(2) waits for the lock on the file position, which a blocked write holds.
 fn is_file() -> bool {
-    let found = statx(stderr_fd(), c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
+    let found = statx(stderr(), c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
     let kind = found.map(|found| FileType::from_raw_mode(found.stx_mode.into()));
     !matches!(kind, Ok(FileType::Fifo | FileType::Socket | FileType::CharacterDevice))
 }
 
 /// Whether standard error can accept a line without waiting for a reader.
 fn is_writable() -> bool {
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    let stderr = stderr_fd();
-    poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], Some(&now)).is_ok_and(|ready| ready > 0)
+    let no_wait = Timespec::default();
+    poll(&mut [PollFd::new(&stderr(), PollFlags::OUT)], Some(&no_wait)).is_ok_and(|ready| ready > 0)
 }
 
 fn write_stderr(line: &str) {
-    let _ = write(stderr_fd(), line.as_bytes());
-}
-
-fn stderr_fd() -> BorrowedFd<'static> {
-    // If standard error was closed, calls on it just fail.
-    rustix::stdio::stderr()
+    let _ = write(stderr(), line.as_bytes());
 }

@@ -24,13 +24,10 @@ impl Sessions {
     pub(super) fn add(&mut self, session: Session, node: &Backend) {
         if self.sessions.len() >= MAX_PERSISTENT_CLIENTS + RESERVED_CONNECTIONS {
             let idle = self.sessions.iter().filter(|(_, session)| !session.is_persistent());
-            if let Some(number) =
-                idle.min_by_key(|(_, session)| session.last_input()).map(|(number, _)| *number)
-            {
-                if let Some(mut idle) = self.sessions.remove(&number) {
-                    idle.send(&protocol_conversion::error("too many clients"));
-                    idle.clean_up(node);
-                }
+            let longest = idle.min_by_key(|(_, session)| session.last_input()).map(|(number, _)| *number);
+            if let Some(mut evicted) = longest.and_then(|number| self.sessions.remove(&number)) {
+                evicted.send(&protocol_conversion::error("too many clients"));
+                evicted.clean_up(node);
             }
         }
         self.sessions.insert(self.next, session);

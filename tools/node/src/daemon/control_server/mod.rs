@@ -11,7 +11,7 @@ mod session;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -120,9 +120,7 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
             });
         }
         sessions.remove_closed(node);
-        if drain_deadline
-            .is_some_and(|drain_deadline| sessions.is_empty() || Instant::now() >= drain_deadline)
-        {
+        if drain_deadline.is_some_and(|deadline| sessions.is_empty() || Instant::now() >= deadline) {
             return;
         }
         pause = pause.filter(|until| *until > Instant::now());
@@ -163,15 +161,13 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
 
 fn accept(listener: &UnixListener, sessions: &mut Sessions, node: &Backend, waker: &Waker) -> io::Result<()> {
     loop {
-        let stream: UnixStream = match listener.accept() {
-            Ok((stream, _)) => {
-                failpoint::hit("control");
-                stream
-            }
+        let stream = match listener.accept() {
+            Ok((stream, _)) => stream,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => return Err(error),
         };
+        failpoint::hit("control");
         stream.set_nonblocking(true)?;
         sessions.add(Session::new(stream, waker.clone()), node);
     }

@@ -170,9 +170,8 @@ impl Session {
             let end =
                 self.input.iter().position(|byte| *byte == b'\n').map_or(self.input.len(), |end| end + 1);
             if end > MAX_LINE_BYTES {
-                self.send(&protocol_conversion::error(&format!(
-                    "request line exceeds {MAX_LINE_BYTES} bytes"
-                )));
+                let message = format!("request line exceeds {MAX_LINE_BYTES} bytes");
+                self.send(&protocol_conversion::error(&message));
                 return self.finish(node);
             }
             if !self.input[..end].ends_with(b"\n") {
@@ -196,9 +195,8 @@ impl Session {
             }
             return None;
         }
-        let request = match Request::deserialize(&line) {
-            Ok(request) => request,
-            Err(_) => return Some(protocol_conversion::error(&usage(line.get("request")))),
+        let Ok(request) = Request::deserialize(&line) else {
+            return Some(protocol_conversion::error(&usage(line.get("request"))));
         };
         match request {
             Request::Node => {
@@ -394,9 +392,8 @@ struct ClientConsumer {
 
 impl Consumer for ClientConsumer {
     fn deliver(&self, event: Event) {
-        self.out.send(&protocol_conversion::value(make!(Line {
-            event: Some(protocol_conversion::event(&event))
-        })));
+        let line = make!(Line { event: Some(protocol_conversion::event(&event)) });
+        self.out.send(&protocol_conversion::value(line));
     }
 
     fn on_engine_record(&self, topic: Topic, note: &Note) {
@@ -418,21 +415,17 @@ impl Consumer for ClientConsumer {
     }
 
     fn close(self: Box<Self>, why: CloseReason) {
+        let timeout = self.ack_timeout;
         let (ended, what) = match why {
             // Clients of earlier versions recognize this case by the prefix "expelled: ".
             CloseReason::Evicted => (
-                format!(
-                    "expelled: disconnected for not acknowledging an event within {:?}",
-                    self.ack_timeout
-                ),
+                format!("expelled: disconnected for not acknowledging an event within {timeout:?}"),
                 "expelled",
             ),
             CloseReason::Stopping => ("the node is stopping".to_owned(), "stopping"),
         };
-        self.out.send(&protocol_conversion::value(make!(Line {
-            ended: Some(ended),
-            what: Some(what.to_owned())
-        })));
+        let line = make!(Line { ended: Some(ended), what: Some(what.to_owned()) });
+        self.out.send(&protocol_conversion::value(line));
         if why == CloseReason::Evicted {
             self.out.stop_reading();
         }
@@ -446,12 +439,12 @@ mod tests {
     use uo2cb_core::{Config, heartbeat};
 
     use super::*;
-    use crate::daemon::log::{Log, LogFormat, LogTarget};
+    use crate::daemon::log::Log;
     use crate::daemon::monitor::MonitorConfig;
 
     #[test]
     fn requests_are_answered_if_input_ends_while_a_line_is_queued() {
-        let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
+        let log = Log::discard();
         let monitor = Monitor::new(&Config::default(), heartbeat::methods(), MonitorConfig::default(), log);
         let info = NodeInfo { trees: Vec::new(), since: protocol::Time::default() };
         let stop = ShutdownHandle::default();

@@ -48,10 +48,7 @@ struct DeferredClose {
 
 impl DeferredClose {
     fn device(&self) -> &dyn Device {
-        match &self.device {
-            Some(device) => &**device,
-            None => unreachable!("used after its drop"),
-        }
+        self.device.as_deref().expect("used after its drop")
     }
 }
 
@@ -141,12 +138,8 @@ mod tests {
             let device = |allowed: &Receiver<()>| {
                 let file = file.then(|| tempfile::tempfile().unwrap());
                 let disk = MemDisk::new("slow", 512, 64 * 1024);
-                closer.wrap(Arc::new(Hanging {
-                    disk,
-                    file,
-                    allowed: allowed.clone(),
-                    closed: Arc::clone(&closed),
-                }))
+                let (allowed, closed) = (allowed.clone(), Arc::clone(&closed));
+                closer.wrap(Arc::new(Hanging { disk, file, allowed, closed }))
             };
             let mut queue = best().unwrap().queue;
             let key = queue.add(device(&allowed), Room { read: 512, write: 512 }).unwrap();

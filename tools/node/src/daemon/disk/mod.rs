@@ -114,20 +114,9 @@ impl Disks {
     ) -> Self {
         let jobs = Arc::default();
         abort::register(&jobs);
-        let (devices, claims, running) = (Mutex::default(), Claims::default(), Mutex::new(None));
-        let disk_faults = DiskFaults::new(&config);
-        Self {
-            config,
-            disk_faults,
-            log,
-            activity,
-            events,
-            jobs,
-            devices,
-            claims,
-            first_open: Once::new(),
-            running,
-        }
+        let (devices, claims, running) = Default::default();
+        let (disk_faults, first_open) = (DiskFaults::new(&config), Once::new());
+        Self { config, disk_faults, log, activity, events, jobs, devices, claims, first_open, running }
     }
 
     /// Starts a request. Only `DiskRequest::Open` can fail synchronously.
@@ -190,13 +179,13 @@ impl Disks {
         }
         let device =
             self.disk_faults.wrap(device, self.activity.as_ref().map(|activity| activity.fault_clock(disk)));
-        let device = self.with_running(|running| running.closer.wrap(device))?;
+        let device = self.with_running(|running| running.closer.wrap(device)).map_err(Refusal::System)?;
         self.first_open.call_once(|| {
             if let Some(line) = threads::enable_realtime() {
                 self.log.info(&line);
             }
         });
-        let id = pid_namespace_proxy::thread_id();
+        let id = threads::thread_id();
         let info = open::info(device.info(), generation, id);
         self.devices.lock().insert(disk, RegionDisk { device: Arc::downgrade(&device), _claim: claim, task });
         self.jobs.push((disk, DiskJob::Add(request.extent, device, id)));
@@ -221,18 +210,14 @@ impl Disks {
     /// Starts the disk threads early, so that opening a disk cannot fail later for lack of threads,
     /// descriptors or memory.
     pub(crate) fn prepare(&self) -> std::io::Result<()> {
-        self.with_running(|_| ()).map_err(|refusal| match refusal {
-            Refusal::System(errno) => std::io::Error::from_raw_os_error(errno.0),
-            other => std::io::Error::other(other.to_string()),
-        })
+        self.with_running(|_| ()).map_err(|errno| std::io::Error::from_raw_os_error(errno.0))
     }
 
-    fn with_running<T>(&self, work: impl FnOnce(&DiskThreads) -> T) -> Result<T, Refusal> {
-        let mut running = self.running.lock();
-        if running.is_none() {
-            *running = Some(self.start().map_err(Refusal::System)?);
+    fn with_running<T>(&self, work: impl FnOnce(&DiskThreads) -> T) -> Result<T, Errno> {
+        match &mut *self.running.lock() {
+            Some(running) => Ok(work(running)),
+            unstarted => Ok(work(unstarted.insert(self.start()?))),
         }
-        running.as_ref().map(work).ok_or(Refusal::System(Errno::EIO))
     }
 
     fn start(&self) -> Result<DiskThreads, Errno> {

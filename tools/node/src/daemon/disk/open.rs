@@ -45,11 +45,8 @@ pub(super) fn device(
 ) -> Result<(Arc<dyn Device>, OpenPermit), Refusal> {
     let OpenRequest { caller, descriptor, .. } = *request;
     let refused = |refusal: Refusal, why: &dyn std::fmt::Display| {
-        let (pid, uid) = (caller.pid, caller.uid);
-        log.warn(&format!(
-            "dev: descriptor {descriptor} of pid {pid} uid {uid}: {why} ({})",
-            refusal.errno()
-        ));
+        let (pid, uid, errno) = (caller.pid, caller.uid, refusal.errno());
+        log.warn(&format!("dev: descriptor {descriptor} of pid {pid} uid {uid}: {why} ({errno})"));
         refusal
     };
     let access_denied = Refusal::System(Errno::EACCES);
@@ -60,17 +57,15 @@ pub(super) fn device(
         return Err(refused(access_denied, &"/proc belongs to a different PID namespace than the daemon"));
     }
     let Some(permit) = OpenPermit::acquire() else {
-        return Err(refused(
-            Refusal::System(Errno::EBUSY),
-            &"too many opens are blocked on unresponsive devices",
-        ));
+        let why = "too many opens are blocked on unresponsive devices";
+        return Err(refused(Refusal::System(Errno::EBUSY), &why));
     };
     let holder = Holder { thread: caller.pid, uid: caller.uid };
     let file = DirectFile::open_descriptor(holder, descriptor, strict).map_err(|why| {
         let refusal = match why.error {
             OpenError::BadDescriptor => Refusal::BadDescriptor,
             OpenError::NotADisk | OpenError::RegularFile => Refusal::NotABlockDevice,
-            OpenError::NotForWriting | OpenError::NotCopied(_) => Refusal::System(Errno::EACCES),
+            OpenError::NotForWriting | OpenError::NotCopied(_) => access_denied,
             OpenError::Failed(errno) => Refusal::System(to_core_errno(errno)),
         };
         refused(refusal, &why)
@@ -130,7 +125,6 @@ pub(super) fn generation() -> Result<u64, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{LogFormat, LogTarget};
     use std::fs::File;
     use std::os::fd::AsRawFd;
     use uo2cb_core::heartbeat::disk::Extent;
@@ -138,14 +132,13 @@ mod tests {
 
     #[test]
     fn opens_only_disk_descriptors_of_a_visible_caller() {
-        let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
         let uid = rustix::process::geteuid().as_raw();
         let here = Caller { pid: std::process::id(), uid, gid: 0 };
         let open = |caller, descriptor, strict| {
             let extent = Extent { block_bytes: 512, start_block: 1, blocks: 1 };
             let region = Name::new(b"R").unwrap();
             let wanted = OpenRequest { request: RequestId(1), caller, descriptor, region, extent };
-            device(&wanted, strict, &log).map(|(device, _)| device.info().kind)
+            device(&wanted, strict, &Log::discard()).map(|(device, _)| device.info().kind)
         };
         let file = tempfile::NamedTempFile::new().unwrap();
         let readable = File::open(file.path()).unwrap();

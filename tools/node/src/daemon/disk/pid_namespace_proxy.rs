@@ -23,6 +23,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_blockio::IoPriority;
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
+use crate::daemon::threads::thread_id;
+
 /// Size of a thread name, including the terminating NUL (`TASK_COMM_LEN`).
 pub(super) const NAME_BYTES: usize = 16;
 /// How often a thread rereads its own I/O priority, which another process may have changed.
@@ -37,10 +39,6 @@ pub(super) fn pid_namespace(thread: impl Display) -> io::Result<u64> {
 
 pub(super) fn socket_path(runtime_dir: &Path, pid_namespace: u64) -> PathBuf {
     runtime_dir.join(format!("{pid_namespace}.pidns"))
-}
-
-pub(super) fn thread_id() -> u32 {
-    rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs()
 }
 
 pub(super) fn rename_thread(name: &[u8; NAME_BYTES]) {

@@ -78,9 +78,9 @@ impl Claim {
             Err(Errno::INVAL) => 0,
             count => count?,
         };
-        let found =
+        let mut found =
             bytes[..count].chunks(MIN_SLOT_BYTES as usize).zip((from..).step_by(MIN_SLOT_BYTES as usize));
-        Ok(found.into_iter().find_map(|(block, at)| {
+        Ok(found.find_map(|(block, at)| {
             let Block { node, generation, .. } = Block::decode(block).block;
             let other = others.iter().find(|other| other.generation == generation)?;
             let begin = at.saturating_sub(u64::from(node) * other.slot_bytes);

@@ -10,7 +10,7 @@
 //! proxy's thread ID.
 
 use std::collections::HashMap;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
@@ -21,6 +21,7 @@ use uo2cb_sys::escape::strip_errno;
 
 use super::pid_namespace_proxy::{Connection, NAME_BYTES, SYNC_INTERVAL, pid_namespace, socket_path};
 use crate::daemon::log::Log;
+use crate::daemon::threads::thread_id;
 
 /// How many reads of the `pid` attribute can be queued. Any more fail with EBUSY.
 const MAX_PENDING_READS: usize = 256;
@@ -84,13 +85,11 @@ impl Task {
 
     fn answer(&mut self, reader: u32) -> Result<Answer, Refusal> {
         let proxy = self.proxy_for(reader).map_err(|error| {
-            self.log.warn(&format!(
-                "cannot show the heartbeat thread in the sandbox of pid {reader}: {}",
-                strip_errno(&error)
-            ));
+            let why = strip_errno(&error);
+            self.log.warn(&format!("cannot show the heartbeat thread in the sandbox of pid {reader}: {why}"));
             Refusal::System(Errno::EIO)
         })?;
-        let id = proxy.unwrap_or_else(super::pid_namespace_proxy::thread_id);
+        let id = proxy.unwrap_or_else(thread_id);
         Ok(Answer::Text(format!("{id}\n").into_bytes()))
     }
 
@@ -104,9 +103,7 @@ impl Task {
             Ok(proxy) => Ok(Some(self.proxies.entry(namespace).or_insert(proxy).thread)),
             // No sandbox is listening, so `reader` is not in a sandbox. ECONNREFUSED means that a killed
             // sandbox with the same namespace number has left its socket file behind.
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>
-            {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
                 Ok(None)
             }
             Err(error) => Err(error),

@@ -4,12 +4,12 @@
 //! The thread starts the program without copying this process's memory or taking its locks, and passes on
 //! none of its descriptors. The program therefore cannot delay the node's exit.
 
-use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::ffi::{CString, c_char, c_int, c_void};
 use std::fs::File;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io, ptr};
@@ -96,7 +96,7 @@ fn open(program: &Path) -> io::Result<OwnedFd> {
     if FileType::from_raw_mode(fstat(&file)?.st_mode) != FileType::RegularFile {
         return Err(io::Error::other("not a regular file"));
     }
-    let fd_path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    let fd_path = mountpoint::fd_path(&file);
     access(&fd_path, Access::EXEC_OK)?;
     if let Ok(readable) = File::open(&fd_path) {
         let mut magic = [0; 4];
@@ -150,17 +150,12 @@ impl Launcher {
             let value: Vec<u8> = value.iter().copied().filter(|byte| *byte != 0).collect();
             CString::new([VARIABLE_PREFIX, name.as_bytes(), b"=", &value].concat()).unwrap_or_default()
         });
-        let environment: Vec<*const c_char> = self
-            .environment
-            .iter()
-            .chain(&fence_variables)
-            .map(|variable| variable.as_ptr())
-            .chain([ptr::null()])
-            .collect();
+        let pointers = self.environment.iter().chain(&fence_variables).map(|variable| variable.as_ptr());
+        let environment: Vec<_> = pointers.chain([ptr::null()]).collect();
         let arguments = [self.name.as_ptr(), ptr::null()];
         let mut start = ChildContext {
-            program: self.program.as_fd().as_raw_fd(),
-            null: self.null.as_fd().as_raw_fd(),
+            program: self.program.as_raw_fd(),
+            null: self.null.as_raw_fd(),
             arguments: arguments.as_ptr(),
             environment: environment.as_ptr(),
             exec_errno: 0,
@@ -212,7 +207,6 @@ impl ChildContext {
 
 /// Runs in the child until execveat(2) replaces it with the program. Makes only system calls.
 extern "C" fn child_main(start: *mut c_void) -> c_int {
-    const EMPTY_PATH: &CStr = c"";
     // SAFETY: `start` is valid and no other thread uses it meanwhile; see `run`. The calls take only integers
     // and pointers into `start` or this stack.
     unsafe {
@@ -237,7 +231,7 @@ extern "C" fn child_main(start: *mut c_void) -> c_int {
         libc::syscall(
             libc::SYS_execveat,
             PROGRAM_FD,
-            EMPTY_PATH.as_ptr(),
+            c"".as_ptr(),
             arguments,
             environment,
             libc::AT_EMPTY_PATH,

@@ -2,7 +2,6 @@
 //! requires root and must be selected explicitly.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -11,7 +10,7 @@ use uo2cb_sys::procfs::is_capable;
 
 use crate::daemon::abort::{FenceHook, is_volume_in_use, register, set_exit_hook};
 use crate::daemon::fence_identity::NodeIdentity;
-use crate::error::Error;
+use crate::error::{Error, with_context};
 
 const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
 
@@ -40,10 +39,7 @@ impl Reboot {
         let opened = OpenOptions::new().write(true).open(SYSRQ_TRIGGER);
         if let Err(error) = &opened {
             if !may_reboot() {
-                return Err(Error::FenceMachine(io::Error::new(
-                    error.kind(),
-                    format!("{SYSRQ_TRIGGER}: {error}"),
-                )));
+                return Err(Error::FenceMachine(with_context(SYSRQ_TRIGGER, error)));
             }
         }
         let _ = SYSRQ_FILE.set(opened.ok());

@@ -1,7 +1,7 @@
 //! The fence hook that aborts a FUSE connection and detaches its mount.
 
 use std::fs::{File, OpenOptions};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
@@ -101,7 +101,7 @@ impl MountGuard {
     /// Detaches the mount, or starts fusermount3 to do so. Returns `None` if the mount was not found.
     fn detach(&self) -> Option<Removal> {
         let (root, point) = self.open_in_place().or_else(|| self.open_from_table())?;
-        let detached = unmount(format!("/proc/self/fd/{}", root.as_raw_fd()), UnmountFlags::DETACH);
+        let detached = unmount(mountpoint::fd_path(&root), UnmountFlags::DETACH);
         drop(root);
         let Some(fusermount) = self.fusermount.as_ref().filter(|_| detached == Err(Errno::PERM)) else {
             return Some(Removal::Finished);

@@ -17,6 +17,8 @@ use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, NodeStatus};
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::reboot_guard::RebootGuard;
+use crate::error::with_context;
+use crate::mountpoint::fd_path;
 use crate::setup::{Cluster, Member, Settings};
 
 pub(crate) const KERNEL_CLUSTER_DIR: &str = "/sys/kernel/config/cluster";
@@ -121,16 +123,10 @@ impl KernelStack {
         let (mut members, mut local) = (Vec::new(), None);
         for dir in directories(&dir.join("node"))? {
             let port = read(&dir, "ipv4_port")?.parse().map_err(invalid)?;
-            let member = Member {
-                name: name_of(&dir),
-                num: read(&dir, "num")?.parse().map_err(invalid)?,
-                address: SocketAddrV4::new(
-                    read(&dir, "ipv4_address")?
-                        .parse()
-                        .map_err(|_| io::Error::other("a node in the kernel has an invalid ipv4_address"))?,
-                    tree_port(port),
-                ),
-            };
+            let num = read(&dir, "num")?.parse().map_err(invalid)?;
+            let ip = read(&dir, "ipv4_address")?.parse();
+            let ip = ip.map_err(|_| io::Error::other("a node in the kernel has an invalid ipv4_address"))?;
+            let member = Member { name: name_of(&dir), num, address: SocketAddrV4::new(ip, tree_port(port)) };
             if read(&dir, "local")? == "1" {
                 local = Some(member.clone());
             }
@@ -163,7 +159,7 @@ impl KernelStack {
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        Path::new("/proc/self/fd").join(self.config.as_raw_fd().to_string()).join(path)
+        fd_path(&self.config).join(path)
     }
 
     /// Returns the directory of the kernel's cluster. The kernel supports at most one.
@@ -230,11 +226,8 @@ impl KernelStack {
 
     /// Starts a guard that reboots the host if this process exits while a file system uses the region.
     pub(super) fn guard(&self, name: &str) -> io::Result<RebootGuard> {
-        RebootGuard::start(
-            &self.cluster()?.join(REGIONS_DIR),
-            name,
-            &Path::new(O2HB_DEBUG_DIR).join(name).join(PINNED_FILE),
-        )
+        let users = Path::new(O2HB_DEBUG_DIR).join(name).join(PINNED_FILE);
+        RebootGuard::start(&self.cluster()?.join(REGIONS_DIR), name, &users)
     }
 
     /// Succeeds if the region does not exist. Fails with EBUSY while the region's volume is mounted.
@@ -258,20 +251,15 @@ impl KernelStack {
     }
 
     fn debug(&self, region: &str, file: &str) -> io::Result<String> {
-        fs::read_to_string(
-            Path::new("/proc/self/fd").join(self.debug.as_raw_fd().to_string()).join(region).join(file),
-        )
+        fs::read_to_string(fd_path(&self.debug).join(region).join(file))
     }
 
     /// Removes the cluster, if there is one. All its regions must have been removed.
     pub(super) fn clear(&self) -> io::Result<()> {
         let Ok(cluster) = self.cluster() else { return Ok(()) };
         // Restore these settings, because the kernel keeps them for the next cluster.
-        write(
-            &cluster,
-            THRESHOLD_FILE,
-            self.saved_threshold.get().map_or(DEFAULT_THRESHOLD, String::as_str),
-        )?;
+        let threshold = self.saved_threshold.get().map_or(DEFAULT_THRESHOLD, String::as_str);
+        write(&cluster, THRESHOLD_FILE, threshold)?;
         write(&cluster, MODE_FILE, DEFAULT_MODE)?;
         for node in directories(&cluster.join("node"))? {
             fs::remove_dir(node)?;
@@ -289,11 +277,7 @@ fn kernel_port(port: u16) -> u16 {
 pub(super) fn is_kernel_listening(cluster: &ClusterStatus, node: NodeNum) -> bool {
     let node = cluster.nodes.iter().find(|known| known.num == Some(node));
     let Some(&NodeStatus { address: Some(address), port: Some(port), .. }) = node else { return false };
-    TcpStream::connect_timeout(
-        &SocketAddrV4::new(address.0.into(), kernel_port(port)).into(),
-        CONNECT_TIMEOUT,
-    )
-    .is_ok()
+    TcpStream::connect_timeout(&(address.0, kernel_port(port)).into(), CONNECT_TIMEOUT).is_ok()
 }
 
 fn tree_port(port: u16) -> u16 {
@@ -310,11 +294,8 @@ fn directories(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn read(dir: &Path, file: &str) -> io::Result<String> {
     let path = dir.join(file);
-    let text = fs::read_to_string(&path);
-    Ok(text
-        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", short_path(&path))))?
-        .trim()
-        .to_owned())
+    let text = fs::read_to_string(&path).map_err(|error| with_context(short_path(&path), &error))?;
+    Ok(text.trim().to_owned())
 }
 
 fn open(path: &str) -> io::Result<OwnedFd> {
@@ -324,18 +305,16 @@ fn open(path: &str) -> io::Result<OwnedFd> {
 /// Returns false if the directory already exists.
 fn ensure_dir(dir: &Path) -> io::Result<bool> {
     match fs::create_dir(dir) {
+        Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-        result => result
-            .map(|()| true)
-            .map_err(|error| io::Error::new(error.kind(), format!("mkdir {}: {error}", short_path(dir)))),
+        Err(error) => Err(with_context(format!("mkdir {}", short_path(dir)), &error)),
     }
 }
 
 fn write(dir: &Path, file: &str, value: &str) -> io::Result<()> {
     let path = dir.join(file);
-    fs::write(&path, value).map_err(|error| {
-        io::Error::new(error.kind(), format!("cannot write {value} to {}: {error}", short_path(&path)))
-    })
+    fs::write(&path, value)
+        .map_err(|error| with_context(format!("cannot write {value} to {}", short_path(&path)), &error))
 }
 
 /// Shortens a path to its last three components, for an error message.

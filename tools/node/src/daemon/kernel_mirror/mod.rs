@@ -31,7 +31,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use rustix::io::Errno;
 use uo2cb_core::heartbeat::synthetic::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::ocfs2::Uuid;
@@ -150,14 +149,9 @@ impl KernelMirror {
             .existing_cluster()?
             .map_or_else(|| Ok(BTreeMap::new()), |found| restore(monitor, config, apply, &stack, found))?;
         let state = Mutex::new(State { mirrored, ..State::default() });
-        let shared = Arc::new(Shared {
-            monitor: Arc::clone(monitor),
-            stack,
-            reboots,
-            state,
-            stepped: Condvar::new(),
-            observations: Mutex::default(),
-        });
+        let (stepped, observations) = (Condvar::new(), Mutex::default());
+        let shared =
+            Arc::new(Shared { monitor: Arc::clone(monitor), stack, reboots, state, stepped, observations });
         let thread_shared = Arc::clone(&shared);
         let heartbeat_thread =
             threads::spawn("player", ThreadKind::Ordinary, move || thread_shared.write_heartbeats())?;
@@ -276,8 +270,7 @@ impl Shared {
             // The region is not named after a volume UUID, so no volume can use it.
             return;
         };
-        let cluster = self.monitor.read(Engine::overview).cluster;
-        let Some(cluster) = cluster else { return };
+        let Some(cluster) = self.monitor.read(Engine::overview).cluster else { return };
         let local_node = cluster.nodes.iter().find(|node| node.local).and_then(|node| node.num);
         let (node, up) = (event.node.num, event.edge == Edge::Up);
         let linked = matches!(event.cause, Cause::Linked(_));
@@ -395,7 +388,7 @@ impl Shared {
             return Ok(());
         }
         match self.stack.remove_region(name) {
-            Err(error) if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
                 // The other nodes may already be replaying this host's journal.
                 abort::self_fence_with_volume_in_use(format_args!(
                     "this node was removed from region {name} while its volume was mounted"
@@ -417,11 +410,8 @@ impl Shared {
             let done = |region: &Region| region.synthetic.is_followed(up) || region.failed;
             state.stopping || state.mirrored.get(name).is_none_or(done)
         };
-        let late = self
-            .stepped
-            .wait_while_for(&mut state, |state| !is_synced(state), SLOW_SYNC_THRESHOLD)
-            .timed_out();
-        if late {
+        if self.stepped.wait_while_for(&mut state, |state| !is_synced(state), SLOW_SYNC_THRESHOLD).timed_out()
+        {
             self.log().warn(&format!(
                 "region {name}: the kernel has not caught up with the tree after {} s",
                 SLOW_SYNC_THRESHOLD.as_secs()

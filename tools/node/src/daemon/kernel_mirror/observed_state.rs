@@ -77,10 +77,8 @@ impl RecoveryNotice {
             Some(rest) => rest.split_once(" from domain ").map(|(num, region)| (num, Some(region)))?,
             None => (text.strip_prefix("ocfs2: Begin replay journal (node ")?.split_once(',')?.0, None),
         };
-        Some(Self {
-            node: NodeNum::new(num.parse().ok()?)?,
-            region: region.map(|name| name.trim().to_owned()),
-        })
+        let node = NodeNum::new(num.parse().ok()?)?;
+        Some(Self { node, region: region.map(|name| name.trim().to_owned()) })
     }
 }
 

@@ -23,6 +23,7 @@ use super::private_disk::Aligned;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
 use crate::daemon::threads::{self, ThreadKind};
+use crate::error::with_context;
 
 /// A node whose slot has not changed for this long has stopped.
 const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
@@ -50,8 +51,7 @@ impl Slots {
             let path = Path::new("/dev").join(disk.file_name().to_string_lossy().replace('!', "/"));
             let Ok(device) = DirectFile::open_to_read(&path) else { continue };
             if volume_uuid(|offset, into| read_any(&device, offset, into)) == Ok(volume) {
-                return Self::open(&path)
-                    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())));
+                return Self::open(&path).map_err(|error| with_context(path.display(), &error));
             }
         }
         Err(io::Error::other(

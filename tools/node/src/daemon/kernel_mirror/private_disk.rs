@@ -11,6 +11,8 @@ use uo2cb_core::heartbeat::disk::{Block, Found};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::loop_device::{self, AttachError, LOOP_CONTROL};
 
+use crate::error::with_context;
+
 pub(super) const SLOT_BYTES: usize = 512;
 /// The block number of the first slot. The kernel rejects a region that starts at block 0.
 pub(super) const START_BLOCK: u64 = 1;
@@ -39,12 +41,8 @@ impl Disk {
         let memory =
             File::from(memfd_create(format!("{MEMFD_PREFIX}{disk_heartbeat}{region}"), MemfdFlags::CLOEXEC)?);
         // Allocate all pages now, so that a heartbeat write cannot fail for lack of memory.
-        fallocate(
-            &memory,
-            FallocateFlags::empty(),
-            0,
-            (START_BLOCK + SLOT_COUNT as u64) * SLOT_BYTES as u64,
-        )?;
+        let bytes = (START_BLOCK + SLOT_COUNT as u64) * SLOT_BYTES as u64;
+        fallocate(&memory, FallocateFlags::empty(), 0, bytes)?;
         let (path, device) = attach(&memory)?;
         Self::open(&path, device, local_node)
     }
@@ -103,12 +101,10 @@ fn offset(slot: u8) -> u64 {
 }
 
 pub(super) fn open_loop_control() -> io::Result<File> {
-    let control = loop_device::open_control();
-    control.map_err(|error| {
-        io::Error::new(
-            error.kind(),
-            format!("cannot open {LOOP_CONTROL}: {}; run `modprobe loop` first", strip_errno(&error)),
-        )
+    loop_device::open_control().map_err(|error| {
+        let message =
+            format!("cannot open {LOOP_CONTROL}: {}; run `modprobe loop` first", strip_errno(&error));
+        io::Error::new(error.kind(), message)
     })
 }
 
@@ -117,7 +113,7 @@ fn attach(file: &File) -> io::Result<(PathBuf, File)> {
     let options = loop_device::Options { block_size: SLOT_BYTES as u32, scan_partitions: false };
     loop_device::attach(&open_loop_control()?, file, options).map_err(|AttachError { device, error }| {
         match device {
-            Some(path) => io::Error::new(error.kind(), format!("{}: {error}", path.display())),
+            Some(path) => with_context(path.display(), &error),
             None => error,
         }
     })

@@ -8,6 +8,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use crate::error::with_context;
+
 /// The guard's shell script. `$1` is the region's directory, and `$2` is the file that counts the region's
 /// users.
 ///
@@ -31,8 +33,7 @@ impl RebootGuard {
         shell.args(["-c", SCRIPT, "sh", region]).arg(users).current_dir(regions);
         // Use a separate process group, so that a signal to the daemon's group does not also kill the guard.
         shell.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let process = shell.spawn();
-        process.map(Self).map_err(|error| io::Error::new(error.kind(), format!("/bin/sh: {error}")))
+        shell.spawn().map(Self).map_err(|error| with_context("/bin/sh", &error))
     }
 }
 

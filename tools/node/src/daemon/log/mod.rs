@@ -13,9 +13,9 @@ mod writer;
 
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
@@ -27,6 +27,8 @@ use rustix::thread::gettid;
 use uo2cb_core::{Level, Note, OwnNode, escape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Details, LogLine, make};
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 pub(crate) use self::embedder_sink::LogCallback;
 pub(crate) use self::fields::{cause, edge, fields};
@@ -37,8 +39,7 @@ use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
 use super::abort;
 use super::fence_identity::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
-use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
+use crate::mountpoint::fd_path;
 
 const QUEUE_CAPACITY: usize = 65_536;
 /// How long a self-fence waits for its message to reach the log, unless the fence deadline expires first.
@@ -83,10 +84,9 @@ pub(crate) struct Log {
 }
 
 /// The primary destination of the log.
-#[derive(Clone)]
 enum LogSink {
-    Nowhere,
     Stream(&'static str, BorrowedFd<'static>),
+    /// The log goes only to the embedding program's callbacks.
     Program,
     /// The lock is held only briefly, to clone or replace the file handle.
     File(Arc<Mutex<Arc<File>>>),
@@ -105,9 +105,6 @@ struct Queue {
     hasher: RandomState,
     /// The identity of the local node, which JSON lines include.
     identity: NodeIdentity,
-    /// The writer's thread ID, which a self-fence uses to raise the writer's priority. It is 0 until the
-    /// thread has started. It stays 0 if the thread runs a logger of the embedding program.
-    writer_tid: Arc<AtomicI32>,
 }
 
 impl fmt::Debug for Log {
@@ -118,22 +115,22 @@ impl fmt::Debug for Log {
 
 impl Log {
     #[cfg(test)]
-    pub(crate) fn open(target: LogTarget, format: LogFormat) -> io::Result<Self> {
-        Self::open_with(target, format, Vec::new(), None)
+    pub(crate) fn discard() -> Self {
+        Self { queues: None, recent_errors: Arc::default(), clock: None }
     }
 
     /// Opens a log that writes each line to `target` and passes it to the embedding program's `callbacks`.
     /// Timestamps come from `clock`, or from the real clock if it is `None`. Fails only if a thread cannot be
     /// started.
-    pub(crate) fn open_with(
+    pub(crate) fn open(
         target: LogTarget,
         format: LogFormat,
         callbacks: Vec<LogCallback>,
         clock: Option<FastClock>,
     ) -> io::Result<Self> {
         let stream = |out| Some(Output::Stream(out));
-        let (out, mut sink) = match target {
-            LogTarget::Discard => (None, LogSink::Nowhere),
+        let (out, sink) = match target {
+            LogTarget::Discard => (None, LogSink::Program),
             LogTarget::Stderr => {
                 (stream(Box::new(io::stderr())), LogSink::Stream("standard error", stderr()))
             }
@@ -152,9 +149,6 @@ impl Log {
         for callback in callbacks {
             let out = Output::Stream(Box::new(callback));
             queues.push(Queue::open(out, LogFormat::Json, ThreadKind::Callback, clock.clone())?);
-            if matches!(sink, LogSink::Nowhere) {
-                sink = LogSink::Program;
-            }
         }
         // A log without a destination stores `None`, so that it spends no time on formatting lines or waking
         // threads.
@@ -188,13 +182,12 @@ impl Log {
     /// A human-readable description of the log's destination. For a file, this is its current path.
     pub(crate) fn location(&self) -> Option<String> {
         match &self.queues.as_ref()?.sink {
-            LogSink::Nowhere => None,
             LogSink::Program => Some("the program's logger".into()),
             LogSink::Stream(name, _) => Some((*name).to_owned()),
             // Reading this symlink does not access the file's file system, which may be hung.
             LogSink::File(file) => {
                 let file = Arc::clone(&file.lock());
-                let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()));
+                let path = std::fs::read_link(fd_path(&file));
                 Some(path.map_or_else(|_| "a file".into(), |path| escape_path(&path)))
             }
         }
@@ -265,14 +258,8 @@ impl Log {
 }
 
 /// A handle to the log of a node that may have stopped.
-#[derive(Clone)]
+#[derive(Debug)]
 pub(crate) struct WeakLog(Weak<Queues>);
-
-impl fmt::Debug for WeakLog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WeakNotes")
-    }
-}
 
 impl WeakLog {
     /// If the log is a file, switches it to the file at `path`. Lines that are already queued go to the old
@@ -289,23 +276,13 @@ impl WeakLog {
 impl Queue {
     fn open(out: Output, format: LogFormat, kind: ThreadKind, clock: Option<FastClock>) -> io::Result<Self> {
         let (jobs, receiver) = bounded(QUEUE_CAPACITY);
-        let (state, writer) =
-            (Arc::new(WriterState { clock, ..WriterState::default() }), Arc::<AtomicI32>::default());
-        let queue = Self {
-            jobs,
-            format,
-            state: Arc::clone(&state),
-            hasher: RandomState::new(),
-            identity: NodeIdentity::default(),
-            writer_tid: Arc::clone(&writer),
-        };
-        let (name, ours) = match kind {
-            ThreadKind::Callback => ("logger", false),
-            _ => ("log", true),
-        };
-        threads::spawn(name, kind, move || {
-            if ours {
-                writer.store(gettid().as_raw_nonzero().get(), Ordering::Relaxed);
+        let state = Arc::new(WriterState { clock, ..WriterState::default() });
+        let (hasher, identity) = (RandomState::new(), NodeIdentity::default());
+        let queue = Self { jobs, format, state: Arc::clone(&state), hasher, identity };
+        let is_callback = matches!(kind, ThreadKind::Callback);
+        threads::spawn(if is_callback { "logger" } else { "log" }, kind, move || {
+            if !is_callback {
+                state.tid.store(gettid().as_raw_nonzero().get(), Ordering::Relaxed);
             }
             write_lines(&receiver, out, format, &state);
         })?;
@@ -380,7 +357,7 @@ impl Queues {
                 let log = log.try_lock().map(|log| Arc::clone(&log));
                 log.inspect(|log| file::enlarge_full_pipe(log.as_fd(), skip));
             }
-            LogSink::Nowhere | LogSink::Program => {}
+            LogSink::Program => {}
         }
     }
 }
@@ -390,7 +367,7 @@ impl abort::FenceHook for Queues {
         for queue in &self.all {
             // Raise the writer's priority, because on a busy host it might not be scheduled before the
             // process exits.
-            let writer = queue.writer_tid.load(Ordering::Relaxed);
+            let writer = queue.state.tid.load(Ordering::Relaxed);
             if writer != 0 {
                 uo2cb_sys::sched::hurry(writer);
             }

@@ -1,4 +1,4 @@
-use std::io::{Read, Seek};
+use std::io::Seek;
 
 use serde_json::{Value, json};
 use uo2cb_core::heartbeat::disk::DiskNote;
@@ -22,16 +22,21 @@ fn refused(pid: u32) -> Note {
     }
 }
 
-fn written(format: LogFormat) -> String {
+/// Returns the text that `write` leaves in a log file.
+fn logged(format: LogFormat, write: impl FnOnce(&Log)) -> String {
     let mut file = tempfile::tempfile().unwrap();
-    let log = Log::open(LogTarget::File(file.try_clone().unwrap()), format).unwrap();
-    log.engine_record(&refused(7), UNCONFIGURED_NODE);
-    log.info("started");
+    let log = Log::open(LogTarget::File(file.try_clone().unwrap()), format, Vec::new(), None).unwrap();
+    write(&log);
     log.flush(Duration::from_secs(10));
-    let mut text = String::new();
     file.rewind().unwrap();
-    file.read_to_string(&mut text).unwrap();
-    text
+    io::read_to_string(file).unwrap()
+}
+
+fn written(format: LogFormat) -> String {
+    logged(format, |log| {
+        log.engine_record(&refused(7), UNCONFIGURED_NODE);
+        log.info("started");
+    })
 }
 
 #[test]
@@ -50,12 +55,8 @@ fn text_lines() {
 
 #[test]
 fn a_message_is_one_line_whatever_it_quotes() {
-    let mut file = tempfile::tempfile().unwrap();
-    let log = Log::open(LogTarget::File(file.try_clone().unwrap()), LogFormat::Text).unwrap();
-    log.warn("open on /a\nforged");
-    log.flush(Duration::from_secs(10));
-    file.rewind().unwrap();
-    assert_eq!(&io::read_to_string(file).unwrap()[24..], " WARN  open on /a\\nforged\n");
+    let text = logged(LogFormat::Text, |log| log.warn("open on /a\nforged"));
+    assert_eq!(&text[24..], " WARN  open on /a\\nforged\n");
 }
 
 /// A shell loop starts a new process for each call, so the PIDs of repeated calls differ.
@@ -65,16 +66,10 @@ fn repeated_lines_are_collapsed_regardless_of_pid() {
         (LogFormat::Text, " WARN  last message repeated "),
         (LogFormat::Json, "\"message\":\"last message repeated "),
     ] {
-        let mut file = tempfile::tempfile().unwrap();
-        let log = Log::open(LogTarget::File(file.try_clone().unwrap()), format).unwrap();
-        for pid in 0..10_000 {
-            log.engine_record(&refused(pid), UNCONFIGURED_NODE);
-        }
-        log.info("started");
-        log.flush(Duration::from_secs(10));
-        let mut text = String::new();
-        file.rewind().unwrap();
-        file.read_to_string(&mut text).unwrap();
+        let text = logged(format, |log| {
+            (0..10_000).for_each(|pid| log.engine_record(&refused(pid), UNCONFIGURED_NODE));
+            log.info("started");
+        });
         assert!(text.lines().last().unwrap().contains("started"));
         // Normally the log has the line once, followed by one repeat count. If this thread was delayed for a
         // second, the log has several of each, so add them up.
@@ -138,7 +133,7 @@ fn overflowing_log() -> (Log, File, usize) {
     let (reader, writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).unwrap();
     rustix::io::ioctl_fionbio(&writer, true).unwrap();
     while rustix::io::write(&writer, &[b'\n'; 4096]).is_ok() {}
-    let log = Log::open(LogTarget::File(writer.into()), LogFormat::Text).unwrap();
+    let log = Log::open(LogTarget::File(writer.into()), LogFormat::Text, Vec::new(), None).unwrap();
     let lines = QUEUE_CAPACITY + 100;
     (0..lines).for_each(|number| log.info(&format!("line {number}")));
     (log, reader.into(), lines)

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -73,6 +73,9 @@ pub(super) struct WriterState {
     pub(super) error: Mutex<Option<String>>,
     /// The source of the timestamps, or `None` for real time.
     pub(super) clock: Option<FastClock>,
+    /// The writer's thread ID, which a self-fence uses to raise the writer's priority. It is 0 until the
+    /// thread has started. It stays 0 if the thread runs a logger of the embedding program.
+    pub(super) tid: AtomicI32,
 }
 
 pub(super) struct Line {
@@ -131,15 +134,8 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             }
             Job::Count(level, more) => {
                 let message = format!("last message repeated {more} times");
-                writer.write(
-                    &format_line(
-                        format,
-                        state.clock.as_ref(),
-                        level,
-                        make!(LogLine { message, repeated: Some(more) }),
-                    ),
-                    more,
-                );
+                let line = make!(LogLine { message, repeated: Some(more) });
+                writer.write(&format_line(format, state.clock.as_ref(), level, line), more);
             }
             Job::Flush(done) => {
                 writer.report_dropped();
@@ -209,11 +205,8 @@ impl Writer<'_> {
 /// a magic link such as /dev/stdout, which cannot have been rotated.
 fn reopen(file: &Mutex<Arc<File>>, path: &Path) -> Result<Option<Arc<File>>, String> {
     let new = file::reopen(path).map_err(|error| {
-        format!(
-            "cannot reopen log file {}: {}; continuing with the old file",
-            escape_path(path),
-            strip_errno(&error)
-        )
+        let (path, why) = (escape_path(path), strip_errno(&error));
+        format!("cannot reopen log file {path}: {why}; continuing with the old file")
     })?;
     Ok(new.map(|new| {
         let new = Arc::new(new);

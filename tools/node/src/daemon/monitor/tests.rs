@@ -9,13 +9,12 @@ use uo2cb_core::tree::Object;
 use uo2cb_test_support::poll::until;
 use uo2cb_test_support::port::reserve;
 
-use super::super::log::{Log, LogFormat, LogTarget};
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn monitor() -> Arc<Monitor> {
-    let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
+    let log = Log::discard();
     let monitor = Monitor::new(&Config::default(), methods(), MonitorConfig::default(), log).unwrap();
     let tree = tree(&monitor);
     tree.write("cluster/heartbeat_mode", "user").unwrap();
@@ -69,13 +68,9 @@ fn shutdown_answers_all_requests_and_closes_consumers() {
     let (sender, receiver) = unbounded();
     let next = || receiver.recv_timeout(TIMEOUT).unwrap();
     let probe = Box::new(Probe(sender.clone()));
-    let registered =
-        move |present: Result<InitialState, _>| sender.send(Observed::Registered(present.unwrap().up.len()));
-    monitor.subscribe(
-        SubscriptionOptions::default(),
-        probe,
-        Box::new(move |present| registered(present).unwrap()),
-    );
+    let registered: RegistrationCallback =
+        Box::new(move |present| sender.send(Observed::Registered(present.unwrap().up.len())).unwrap());
+    monitor.subscribe(SubscriptionOptions::default(), probe, registered);
     assert_eq!(next(), Observed::Registered(1));
     thread::scope(|scope| {
         let calls = ["n1", "n2"].map(|name| scope.spawn(|| link(&monitor, name)));

@@ -145,14 +145,7 @@ impl Sockets {
     fn start(&self) -> io::Result<JoinHandle<()>> {
         let waker = Waker::new()?;
         self.jobs.attach(waker.clone());
-        let thread = thread::NetThread::new(
-            Arc::clone(&self.jobs),
-            Weak::clone(&self.owner),
-            self.log.clone(),
-            self.activity.clone(),
-            (Arc::clone(&self.listening), Arc::clone(&self.open)),
-            waker,
-        )?;
+        let thread = thread::NetThread::new(self, waker)?;
         let open = Arc::clone(&self.open);
         threads::spawn("sockets", ThreadKind::Monitor, move || {
             // Drop the remaining references to the thread's connections, which closes them.

@@ -5,7 +5,6 @@ use std::fs::{File, read_to_string};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use uo2cb_sys::procfs::is_capable;
@@ -84,7 +83,7 @@ fn related_namespace(namespace: &File, request: libc::Ioctl) -> io::Result<File>
 
 /// The name of a thread's network namespace, for the log.
 pub(super) fn name(thread: u32) -> String {
-    let link = PathBuf::from(format!("/proc/{thread}/ns/net"));
+    let link = format!("/proc/{thread}/ns/net");
     std::fs::read_link(link).map_or_else(|_| "unknown".into(), |name| name.display().to_string())
 }
 

@@ -10,7 +10,6 @@ use uo2cb_core::net::Closing;
 use uo2cb_test_support::port::reserve;
 
 use super::*;
-use crate::{LogFormat, LogTarget};
 
 const LOOPBACK: Address = Address([127, 0, 0, 1]);
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -57,9 +56,8 @@ impl Fixture {
     fn new() -> Self {
         let (send, events) = unbounded();
         let owner = Arc::new(Recorder(send, std::sync::OnceLock::new()));
-        let weak: Weak<dyn NetEvents> = Arc::downgrade(&owner) as Weak<dyn NetEvents>;
-        let log = Log::open(LogTarget::Discard, LogFormat::Text).unwrap();
-        let sockets = Sockets::new(log, None, false, weak);
+        let weak = Arc::downgrade(&owner) as Weak<dyn NetEvents>;
+        let sockets = Sockets::new(Log::discard(), None, false, weak);
         Self { sockets, events, owner }
     }
 

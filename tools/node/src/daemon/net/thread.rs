@@ -17,7 +17,7 @@ use uo2cb_sys::escape::strip_errno;
 
 use super::connection::{Connection, OpenConnections, ReadResult};
 use super::listener::{AcceptResult, ListenSocket, accept};
-use super::{Job, Jobs, ListenRequest, NetEvents, netns};
+use super::{Job, Jobs, ListenRequest, NetEvents, Sockets, netns};
 use crate::daemon::failpoint;
 use crate::daemon::fast_clock_activity::Activity;
 use crate::daemon::log::Log;
@@ -55,27 +55,20 @@ pub(super) struct NetThread {
 }
 
 impl NetThread {
-    pub(super) fn new(
-        jobs: Arc<Jobs>,
-        owner: Weak<dyn NetEvents>,
-        log: Log,
-        activity: Option<Arc<Activity>>,
-        (listening, open): (Arc<ListenSocket>, Arc<OpenConnections>),
-        waker: Waker,
-    ) -> io::Result<Self> {
+    pub(super) fn new(sockets: &Sockets, waker: Waker) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         epoll::add(&epoll, &waker, epoll::EventData::new_u64(WAKER_TOKEN), epoll::EventFlags::IN)?;
         Ok(Self {
-            jobs,
-            owner,
-            log,
-            activity,
-            address: None,
-            listening,
-            open,
+            jobs: Arc::clone(&sockets.jobs),
+            owner: Weak::clone(&sockets.owner),
+            log: sockets.log.clone(),
+            activity: sockets.activity.clone(),
+            listening: Arc::clone(&sockets.listening),
+            open: Arc::clone(&sockets.open),
             epoll,
             waker,
             listener: None,
+            address: None,
             accept_paused_until: None,
             connections: BTreeMap::new(),
             tokens: BTreeMap::new(),

@@ -16,14 +16,12 @@ impl Cluster {
     pub fn apply(&self, node: &Node, local: &str) -> Result<(), Error> {
         let local = self.local(Some(local)).map_err(Error::Cluster)?;
         if let Some(why) = bad_name(&self.name) {
-            return Err(Error::Cluster(Mistakes::one(format!("the cluster name {why}"))));
+            return Err(invalid(format!("the cluster name {why}")));
         }
         let is_remote =
             |member: &&Member| node.monitor.sockets.is_loopback_only() && !member.address.ip().is_loopback();
         if let Some(Member { name, address, .. }) = self.members.iter().find(is_remote) {
-            return Err(Error::Cluster(Mistakes::one(format!(
-                "node {name} is at {address}, but {LOOPBACK_ONLY}"
-            ))));
+            return Err(invalid(format!("node {name} is at {address}, but {LOOPBACK_ONLY}")));
         }
         let tree = Writer { node, dir: format!("cluster/{}", self.name) };
         tree.mkdir("")?;
@@ -31,8 +29,7 @@ impl Cluster {
             tree.write(file, value)?;
         }
         self.heartbeat(&tree)?;
-        for member in &self.members {
-            let Member { name, num, address } = member;
+        for Member { name, num, address } in &self.members {
             tree.mkdir(&format!("/node/{name}"))?;
             tree.write(&format!("node/{name}/ipv4_port"), address.port())?;
             tree.write(&format!("node/{name}/ipv4_address"), address.ip())?;
@@ -59,18 +56,21 @@ impl Cluster {
                 // so they already behave as `mode=local`.
                 Err(Error::Setup(_, Refusal::NoSuchEntry)) if value == "local" => continue,
                 Err(Error::Setup(_, Refusal::NoSuchEntry)) => {
-                    let what = format!("{file}={value} requires the disk heartbeat");
-                    return Err(Error::Cluster(Mistakes::one(what)));
+                    return Err(invalid(format!("{file}={value} requires the disk heartbeat")));
                 }
                 other => other?,
             }
             // Read the value back, because a threshold that is too low is silently ignored, as in the kernel.
             if tree.node.read(format!("{}/{path}", tree.dir))?.trim_end() != value {
-                return Err(Error::Cluster(Mistakes::one(format!("{file} must be at least 3, not {value}"))));
+                return Err(invalid(format!("{file} must be at least 3, not {value}")));
             }
         }
         Ok(())
     }
+}
+
+fn invalid(why: String) -> Error {
+    Error::Cluster(Mistakes::one(why))
 }
 
 /// Creates directories and writes attributes in a cluster's directory. Its errors name the path and the

@@ -81,6 +81,7 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
     let (path, deleted) = device_path.map(split_deleted_suffix).unzip();
     let (least, most) = disk.start_takes(now).unzip();
     let Findings { own_slot, failed, dead_ms, strangers } = &disk.findings;
+    let other_dead_time = |&(num, dead_ms): &(NodeNum, u32)| make!(OtherDeadTime { num: num.get(), dead_ms });
     make!(Disk {
         device: disk.device.clone(),
         path,
@@ -104,10 +105,7 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
         late_ms: ms(count.late),
         last_failure: failed.as_ref().map(failure),
         strangers: strangers.iter().map(NodeNum::get).collect(),
-        other_dead_ms: dead_ms
-            .iter()
-            .map(|(num, dead_ms)| make!(OtherDeadTime { num: num.get(), dead_ms: *dead_ms }))
-            .collect(),
+        other_dead_ms: dead_ms.iter().map(other_dead_time).collect(),
         warnings: warnings(disk),
     })
 }

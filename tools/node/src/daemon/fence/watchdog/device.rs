@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::ioctl::{Getter, Opcode, Updater, ioctl, opcode};
-use uo2cb_sys::escape::strip_errno;
+use uo2cb_sys::escape::{escape_path, strip_errno};
 
 use super::driver_checks;
 use super::ping_policy::RebootRange;
@@ -35,7 +35,7 @@ const ENABLE_CARD: i32 = 2;
 pub(super) struct Device {
     file: WatchdogFile,
     pub(super) path: PathBuf,
-    pub(super) identity: String,
+    identity: String,
     timeouts: Timeouts,
     /// The timeout that was last set, if the device is armed.
     armed: Option<Timeout>,
@@ -69,12 +69,14 @@ impl Device {
         }
         // Test that the device can be armed and disarmed. With some drivers, setting the timeout already
         // starts the device, but the kernel can stop it only after it has been armed explicitly.
-        let result = open
-            .set_timeout(timeouts.longest().seconds)
-            .and_then(|_| open.arm())
-            .and_then(|()| open.disarm());
+        let longest = timeouts.longest().seconds;
+        let result = open.set_timeout(longest).and_then(|_| open.arm()).and_then(|()| open.disarm());
         result.map_err(|errno| format!("cannot arm and disarm the watchdog: {errno}"))?;
         Ok(Self { file: open, path: path.to_owned(), identity, timeouts, armed: None })
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{} ({})", escape_path(&self.path), self.identity)
     }
 
     pub(super) fn range(&self) -> RebootRange {

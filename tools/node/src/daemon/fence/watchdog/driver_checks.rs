@@ -27,11 +27,8 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
     } else if numbers == LEGACY_DEVICE_NUMBER {
         let first = Path::new(WATCHDOG0_DIR);
         let first = (parent_device(first) == parent_device(&sysfs_dir)).then(|| first.join("nowayout"));
-        first
-            .into_iter()
-            .chain([Path::new(IPMI_PARAMETERS_DIR).join("nowayout")])
-            .filter(|path| path.exists())
-            .collect()
+        let ipmi = Path::new(IPMI_PARAMETERS_DIR).join("nowayout");
+        first.into_iter().chain([ipmi]).filter(|path| path.exists()).collect()
     } else {
         return Err("not a watchdog device".into());
     };
@@ -42,10 +39,8 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
         match read(&path)?.as_str() {
             "0" | "N" => {}
             "1" | "Y" => {
-                return Err(
-                    "the watchdog cannot be disarmed (nowayout), so a clean stop would reboot the host"
-                        .into(),
-                );
+                let why = "the watchdog cannot be disarmed (nowayout), so a clean stop would reboot the host";
+                return Err(why.into());
             }
             other => return Err(format!("unexpected value in {}: {other}", path.display())),
         }

@@ -20,7 +20,6 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use uo2cb_core::{Beats, Engine, Instant};
-use uo2cb_sys::escape::escape_path;
 
 use self::device::Device;
 use self::ping_policy::{POLL_INTERVAL, Step};
@@ -93,10 +92,8 @@ impl Watchdog {
             let beats = monitor.read_within(timeout, Engine::beats)?;
             Some((beats, monitor.now()))
         };
-        *self.thread.lock() = Some(
-            threads::spawn("watchdog", ThreadKind::Monitor, move || watch.run(read_beats))
-                .map_err(Error::System)?,
-        );
+        let thread = threads::spawn("watchdog", ThreadKind::Monitor, move || watch.run(read_beats));
+        *self.thread.lock() = Some(thread.map_err(Error::System)?);
         Ok(())
     }
 
@@ -222,16 +219,12 @@ impl WatchdogThread {
     }
 
     fn log_info(&self, message: &str) {
-        self.log.info(&format!("{} ({}): {message}", escape_path(&self.device.path), self.device.identity));
+        self.log.info(&format!("{}: {message}", self.device.name()));
     }
 
     fn warn_once(&mut self, message: &str) {
         if !std::mem::replace(&mut self.warned, true) {
-            self.log.warn(&format!(
-                "{} ({}): {message}",
-                escape_path(&self.device.path),
-                self.device.identity
-            ));
+            self.log.warn(&format!("{}: {message}", self.device.name()));
         }
     }
 }

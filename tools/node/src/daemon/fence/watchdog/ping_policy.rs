@@ -159,37 +159,31 @@ mod tests {
             [3, 4, 7, 31, 61, 1000].into_iter().flat_map(|dead| [1000, 1025, 2050, 6000].map(|ms| (dead, ms)))
         {
             let range = RebootRange { shortest: Duration::from_millis(shortest), ..SOFT };
+            let case = format!("{dead_threshold} {range:?}");
             let (beats, timeout, dead) = good(dead_threshold);
             // The last heartbeat write takes some time, and then the disk hangs forever.
             let mut now = Duration::from_millis(300);
             if range.shortest > timeout / 2 {
-                assert_eq!(
-                    step(beats, at(now), range),
-                    Step::Unsuitable(timeout),
-                    "{dead_threshold} {range:?}"
-                );
+                assert_eq!(step(beats, at(now), range), Step::Unsuitable(timeout), "{case}");
                 continue;
             }
             let fence = loop {
                 match step(beats, at(now), range) {
                     // The process may be killed at any time before the next poll.
                     Step::Ping(fed) => {
-                        assert!(
-                            now + MAX_PING_DELAY + fed <= dead,
-                            "{dead_threshold} {range:?}: {now:?}, {fed:?}"
-                        )
+                        assert!(now + MAX_PING_DELAY + fed <= dead, "{case}: {now:?}, {fed:?}")
                     }
                     Step::StopPinging | Step::FenceNow => break now.min(timeout),
-                    step => panic!("{dead_threshold} {range:?}: {step:?}"),
+                    step => panic!("{case}: {step:?}"),
                 }
                 now += POLL_INTERVAL;
             };
             // After a fence, the device has its shortest timeout, which starts when the process exits.
             let ended = fence + Duration::from_millis(500);
-            assert!(ended + range.shortest <= dead, "{dead_threshold} {range:?}: {fence:?}");
+            assert!(ended + range.shortest <= dead, "{case}: {fence:?}");
             // The node must not be fenced much earlier than without a watchdog.
             let early = range.required_margin().saturating_sub(Duration::from_secs(1)) + POLL_INTERVAL;
-            assert!(fence + early >= timeout, "{dead_threshold} {range:?}: {fence:?}");
+            assert!(fence + early >= timeout, "{case}: {fence:?}");
         }
     }
 
