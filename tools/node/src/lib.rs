@@ -35,9 +35,9 @@ pub use error::Error;
 pub use uo2cb_sys::fast_clock::FastClock;
 pub use version::version;
 
-/// Panics if `place` was passed to [`panic_at`]. Lets tests inject a panic into the `uo2cb` command-line
+/// Panics if `name` was passed to [`panic_at`]. Lets tests inject a panic into the `uo2cb` command-line
 /// tool.
 #[doc(hidden)]
-pub fn fault_point(place: &str) {
-    daemon::failpoint::hit(place);
+pub fn fault_point(name: &str) {
+    daemon::failpoint::hit(name);
 }

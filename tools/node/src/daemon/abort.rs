@@ -56,7 +56,7 @@ pub(crate) fn prepare(spawn: SpawnFn) -> io::Result<()> {
                 unsafe { mmap_anonymous(ptr::null_mut(), RESERVE_BYTES, access, MapFlags::PRIVATE) }?;
             RESERVE.store(reserve, Ordering::SeqCst);
         }
-        spawn("deadline", Box::new(enforce_deadline))?;
+        spawn("fence-deadline", Box::new(enforce_deadline))?;
         final_message::start(spawn)?;
         *started = true;
     }
@@ -212,7 +212,7 @@ mod tests {
     /// If stderr is a file, the fence reason must reach it even if a hook hangs until the deadline. Such a
     /// hang can occur on an overloaded host.
     #[test]
-    fn a_file_has_the_line_however_long_the_rest_takes() {
+    fn reason_reaches_a_file_even_if_a_hook_hangs() {
         if env::var_os(CHILD_VARIABLE).is_some() {
             prepare(threads::spawn_urgent).unwrap();
             let stuck = Arc::new(Stuck);
@@ -222,9 +222,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("err");
         let mut child = Command::new(env::current_exe().unwrap());
-        child
-            .args(["--nocapture", "a_file_has_the_line_however_long_the_rest_takes"])
-            .env(CHILD_VARIABLE, "1");
+        child.args(["--nocapture", "reason_reaches_a_file_even_if_a_hook_hangs"]).env(CHILD_VARIABLE, "1");
         let status = child.stderr(File::create(&path).unwrap()).output().unwrap().status;
         assert_eq!(status.code(), Some(STATUS));
         assert_eq!(std::fs::read_to_string(path).unwrap(), "uo2cb: why\n");

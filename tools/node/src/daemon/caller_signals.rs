@@ -239,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "subprocess: run by who_cannot_be_looked_at_is_not_dead"]
-    fn look_without_descriptors_when_asked() {
+    #[ignore = "subprocess: run by caller_with_an_unreadable_status_is_not_dead"]
+    fn poll_callers_without_free_descriptors() {
         let mut held = Vec::new();
         while let Ok(file) = File::open("/dev/null") {
             held.push(file);
@@ -251,8 +251,8 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_be_looked_at_is_not_dead() {
-        let name = "daemon::caller_signals::tests::look_without_descriptors_when_asked";
+    fn caller_with_an_unreadable_status_is_not_dead() {
+        let name = "daemon::caller_signals::tests::poll_callers_without_free_descriptors";
         let program = std::env::current_exe().unwrap();
         let output = std::process::Command::new("sh")
             .args(["-c", "ulimit -n 64; exec \"$@\"", "sh"])

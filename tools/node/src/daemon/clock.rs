@@ -104,13 +104,13 @@ impl Timer {
                 Err(errno) => panic!("the timer failed: {errno}"),
             }
             {
-                let mut due = self.state.lock();
-                if due.stop {
+                let mut state = self.state.lock();
+                if state.stop {
                     return;
                 }
                 // This may clear a newer deadline that was set in the meantime. That is harmless, because the
                 // wakeup below makes the engine set its deadline again.
-                due.deadline = None;
+                state.deadline = None;
             }
             wake();
         }

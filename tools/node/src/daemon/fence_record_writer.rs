@@ -147,7 +147,7 @@ fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
         let file = options.open(path)?;
         let locked = flock(&file, FlockOperation::NonBlockingLockShared);
         let still_linked = fs::symlink_metadata(path)
-            .is_ok_and(|still_linked| Some(still_linked.ino()) == file.metadata().ok().map(|own| own.ino()));
+            .is_ok_and(|found| Some(found.ino()) == file.metadata().ok().map(|own| own.ino()));
         match locked {
             // The file system does not support locks.
             Err(errno) if errno != Errno::WOULDBLOCK => return Ok(file),

@@ -80,7 +80,7 @@ impl Consumer for Sender<Event> {
 
 pub(crate) fn register(
     monitor: &Arc<Monitor>,
-    interest: SubscriptionOptions<'_>,
+    options: SubscriptionOptions<'_>,
     callback: impl FnMut(&Event) + Send + 'static,
 ) -> Result<Subscription, Error> {
     // The channel can be unbounded, because a consumer has at most one event in flight.
@@ -95,7 +95,7 @@ pub(crate) fn register(
     };
     let thread = threads::spawn("callback", ThreadKind::Callback, work).map_err(Error::System)?;
     let on_registered = Box::new(move |result| drop(registered.send(result)));
-    let consumer = monitor.subscribe(interest, Box::new(events), on_registered);
+    let consumer = monitor.subscribe(options, Box::new(events), on_registered);
     let up = result.recv().unwrap_or(Err(Refusal::ShuttingDown))?.up;
     let _ = id_sender.send(consumer);
     Ok(Subscription { monitor: Arc::clone(monitor), consumer, up, thread: Some(thread) })

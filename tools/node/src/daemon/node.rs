@@ -81,7 +81,7 @@ impl Node {
         if !dirs.is_empty() {
             self.spawn("signals", Monitor::watch_callers)?;
             if self.monitor.fast_clock().is_some() {
-                self.spawn("skip", Monitor::skip_for_blocked_calls)?;
+                self.spawn("skip-time", Monitor::skip_for_blocked_calls)?;
             }
             if mode.as_deref().is_none_or(|mode| mode == "disk") {
                 self.monitor.disks.prepare().map_err(Error::System)?;

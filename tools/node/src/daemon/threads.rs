@@ -112,8 +112,8 @@ fn block_signals() {
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigfillset(&mut set);
-        for fault in fatal_signals::signals() {
-            libc::sigdelset(&mut set, fault);
+        for signal in fatal_signals::signals() {
+            libc::sigdelset(&mut set, signal);
         }
         libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut());
     }
@@ -275,10 +275,10 @@ mod tests {
     }
 
     /// The scheduling policies of the calling thread and of a thread that it starts.
-    fn classes() -> (libc::c_int, libc::c_int) {
+    fn policies() -> (libc::c_int, libc::c_int) {
         // SAFETY: takes no pointers; 0 is the calling thread.
-        let class = || unsafe { libc::sched_getscheduler(0) } & !libc::SCHED_RESET_ON_FORK;
-        (class(), thread::spawn(class).join().unwrap())
+        let policy = || unsafe { libc::sched_getscheduler(0) } & !libc::SCHED_RESET_ON_FORK;
+        (policy(), thread::spawn(policy).join().unwrap())
     }
 
     #[test]
@@ -288,9 +288,9 @@ mod tests {
             return uo2cb_test_support::skip(&format!("real-time priority: {why}"));
         }
         REALTIME.store(true, Ordering::Relaxed);
-        let classes = |kind| spawn("test", kind, classes).unwrap().join().unwrap();
-        assert_eq!(classes(ThreadKind::Monitor), (libc::SCHED_RR, libc::SCHED_OTHER));
-        assert_eq!(classes(ThreadKind::Heartbeat), (libc::SCHED_RR, libc::SCHED_RR));
+        let policies = |kind| spawn("test", kind, policies).unwrap().join().unwrap();
+        assert_eq!(policies(ThreadKind::Monitor), (libc::SCHED_RR, libc::SCHED_OTHER));
+        assert_eq!(policies(ThreadKind::Heartbeat), (libc::SCHED_RR, libc::SCHED_RR));
         REALTIME.store(false, Ordering::Relaxed);
     }
 }

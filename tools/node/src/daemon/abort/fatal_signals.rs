@@ -49,7 +49,7 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
             .map_or("?", |(_, name)| name);
         abort::self_fence(format_args!("internal error or external signal: received {name}"))
     };
-    spawn("faults", Box::new(wait))?;
+    spawn("fatal-signals", Box::new(wait))?;
     for signal in signals() {
         // SAFETY: all zeros is a valid `sigaction`, and the handler is async-signal-safe: it uses only
         // atomics and system calls.

@@ -20,7 +20,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(150);
 static WRITER: OnceLock<Worker> = OnceLock::new();
 
 pub(super) fn start(spawn: SpawnFn) -> io::Result<()> {
-    let _ = WRITER.set(Worker::start("last-line", spawn, |line| {
+    let _ = WRITER.set(Worker::start("fence-stderr", spawn, |line| {
         write_stderr(&line);
         true
     })?);

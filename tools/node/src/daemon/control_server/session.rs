@@ -271,8 +271,8 @@ impl Session {
             }),
             Box::new(move |result| {
                 let line = match (&result, name) {
-                    (Ok(present), None) => protocol_conversion::watching(present, clock.as_ref()),
-                    (Ok(present), Some(region)) => protocol_conversion::holding(region, &present.up),
+                    (Ok(initial), None) => protocol_conversion::watching(initial, clock.as_ref()),
+                    (Ok(initial), Some(region)) => protocol_conversion::holding(region, &initial.up),
                     (Err(refusal), _) => protocol_conversion::refusal(*refusal),
                 };
                 // Queue the reply here, under the monitor's lock, so that it precedes the first event.

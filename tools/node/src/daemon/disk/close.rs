@@ -32,7 +32,7 @@ fn close(devices: &Receiver<Arc<dyn Device>>) {
     for device in devices {
         // Close each device in its own thread, so that a hung device does not keep the others open.
         let (send, receive) = unbounded();
-        match threads::spawn("close-one", ThreadKind::Ordinary, move || drop(receive.recv())) {
+        match threads::spawn("close-device", ThreadKind::Ordinary, move || drop(receive.recv())) {
             Ok(_) => drop(send.send(device)),
             Err(_) => drop(device),
         }

@@ -136,7 +136,7 @@ impl PreparedAction {
         if self.exec.is_some() || self.reboot.is_some() {
             monitor.track_identity(Arc::clone(&self.identity));
         }
-        self.watchdog.as_ref().map_or(Ok(()), |watchdog| watchdog.watch(monitor))
+        self.watchdog.as_ref().map_or(Ok(()), |watchdog| watchdog.start(monitor))
     }
 
     /// Called when the node has stopped without a fence. `clean` is true if the other nodes see a clean

@@ -55,10 +55,10 @@ impl Exec {
         let name = program.to_owned();
         let opened = mountpoint::run_with_timeout(LOOKUP_TIMEOUT, move || find(&name))
             .unwrap_or_else(|| Err(io::Error::other("a file system in its path is not responding")));
-        let mut launch = Launcher::new(program, opened.map_err(failed)?).map_err(failed)?;
+        let mut launcher = Launcher::new(program, opened.map_err(failed)?).map_err(failed)?;
         let (identity, log) = (Arc::clone(identity), log.clone());
         let start = move |why: String| {
-            if let Err(error) = launch.start(&identity, &why) {
+            if let Err(error) = launcher.start(&identity, &why) {
                 log.warn(&format!("cannot start the fence program: {}", strip_errno(&error)));
             }
             // Report success even if the program did not start, because the fence has nothing more to wait
@@ -153,14 +153,14 @@ impl Launcher {
         let pointers = self.environment.iter().chain(&fence_variables).map(|variable| variable.as_ptr());
         let environment: Vec<_> = pointers.chain([ptr::null()]).collect();
         let arguments = [self.name.as_ptr(), ptr::null()];
-        let mut start = ChildContext {
+        let mut context = ChildContext {
             program: self.program.as_raw_fd(),
             null: self.null.as_raw_fd(),
             arguments: arguments.as_ptr(),
             environment: environment.as_ptr(),
             exec_errno: 0,
         };
-        start.run(&mut self.stack)
+        context.run(&mut self.stack)
     }
 }
 
@@ -181,7 +181,7 @@ impl ChildContext {
         let top = stack.as_mut_ptr_range().end;
         let top = top.wrapping_sub(top.addr() % 16).cast::<c_void>();
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
-        let start = ptr::from_mut(self).cast::<c_void>();
+        let context = ptr::from_mut(self).cast::<c_void>();
         // SAFETY: the signal sets are initialized by `sigfillset` and the first `pthread_sigmask`.
         // `CLONE_VFORK` suspends this thread until the child has called exec or exited, so the child has
         // exclusive access to `self` and to the stack, which is large enough. All signals are blocked, so
@@ -190,7 +190,7 @@ impl ChildContext {
             let (mut all, mut before) = (std::mem::zeroed(), std::mem::zeroed());
             libc::sigfillset(&mut all);
             libc::pthread_sigmask(libc::SIG_SETMASK, &all, &mut before);
-            let child = libc::clone(child_main, top, flags, start);
+            let child = libc::clone(child_main, top, flags, context);
             let error = io::Error::last_os_error();
             libc::pthread_sigmask(libc::SIG_SETMASK, &before, ptr::null_mut());
             (child, error)
@@ -206,16 +206,16 @@ impl ChildContext {
 }
 
 /// Runs in the child until execveat(2) replaces it with the program. Makes only system calls.
-extern "C" fn child_main(start: *mut c_void) -> c_int {
-    // SAFETY: `start` is valid and no other thread uses it meanwhile; see `run`. The calls take only integers
-    // and pointers into `start` or this stack.
+extern "C" fn child_main(context: *mut c_void) -> c_int {
+    // SAFETY: `context` is valid and no other thread uses it meanwhile; see `run`. The calls take only
+    // integers and pointers into `context` or this stack.
     unsafe {
-        let start = &mut *start.cast::<ChildContext>();
+        let context = &mut *context.cast::<ChildContext>();
         libc::setsid();
         for stream in 0..=2 {
-            libc::dup2(start.null, stream);
+            libc::dup2(context.null, stream);
         }
-        libc::dup2(start.program, PROGRAM_FD);
+        libc::dup2(context.program, PROGRAM_FD);
         // Close the inherited descriptors now. execveat(2) may hang on the program's disk, and the child
         // would then keep the node's mounts and sockets open.
         libc::syscall(libc::SYS_close_range, PROGRAM_FD + 1, libc::c_uint::MAX, 0);
@@ -227,7 +227,7 @@ extern "C" fn child_main(start: *mut c_void) -> c_int {
         let mut none = std::mem::zeroed();
         libc::sigemptyset(&mut none);
         libc::sigprocmask(libc::SIG_SETMASK, &none, ptr::null_mut());
-        let (arguments, environment) = (start.arguments, start.environment);
+        let (arguments, environment) = (context.arguments, context.environment);
         libc::syscall(
             libc::SYS_execveat,
             PROGRAM_FD,
@@ -237,7 +237,7 @@ extern "C" fn child_main(start: *mut c_void) -> c_int {
             libc::AT_EMPTY_PATH,
         );
         let errno = *libc::__errno_location();
-        ptr::write_volatile(&mut start.exec_errno, errno);
+        ptr::write_volatile(&mut context.exec_errno, errno);
         libc::_exit(127)
     }
 }

@@ -154,16 +154,16 @@ impl KernelMirror {
             Arc::new(Shared { monitor: Arc::clone(monitor), stack, reboots, state, stepped, observations });
         let thread_shared = Arc::clone(&shared);
         let heartbeat_thread =
-            threads::spawn("player", ThreadKind::Ordinary, move || thread_shared.write_heartbeats())?;
+            threads::spawn("mirror-beats", ThreadKind::Ordinary, move || thread_shared.write_heartbeats())?;
         let mut mirror =
             Self { shared, events: None, heartbeat_thread: Some(heartbeat_thread), poll_thread: None };
         let thread_shared = Arc::clone(&mirror.shared);
         mirror.poll_thread =
-            Some(threads::spawn("looker", ThreadKind::Monitor, move || thread_shared.poll_loop())?);
+            Some(threads::spawn("mirror-poll", ThreadKind::Monitor, move || thread_shared.poll_loop())?);
         let thread_shared = Arc::clone(&mirror.shared);
-        let interest =
+        let options =
             SubscriptionOptions { priority: PRIORITY, each_region: true, ..SubscriptionOptions::default() };
-        let events = in_process_consumers::register(monitor, interest, move |event| {
+        let events = in_process_consumers::register(monitor, options, move |event| {
             // Make a panic here fence the node, because a failed mirror must not appear to be working.
             threads::mark_node_thread();
             thread_shared.on_event(event);
@@ -423,8 +423,8 @@ impl Shared {
     fn write_heartbeats(&self) {
         let mut state = self.state.lock();
         while !state.stopping {
-            let State { up, mirrored: followed, .. } = &mut *state;
-            for (name, region) in followed {
+            let State { up, mirrored, .. } = &mut *state;
+            for (name, region) in mirrored {
                 let failed = self.step(name, region, up.get(name).copied().unwrap_or_default()).err();
                 if let Some(error) = failed.as_ref().filter(|_| !region.failed) {
                     self.log().warn(&format!(
@@ -517,11 +517,11 @@ impl MirrorHandle for Shared {
             state.newest = Some(region.id);
         }
         for (name, region) in &mut state.mirrored {
-            let interest =
+            let options =
                 SubscriptionOptions { region: Some(name.as_bytes()), ..SubscriptionOptions::default() };
             match (self.stack.is_used(name), &region.pin) {
                 (true, None) => {
-                    region.pin = in_process_consumers::register(&self.monitor, interest, |_| ()).ok()
+                    region.pin = in_process_consumers::register(&self.monitor, options, |_| ()).ok()
                 }
                 (false, Some(_)) => region.pin = None,
                 (true, Some(_)) | (false, None) => {}

@@ -211,12 +211,12 @@ impl Shared {
     /// Updates the observed state of each mirrored region. Returns whether a recovery is in progress.
     pub(super) fn poll_regions(&self, dead: &[RecoveryNotice]) -> bool {
         let names: Vec<_> = self.state.lock().mirrored.keys().cloned().collect();
-        let Observations { regions, unreported: untold } = &mut *self.observations.lock();
+        let Observations { regions, unreported } = &mut *self.observations.lock();
         let mut recovering = false;
         regions.retain(|name, state| {
             let stays = names.contains(name);
             if !stays && state.mounted.is_some() {
-                untold.push((self.monitor.timestamp().unix, name.clone(), Change::Unmounted));
+                unreported.push((self.monitor.timestamp().unix, name.clone(), Change::Unmounted));
             }
             stays
         });
@@ -229,7 +229,7 @@ impl Shared {
             let state = regions.entry(name.clone()).or_default();
             let changes = state.update(now, live, used, &dead, |prefix| has_thread(prefix, &name));
             recovering |= state.is_recovering();
-            untold.extend(changes.into_iter().map(|(at, change)| (at, name.clone(), change)));
+            unreported.extend(changes.into_iter().map(|(at, change)| (at, name.clone(), change)));
         }
         recovering
     }

@@ -24,7 +24,7 @@ type CallbackFn = dyn FnMut(&[u8]) -> io::Result<()> + Send;
 
 impl fmt::Debug for LogCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Records")
+        f.write_str("LogCallback")
     }
 }
 

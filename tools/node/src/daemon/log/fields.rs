@@ -14,7 +14,7 @@ use uo2cb_protocol::{self as protocol, Details, Facts, make};
 /// `peer_num` identify the node that the record is about, which may be the local node.
 pub(crate) fn fields(record: &Note) -> Facts {
     match record {
-        Note::Event(happened) => event(happened),
+        Note::Event(record) => event(record),
         Note::Net(record) => net(record),
         Note::Quorum(record) => quorum(record),
         Note::Disk { region, device, note: record } => {
@@ -35,12 +35,12 @@ pub(crate) fn fields(record: &Note) -> Facts {
     }
 }
 
-fn fields_for(word: &str) -> Facts {
-    make!(Facts { what: Some(word.into()) })
+fn fields_for(what: &str) -> Facts {
+    make!(Facts { what: Some(what.into()) })
 }
 
-fn fields_for_node(word: &str, node: NodeNum) -> Facts {
-    make!(Facts { peer_num: Some(node.get()), what: Some(word.into()) })
+fn fields_for_node(what: &str, node: NodeNum) -> Facts {
+    make!(Facts { peer_num: Some(node.get()), what: Some(what.into()) })
 }
 
 pub(crate) fn edge(edge: Edge) -> protocol::Edge {
@@ -77,20 +77,20 @@ fn ms(time: Duration) -> Option<u64> {
 }
 
 fn net(record: &NetNote) -> Facts {
-    let about = |word, node: &Endpoint| {
-        let mut facts = fields_for_node(word, node.num);
+    let about = |what, node: &Endpoint| {
+        let mut facts = fields_for_node(what, node.num);
         facts.peer = Some(node.name.to_string());
         facts
     };
     // `port` is the ephemeral port of the connecting side. Both sides know it, so it identifies the
     // connection.
-    let with_port = |word, node, port: u16| {
-        let mut facts = about(word, node);
+    let with_port = |what, node, port: u16| {
+        let mut facts = about(what, node);
         facts.port = Some(port);
         facts
     };
-    let silent = |word, node, time| {
-        let mut facts = about(word, node);
+    let silent = |what, node, time| {
+        let mut facts = about(what, node);
         facts.silent_ms = ms(time);
         facts
     };
@@ -129,8 +129,8 @@ fn quorum(record: &QuorumNote) -> Facts {
 }
 
 fn disk(record: &DiskNote) -> Facts {
-    let silent = |word: &str, time, timeout: Option<Duration>| {
-        make!(Facts { silent_ms: ms(time), timeout_ms: timeout.and_then(ms), what: Some(word.into()) })
+    let silent = |what: &str, time, timeout: Option<Duration>| {
+        make!(Facts { silent_ms: ms(time), timeout_ms: timeout.and_then(ms), what: Some(what.into()) })
     };
     match record {
         DiskNote::BeatFailed(errno) => {
@@ -193,6 +193,6 @@ pub(super) fn details(record: &Note) -> Details {
     details
 }
 
-pub(super) fn daemon_event_details(about: &str, word: &str) -> Details {
-    make!(Details { about: Some(about.to_owned()), facts: fields_for(word) })
+pub(super) fn daemon_event_details(about: &str, what: &str) -> Details {
+    make!(Details { about: Some(about.to_owned()), facts: fields_for(what) })
 }

@@ -109,7 +109,7 @@ struct Queue {
 
 impl fmt::Debug for Log {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Notes")
+        f.write_str("Log")
     }
 }
 
@@ -211,7 +211,7 @@ impl Log {
     }
 
     /// Logs the reason for a fence that leaves the process running.
-    pub(crate) fn ended(&self, why: &str) {
+    pub(crate) fn fenced(&self, why: &str) {
         self.line(Level::Warning, why, || daemon_event_details("daemon", "ended"));
     }
 

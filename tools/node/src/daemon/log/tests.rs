@@ -54,7 +54,7 @@ fn text_lines() {
 }
 
 #[test]
-fn a_message_is_one_line_whatever_it_quotes() {
+fn newlines_in_a_message_are_escaped() {
     let text = logged(LogFormat::Text, |log| log.warn("open on /a\nforged"));
     assert_eq!(&text[24..], " WARN  open on /a\\nforged\n");
 }

@@ -126,16 +126,16 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
         let skips = state.skip_backlog.load(Ordering::Relaxed);
         match job {
             Job::Line(line) if skips => writer.count_dropped(newest.replace(line.text).is_some().into()),
-            Job::Count(_, more) if skips => writer.count_dropped(more),
+            Job::Count(_, repeats) if skips => writer.count_dropped(repeats),
             Job::Line(line) => {
                 failpoint::hit("log");
                 writer.report_dropped();
                 writer.write(&line.text, 1);
             }
-            Job::Count(level, more) => {
-                let message = format!("last message repeated {more} times");
-                let line = make!(LogLine { message, repeated: Some(more) });
-                writer.write(&format_line(format, state.clock.as_ref(), level, line), more);
+            Job::Count(level, repeats) => {
+                let message = format!("last message repeated {repeats} times");
+                let line = make!(LogLine { message, repeated: Some(repeats) });
+                writer.write(&format_line(format, state.clock.as_ref(), level, line), repeats);
             }
             Job::Flush(done) => {
                 writer.report_dropped();
@@ -145,8 +145,8 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             }
             Job::Reopen(path) => writer.reopen(&path),
         }
-        let late = state.reopen.lock().take();
-        late.inspect(|path| writer.reopen(path));
+        let deferred_reopen = state.reopen.lock().take();
+        deferred_reopen.inspect(|path| writer.reopen(path));
     }
 }
 

@@ -71,7 +71,7 @@ impl Monitor {
         }
         self.disks.cut_off();
         self.sockets.cut_off();
-        self.log.ended(&format!("fenced: {reason}"));
+        self.log.fenced(&format!("fenced: {reason}"));
         let _ = self.fenced.set(reason.to_string());
     }
 

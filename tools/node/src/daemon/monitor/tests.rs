@@ -69,7 +69,7 @@ fn shutdown_answers_all_requests_and_closes_consumers() {
     let next = || receiver.recv_timeout(TIMEOUT).unwrap();
     let probe = Box::new(Probe(sender.clone()));
     let registered: RegistrationCallback =
-        Box::new(move |present| sender.send(Observed::Registered(present.unwrap().up.len())).unwrap());
+        Box::new(move |initial| sender.send(Observed::Registered(initial.unwrap().up.len())).unwrap());
     monitor.subscribe(SubscriptionOptions::default(), probe, registered);
     assert_eq!(next(), Observed::Registered(1));
     thread::scope(|scope| {
@@ -109,8 +109,8 @@ fn the_local_node_listens_and_stops() {
 const CRASH: &str = "UO2CB_TEST_CRASH";
 
 #[test]
-#[ignore = "subprocess: run by a_failure_inside_ends_the_process_with_one_line_that_says_so"]
-fn crash_when_asked() {
+#[ignore = "subprocess: run by internal_error_exits_the_process_with_one_message"]
+fn crash_in_the_monitor() {
     let how = std::env::var_os(CRASH).expect("the parent test sets this variable");
     let monitor = monitor();
     let reentrant = Arc::clone(&monitor);
@@ -123,12 +123,12 @@ fn crash_when_asked() {
 }
 
 #[test]
-fn a_failure_inside_ends_the_process_with_one_line_that_says_so() {
+fn internal_error_exits_the_process_with_one_message() {
     for (how, line) in
         [("panic", "panicked: on purpose, at "), ("enter", "the monitor was entered recursively")]
     {
         let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "daemon::monitor::tests::crash_when_asked", "--ignored", "--nocapture"])
+            .args(["--exact", "daemon::monitor::tests::crash_in_the_monitor", "--ignored", "--nocapture"])
             .env(CRASH, how)
             .output()
             .unwrap();

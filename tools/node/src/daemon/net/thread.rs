@@ -228,11 +228,11 @@ impl NetThread {
                 AcceptResult::Connection(stream, from, port) => {
                     self.accepted += 1;
                     let connection = ConnectionId::Accepted(self.accepted);
-                    let made =
+                    let accepted =
                         Connection::accepted(connection, stream, SocketAddrV4::new(from.0.into(), port));
                     // Skip a connection that cannot be set up, for example because the peer has already
                     // disconnected.
-                    let Ok(()) = made.and_then(|made| self.add(made)) else { continue };
+                    let Ok(()) = accepted.and_then(|accepted| self.add(accepted)) else { continue };
                     self.deliver(NetEvent::Accepted { connection, from, port });
                 }
                 AcceptResult::WouldBlock => return Ok(()),

@@ -311,8 +311,8 @@ impl Builder {
         let mut identities = self.dir_identities.into_iter();
         for (view, dir) in self.views {
             let path = mountpoint::canonical(&dir)?;
-            if let Some(identities) = identities.next() {
-                if mountpoint::identity(&dir)? != identities {
+            if let Some(expected) = identities.next() {
+                if mountpoint::identity(&dir)? != expected {
                     return Err(Error::Replaced(dir));
                 }
             }

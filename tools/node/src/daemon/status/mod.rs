@@ -116,8 +116,8 @@ fn kernel_region(
     })
 }
 
-fn stopping(of: &StoppingStatus) -> protocol::Stopping {
-    make!(protocol::Stopping { device: of.device.clone(), region: of.region.to_string() })
+fn stopping(status: &StoppingStatus) -> protocol::Stopping {
+    make!(protocol::Stopping { device: status.device.clone(), region: status.region.to_string() })
 }
 
 fn last_fence(monitor: &Monitor) -> Option<protocol::Fence> {

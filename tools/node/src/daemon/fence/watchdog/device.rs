@@ -55,14 +55,14 @@ impl Device {
             Some(Errno::BUSY) => "the watchdog is in use by another program or node".into(),
             _ => strip_errno(&error),
         })?;
-        let open = WatchdogFile(file);
-        // From here on, an early return drops `open`, which disarms the device.
-        open.disarm().map_err(|errno| format!("cannot disarm the watchdog: {errno}"))?;
-        let info = open.info().map_err(|errno| errno.to_string())?;
+        let watchdog = WatchdogFile(file);
+        // From here on, an early return drops `watchdog`, which disarms the device.
+        watchdog.disarm().map_err(|errno| format!("cannot disarm the watchdog: {errno}"))?;
+        let info = watchdog.info().map_err(|errno| errno.to_string())?;
         let identity = info.identity.split(|byte| *byte == 0).next().unwrap_or_default();
         let identity = String::from_utf8_lossy(identity).into_owned();
         driver_checks::can_reboot(&identity, info.options)?;
-        let timeouts = Timeouts::probe(&identity, |seconds| open.set_timeout(seconds));
+        let timeouts = Timeouts::probe(&identity, |seconds| watchdog.set_timeout(seconds));
         let timeouts = timeouts.ok_or("the watchdog does not accept a timeout of 60 s or less")?;
         if let Some(why) = timeouts.range().unsuitable_reason(write_timeout) {
             return Err(why);
@@ -70,9 +70,10 @@ impl Device {
         // Test that the device can be armed and disarmed. With some drivers, setting the timeout already
         // starts the device, but the kernel can stop it only after it has been armed explicitly.
         let longest = timeouts.longest().seconds;
-        let result = open.set_timeout(longest).and_then(|_| open.arm()).and_then(|()| open.disarm());
+        let result =
+            watchdog.set_timeout(longest).and_then(|_| watchdog.arm()).and_then(|()| watchdog.disarm());
         result.map_err(|errno| format!("cannot arm and disarm the watchdog: {errno}"))?;
-        Ok(Self { file: open, path: path.to_owned(), identity, timeouts, armed: None })
+        Ok(Self { file: watchdog, path: path.to_owned(), identity, timeouts, armed: None })
     }
 
     pub(super) fn name(&self) -> String {

@@ -68,31 +68,31 @@ impl Watchdog {
                 .unwrap_or_else(|| Err("the watchdog is not responding".into()))
                 .map_err(failed)?;
         let (commands, command_receiver) = bounded(4);
-        let (done, expire_ack) = bounded(1);
+        let (ack_sender, expire_ack) = bounded(1);
         let fenced = Arc::new(AtomicBool::new(false));
-        let watch = WatchdogThread {
+        let state = WatchdogThread {
             device,
             log: log.clone(),
             commands: command_receiver,
-            done,
+            ack_sender,
             fenced: Arc::clone(&fenced),
             warned: false,
         };
-        let unstarted = Mutex::new(Some(watch));
+        let unstarted = Mutex::new(Some(state));
         let watchdog = Arc::new(Self { fenced, commands, expire_ack, unstarted, thread: Mutex::new(None) });
         register(&watchdog);
         Ok(watchdog)
     }
 
-    pub(crate) fn watch(&self, monitor: &Arc<Monitor>) -> Result<(), Error> {
-        let Some(watch) = self.unstarted.lock().take() else { return Ok(()) };
+    pub(crate) fn start(&self, monitor: &Arc<Monitor>) -> Result<(), Error> {
+        let Some(state) = self.unstarted.lock().take() else { return Ok(()) };
         let monitor = Arc::downgrade(monitor);
         let read_beats = move |timeout| {
             let monitor = monitor.upgrade()?;
             let beats = monitor.read_within(timeout, Engine::beats)?;
             Some((beats, monitor.now()))
         };
-        let thread = threads::spawn("watchdog", ThreadKind::Monitor, move || watch.run(read_beats));
+        let thread = threads::spawn("watchdog", ThreadKind::Monitor, move || state.run(read_beats));
         *self.thread.lock() = Some(thread.map_err(Error::System)?);
         Ok(())
     }
@@ -126,7 +126,7 @@ struct WatchdogThread {
     device: Device,
     log: Log,
     commands: Receiver<Command>,
-    done: Sender<()>,
+    ack_sender: Sender<()>,
     fenced: Arc<AtomicBool>,
     warned: bool,
 }
@@ -140,7 +140,7 @@ impl WatchdogThread {
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(Command::Expire) => {
                     self.device.expire_soon();
-                    let _ = self.done.try_send(());
+                    let _ = self.ack_sender.try_send(());
                     // Block until the fence exits the process. Returning would drop the device and disarm it.
                     block_if_fencing();
                 }
@@ -197,7 +197,7 @@ impl WatchdogThread {
         self.device.expire_soon();
         // Send the acknowledgement before fencing. The fence waits for it in `clean_up`, and only this thread
         // can send it.
-        let _ = self.done.try_send(());
+        let _ = self.ack_sender.try_send(());
         // Avoid `escape_path`, because it allocates, and an allocation could block before the fence deadline
         // is armed.
         self_fence(format_args!("fenced: {}: {why}", self.device.path.display()))
@@ -206,11 +206,11 @@ impl WatchdogThread {
     fn ping(&mut self, time: Duration) {
         let was_armed = self.device.armed();
         match self.device.ping(time) {
-            Ok(restart) => {
+            Ok(reboot_after) => {
                 self.warned = false;
-                if let Some(restart) = restart.filter(|_| !was_armed) {
-                    let restart = restart.as_secs_f64();
-                    self.log_info(&format!("armed: reboots the host {restart} s after the last ping"));
+                if let Some(reboot_after) = reboot_after.filter(|_| !was_armed) {
+                    let reboot_after = reboot_after.as_secs_f64();
+                    self.log_info(&format!("armed: reboots the host {reboot_after} s after the last ping"));
                 }
             }
             Err(errno) if !was_armed => self.fence_now(&format!("cannot arm the watchdog: {errno}")),

@@ -47,9 +47,9 @@ impl RebootRange {
     pub(super) fn unsuitable_reason(self, write_timeout: Duration) -> Option<String> {
         let seconds = |time: Duration| time.as_secs_f64();
         if self.longest < MIN_USEFUL_TIMEOUT {
-            let (longest, sensible) = (seconds(self.longest), seconds(MIN_USEFUL_TIMEOUT));
+            let (longest, required) = (seconds(self.longest), seconds(MIN_USEFUL_TIMEOUT));
             return Some(format!(
-                "the watchdog's maximum timeout is {longest} s, but at least {sensible} s is required"
+                "the watchdog's maximum timeout is {longest} s, but at least {required} s is required"
             ));
         }
         // The shortest timeout must fit twice into the write timeout, because it runs twice if the process
@@ -142,11 +142,11 @@ mod tests {
 
     #[test]
     fn normal_timeout_is_half_the_write_timeout_within_device_limits() {
-        for (dead_threshold, range, usual) in
+        for (dead_threshold, range, normal) in
             [(31, SOFT, 30), (7, SOFT, 6), (1000, SOFT, 60), (31, range(1, 20), 20), (7, range(6, 614), 6)]
         {
             let now = at(Duration::from_millis(300));
-            assert_eq!(step(good(dead_threshold).0, now, range), Step::Ping(Duration::from_secs(usual)));
+            assert_eq!(step(good(dead_threshold).0, now, range), Step::Ping(Duration::from_secs(normal)));
         }
         assert_eq!(SOFT.normal_timeout(Duration::MAX), MAX_TIMEOUT);
     }
@@ -170,8 +170,8 @@ mod tests {
             let fence = loop {
                 match step(beats, at(now), range) {
                     // The process may be killed at any time before the next poll.
-                    Step::Ping(fed) => {
-                        assert!(now + MAX_PING_DELAY + fed <= dead, "{case}: {now:?}, {fed:?}")
+                    Step::Ping(reboot) => {
+                        assert!(now + MAX_PING_DELAY + reboot <= dead, "{case}: {now:?}, {reboot:?}")
                     }
                     Step::StopPinging | Step::FenceNow => break now.min(timeout),
                     step => panic!("{case}: {step:?}"),
@@ -179,8 +179,8 @@ mod tests {
                 now += POLL_INTERVAL;
             };
             // After a fence, the device has its shortest timeout, which starts when the process exits.
-            let ended = fence + Duration::from_millis(500);
-            assert!(ended + range.shortest <= dead, "{case}: {fence:?}");
+            let exit = fence + Duration::from_millis(500);
+            assert!(exit + range.shortest <= dead, "{case}: {fence:?}");
             // The node must not be fenced much earlier than without a watchdog.
             let early = range.required_margin().saturating_sub(Duration::from_secs(1)) + POLL_INTERVAL;
             assert!(fence + early >= timeout, "{case}: {fence:?}");
@@ -196,10 +196,10 @@ mod tests {
             // Stop the process just before the next regular heartbeat, and at two times when a heartbeat is
             // overdue.
             for stopped in [Duration::from_secs(2), dead / 2, dead - 2 * SOFT.shortest - MAX_PING_DELAY] {
-                let Step::Ping(fed) = step(beats, at(stopped), SOFT) else {
+                let Step::Ping(reboot) = step(beats, at(stopped), SOFT) else {
                     panic!("{dead_threshold}: {stopped:?}")
                 };
-                assert!(stopped + 2 * fed <= dead, "{dead_threshold}: {stopped:?}, {fed:?}");
+                assert!(stopped + 2 * reboot <= dead, "{dead_threshold}: {stopped:?}, {reboot:?}");
             }
         }
     }

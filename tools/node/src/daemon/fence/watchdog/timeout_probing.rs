@@ -101,8 +101,8 @@ mod tests {
         let timeouts = Timeouts::probe("max77620-watchdog", set).unwrap();
         assert_eq!(range(&timeouts), (2.05, 65.6));
         // The driver would round a timeout of 30 up to 64.
-        let usual = timeouts.within(Duration::from_secs(30));
-        assert_eq!((usual.seconds, usual.reboot_after), (3, Duration::from_millis(16_400)));
+        let normal = timeouts.within(Duration::from_secs(30));
+        assert_eq!((normal.seconds, normal.reboot_after), (3, Duration::from_millis(16_400)));
     }
 
     #[test]
