@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(listen(&path).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         connect_with_timeout(&path, Duration::from_secs(1)).unwrap();
         drop(first);
-        uo2cb_test_support::poll::until("its socket is replaced", || listen(&path).is_ok());
+        uo2cb_test_support::poll::until("the stale socket is replaced", || listen(&path).is_ok());
     }
 
     #[test]

@@ -230,7 +230,7 @@ mod tests {
         let mut child = child.args(["--groups", &groups, "sleep", "60"]).spawn().unwrap();
         let caller = Caller { thread: child.id(), ..this_thread() };
         let long = || caller.status().is_some_and(|status| status.len() > 8000);
-        uo2cb_test_support::poll::until("it is in the groups", long);
+        uo2cb_test_support::poll::until("the child has joined the groups", long);
         // In the status file, the thread count follows the long list of groups. A correct count shows that
         // the file was read past that list.
         assert!(Signals::parse(&caller.status().unwrap()).unwrap().single_threaded);

@@ -224,10 +224,10 @@ mod tests {
         let first = open("/a");
         assert_eq!((first.previous(), count()), (None, 1));
         first.close();
-        assert_eq!(count(), 0, "nothing happened");
+        assert_eq!(count(), 0, "a clean stop removes the empty record");
         let (stopping, next) = (open("/a"), open("/a"));
         stopping.close();
-        assert_eq!(count(), 1, "the next one uses it");
+        assert_eq!(count(), 1, "the next daemon has the file open");
         next.close();
         let second = open("/a");
         fenced(&second, "a long reason, which the next one does not have: \u{e4}\n\"quoted\"");

@@ -132,7 +132,7 @@ mod tests {
     /// Queues the jobs and flushes. Returns whether that woke the owner.
     fn send(mailbox: &Mailbox<u32>, jobs: &[u32], waker: &Waker) -> bool {
         jobs.iter().for_each(|job| mailbox.push(*job));
-        assert!(!waker.answer(), "before it is to go");
+        assert!(!waker.answer(), "a push without a flush must not wake the owner");
         mailbox.flush();
         waker.answer()
     }
@@ -145,16 +145,16 @@ mod tests {
             assert!(mailbox.take(&mut batch));
             batch
         };
-        assert!(!send(&mailbox, &[], &waker), "for nothing");
+        assert!(!send(&mailbox, &[], &waker), "a flush without jobs must not wake the owner");
         assert!(send(&mailbox, &[1, 2], &waker));
-        assert!(!send(&mailbox, &[3], &waker), "once is enough");
+        assert!(!send(&mailbox, &[3], &waker), "the owner has already been woken");
         assert_eq!(take(), [1, 2, 3]);
         assert!(!send(&mailbox, &[4], &waker), "a busy thread checks the mailbox before it waits");
         assert_eq!((take(), take()), (vec![4], vec![]));
-        assert!(send(&mailbox, &[5], &waker), "it may be waiting");
+        assert!(send(&mailbox, &[5], &waker), "an owner that got no jobs may be waiting");
         assert_eq!((take(), take()), (vec![5], vec![]));
         mailbox.mark_awake();
-        assert!(!send(&mailbox, &[6], &waker), "something else has woken it");
+        assert!(!send(&mailbox, &[6], &waker), "another event has woken the owner");
         assert_eq!(take(), [6]);
     }
 
@@ -169,7 +169,7 @@ mod tests {
         mailbox.push(2);
         assert!(!waker.answer(), "a halt wakes no thread");
         mailbox.close();
-        assert!(waker.answer(), "a close does");
+        assert!(waker.answer(), "a close wakes the owner");
         mailbox.push(3);
         let mut batch = Vec::new();
         assert!(!mailbox.take(&mut batch) && batch.is_empty());
@@ -199,7 +199,7 @@ mod tests {
                 assert!(mailbox.take(&mut batch));
                 if batch.is_empty() {
                     let woken = poll(&mut [PollFd::new(&waker, PollFlags::IN)], Some(&limit));
-                    assert_eq!(woken, Ok(1), "a wake is missing");
+                    assert_eq!(woken, Ok(1), "a wakeup was lost");
                     waker.answer();
                 }
                 done += batch.len();

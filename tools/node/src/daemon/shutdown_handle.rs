@@ -120,7 +120,7 @@ mod tests {
         let stopper = node.stopper();
         let finisher = thread::spawn(move || node.finish());
         stopper.stop("a signal");
-        until("put off", || stopper.is_put_off());
+        until("the stop is deferred", || stopper.is_put_off());
         assert!(!finisher.is_finished());
         volume.0.store(false, Ordering::SeqCst);
         finisher.join().unwrap();

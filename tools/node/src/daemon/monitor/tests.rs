@@ -75,7 +75,7 @@ fn shutdown_answers_all_requests_and_closes_consumers() {
     thread::scope(|scope| {
         let calls = ["n1", "n2"].map(|name| scope.spawn(|| link(&monitor, name)));
         assert_eq!(next(), Observed::Delivered(1));
-        until("both wait", || monitor.pending_count() == 2);
+        until("both calls are pending", || monitor.pending_count() == 2);
         monitor.shut_down();
         assert_eq!(calls.map(|call| call.join().unwrap()), [Ok(()), Ok(())]);
     });

@@ -249,7 +249,7 @@ mod tests {
         assert!(reset.send(b"and once more"));
         assert_eq!(reset.read(&mut [0; 16]), ReadResult::Broken(Errno(libc::ECONNRESET)));
         let mut closed = pair(None);
-        until("the end arrives", || closed.read(&mut [0; 16]) != ReadResult::WouldBlock);
+        until("EOF arrives", || closed.read(&mut [0; 16]) != ReadResult::WouldBlock);
         assert_eq!(closed.read(&mut [0; 16]), ReadResult::Eof);
     }
 }

@@ -138,7 +138,7 @@ fn stopping_during_bind_frees_the_port() {
         assert!(Instant::now() < deadline, "the port is not free");
         std::thread::sleep(Duration::from_millis(1));
     }
-    assert_eq!(fixture.listen(LOOPBACK, port), Ok(()), "and can again");
+    assert_eq!(fixture.listen(LOOPBACK, port), Ok(()), "the node listens again");
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn unread_replies_cause_backpressure() {
     let mut written = 0;
     while let Ok(count) = peer.write(&[7; 64 * 1024]) {
         written += count;
-        assert!(written < 64 * 1024 * 1024, "it is read without end");
+        assert!(written < 64 * 1024 * 1024, "the node never stops reading");
     }
     peer.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut answers = vec![0; written];
