@@ -94,9 +94,10 @@ impl ThreadHandle {
                 let process = field(&status, "Tgid:").and_then(|numbers| numbers.trim().parse().ok());
                 let process = process.and_then(Pid::from_raw).ok_or(OpenError::Failed(Errno::SRCH))?;
                 let pidfd = Some(pidfd_open(process, PidfdFlags::empty())?);
-                let proc = format!("/proc/{}/task/{tid}", process.as_raw_nonzero());
-                let table = if process == thread { Ok(()) } else { check_shared_fd_table(process, thread) };
-                Ok(Self { pidfd, proc_dir: proc, fd_table: table })
+                let proc_dir = format!("/proc/{}/task/{tid}", process.as_raw_nonzero());
+                let fd_table =
+                    if process == thread { Ok(()) } else { check_shared_fd_table(process, thread) };
+                Ok(Self { pidfd, proc_dir, fd_table })
             }
             // The kernel is older than 5.3, or a seccomp filter blocks pidfd_open(2).
             Err(errno @ (Errno::NOSYS | Errno::PERM)) => {
@@ -112,8 +113,8 @@ impl ThreadHandle {
         let status = read_to_string(format!("{}/status", self.proc_dir)).map_err(proc_error)?;
         let line = field(&status, "Uid:").unwrap_or_default();
         let uids: Vec<u32> = line.split_whitespace().filter_map(|uid| uid.parse().ok()).collect();
-        let [.., fsuid] = uids[..] else { return Err(OpenError::Failed(Errno::SRCH)) };
-        if fsuid != request_uid {
+        // The file system UID comes last.
+        if uids.last() != Some(&request_uid) {
             return Err(OpenError::Failed(Errno::SRCH));
         }
         Ok(uids.iter().all(|uid| *uid == geteuid().as_raw()))
@@ -142,8 +143,7 @@ impl ThreadHandle {
 
     fn check_alive(&self) -> Result<(), OpenError> {
         let Some(pidfd) = &self.pidfd else { return Ok(()) };
-        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        match poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&now)) {
+        match poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&Timespec::default())) {
             Ok(0) => Ok(()),
             Ok(_) => Err(OpenError::Failed(Errno::SRCH)),
             Err(errno) => Err(errno.into()),

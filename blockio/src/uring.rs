@@ -130,8 +130,7 @@ impl Uring {
         (offset, length): (u64, usize),
         bytes: &[u8],
     ) -> Result<(), Refused> {
-        let Self { ring, disks, .. } = self;
-        let disk = disks.get(key).filter(|disk| !disk.removed).ok_or(Refused::NoDisk)?;
+        let disk = self.disks.get(key).filter(|disk| !disk.removed).ok_or(Refused::NoDisk)?;
         let (index, file) = (key.index, types::Fd(disk.descriptor));
         let (half, place) = match op {
             Op::Read => (&mut disk.read, 2 * index),
@@ -163,7 +162,7 @@ impl Uring {
         let entry = entry.user_data(u64::from(index) << 1 | u64::from(op == Op::Write));
         // SAFETY: the descriptor stays open, and the buffer has at least `length` bytes. The `in_flight` flag
         // keeps the buffer allocated and reserved for the kernel until the completion has been reaped.
-        let pushed = unsafe { ring.submission().push(&entry) };
+        let pushed = unsafe { self.ring.submission().push(&entry) };
         // This cannot fail, because the ring has an entry for every possible request.
         pushed.map_err(|_| Refused::Busy)?;
         (half.in_flight, half.tag) = (true, tag);
@@ -211,9 +210,8 @@ impl Uring {
     /// Waits with poll(2) while io_uring_enter(2) is failing. Returns on a completion, on a wakeup, or after
     /// [`RETRY_INTERVAL`].
     fn back_off(&self, until: Option<Instant>) -> Result<(), Errno> {
-        let timeout = until.map_or(RETRY_INTERVAL, |until| {
-            until.saturating_duration_since(Instant::now()).min(RETRY_INTERVAL)
-        });
+        let remaining = until.map_or(RETRY_INTERVAL, |until| until.saturating_duration_since(Instant::now()));
+        let timeout = remaining.min(RETRY_INTERVAL);
         let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: timeout.subsec_nanos().into() };
         // SAFETY: the ring keeps its descriptor open for longer than this borrow.
         let ring = unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) };
@@ -230,12 +228,12 @@ impl Uring {
     }
 
     fn collect(&mut self, each: &mut dyn FnMut(Completion<'_>)) -> usize {
-        let Self { ring, waker, waker_armed: listening, disks, .. } = self;
+        let Self { ring, waker, waker_armed, disks, .. } = self;
         let (mut calls, mut needs_cleanup) = (0, false);
         for entry in ring.completion() {
             if entry.user_data() == WAKER_USER_DATA {
                 waker.answer();
-                *listening = false;
+                *waker_armed = false;
                 continue;
             }
             let Some((key, disk)) = disks.at((entry.user_data() >> 1) as usize) else { continue };

@@ -36,7 +36,8 @@ impl Waker {
 
     /// Waits for a wakeup or for the deadline `until`, and consumes the wakeup. May return early.
     pub(crate) fn wait(&self, until: Option<Instant>) -> Result<bool, Errno> {
-        let timeout = until.map(time_until);
+        let remaining = until.map(|until| until.saturating_duration_since(Instant::now()));
+        let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
         match poll(&mut [PollFd::new(&self.0, PollFlags::IN)], timeout.as_ref()) {
             Ok(0) | Err(Errno::INTR) => Ok(false),
             Ok(_) => Ok(self.answer()),
@@ -48,13 +49,5 @@ impl Waker {
 impl AsFd for Waker {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
-    }
-}
-
-fn time_until(until: Instant) -> Timespec {
-    let remaining = until.saturating_duration_since(Instant::now());
-    Timespec {
-        tv_sec: remaining.as_secs().try_into().unwrap_or(i64::MAX),
-        tv_nsec: remaining.subsec_nanos().into(),
     }
 }

@@ -13,7 +13,7 @@ use uo2cb_blockio::{Device, DirectFile, Errno, Holder, Kind, OpenError, Room};
 use uo2cb_test_support::loop_device::LoopDevice;
 use uo2cb_test_support::skip;
 
-fn loop_device(file: &Path, sector: u32, options: &[&str]) -> Option<LoopDevice> {
+pub(crate) fn loop_device(file: &Path, sector: u32, options: &[&str]) -> Option<LoopDevice> {
     let device = LoopDevice::new(file, sector, options);
     device.inspect_err(|why| skip(&format!("blockio: loop devices, which need root: {why}"))).ok()
 }
@@ -87,8 +87,7 @@ fn read_only_device_opens_but_fails_writes() {
     let (path, _) = file_disk(&dir, "readonly", 1 << 20);
     let Some(block) = loop_device(&path, 512, &["--read-only"]) else { return };
     // The kernel's own heartbeat also opens a read-only device and then fails each write.
-    let device = DirectFile::open(block.path(), true).unwrap();
-    let device = Arc::new(device);
+    let device = Arc::new(DirectFile::open(block.path(), true).unwrap());
     for mut queue in queues() {
         let disk = queue.add(device.clone(), Room { read: 512, write: 512 }).unwrap();
         assert_eq!(run(&mut *queue, |queue| queue.read(disk, 1, 0, 512)).result, Ok(512));

@@ -10,15 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::common::file_disk;
+use crate::devices::loop_device;
 use uo2cb_blockio::{DescriptorError, Device, DirectFile, Holder, Kind, OpenError};
-use uo2cb_test_support::loop_device::LoopDevice;
 use uo2cb_test_support::skip;
 
 /// An otherwise unused UID.
 const UID: u32 = 54_321;
-
-/// The paths and flags that the other user's process opens. Its descriptors are numbered from `FIRST_FD`.
-type Opens<'a> = &'a [(&'a Path, libc::c_int)];
 
 const FIRST_FD: i32 = 40;
 /// The other user's process keeps changing which of its open files this descriptor refers to.
@@ -27,7 +24,8 @@ const SWAPPED_FD: i32 = 60;
 struct OtherUserProcess(libc::pid_t);
 
 impl OtherUserProcess {
-    fn start(opens: Opens<'_>) -> Self {
+    /// `opens` lists the paths and flags that the process opens. Its descriptors are numbered from `FIRST_FD`.
+    fn start(opens: &[(&Path, libc::c_int)]) -> Self {
         let paths: Vec<_> = opens
             .iter()
             .map(|(path, flags)| (CString::new(path.as_os_str().as_bytes()).unwrap(), *flags))
@@ -204,8 +202,7 @@ fn swapping_the_descriptor_does_not_bypass_checks() {
     let secret = with_mode(&dir, "secret", 0, 0o600);
     let readable = with_mode(&dir, "readable", 0, 0o644);
     let backing = with_mode(&dir, "backing", 0, 0o600);
-    let block = LoopDevice::new(&backing, 512, &[]);
-    let block = block.inspect_err(|why| skip(&format!("blockio: loop devices, which need root: {why}"))).ok();
+    let block = loop_device(&backing, 512, &[]);
     let mut opens: Vec<(&Path, libc::c_int)> = vec![
         (&owned, libc::O_RDWR),
         (&secret, libc::O_PATH),

@@ -67,11 +67,8 @@ fn invalid_requests_are_rejected() {
         assert_eq!(queue.read(disk, 8, 0, 512), Err(Refused::NoDisk));
         let other = queue.add(device, BUFFER_SIZES).unwrap();
         assert_ne!(other, disk);
-        assert_eq!(
-            run(&mut *queue, |queue| queue.read(other, 9, 0, 512)).tag,
-            9,
-            "request 7 never completes"
-        );
+        let done = run(&mut *queue, |queue| queue.read(other, 9, 0, 512));
+        assert_eq!(done.tag, 9, "request 7 never completes");
         assert_eq!(queue.write(disk, 10, 0, &[0; 512]), Err(Refused::NoDisk));
     }
 }

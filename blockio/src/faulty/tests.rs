@@ -77,6 +77,8 @@ fn several_faults_on_one_request() {
 
 #[test]
 fn parse_errors_name_the_invalid_part() {
+    const BAD_DURATION: &str = "expected a duration (an integer with the unit us, ms, s or m)";
+    const BAD_TRIGGER: &str = "expected a request number or a time such as 2s";
     for (spec, part, why) in [
         ("", "", "missing fault name"),
         ("eio,", "", "missing fault name"),
@@ -84,18 +86,10 @@ fn parse_errors_name_the_invalid_part() {
         ("eio,slow@3", "slow", "unknown fault; expected delay, eio, hang, lost, torn or stale"),
         ("EIO", "EIO", "unknown fault; expected delay, eio, hang, lost, torn or stale"),
         ("delay@3", "delay@3", "a duration is required, such as delay=3s"),
-        ("delay=3h", "3h", "expected a duration (an integer with the unit us, ms, s or m)"),
-        ("delay=s", "s", "expected a duration (an integer with the unit us, ms, s or m)"),
-        (
-            "delay=99999999999999999999s",
-            "99999999999999999999s",
-            "expected a duration (an integer with the unit us, ms, s or m)",
-        ),
-        (
-            "delay=18446744073709551615m",
-            "18446744073709551615m",
-            "expected a duration (an integer with the unit us, ms, s or m)",
-        ),
+        ("delay=3h", "3h", BAD_DURATION),
+        ("delay=s", "s", BAD_DURATION),
+        ("delay=99999999999999999999s", "99999999999999999999s", BAD_DURATION),
+        ("delay=18446744073709551615m", "18446744073709551615m", BAD_DURATION),
         ("delay=both:3s", "delay=both:3s", "the time can only be prefixed with read: or write:"),
         ("torn", "torn", "a number of bytes is required, such as torn=100"),
         ("eio,torn=x@3", "x", "expected a number of bytes"),
@@ -105,14 +99,14 @@ fn parse_errors_name_the_invalid_part() {
         ("lost=3@4", "lost=3@4", "WHEN is given twice, after = and after @"),
         ("eio@0", "0", "request numbers start at 1"),
         ("eio@99999999999999999999", "99999999999999999999", "the request number is too large"),
-        ("eio@", "", "expected a request number or a time such as 2s"),
-        ("eio=wrote", "wrote", "expected a request number or a time such as 2s"),
-        ("eio@3..x", "x", "expected a request number or a time such as 2s"),
-        ("eio@..3", "", "expected a request number or a time such as 2s"),
+        ("eio@", "", BAD_TRIGGER),
+        ("eio=wrote", "wrote", BAD_TRIGGER),
+        ("eio@3..x", "x", BAD_TRIGGER),
+        ("eio@..3", "", BAD_TRIGGER),
         ("eio@9..7", "9..7", "the range ends before it begins"),
         ("eio@9s..7s", "9s..7s", "the range ends before it begins"),
         ("eio@9..10s", "9..10s", "a range cannot mix a request number and a time"),
-        ("eio@9@10", "9@10", "expected a request number or a time such as 2s"),
+        ("eio@9@10", "9@10", BAD_TRIGGER),
     ] {
         let error = spec.parse::<Script>().unwrap_err();
         assert_eq!(error.to_string(), format!("'{part}': {why}"), "{spec}");

@@ -64,11 +64,9 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
         let Some(mut queue) = ring() else { return };
         // Use a separate thread, because a seccomp filter cannot be removed.
         let measure = move || {
-            let mut memory = AlignedBuf::new(512).unwrap();
-            memory[..].fill(1);
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("disk");
-            fs::write(&path, &memory[..]).unwrap();
+            fs::write(&path, [1; 512]).unwrap();
             let device = Arc::new(DirectFile::open(&path, false).unwrap());
             let disk = queue.add(device, Room { read: 512, write: 512 }).unwrap();
             // Submit the poll request on the waker before io_uring_enter starts to fail.
