@@ -41,7 +41,7 @@ impl CallerProcess {
 
     fn resolve(&self, served: &MountedTree, target: impl AsRef<Path>) -> Resolution {
         let target = target.as_ref().to_str().unwrap().as_bytes();
-        served.resolver.get().unwrap().resolve_for(self.caller, target, &Tree)
+        served.resolver().resolve_for(self.caller, target, &Tree)
     }
 }
 
@@ -76,11 +76,7 @@ fn unsearchable_directory_leaks_no_information() {
     let served = served();
     let (other, closed) = (CallerProcess::user(), served.outside.join("closed"));
     for name in ["directory", "file", "none", "file/x", "none/x", "mount/cluster", ".", ".."] {
-        assert_eq!(
-            other.resolve(&served, format!("{}/{name}", closed.display())),
-            Err(Failure::Denied),
-            "{name}"
-        );
+        assert_eq!(other.resolve(&served, closed.join(name)), Err(Failure::Denied), "{name}");
     }
     assert_eq!(other.resolve(&served, &closed), Err(Failure::OutsideDirectory), "itself may be found");
     // Root may search the directory, so it gets the actual error for each entry instead of `Denied`.
@@ -171,7 +167,7 @@ fn fast_path_requires_search_permission() {
     let other = CallerProcess::user();
     let target = served.mount.join("cluster/c/node/n1");
     let uses_fast_path = || {
-        let (resolver, path) = (served.resolver.get().unwrap(), target.to_str().unwrap().as_bytes());
+        let (resolver, path) = (served.resolver(), target.to_str().unwrap().as_bytes());
         resolver.within(other.caller, path, &Tree).is_some()
     };
     for _ in 0..2 {
@@ -188,7 +184,7 @@ fn fast_path_requires_search_permission() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn the_user_before_file_systems_counts() {
-    if !in_own_mount_namespace("resolve::tests::credentials::the_user_before_file_systems_counts") {
+    if !in_own_mount_namespace() {
         return;
     }
     let served = served();
@@ -204,7 +200,7 @@ fn the_user_before_file_systems_counts() {
         });
         let caller = Caller { pid: tid_receiver.recv().unwrap(), uid: UID, gid: 0 };
         let path = target.to_str().unwrap().as_bytes();
-        let report = served.resolver.get().unwrap().resolve_for(caller, path, &Tree);
+        let report = served.resolver().resolve_for(caller, path, &Tree);
         assert_eq!(report, Err(Failure::Denied));
         drop(stop);
     });
@@ -217,7 +213,7 @@ fn the_user_before_file_systems_counts() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn without_the_right_to_take_on_others() {
-    if !in_own_mount_namespace("resolve::tests::credentials::without_the_right_to_take_on_others") {
+    if !in_own_mount_namespace() {
         return;
     }
     let served = served();
@@ -226,7 +222,7 @@ fn without_the_right_to_take_on_others() {
     let other = CallerProcess::user();
     // Resolves `target` on a thread whose user is neither root nor the caller.
     let resolve = |target: &Path| {
-        let (caller, resolver) = (other.caller, served.resolver.get().unwrap());
+        let (caller, resolver) = (other.caller, served.resolver());
         let path = target.to_str().unwrap().as_bytes().to_vec();
         let walk = move || {
             // SAFETY: the raw system call changes only this thread, which exits at the end of the closure.
@@ -250,13 +246,13 @@ fn without_the_right_to_take_on_others() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn a_proc_that_hides_others() {
-    if !in_own_mount_namespace("resolve::tests::credentials::a_proc_that_hides_others") {
+    if !in_own_mount_namespace() {
         return;
     }
     let mounted = Command::new("mount").args(["-t", "proc", "-o", "hidepid=2", "proc", "/proc"]).status();
     assert!(mounted.unwrap().success());
     let served = served();
-    let resolver = served.resolver.get().unwrap();
+    let resolver = served.resolver();
     let (other, mut child) = (CallerProcess::user(), Command::new("true").uid(UID).spawn().unwrap());
     child.wait().unwrap();
     let dead = Caller { pid: child.id(), ..other.caller };
@@ -275,10 +271,7 @@ fn a_proc_that_hides_others() {
 /// therefore names an unrelated process in /proc.
 #[test]
 fn a_proc_of_another_name_space() {
-    if !rerun(
-        "resolve::tests::credentials::a_proc_of_another_name_space",
-        &["--pid", "--fork", "--kill-child"],
-    ) {
+    if !rerun(&["--pid", "--fork", "--kill-child"]) {
         return;
     }
     assert!(!uo2cb_sys::procfs::proc_is_own());
@@ -291,21 +284,15 @@ fn a_proc_of_another_name_space() {
     assert_eq!(resolve("/proc/cluster"), Ok(CLUSTER), "from the root of this process");
     assert_eq!(resolve("//proc/./cluster"), Ok(CLUSTER));
     for name in ["self", "thread-self"] {
-        assert_eq!(
-            resolve(&format!("/dev/../proc/{name}/cwd")),
-            Err(Failure::Missing),
-            "in the tree's memory"
-        );
+        let target = format!("/dev/../proc/{name}/cwd");
+        assert_eq!(resolve(&target), Err(Failure::Missing), "in the tree's memory");
     }
 }
 
 #[test]
 fn this_proc_is_own() {
     assert!(uo2cb_sys::procfs::proc_is_own());
-    if !rerun(
-        "resolve::tests::credentials::this_proc_is_own",
-        &["--pid", "--fork", "--kill-child", "--mount-proc"],
-    ) {
+    if !rerun(&["--pid", "--fork", "--kill-child", "--mount-proc"]) {
         return;
     }
     assert_eq!(std::process::id(), 1);

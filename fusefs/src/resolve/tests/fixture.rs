@@ -112,20 +112,23 @@ fn attributes(ino: u64) -> Option<FileAttr> {
     Some(default_attr(INodeNo(ino), kind, 0o755))
 }
 
-/// Runs the named test again in a child process with its own mount namespace. Returns true in that child,
+/// Runs the current test again in a child process with its own mount namespace. Returns true in that child,
 /// which should run the test body. Returns false in the original process, whose test should then return.
-pub(super) fn in_own_mount_namespace(test: &str) -> bool {
+pub(super) fn in_own_mount_namespace() -> bool {
     if let Err(why) = std::fs::File::options().read(true).write(true).open("/dev/fuse") {
         skip(&format!("the resolver with a FUSE mount: /dev/fuse: {why}"));
         return false;
     }
-    rerun(test, &["-m", "--propagation", "private"])
+    rerun(&["-m", "--propagation", "private"])
 }
 
 /// Like [`in_own_mount_namespace`], but with the namespaces that these unshare(1) options create. An
 /// unprivileged user is mapped to root in a user namespace.
-pub(super) fn rerun(test: &str, options: &[&str]) -> bool {
+pub(super) fn rerun(options: &[&str]) -> bool {
     const INNER: &str = "UO2CB_TEST_INNER";
+    // The test harness names each test's thread after the test.
+    let thread = std::thread::current();
+    let test = thread.name().expect("a test name");
     if std::env::var_os(INNER).is_some_and(|inner| inner == test) {
         return true;
     }
@@ -196,7 +199,7 @@ impl Filesystem for Server {
 
 pub(super) struct MountedTree {
     session: Option<BackgroundSession>,
-    pub(super) resolver: Arc<OnceLock<Resolver>>,
+    resolver: Arc<OnceLock<Resolver>>,
     reports: Receiver<Resolution>,
     pub(super) mount: PathBuf,
     pub(super) outside: PathBuf,
@@ -209,6 +212,12 @@ impl MountedTree {
         let mount = home.path().canonicalize().expect("a path").join("mount");
         std::fs::create_dir(&mount).expect("a mount point");
         Self::at(mount, home)
+    }
+
+    /// Mounts the tree in the child process that [`in_own_mount_namespace`] starts. Returns `None` in the
+    /// original process.
+    pub(super) fn in_own_namespace() -> Option<Self> {
+        in_own_mount_namespace().then(Self::new)
     }
 
     pub(super) fn at(mount: PathBuf, home: tempfile::TempDir) -> Self {
@@ -227,13 +236,16 @@ impl MountedTree {
         config.acl = SessionACL::All;
         let session = fuser::spawn_mount(server, &mount, &config).expect("a mount");
         let id = MountId::of(&mount).expect("an identity");
-        let made = Resolver::new(id).expect("a resolver");
-        assert!(resolver.set(made).is_ok());
+        assert!(resolver.set(Resolver::new(id).expect("a resolver")).is_ok());
         Self { session: Some(session), resolver, reports, mount, outside, _home: home }
     }
 
+    pub(super) fn resolver(&self) -> &Resolver {
+        self.resolver.get().expect("a resolver")
+    }
+
     /// The path of the link that callers try to make.
-    pub(super) fn link(&self) -> PathBuf {
+    fn link(&self) -> PathBuf {
         self.mount.join("cluster/c/heartbeat/R/new")
     }
 
@@ -259,15 +271,14 @@ impl MountedTree {
         let child =
             command.env("LC_ALL", "C").stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("a child");
         let report = match self.reports.recv_timeout(TIMEOUT) {
-            Ok(report) => Some(report),
-            Err(RecvTimeoutError::Timeout) => None,
+            Ok(report) => report,
             Err(RecvTimeoutError::Disconnected) => panic!("the server is gone"),
-        };
-        let Some(report) = report else {
-            // The server may be deadlocked. A normal unmount would then block, so unwinding would hang.
-            eprintln!("no report within {TIMEOUT:?}: {command:?}");
-            let _ = Command::new("umount").arg("-f").arg(&self.mount).status();
-            std::process::abort();
+            Err(RecvTimeoutError::Timeout) => {
+                // The server may be deadlocked. A normal unmount would then block, so unwinding would hang.
+                eprintln!("no report within {TIMEOUT:?}: {command:?}");
+                let _ = Command::new("umount").arg("-f").arg(&self.mount).status();
+                std::process::abort();
+            }
         };
         let output = child.wait_with_output().expect("an output");
         let text = String::from_utf8_lossy(&output.stderr);

@@ -10,7 +10,7 @@ use rustix::fs::{CWD, OFlags};
 
 use super::super::statx::{self, FileId};
 use super::super::{Failure, Resolver};
-use super::fixture::{MountedTree, Tree, in_own_mount_namespace};
+use super::fixture::{MountedTree, Tree};
 
 /// Path components, including an empty one. Repeating a name makes it more likely to be picked.
 const NAMES: &str = ".. .. .. .. .  cluster cluster c c node heartbeat n1 R to-n1 to-n1 around to-num nowhere num mount mount outside \
@@ -40,11 +40,8 @@ fn sleeper(cwd: &Path) -> Child {
 
 #[test]
 fn agrees_with_the_kernel() {
-    if !in_own_mount_namespace("resolve::tests::kernel_comparison::agrees_with_the_kernel") {
-        return;
-    }
-    let served = MountedTree::new();
-    let resolver = served.resolver.get().unwrap();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
+    let resolver = served.resolver();
     let (mount, out) = (&served.mount, &served.outside);
     for (name, subdir) in [("whole", ""), ("part", "cluster/c"), ("stacked", "cluster")] {
         std::fs::create_dir(out.join(name)).unwrap();

@@ -8,10 +8,7 @@ use super::fixture::{CLUSTER, MountedTree, N1, NODE, REGION, Tree, in_own_mount_
 
 #[test]
 fn another_name_space() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::another_name_space") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     assert_eq!(served.script(r#"ln -sT "$M/cluster/c/node/n1" "$L""#), Ok(N1));
     assert_eq!(served.script(r#"cd "$M/cluster"; ln -sT c/node "$L""#), Ok(NODE));
     assert_eq!(served.script(r#"cd "$M/cluster"; ln -sT ../../mount/cluster "$L""#), Ok(CLUSTER));
@@ -19,10 +16,7 @@ fn another_name_space() {
 
 #[test]
 fn bind_of_the_mount() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::bind_of_the_mount") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M" "$O"; {rest}"#));
     assert_eq!(resolve(r#"ln -sT "$O/cluster/c/node/n1" "$L""#), Ok(N1));
     assert_eq!(resolve(r#"ln -sT "$O/../outside/cluster" "$L""#), Ok(CLUSTER));
@@ -32,10 +26,7 @@ fn bind_of_the_mount() {
 
 #[test]
 fn bind_of_a_directory() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::bind_of_a_directory") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M/cluster/c" "$O"; {rest}"#));
     assert_eq!(resolve(r#"ln -sT "$O/node/n1" "$L""#), Ok(N1));
     // `..` at the root of a bind mount leaves that mount.
@@ -51,20 +42,14 @@ fn bind_of_a_directory() {
 
 #[test]
 fn bind_of_an_attribute() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::bind_of_an_attribute") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let script = r#"touch "$O/f"; mount --bind "$M/cluster/c/node/n1/num" "$O/f"; ln -sT "$O/f" "$L""#;
     assert_eq!(served.script(script), Err(Failure::NotDirectory));
 }
 
 #[test]
 fn stacked_mounts() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::stacked_mounts") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     // The bind mount covers the root of a tmpfs, so `..` leaves both mounts.
     let resolve =
         |rest: &str| served.script(&format!(r#"mount -t tmpfs none "$O"; mount --bind "$M" "$O"; {rest}"#));
@@ -74,10 +59,7 @@ fn stacked_mounts() {
 
 #[test]
 fn covered_mount_point() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::covered_mount_point") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     // Create the link through a bind mount, because the original mount point is covered.
     let resolve = |rest: &str| {
         let cover = r#"mount --bind "$M" "$O"; mount -t tmpfs none "$M"; mkdir "$M/cluster""#;
@@ -101,10 +83,7 @@ fn covered_mount_point() {
 
 #[test]
 fn mount_inside_the_tree() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::mount_inside_the_tree") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |target: &str| {
         served.script(&format!(
             r#"mount -t tmpfs none "$M/cluster/c/node"; cd "$M/cluster/c/node"; mkdir x
@@ -138,10 +117,7 @@ fn chroot() {
 
 #[test]
 fn chroot_into_the_tree() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::chroot_into_the_tree") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |root: &str, target: &str| {
         served.script(&format!(
             r#"exec perl -e 'chroot("$ENV{{M}}/{root}") && chdir("/c") or die;
@@ -161,10 +137,7 @@ fn chroot_into_the_tree() {
 
 #[test]
 fn another_pid_name_space() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::another_pid_name_space") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |inner: &str| served.script(&format!(r#"exec unshare -pf --mount-proc sh -ec '{inner}'"#));
     assert_eq!(resolve(r#"ln -sT "$M/cluster/c/node" "$L""#), Ok(NODE));
     assert_eq!(resolve(r#"cd "$M/cluster/c"; ln -sT node "$L""#), Ok(NODE));
@@ -175,7 +148,7 @@ fn another_pid_name_space() {
 /// test uses /proc in place of a mounted tree, because the root of /proc also has inode number 1.
 #[test]
 fn callers_that_may_not_be_looked_into() {
-    if !rerun("resolve::tests::namespaces::callers_that_may_not_be_looked_into", &["-U"]) {
+    if !rerun(&["-U"]) {
         return;
     }
     let caller = std::os::unix::process::parent_id();
@@ -191,12 +164,12 @@ fn callers_that_may_not_be_looked_into() {
 /// Uses a mount point below sysfs, whose path can be changed only by mounting or unmounting.
 #[test]
 fn settled_path() {
-    if !in_own_mount_namespace("resolve::tests::namespaces::settled_path") {
+    if !in_own_mount_namespace() {
         return;
     }
     let mount = PathBuf::from("/sys/fs/cgroup");
     let served = MountedTree::at(mount.clone(), tempfile::tempdir().unwrap());
-    let resolver = served.resolver.get().unwrap();
+    let resolver = served.resolver();
     let run = |program: &str, arguments: &[&str]| {
         assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");
     };

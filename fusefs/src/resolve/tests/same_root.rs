@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::super::Failure;
-use super::fixture::{CLUSTER, LONG, MountedTree, N1, NODE, RAW, REGION, Tree, in_own_mount_namespace};
+use super::fixture::{CLUSTER, LONG, MountedTree, N1, NODE, RAW, REGION, Tree};
 
 const ROOT: &str = "/";
 
@@ -16,10 +16,7 @@ fn join(mount: &Path, rest: &[u8]) -> Vec<u8> {
 
 #[test]
 fn absolute() {
-    if !in_own_mount_namespace("resolve::tests::same_root::absolute") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let cases: &[(&[u8], Result<u64, Failure>)] = &[
         (b"", Ok(1)),
         (b"/", Ok(1)),
@@ -57,16 +54,13 @@ fn absolute() {
 
 #[test]
 fn names_have_limits() {
-    if !in_own_mount_namespace("resolve::tests::same_root::names_have_limits") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = join(&served.mount, b"/cluster/c/node/");
     let resolve = |rest: &[u8]| served.symlink_from(Path::new(ROOT), [&node[..], rest].concat());
     assert_eq!(resolve(&[b'l'; 255]), Ok(LONG));
     assert_eq!(resolve(&[b'l'; 256]), Err(Failure::TooLong));
     assert_eq!(served.symlink_from(&served.outside, [b'l'; 256]), Err(Failure::TooLong));
-    let resolver = served.resolver.get().unwrap();
+    let resolver = served.resolver();
     let me = std::process::id();
     assert_eq!(resolver.resolve(me, b"", &Tree), Err(Failure::Missing));
     assert_eq!(resolver.resolve(me, &[b'/'; 4095], &Tree), Err(Failure::OutsideDirectory));
@@ -77,10 +71,7 @@ fn names_have_limits() {
 /// keeps that directory locked during symlink(2).
 #[test]
 fn from_the_directory_of_the_link() {
-    if !in_own_mount_namespace("resolve::tests::same_root::from_the_directory_of_the_link") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let region = served.mount.join("cluster/c/heartbeat/R");
     for (target, expected) in [
         ("../../node/n1", Ok(N1)),
@@ -98,10 +89,7 @@ fn from_the_directory_of_the_link() {
 
 #[test]
 fn forty_links_and_no_more() {
-    if !in_own_mount_namespace("resolve::tests::same_root::forty_links_and_no_more") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let out = &served.outside;
     symlink(&served.mount, out.join("0")).unwrap();
     for n in 1..=40 {
@@ -116,10 +104,7 @@ fn forty_links_and_no_more() {
 
 #[test]
 fn proc_is_the_callers() {
-    if !in_own_mount_namespace("resolve::tests::same_root::proc_is_the_callers") {
-        return;
-    }
-    let served = MountedTree::new();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = served.mount.join("cluster/c/node");
     assert_eq!(served.symlink_from(&node, "/proc/self/cwd/n1"), Ok(N1));
     assert_eq!(served.symlink_from(&node, "/proc/thread-self/cwd"), Ok(NODE));
@@ -133,11 +118,8 @@ fn proc_is_the_callers() {
 
 #[test]
 fn callers_that_cannot_be_seen() {
-    if !in_own_mount_namespace("resolve::tests::same_root::callers_that_cannot_be_seen") {
-        return;
-    }
-    let served = MountedTree::new();
-    let resolver = served.resolver.get().unwrap();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
+    let resolver = served.resolver();
     let target = join(&served.mount, b"/cluster");
     let slow = [b"/".as_slice(), &target].concat();
     for target in [&target, &slow] {
@@ -154,11 +136,8 @@ fn callers_that_cannot_be_seen() {
 
 #[test]
 fn threads_have_numbers_too() {
-    if !in_own_mount_namespace("resolve::tests::same_root::threads_have_numbers_too") {
-        return;
-    }
-    let served = MountedTree::new();
-    let resolver = served.resolver.get().unwrap();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
+    let resolver = served.resolver();
     let target = join(&served.mount, b"/cluster");
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -175,11 +154,8 @@ fn threads_have_numbers_too() {
 /// The fast path must notice when a directory in the mount point's path is renamed.
 #[test]
 fn a_directory_on_the_way_is_renamed() {
-    if !in_own_mount_namespace("resolve::tests::same_root::a_directory_on_the_way_is_renamed") {
-        return;
-    }
-    let served = MountedTree::new();
-    let resolver = served.resolver.get().unwrap();
+    let Some(served) = MountedTree::in_own_namespace() else { return };
+    let resolver = served.resolver();
     let above = served.mount.parent().unwrap();
     let other = above.with_extension("renamed");
     let resolve = |path: &[u8]| resolver.resolve(std::process::id(), path, &Tree);
