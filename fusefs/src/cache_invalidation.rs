@@ -140,7 +140,6 @@ impl Invalidator {
             Change::Added { parent, .. } if !via_mount => {
                 self.defer(Notification::Inode(inode::number(Object::Dir(*parent))))
             }
-            Change::Added { .. } => {}
             Change::Removed { parent, name, items } => {
                 // If the object was removed through this mount, the kernel has already dropped it from its
                 // cache.
@@ -159,7 +158,7 @@ impl Invalidator {
                 }
             }
             Change::Touched(object) if !via_mount => self.invalidate_inode(inode::number(*object)),
-            Change::Touched(_) => {}
+            Change::Added { .. } | Change::Touched(_) => {}
         }
     }
 
@@ -196,9 +195,8 @@ mod tests {
 
     #[test]
     fn inodes_of_one_item_are_counted_separately() {
-        let root = Tree::new(Owner::default(), 4096, Now::default())
-            .attr(Object::Dir(ItemId::ROOT))
-            .expect("a root");
+        let tree = Tree::new(Owner::default(), 4096, Now::default());
+        let root = tree.attr(Object::Dir(ItemId::ROOT)).expect("a root");
         let (known, item) = (KnownInodes::default(), ItemId(5));
         let objects = [Object::Dir(item), Object::Attribute(item, 0)];
         let [dir, attribute] = objects.map(inode::number);

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
 use uo2cb_sys::statx;
 
-use crate::mount::{MountSpec, Options, syscall};
+use crate::mount::{MountSpec, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
 const NAMES: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
@@ -46,8 +46,7 @@ const TTL: Duration = Duration::ZERO;
 /// The errors of mount(2), which requires `CAP_SYS_ADMIN`.
 pub fn mount(dir: &Path) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
-    let options = Options { allow_other: true };
-    let (fuse, _) = syscall::attach(dir.as_fd(), NAMES, &options)?.ok_or(io::ErrorKind::PermissionDenied)?;
+    let fuse = syscall::attach_for_all_users(dir.as_fd(), NAMES)?;
     let dlmfs = Dlmfs(Mutex::new(Inodes::new()));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map(drop)

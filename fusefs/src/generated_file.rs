@@ -1,7 +1,7 @@
 //! A single-file FUSE file system whose contents are generated on each open.
 
 use std::collections::HashMap;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use fuser::{
 };
 use parking_lot::Mutex;
 
-use crate::mount::{MountSpec, Options, syscall};
+use crate::mount::{MountSpec, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
 /// The attributes never change.
@@ -33,9 +33,7 @@ pub type Make = Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>;
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
 pub fn mount(target: BorrowedFd<'_>, generate: Make) -> io::Result<()> {
-    let options = Options { allow_other: true };
-    let (fuse, _) =
-        syscall::attach(target.as_fd(), NAMES, &options)?.ok_or(io::ErrorKind::PermissionDenied)?;
+    let fuse = syscall::attach_for_all_users(target, NAMES)?;
     let text = GeneratedFile { generate, open: Mutex::default(), next: AtomicU64::new(1) };
     let session = Session::from_fd(text, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("text".into()).spawn(move || session.run()).map(drop)

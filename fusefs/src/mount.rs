@@ -96,10 +96,9 @@ impl Mounted {
         // If the FUSE connection is closed, check whether the mount still exists. After an unmount by another
         // process, the mount ID may belong to a different mount, which must be left alone. After an abort of
         // the connection, the stale mount remains and must be unmounted.
-        let is_gone = || {
-            Ok::<_, io::Error>(Mounts::read()?.get(self.id).is_none_or(|mount| mount.device != self.device))
-        };
-        if self.disconnected.load(Ordering::Acquire) && is_gone()? { Ok(()) } else { unmount(self.id) }
+        let is_gone = self.disconnected.load(Ordering::Acquire)
+            && Mounts::read()?.get(self.id).is_none_or(|mount| mount.device != self.device);
+        if is_gone { Ok(()) } else { unmount(self.id) }
     }
 }
 
@@ -198,10 +197,8 @@ pub fn mount_and_notify(
         let _ = state.invalidator.set(invalidator.clone());
         let mount_id = MountId::of(&mount.point)?;
         if mount_id.dev() != (mount.device.major, mount.device.minor) {
-            return Err(io::Error::other(format!(
-                "{} no longer resolves to the new mount",
-                mount.point.display()
-            )));
+            let point = mount.point.display();
+            return Err(io::Error::other(format!("{point} no longer resolves to the new mount")));
         }
         let _ = targets.resolver.set(Resolver::new(mount_id)?);
         let disconnected = Arc::new(AtomicBool::new(false));
@@ -294,13 +291,18 @@ fn detach_new(before: &Mounts) {
     // If the mount table cannot be read, give up. The next daemon that mounts on the same directory removes
     // the stale mounts.
     let Ok(after) = Mounts::read() else { return };
-    let new = after.iter().filter(|mount| mount.ours && !before.iter().any(|old| old == *mount));
+    let new = new_mounts(before, &after);
     // Probe in parallel, because some of the new mounts may belong to other daemons that do not respond.
     let dead =
         parallel_map(new.cloned(), |mount| run_with_timeout(PROBE_TIMEOUT, move || id_if_stale(&mount)));
     for id in dead.into_iter().flatten().flatten() {
         let _ = unmount(id);
     }
+}
+
+/// The uo2cb mounts that are in `after` but not in `before`.
+fn new_mounts<'a>(before: &Mounts, after: &'a Mounts) -> impl Iterator<Item = &'a Mount> {
+    after.iter().filter(|mount| mount.ours && !before.iter().any(|old| old == *mount))
 }
 
 fn find_new_mount(
@@ -311,12 +313,8 @@ fn find_new_mount(
 ) -> Option<(Id, Mount)> {
     let path = readlinkat(CWD, syscall::path_of(dir), Vec::new()).ok()?;
     let path = Path::new(std::ffi::OsStr::from_bytes(path.as_bytes()));
-    let mount = after.iter().find(|mount| {
-        mount.ours
-            && mount.parent == parent_mount.shown()
-            && mount.point == path
-            && !before.iter().any(|old| old == *mount)
-    })?;
+    let is_on_dir = |mount: &&Mount| mount.parent == parent_mount.shown() && mount.point == path;
+    let mount = new_mounts(before, after).find(is_on_dir)?;
     Some((mount.open().ok()?.1, mount.clone()))
 }
 
@@ -328,10 +326,13 @@ fn id_if_stale(mount: &Mount) -> Option<Id> {
 /// Returns whether the FUSE mount that `root` belongs to has lost its server. This sends a request, so it
 /// blocks if the server is alive but unresponsive.
 pub fn has_lost_its_server(root: BorrowedFd<'_>) -> bool {
-    let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
-    // Force a request, because the kernel may still have cached attributes. If the server exits in the
-    // meantime, the request is aborted.
-    matches!(statx(root, c"", flags, StatxFlags::BASIC_STATS), Err(Errno::NOTCONN | Errno::CONNABORTED))
+    // If the server exits in the meantime, the request is aborted.
+    matches!(send_getattr(root), Err(Errno::NOTCONN | Errno::CONNABORTED))
+}
+
+/// Forces a request, even if the kernel still has cached attributes.
+fn send_getattr(root: BorrowedFd<'_>) -> Result<(), Errno> {
+    statx(root, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS).map(drop)
 }
 
 /// Sends one uncached request to the mount, from a thread that does not hold the FUSE descriptor.
@@ -346,13 +347,12 @@ fn probe(root: OwnedFd, service: &dyn Service) -> io::Result<()> {
         unshare_fds_except(raw_fd);
         // SAFETY: `root` stays open until this thread has sent its result.
         let root = unsafe { BorrowedFd::borrow_raw(raw_fd) };
-        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
-        let _ = sender.send(statx(root, c"", flags, StatxFlags::BASIC_STATS));
+        let _ = sender.send(send_getattr(root));
     };
     service.thread("mount", Box::new(body))?;
     let answered = receiver.recv().map_err(io::Error::other);
     drop(root);
-    answered?.map(drop).map_err(io::Error::from)
+    answered?.map_err(io::Error::from)
 }
 
 /// Gives the calling thread a private descriptor table that contains only `keep_fd` and the three standard

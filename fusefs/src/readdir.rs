@@ -100,13 +100,9 @@ mod tests {
         attributes: &[Attribute::read_write("first"), Attribute::read_write("last")],
     };
 
-    fn now() -> Now {
-        Now { mono: uo2cb_core::Instant::at(std::time::Duration::ZERO), unix: std::time::Duration::ZERO }
-    }
-
     fn tree(count: usize) -> (Tree, ItemId) {
-        let mut tree = Tree::new(Owner::default(), 4096, now());
-        let dir = tree.add(ItemId::ROOT, "dir", &Made::plain(&PLAIN), now()).expect("a directory");
+        let mut tree = Tree::new(Owner::default(), 4096, Now::default());
+        let dir = make(&mut tree, ItemId::ROOT, "dir");
         for number in 0..count {
             make(&mut tree, dir, &number.to_string());
         }
@@ -114,7 +110,7 @@ mod tests {
     }
 
     fn make(tree: &mut Tree, dir: ItemId, name: &str) -> ItemId {
-        tree.add(dir, name, &Made::plain(&PLAIN), now()).expect("a directory")
+        tree.add(dir, name, &Made::plain(&PLAIN), Now::default()).expect("a directory")
     }
 
     /// Reads up to `capacity` entries from `position`. Returns their names and positions, and the number of
@@ -159,11 +155,8 @@ mod tests {
         }
         assert_eq!(offered, COUNT + 4 + pages - 1, "one more for each page that was full");
         let newest_first = (0..COUNT).rev().map(|number| number.to_string());
-        let expected = [".", ".."]
-            .map(str::to_owned)
-            .into_iter()
-            .chain(newest_first)
-            .chain(["last".into(), "first".into()]);
-        assert_eq!(names, expected.collect::<Vec<_>>());
+        let mut expected = vec![".".to_owned(), "..".to_owned()];
+        expected.extend(newest_first.chain(["last".into(), "first".into()]));
+        assert_eq!(names, expected);
     }
 }

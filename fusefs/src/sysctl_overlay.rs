@@ -23,13 +23,12 @@ use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, openat, readlinkat, statat};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use uo2cb_sys::statx;
 
-use crate::mount::{MountSpec, Options, syscall};
+use crate::mount::{MountSpec, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
 const TTL: Duration = Duration::from_secs(1);
 /// The overlay uses several threads, so that a slow read of one kernel file does not delay other requests.
 const FUSE_THREADS: usize = 3;
-const ROOT: INodeNo = INodeNo(1);
 /// No settings file accepts more than a page.
 const MAX_VALUE_LEN: usize = 4096;
 
@@ -152,18 +151,12 @@ fn start_session(path: &Path, apart: SysctlOverlay) -> io::Result<Session<Overla
         libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint);
     }
     let directory = statx::open(CWD, path, OFlags::DIRECTORY)?;
-    let options = Options { allow_other: true };
-    let (fuse, _) =
-        syscall::attach(directory.as_fd(), NAMES, &options)?.ok_or(io::ErrorKind::PermissionDenied)?;
-    let (numbers, open, next) = (Mutex::default(), Mutex::default(), AtomicU64::new(2));
+    let fuse = syscall::attach_for_all_users(directory.as_fd(), NAMES)?;
+    let (inodes, open, next_id) = (Mutex::default(), Mutex::default(), AtomicU64::new(2));
+    let filesystem = OverlayFilesystem { directory, apart, inodes, open, next_id };
     let mut config = Config::default();
     config.n_threads = Some(FUSE_THREADS);
-    Session::from_fd(
-        OverlayFilesystem { directory, apart, inodes: numbers, open, next_id: next },
-        fuse,
-        SessionACL::All,
-        config,
-    )
+    Session::from_fd(filesystem, fuse, SessionACL::All, config)
 }
 
 struct OverlayFilesystem {
@@ -192,13 +185,9 @@ fn errno(errno: rustix::io::Errno) -> Errno {
     Errno::from_i32(errno.raw_os_error())
 }
 
-fn io_errno(error: io::Error) -> Errno {
-    Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO))
-}
-
 impl OverlayFilesystem {
     fn path(&self, ino: INodeNo) -> Result<PathBuf, Errno> {
-        if ino == ROOT {
+        if ino == INodeNo::ROOT {
             return Ok(PathBuf::new());
         }
         self.inodes.lock().paths.get(&ino.0).map(|(path, _)| path.clone()).ok_or(Errno::ESTALE)
@@ -253,12 +242,9 @@ impl OverlayFilesystem {
     fn look_up(&self, parent: INodeNo, name: &OsStr) -> Result<(FileAttr, Duration), Errno> {
         let path = self.path(parent)?.join(name);
         let ttl = self.apart.ttl(&path);
-        let mut attr = self.attr(ROOT, &path)?;
+        let mut attr = self.attr(INodeNo::ROOT, &path)?;
         let mut inodes = self.inodes.lock();
-        let number = *inodes
-            .by_path
-            .entry(path.clone())
-            .or_insert_with(|| self.next_id.fetch_add(1, Ordering::Relaxed));
+        let number = *inodes.by_path.entry(path.clone()).or_insert_with(|| self.new_id());
         inodes.paths.entry(number).or_insert((path, 0)).1 += 1;
         attr.ino = INodeNo(number);
         Ok((attr, ttl))
@@ -291,8 +277,12 @@ impl OverlayFilesystem {
         self.apart.own.iter().any(|own| path.starts_with(own))
     }
 
+    fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
     fn insert_handle(&self, open: OpenFile) -> FileHandle {
-        let handle = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let handle = self.new_id();
         self.open.lock().insert(handle, Arc::new(open));
         FileHandle(handle)
     }
@@ -312,12 +302,11 @@ impl OverlayFilesystem {
             match self.open_kernel_file(&path, OFlags::from_bits_retain(mode as u32)) {
                 // This user may lack permission to open the kernel's file, even inside the namespace. The
                 // overlay then stores the writes itself.
-                Err(errno) if [Errno::EACCES, Errno::EPERM].map(i32::from).contains(&errno.into()) => {}
+                Err(Errno::EACCES | Errno::EPERM) => {}
                 opened => return opened.map(OpenFile::Passthrough),
             }
         }
-        let text = self.overlay_value(&path).or_else(|| self.partition_uevent(&path));
-        match text {
+        match self.overlay_value(&path).or_else(|| self.partition_uevent(&path)) {
             Some(text) => Ok(OpenFile::Text(text)),
             // Writes never reach the kernel, so a write-only open does not need to open the kernel's file.
             None if mode == libc::O_WRONLY => Ok(OpenFile::Text(Vec::new())),
@@ -327,14 +316,13 @@ impl OverlayFilesystem {
 
     fn write_file(&self, ino: INodeNo, open: &OpenFile, offset: u64, data: &[u8]) -> Result<usize, Errno> {
         if let OpenFile::Passthrough(file) = open {
-            return file.write_at(data, offset).map_err(io_errno);
+            return file.write_at(data, offset).map_err(Errno::from);
         }
         if data.len() > MAX_VALUE_LEN {
             return Err(Errno::EINVAL);
         }
         let path = self.path(ino)?;
-        let known = self.overlay_value(&path);
-        let before = known.or_else(|| self.read_kernel_file(&path));
+        let before = self.overlay_value(&path).or_else(|| self.read_kernel_file(&path));
         // A file without a readable value accepts commands. Writes to it succeed, but are discarded.
         if let Some(text) = before.map_or(Ok(None), |before| value_after_write(&before, data))? {
             self.store_value(path, text)?;
@@ -353,8 +341,8 @@ impl OverlayFilesystem {
             return Ok(());
         };
         let file = kept.join(path);
-        let created = file.parent().map_or(Ok(()), fs::create_dir_all);
-        created.and_then(|()| fs::write(file, text)).map_err(io_errno)
+        file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        Ok(fs::write(file, text)?)
     }
 
     /// Returns `None` if the file has no readable value.
@@ -373,26 +361,20 @@ impl OverlayFilesystem {
             for entry in Dir::read_from(directory).map_err(errno)? {
                 let entry = entry.map_err(errno)?;
                 let name = OsStr::from_bytes(entry.file_name().to_bytes());
-                let partition = self
-                    .apart
-                    .visible_partition(name)
-                    .filter(|_| self.kernel_path(&path.join(name)).is_none());
+                let is_hidden = |name: &OsStr| self.kernel_path(&path.join(name)).is_none();
+                let partition = self.apart.visible_partition(name).filter(|_| is_hidden(name));
                 let name = partition.as_ref().map_or(name, OsStr::new);
-                let is_visible = [".", ".."].map(OsStr::new).contains(&name)
-                    || self.kernel_path(&path.join(name)).is_some();
+                let is_visible = name == "." || name == ".." || !is_hidden(name);
                 if let Some(kind) = kind(entry.file_type()).filter(|_| is_visible) {
                     all.insert(name.to_owned(), kind);
                 }
             }
         }
         let texts = self.apart.texts.lock().keys().cloned().collect::<Vec<_>>();
-        let added =
-            texts.iter().chain(self.apart.links.keys()).chain(self.apart.names.iter().map(|(here, _)| here));
-        for name in added
-            .chain(&self.apart.directories)
-            .filter_map(|added| added.strip_prefix(&path).ok()?.iter().next())
-        {
-            if let Ok(attr) = self.attr(ROOT, &path.join(name)) {
+        let renamed = self.apart.names.iter().map(|(here, _)| here);
+        let added = texts.iter().chain(self.apart.links.keys()).chain(renamed).chain(&self.apart.directories);
+        for name in added.filter_map(|added| added.strip_prefix(&path).ok()?.iter().next()) {
+            if let Ok(attr) = self.attr(INodeNo::ROOT, &path.join(name)) {
                 all.insert(name.to_owned(), attr.kind);
             }
         }
@@ -559,7 +541,7 @@ impl Filesystem for OverlayFilesystem {
                 let mut data = vec![0; size as usize];
                 match file.read_at(&mut data, offset) {
                     Ok(length) => reply.data(&data[..length]),
-                    Err(error) => reply.error(io_errno(error)),
+                    Err(error) => reply.error(error.into()),
                 }
             }
             Ok(OpenFile::Directory(_)) => reply.error(Errno::EISDIR),
@@ -652,10 +634,7 @@ mod tests {
             assert_eq!(String::from_utf8(text).unwrap(), after, "{before:?} {data:?}");
         }
         for (before, data) in [("0\n", "x"), ("0\n", ""), ("0\n", "1 2"), ("[a] b\n", "c"), ("Y\n", "2")] {
-            assert_eq!(
-                value_after_write(before.as_bytes(), data.as_bytes()).map_err(i32::from),
-                Err(libc::EINVAL)
-            );
+            assert_eq!(value_after_write(before.as_bytes(), data.as_bytes()), Err(Errno::EINVAL));
         }
         // A file such as `uevent` treats a write as a command, so its contents do not change.
         assert!(value_after_write(b"MAJOR=7\nMINOR=0\n", b"change").unwrap().is_none());

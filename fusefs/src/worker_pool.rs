@@ -100,23 +100,23 @@ impl WorkerPool {
 
     /// Reserves a permit for a job of user `uid`, and returns it with the job's timeout.
     fn acquire_permit(&self, uid: u32) -> Option<(Arc<Permit>, Duration)> {
-        let Limits { timeout: wait, max_overdue_per_user: each, max_jobs: all } = self.limits;
+        let Limits { timeout, max_overdue_per_user, max_jobs } = self.limits;
         let mut permits = self.permits.lock();
         permits.retain(|permit| permit.strong_count() > 0);
         let taken: Vec<_> = permits.iter().filter_map(Weak::upgrade).collect();
         let overdue = |permit: &&Arc<Permit>| permit.overdue.load(Ordering::Relaxed);
         let of_user = || taken.iter().filter(|permit| permit.uid == uid);
         // A quarter of the permits is reserved for other users.
-        if of_user().filter(overdue).count() >= each
-            || of_user().count() >= all - all / 4
-            || taken.len() >= all
+        if of_user().filter(overdue).count() >= max_overdue_per_user
+            || of_user().count() >= max_jobs - max_jobs / 4
+            || taken.len() >= max_jobs
         {
             return None;
         }
         let halves = taken.iter().filter(overdue).count();
         let permit = Arc::new(Permit { uid, overdue: AtomicBool::new(false) });
         permits.push(Arc::downgrade(&permit));
-        Some((permit, wait / (1 << halves.min(31))))
+        Some((permit, timeout / (1 << halves.min(31))))
     }
 }
 
@@ -130,6 +130,7 @@ mod tests {
     use super::*;
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+    const ONE_JOB: Limits = Limits { timeout: TEST_TIMEOUT, max_overdue_per_user: 1, max_jobs: 1 };
 
     type ResultReceiver = Receiver<Result<u32, JobError>>;
 
@@ -174,11 +175,8 @@ mod tests {
             assert_eq!(result.recv_timeout(TEST_TIMEOUT), Ok(Err(JobError::TimedOut)));
             releases.push(release);
             let refused = releases.len() > 1;
-            assert_eq!(
-                start(&offload, next, || 7).recv_timeout(TEST_TIMEOUT).unwrap().is_err(),
-                refused,
-                "{uid}"
-            );
+            let result = start(&offload, next, || 7).recv_timeout(TEST_TIMEOUT).unwrap();
+            assert_eq!(result.is_err(), refused, "{uid}");
         }
         drop(releases);
         let deadline = Instant::now() + TEST_TIMEOUT;
@@ -216,10 +214,7 @@ mod tests {
                 }
             })
         };
-        let offload = WorkerPool::new(
-            Limits { timeout: TEST_TIMEOUT, max_overdue_per_user: 1, max_jobs: 1 },
-            Arc::new(spawn),
-        );
+        let offload = WorkerPool::new(ONE_JOB, Arc::new(spawn));
         let failed = start(&offload, 1, || panic!("as expected by this test"));
         assert_eq!(failed.recv_timeout(TEST_TIMEOUT), Ok(Err(JobError::Failed)));
         assert_eq!(panics.recv_timeout(TEST_TIMEOUT).as_deref(), Ok("target"));
@@ -233,10 +228,7 @@ mod tests {
                 true => Builder::new().spawn(body),
                 false => Err(io::Error::other("no thread")),
             };
-            let offload = WorkerPool::new(
-                Limits { timeout: TEST_TIMEOUT, max_overdue_per_user: 1, max_jobs: 1 },
-                Arc::new(spawn),
-            );
+            let offload = WorkerPool::new(ONE_JOB, Arc::new(spawn));
             for _ in 0..2 {
                 assert_eq!(start(&offload, 1, || 7).recv_timeout(TEST_TIMEOUT), Ok(Err(expected)));
             }

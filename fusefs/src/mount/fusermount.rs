@@ -1,7 +1,6 @@
 //! Mounts and unmounts through fusermount3, the setuid helper for unprivileged users. Every wait for it has a
 //! timeout.
 
-use std::ffi::OsStr;
 use std::io::{self, IoSliceMut, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
@@ -31,10 +30,16 @@ pub fn fusermount() -> Option<PathBuf> {
     ["fusermount3", "fusermount"].into_iter().find_map(which::find)
 }
 
+fn helper_command() -> io::Result<Command> {
+    let mut command = Command::new(fusermount().ok_or_else(|| io::Error::other("fusermount3 not found"))?);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    Ok(command)
+}
+
 /// Runs fusermount3 to open a FUSE connection and mount it on `dir`. fusermount3 starts in that directory but
 /// mounts by path, so the caller must check where the mount was created.
 pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<OwnedFd> {
-    let program = fusermount().ok_or_else(|| io::Error::other("fusermount3 not found"))?;
+    let mut command = helper_command()?;
     let (theirs, ours) = UnixStream::pair()?;
     let MountSpec { source, subtype, noexec } = spec;
     let mut mount_options = format!("fsname={source},subtype={subtype},default_permissions");
@@ -44,9 +49,7 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
     if noexec {
         mount_options += ",noexec";
     }
-    let mut command = Command::new(program);
     command.args(["-o", &mount_options, "--", "."]).env("_FUSE_COMMFD", theirs.as_raw_fd().to_string());
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let (dir, socket) = (dir.as_raw_fd(), theirs.as_raw_fd());
     let prepare = move || {
         // SAFETY: both descriptors stay open until the helper has been spawned.
@@ -72,27 +75,19 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
         });
     // Close the socket, so that fusermount3 does not wait for this process.
     drop(ours);
-    let exit_result = wait_for_helper(&mut child, FUSERMOUNT_TIMEOUT.saturating_sub(begin.elapsed()));
-    match (received, exit_result) {
-        (Ok(fuse), Ok(())) => Ok(fuse),
-        (_, Err(why)) => Err(why),
-        (Err(error), Ok(())) => Err(error),
-    }
+    wait_for_helper(&mut child, FUSERMOUNT_TIMEOUT.saturating_sub(begin.elapsed()))?;
+    received
 }
 
 fn timeout_error() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::TimedOut,
-        format!("fusermount3 did not exit within {} s", FUSERMOUNT_TIMEOUT.as_secs()),
-    )
+    let message = format!("fusermount3 did not exit within {} s", FUSERMOUNT_TIMEOUT.as_secs());
+    io::Error::new(io::ErrorKind::TimedOut, message)
 }
 
 /// Lazily unmounts this user's mount at `point`, even if it is in use.
-pub(crate) fn detach(point: &Path) -> io::Result<()> {
-    let program = fusermount().ok_or_else(|| io::Error::other("fusermount3 not found"))?;
-    let mut command = Command::new(program);
-    command.args([OsStr::new("-u"), OsStr::new("-z"), OsStr::new("--"), point.as_os_str()]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+pub(super) fn detach(point: &Path) -> io::Result<()> {
+    let mut command = helper_command()?;
+    command.args(["-u", "-z", "--"]).arg(point);
     wait_for_helper(&mut command.spawn()?, FUSERMOUNT_TIMEOUT)
 }
 
@@ -120,11 +115,8 @@ fn wait_for_helper(child: &mut Child, timeout: Duration) -> io::Result<()> {
     }
     let stderr = String::from_utf8_lossy(&stderr);
     let stderr = stderr.trim();
-    Err(io::Error::other(if stderr.is_empty() {
-        format!("fusermount3: {status}")
-    } else {
-        with_hint(stderr)
-    }))
+    let message = if stderr.is_empty() { format!("fusermount3: {status}") } else { with_hint(stderr) };
+    Err(io::Error::other(message))
 }
 
 fn wait_timeout(child: &mut Child, timeout: Duration) -> Option<io::Result<ExitStatus>> {
@@ -139,36 +131,24 @@ fn wait_timeout(child: &mut Child, timeout: Duration) -> Option<io::Result<ExitS
 
 fn with_hint(message: &str) -> String {
     let uid = rustix::process::getuid().as_raw();
-    let hint = [
-        (
-            "could not determine username",
-            format!("add an entry for uid {uid} to /etc/passwd, or use `uo2cb run`"),
-        ),
-        (
-            "user has no write access to mountpoint",
-            format!("choose a directory that uid {uid} can write to, or change its mode"),
-        ),
-        (
-            "not owned by user",
-            format!("a world-writable mount point must be owned by uid {uid}, so create your own directory"),
-        ),
-        (
-            "failed to open /etc/mtab",
-            "unmounting requires this file, so run `ln -s /proc/self/mounts /etc/mtab` as root".into(),
-        ),
-        ("mounting over filesystem type", "choose a directory on a disk file system or under /tmp".into()),
-        (
-            "mount failed: Operation not permitted",
-            "start the container with CAP_SYS_ADMIN to allow mounting, or use `uo2cb run`".into(),
-        ),
-    ];
     // The message begins with the program's path.
     let message = message.split_once("fusermount3: ").map_or(message, |(_, message)| message);
-    let hint = hint.into_iter().find(|(part, _)| message.contains(part));
-    hint.map_or_else(
-        || format!("fusermount3: {message}"),
-        |(_, hint)| format!("fusermount3: {message}; {hint}"),
-    )
+    let hint: &str = if message.contains("could not determine username") {
+        &format!("add an entry for uid {uid} to /etc/passwd, or use `uo2cb run`")
+    } else if message.contains("user has no write access to mountpoint") {
+        &format!("choose a directory that uid {uid} can write to, or change its mode")
+    } else if message.contains("not owned by user") {
+        &format!("a world-writable mount point must be owned by uid {uid}, so create your own directory")
+    } else if message.contains("failed to open /etc/mtab") {
+        "unmounting requires this file, so run `ln -s /proc/self/mounts /etc/mtab` as root"
+    } else if message.contains("mounting over filesystem type") {
+        "choose a directory on a disk file system or under /tmp"
+    } else if message.contains("mount failed: Operation not permitted") {
+        "start the container with CAP_SYS_ADMIN to allow mounting, or use `uo2cb run`"
+    } else {
+        return format!("fusermount3: {message}");
+    };
+    format!("fusermount3: {message}; {hint}")
 }
 
 /// Receives a file descriptor over a Unix socket (`SCM_RIGHTS`). Returns `None` at EOF or if the message

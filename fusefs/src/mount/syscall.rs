@@ -21,7 +21,7 @@ pub(super) fn path_of(fd: impl AsFd) -> String {
 
 /// Opens a FUSE connection and mounts it on `dir`. Returns `None` if this user may not mount. The mount ID is
 /// known only if fsmount(2) was used.
-pub(crate) fn attach(
+pub(super) fn attach(
     dir: BorrowedFd<'_>,
     spec: MountSpec,
     options: &Options,
@@ -40,6 +40,12 @@ pub(crate) fn attach(
         Err(Errno::PERM) => Ok(None),
         Err(errno) => Err(errno.into()),
     }
+}
+
+/// Like [`attach`], but gives all users access, and fails if this user may not mount.
+pub(crate) fn attach_for_all_users(dir: BorrowedFd<'_>, spec: MountSpec) -> io::Result<OwnedFd> {
+    let attached = attach(dir, spec, &Options { allow_other: true })?;
+    Ok(attached.ok_or(io::ErrorKind::PermissionDenied)?.0)
 }
 
 fn required_options(dir: BorrowedFd<'_>, fuse: &OwnedFd) -> io::Result<[(&'static str, String); 4]> {

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, AsRawFd};
 
 use rustix::fs::{AtFlags, StatxFlags};
 use rustix::io::{self, Errno};
-use rustix::process::Gid;
+use rustix::process::{DumpableBehavior, Gid, dumpable_behavior, set_dumpable_behavior};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities, set_thread_groups};
 use uo2cb_core::Caller;
 use uo2cb_sys::procfs::{self, field};
@@ -93,8 +93,7 @@ impl Credentials {
         if dumpable {
             // Restoring the dumpable flag is secure, because the IDs that control ptrace access to this
             // process have not changed.
-            // SAFETY: the call takes only integers.
-            unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 1, 0, 0, 0) };
+            let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
         }
         match assumed {
             Ok(()) => AccessCheck::Kernel,
@@ -131,8 +130,7 @@ fn set_id(set: unsafe extern "C" fn(u32) -> libc::c_int, id: u32) -> io::Result<
 /// Returns whether this process is dumpable (`PR_GET_DUMPABLE`).
 #[must_use]
 pub fn is_dumpable() -> bool {
-    // SAFETY: the call takes only integers.
-    unsafe { libc::prctl(libc::PR_GET_DUMPABLE, 0, 0, 0, 0) == 1 }
+    dumpable_behavior() == Ok(DumpableBehavior::Dumpable)
 }
 
 /// Whether `dir` has all three execute bits and no ACL. The check sends requests to the directory's file

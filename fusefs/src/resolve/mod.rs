@@ -47,11 +47,10 @@ pub use self::error::Failure;
 pub(crate) use self::credentials::Credentials;
 use self::fast_path::{LastCaller, MountPathCache};
 use self::mount_aware_walker::{Stop, Walk};
+use crate::inode::ROOT;
 use uo2cb_sys::mountinfo::Id;
 use uo2cb_sys::procfs;
 use uo2cb_sys::statx::{self, FileId};
-
-const ROOT: u64 = 1;
 
 const NAME_MAX: usize = 255;
 
@@ -201,7 +200,7 @@ impl Resolver {
         match result {
             Ok(ino) => Some(Ok(ino)),
             Err(Stop::OutOfScope) => None,
-            Err(Stop::Failure(failure)) => Some(Err(Unresolved { failure, component: walk.component() })),
+            Err(Stop::Failure(failure)) => Some(Err(Unresolved { failure, component: walk.component })),
         }
     }
 
@@ -215,8 +214,8 @@ impl Resolver {
             walk.run(start, target)
         });
         result.map_err(|stop| match stop {
-            Stop::Failure(failure) => Unresolved { failure, component: walk.component() },
-            Stop::OutOfScope => Unresolved { failure: Failure::NoWayOut, component: walk.component() },
+            Stop::Failure(failure) => Unresolved { failure, component: walk.component },
+            Stop::OutOfScope => Unresolved { failure: Failure::NoWayOut, component: walk.component },
         })
     }
 

@@ -79,17 +79,13 @@ pub(super) struct Walk<'a> {
     /// The caller's mount table, read on first use.
     mounts: Option<Mounts>,
     /// The component at which the walk failed, or empty if it did not fail at a component.
-    component: Vec<u8>,
+    pub(super) component: Vec<u8>,
 }
 
 impl<'a> Walk<'a> {
     pub(super) fn new(resolver: &'a Resolver, caller: u32, inside: &'a dyn Inside) -> Self {
         let (scope, component) = (Scope::Tree, Vec::new());
         Self { resolver, caller, inside, scope, root: None, mounts: None, component }
-    }
-
-    pub(super) fn component(self) -> Vec<u8> {
-        self.component
     }
 
     /// Extends the walk to all file systems and returns its starting directory. The caller's root and current
@@ -391,11 +387,7 @@ impl Walker for Walk<'_> {
     }
 
     fn step(&mut self, dir: Dir, name: &[u8], _: &Names<'_>) -> Result<Met<Dir>, Stop> {
-        let result = self.advance(dir, name);
-        if result.is_err() {
-            self.component = name.to_vec();
-        }
-        result
+        self.advance(dir, name).inspect_err(|_| self.component = name.to_vec())
     }
 
     fn fail(&mut self, name: &[u8], errno: Errno) -> Stop {
