@@ -2,24 +2,23 @@
 
 use std::fs::File;
 use std::io;
-use std::mem::{size_of, size_of_val, zeroed};
+use std::mem::zeroed;
 use std::os::fd::AsRawFd;
 
+use libc::{PACKET_AUXDATA, PACKET_IGNORE_OUTGOING, TP_STATUS_VLAN_VALID, tpacket_auxdata};
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 /// The size of the socket's receive buffer, including the kernel's per-frame overhead. The kernel drops
 /// frames when the buffer is full.
 const RECV_BUFFER_BYTES: usize = 8 << 20;
-/// From linux/if_packet.h. Excludes outgoing frames from the socket's input.
-const PACKET_IGNORE_OUTGOING: libc::c_int = 23;
 
 /// Opens a packet socket on the interface with index `device` in the calling thread's network namespace.
 pub(super) fn open(device: u32) -> io::Result<File> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     // With protocol 0, the socket receives no frames from other interfaces before it is bound.
     let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
-    for option in [PACKET_IGNORE_OUTGOING, libc::PACKET_AUXDATA] {
+    for option in [PACKET_IGNORE_OUTGOING, PACKET_AUXDATA] {
         set_option(&socket, option, &1_u32)?;
     }
     // Forcing a size above `rmem_max` requires `CAP_NET_ADMIN` in the initial user namespace. Without that
@@ -59,25 +58,15 @@ pub(super) fn receive(socket: &File, into: &mut [u8]) -> io::Result<usize> {
     let first = unsafe { libc::CMSG_FIRSTHDR(&raw const message) };
     // SAFETY: the pointer is null or points to a header inside `control`.
     let Some(header) = (unsafe { first.as_ref() }) else { return Ok(length) };
-    if (header.cmsg_level, header.cmsg_type) != (libc::SOL_PACKET, libc::PACKET_AUXDATA)
-        || header.cmsg_len < size_of::<libc::cmsghdr>() + size_of::<AuxData>()
+    if (header.cmsg_level, header.cmsg_type) != (libc::SOL_PACKET, PACKET_AUXDATA)
+        || header.cmsg_len < size_of::<libc::cmsghdr>() + size_of::<tpacket_auxdata>()
     {
         return Ok(length);
     }
     // SAFETY: the length check above shows that a complete struct follows the header.
-    let auxiliary = unsafe { libc::CMSG_DATA(first).cast::<AuxData>().read_unaligned() };
-    let AuxData { status, vlan, vlan_protocol: protocol, .. } = auxiliary;
+    let auxiliary = unsafe { libc::CMSG_DATA(first).cast::<tpacket_auxdata>().read_unaligned() };
+    let tpacket_auxdata { tp_status: status, tp_vlan_tci: vlan, tp_vlan_tpid: protocol, .. } = auxiliary;
     Ok(VlanTag { status, vlan, protocol }.restore(into, length))
-}
-
-/// `tpacket_auxdata` of linux/if_packet.h.
-#[repr(C)]
-struct AuxData {
-    status: u32,
-    lengths: [u32; 2],
-    offsets: [u16; 2],
-    vlan: u16,
-    vlan_protocol: u16,
 }
 
 /// A VLAN tag, which the kernel strips from each received frame.
@@ -93,8 +82,6 @@ impl VlanTag {
     pub(super) fn restore(&self, frame: &mut [u8], length: usize) -> usize {
         const ADDRESSES_LEN: usize = 12;
         const TAG_LEN: usize = 4;
-        /// From linux/if_packet.h.
-        const TP_STATUS_VLAN_VALID: u32 = 1 << 4;
         if self.status & TP_STATUS_VLAN_VALID == 0 || length < ADDRESSES_LEN || length + TAG_LEN > frame.len()
         {
             return length;

@@ -97,6 +97,7 @@ fn arp_reply(frame: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::frame::address;
 
     /// Builds a frame from node 1 to the gateway's MAC address.
     fn sent(protocol: u8, to: [u8; 4], content: &[u8]) -> Vec<u8> {
@@ -110,10 +111,7 @@ mod tests {
         let ping = [8, 0, 0, 0, 1, 2, 3, 4, 5];
         let pinged = answer(&sent(ICMP, GATEWAY.octets(), &ping)).unwrap();
         let (packet, header) = ipv4(&pinged).unwrap();
-        assert_eq!(
-            (&pinged[..6], ip(packet, 12), ip(packet, 16)),
-            (&mac(1)[..], GATEWAY, crate::frame::address(1))
-        );
+        assert_eq!((&pinged[..6], ip(packet, 12), ip(packet, 16)), (&mac(1)[..], GATEWAY, address(1)));
         assert_eq!((packet[header], &packet[header + 4..]), (0, &ping[4..]));
         assert_eq!((checksum(&packet[..header]), checksum(&packet[header..])), (0, 0));
         // Send a ping and a UDP datagram to an external address.

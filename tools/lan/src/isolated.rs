@@ -6,8 +6,8 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use super::netlink::{Request, ifinfomsg, index};
-use super::netns::{VETH_INFO_PEER, add_address, add_default_route};
+use super::netlink::{Request, index};
+use super::netns::{add_address, add_default_route};
 
 const INTERFACE: &str = "eth0";
 /// The other end of the veth pair. Its presence shows that [`create`] has set up the network namespace.
@@ -31,15 +31,9 @@ const ARP_TIMEOUT_MS: u64 = 10;
 /// # Errors
 /// The kernel has no veth driver, or the caller lacks CAP_NET_ADMIN.
 pub fn create(address: Ipv4Addr) -> io::Result<()> {
-    let named =
-        |request: Request, name: &str| request.with(libc::IFLA_IFNAME, &[name.as_bytes(), &[0]].concat());
-    let veth = |info: Request| {
-        info.with(libc::IFLA_INFO_KIND, b"veth").nested(libc::IFLA_INFO_DATA, &[], |data| {
-            data.nested(VETH_INFO_PEER, &ifinfomsg(0, 0), |interface| named(interface, INTERFACE))
-        })
-    };
-    named(Request::device(libc::NLM_F_CREATE | libc::NLM_F_EXCL, 0, libc::IFF_UP | libc::IFF_NOARP), PEER)
-        .nested(libc::IFLA_LINKINFO, &[], veth)
+    Request::device(libc::NLM_F_CREATE | libc::NLM_F_EXCL, 0, libc::IFF_UP | libc::IFF_NOARP)
+        .named(PEER)
+        .veth(|interface| interface.named(INTERFACE))
         .send()?;
     let interface = index(INTERFACE)?;
     Request::device(0, interface, libc::IFF_UP).send()?;

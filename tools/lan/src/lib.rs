@@ -270,12 +270,12 @@ impl Shared {
     }
 
     fn forward(&self, from: &Arc<Port>, frame: &[u8], ports: &[Arc<Port>], traffic: &mut Traffic) {
-        let Traffic { inspector, delayed: late, random, addresses: foreign } = traffic;
+        let Traffic { inspector, delayed, random, addresses } = traffic;
         let Some((receiver, sender)) = frame::addresses(frame) else { return };
         let is_cut = |to| self.wires.lock().get(&(from.node, to)).is_some_and(|wire| wire.cut);
-        foreign.learn(sender, from.node, |other| !is_cut(other));
+        addresses.learn(sender, from.node, |other| !is_cut(other));
         let mut verdicts = Vec::new();
-        let is_for = |node| frame::is_for(frame, node) || foreign.is_at(receiver, node);
+        let is_for = |node| frame::is_for(frame, node) || addresses.is_at(receiver, node);
         for to in ports.iter().filter(|to| to.node != from.node && is_for(to.node)) {
             let wire = self.wire(from, to);
             let verdict = match inspector {
@@ -295,7 +295,7 @@ impl Shared {
                 Verdict::Deliver if wire.is_late() => {
                     // The frame is dropped if its due time overflows `Instant`.
                     let due = self.now().checked_add(wire.sample_delay(random));
-                    due.into_iter().for_each(|due| late.add(due, from, to, frame));
+                    due.into_iter().for_each(|due| delayed.add(due, from, to, frame));
                 }
                 Verdict::Deliver => to.send(frame),
                 Verdict::Drop => {}

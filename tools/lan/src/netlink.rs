@@ -8,6 +8,8 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, 
 
 /// The size of `struct nlmsghdr`: length, type, flags, sequence number and port ID.
 const HEADER_LEN: usize = 16;
+/// From linux/veth.h.
+const VETH_INFO_PEER: u16 = 1;
 
 /// A netlink request, which consists of the header, a type-specific struct and attributes.
 pub(super) struct Request(Vec<u8>);
@@ -16,8 +18,7 @@ impl Request {
     /// Starts a request of type `kind`. `head` holds the bytes of the type-specific struct.
     pub(super) fn new(kind: u16, flags: i32, head: &[u8]) -> Self {
         let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK | flags) as u16;
-        let header = [&[0; 4][..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], head].concat();
-        Self(header)
+        Self([&[0; 4][..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], head].concat())
     }
 
     /// Starts an `RTM_NEWLINK` request that sets the interface flags `set_flags`. Index 0 denotes a new
@@ -39,6 +40,18 @@ impl Request {
         self.with(attribute, &inner(Self(head.to_vec())).0)
     }
 
+    pub(super) fn named(self, interface: &str) -> Self {
+        self.with(libc::IFLA_IFNAME, &[interface.as_bytes(), &[0]].concat())
+    }
+
+    /// Makes the new interface one end of a veth pair. `peer` adds the attributes of the other end.
+    pub(super) fn veth(self, peer: impl FnOnce(Self) -> Self) -> Self {
+        let data = |data: Self| data.nested(VETH_INFO_PEER, &ifinfomsg(0, 0), peer);
+        self.nested(libc::IFLA_LINKINFO, &[], |info| {
+            info.with(libc::IFLA_INFO_KIND, b"veth").nested(libc::IFLA_INFO_DATA, &[], data)
+        })
+    }
+
     pub(super) fn send(mut self) -> io::Result<()> {
         let length = self.0.len() as u32;
         self.0[..4].copy_from_slice(&length.to_ne_bytes());
@@ -57,7 +70,7 @@ impl Request {
     }
 }
 
-pub(super) fn ifinfomsg(index: u32, set_flags: i32) -> [u8; 16] {
+fn ifinfomsg(index: u32, set_flags: i32) -> [u8; 16] {
     let mut all = [0; 16];
     all[4..8].copy_from_slice(&index.to_ne_bytes());
     // Set `ifi_flags` and `ifi_change`, the mask of the flags to change.

@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-use super::netlink::{Request, ifinfomsg, index};
+use super::netlink::{Request, index};
 use super::{af_packet, frame};
 
 /// The name of a node's network interface, both in a namespace and in a VM.
@@ -101,25 +101,12 @@ pub fn tap(node: u8) -> io::Result<File> {
 
 /// Creates a veth pair: the switch's end in the calling thread's namespace, and the node's end in `node_ns`.
 fn create_veth_pair(node_ns: &File) -> io::Result<()> {
-    let interface = |request: Request| {
-        request
-            .with(libc::IFLA_IFNAME, &[INTERFACE.as_bytes(), &[0]].concat())
-            .with(libc::IFLA_NET_NS_FD, &node_ns.as_raw_fd().to_ne_bytes())
-    };
-    let kind = |request: Request| {
-        request.with(libc::IFLA_INFO_KIND, b"veth").nested(libc::IFLA_INFO_DATA, &[], |request| {
-            request.nested(VETH_INFO_PEER, &ifinfomsg(0, 0), interface)
-        })
-    };
     Request::device(libc::NLM_F_CREATE | libc::NLM_F_EXCL, PEER_INDEX, libc::IFF_UP)
-        .with(libc::IFLA_IFNAME, &[PEER.as_bytes(), &[0]].concat())
+        .named(PEER)
         .with(libc::IFLA_MTU, &PEER_MTU.to_ne_bytes())
-        .nested(libc::IFLA_LINKINFO, &[], kind)
+        .veth(|node| node.named(INTERFACE).with(libc::IFLA_NET_NS_FD, &node_ns.as_raw_fd().to_ne_bytes()))
         .send()
 }
-
-/// From linux/veth.h.
-pub(super) const VETH_INFO_PEER: u16 = 1;
 
 /// Disables TX checksum offload, and with it segmentation offload, on the node's interface. A veth device
 /// performs neither, so the switch would otherwise receive oversized frames without checksums.

@@ -9,6 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use libc::{TP_STATUS_COPY, TP_STATUS_KERNEL, TP_STATUS_USER};
 use parking_lot::Mutex;
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::net::sockopt::socket_error;
@@ -63,10 +64,9 @@ impl Cable {
         let all = SLOT_COUNT * SLOT_SIZE;
         let ring = [BLOCK_SIZE, all / BLOCK_SIZE, SLOT_SIZE, SLOT_COUNT].map(|number| number as u32);
         af_packet::set_option(&socket, libc::PACKET_RX_RING, &ring)?;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses the address of the new mapping, so it overlaps no existing memory.
-        let slots = unsafe {
-            mmap(null_mut(), all, ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED, &socket, 0)
-        };
+        let slots = unsafe { mmap(null_mut(), all, access, MapFlags::SHARED, &socket, 0) };
         Ok(Self { socket, slots: slots?.cast(), next: Mutex::new(0) })
     }
 }
@@ -86,17 +86,14 @@ impl AsFd for Cable {
 
 impl Link for Cable {
     fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
-        /// The slot status flags from linux/if_packet.h. `TP_STATUS_USER` means that the slot holds a frame,
-        /// and `TP_STATUS_COPY` that the complete frame is in the socket's buffer.
-        const TP_STATUS_USER: u32 = 1;
-        const TP_STATUS_COPY: u32 = 2;
-        const TP_STATUS_KERNEL: u32 = 0;
         let mut next = self.next.lock();
         // SAFETY: the offset is inside the mapping, because `next` is less than `SLOT_COUNT`.
         let slot = unsafe { self.slots.add(*next * SLOT_SIZE) };
         // SAFETY: each slot begins with an aligned status word, which is shared with the kernel and accessed
         // only atomically here.
         let status = unsafe { AtomicU32::from_ptr(slot.cast()) };
+        // `TP_STATUS_USER` means that the slot holds a frame, and `TP_STATUS_COPY` that the complete frame is
+        // in the socket's buffer.
         let flags = status.load(Ordering::Acquire);
         if flags & TP_STATUS_USER == 0 {
             // The socket error is the only indication that the interface has been removed.
