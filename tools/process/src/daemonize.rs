@@ -152,9 +152,8 @@ fn first_line(mut out: ChildStdout, pid: u32, limit: Duration) -> Option<Vec<u8>
     let mut extension = AdaptiveTimeout::new(WaitTarget::Process(pid), limit);
     while !line.contains(&b'\n') {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let limit = Timespec::try_from(remaining).ok();
         let mut fds = [PollFd::new(&out, PollFlags::IN)];
-        if poll(&mut fds, limit.as_ref()) == Ok(0) {
+        if poll(&mut fds, Timespec::try_from(remaining).ok().as_ref()) == Ok(0) {
             deadline = Instant::now() + extension.more()?;
             continue;
         }
@@ -224,7 +223,5 @@ pub fn is_peer_closed(other: impl AsFd) -> bool {
 /// Closes all inherited descriptors above 2, which would keep the caller's pipes open.
 fn close_inherited() {
     // SAFETY: this process has not opened any descriptor yet, so all descriptors above 2 are inherited.
-    unsafe {
-        libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint);
-    }
+    unsafe { libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint) };
 }

@@ -20,22 +20,17 @@ pub fn print_text(text: &str) -> bool {
 /// Records the result of a write to standard output for [`check_stdout`]. Returns whether the write
 /// succeeded.
 pub fn record_write(result: io::Result<()>) -> bool {
-    match result {
-        Ok(()) => true,
-        Err(error) => {
-            if error.kind() != io::ErrorKind::BrokenPipe {
-                let _ = STDOUT_ERROR.set(error.to_string());
-            }
-            false
-        }
+    let Err(error) = result else { return true };
+    if error.kind() != io::ErrorKind::BrokenPipe {
+        let _ = STDOUT_ERROR.set(error.to_string());
     }
+    false
 }
 
 /// Fails if an earlier write to standard output has failed.
 pub fn check_stdout() -> Result<(), CommandError> {
-    STDOUT_ERROR
-        .get()
-        .map_or(Ok(()), |why| Err(CommandError::new(format!("cannot write to standard output: {why}"))))
+    let Some(why) = STDOUT_ERROR.get() else { return Ok(()) };
+    Err(CommandError::new(format!("cannot write to standard output: {why}")))
 }
 
 /// Serializes a value as one line of JSON.

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, getppid, pidfd_open};
+use rustix::process::{Pid, PidfdFlags, getpid, getppid, pidfd_open};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::procfs::state_and_parent;
 
@@ -21,7 +21,7 @@ const OWNER_ENV_VAR: &str = "UO2CB_BELONGS_TO";
 
 /// Makes this process the owner of all daemons that `command` starts, directly or indirectly.
 pub fn own_daemons(command: &mut Command) -> &mut Command {
-    command.env(OWNER_ENV_VAR, std::process::id().to_string())
+    set_owner(command, getpid())
 }
 
 /// The original parent. It is cached because getppid(2) returns another process once the parent has exited.

@@ -34,19 +34,17 @@ pub struct Progress {
 impl Progress {
     /// Creates a progress line that is shown only on a terminal.
     pub fn on_terminal() -> Self {
-        let show_after = Instant::now() + Duration::from_secs(1);
-        Self { terminal: stderr().is_terminal(), line_interval: None, show_after, last: None }
+        Self::new(None, Instant::now() + Duration::from_secs(1))
     }
 
     /// Creates a progress line that also works without a terminal. In that case, it prints at most one line
     /// per `interval`.
     pub fn or_lines(interval: Duration) -> Self {
-        Self {
-            terminal: stderr().is_terminal(),
-            line_interval: Some(interval),
-            show_after: Instant::now(),
-            last: None,
-        }
+        Self::new(Some(interval), Instant::now())
+    }
+
+    fn new(line_interval: Option<Duration>, show_after: Instant) -> Self {
+        Self { terminal: stderr().is_terminal(), line_interval, show_after, last: None }
     }
 
     /// Shows `label` and the elapsed time on the terminal until the returned guard is dropped.

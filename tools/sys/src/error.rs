@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use uo2cb_core::escape_control_chars;
 
 use crate::escape::escape_path;
+use crate::escaped_names::display_name;
 
 /// An error that terminates the command, with a message for the user and an exit status.
 #[derive(Debug)]
@@ -42,31 +43,25 @@ impl CommandError {
 
     /// Prints the error on standard error and returns the exit status.
     pub fn report(&self) -> ExitCode {
-        // Ignore a closed standard error, because the exit status still signals the failure.
-        let _ = writeln!(
-            std::io::stderr(),
-            "uo2cb: {}",
-            escape_control_chars(&strip_embedded_errnos(&self.message))
-        );
+        print_message("", &self.message);
         ExitCode::from(self.code)
     }
 
     /// Prefixes the message with the name of a region.
     pub fn in_region(self, region: &str) -> Self {
-        Self {
-            message: format!("region {}: {}", crate::escaped_names::display_name(region), self.message),
-            ..self
-        }
+        Self { message: format!("region {}: {}", display_name(region), self.message), ..self }
     }
 }
 
 /// Prints a warning on standard error. The exit status is not affected.
 pub fn warn(message: &str) {
-    let _ = writeln!(
-        std::io::stderr(),
-        "uo2cb: warning: {}",
-        escape_control_chars(&strip_embedded_errnos(message))
-    );
+    print_message("warning: ", message);
+}
+
+fn print_message(prefix: &str, message: &str) {
+    let message = strip_embedded_errnos(message);
+    // Ignore a closed standard error, because the exit status still signals a failure.
+    let _ = writeln!(std::io::stderr(), "uo2cb: {prefix}{}", escape_control_chars(&message));
 }
 
 /// Removes every "(os error N)" that the standard library has added to `message`.

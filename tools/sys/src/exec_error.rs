@@ -119,13 +119,9 @@ impl Shebang {
                 "the script has Windows line endings, so its interpreter is read as {name}^M instead of {name}; \
                  fix it with sed -i 's/\\r$//' FILE"
             ),
-            None => format!("bad interpreter {name}: {}", errno_message(errno)),
+            None => format!("bad interpreter {name}: {}", strip_errno(&errno.into())),
         })
     }
-}
-
-fn errno_message(errno: Errno) -> String {
-    strip_errno(&errno.into())
 }
 
 fn elf_interpreter(file: &File, head: &[u8]) -> Option<PathBuf> {
@@ -160,7 +156,6 @@ fn elf_interpreter(file: &File, head: &[u8]) -> Option<PathBuf> {
 pub use ExecError as NotStarted;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 
@@ -169,9 +164,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = OsStr::new("/usr/bin:/bin");
         let shell = std::fs::read("/bin/sh").unwrap();
-        let loader_path =
-            elf_interpreter(&File::open("/bin/sh").unwrap(), &read_head(&File::open("/bin/sh").unwrap()));
-        let loader_path = loader_path.unwrap().to_str().unwrap().to_owned();
+        let file = File::open("/bin/sh").unwrap();
+        let loader_path = elf_interpreter(&file, &read_head(&file)).unwrap().to_str().unwrap().to_owned();
         assert!(Path::new(&loader_path).exists(), "{loader_path}");
         let at = shell.windows(loader_path.len()).position(|part| part == loader_path.as_bytes()).unwrap();
         let mut other = shell.clone();

@@ -238,7 +238,6 @@ fn unescape(mut field: &[u8]) -> PathBuf {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -28,8 +28,5 @@ fn raise_thread(thread: libc::pid_t, flags: libc::c_int) -> Result<(), String> {
     let parameter = libc::sched_param { sched_priority: REALTIME_PRIORITY };
     // SAFETY: `parameter` is valid for the call.
     let done = unsafe { libc::sched_setscheduler(thread, libc::SCHED_RR | flags, &parameter) };
-    if done == 0 {
-        return Ok(());
-    }
-    Err(strip_errno(&io::Error::last_os_error()))
+    if done == 0 { Ok(()) } else { Err(strip_errno(&io::Error::last_os_error())) }
 }

@@ -91,12 +91,8 @@ impl AdaptiveTimeout {
     /// an eighth of the timeout, but at least 20 ms and at most 500 ms.
     #[must_use]
     pub fn new(target: WaitTarget, timeout: Duration) -> Self {
-        Self {
-            target,
-            round: (timeout / 8).clamp(MIN_ROUND, MAX_ROUND),
-            last: None,
-            remaining: MAX_EXTENSION,
-        }
+        let round = (timeout / 8).clamp(MIN_ROUND, MAX_ROUND);
+        Self { target, round, last: None, remaining: MAX_EXTENSION }
     }
 
     /// Returns how much longer to wait, which is the length of the next round. Returns `None` once the
@@ -223,13 +219,8 @@ impl SchedSample {
                 // Exclude the sampling thread, which is always running. It belongs to the target if a node
                 // runs in the same process as its client.
                 let own = rustix::thread::gettid().as_raw_nonzero().get();
-                let threads = threads.filter(|thread| *thread != own);
-                Some(
-                    threads
-                        .take(MAX_SAMPLED_THREADS)
-                        .filter_map(|thread| read_thread_times(Path::new(&task_dir), thread))
-                        .collect(),
-                )
+                let threads = threads.filter(|thread| *thread != own).take(MAX_SAMPLED_THREADS);
+                Some(threads.filter_map(|thread| read_thread_times(Path::new(&task_dir), thread)).collect())
             }
         };
         let lock_wait_seq = match target {
@@ -270,12 +261,9 @@ fn read_thread_times(dir: &Path, thread: i32) -> Option<(i32, ThreadTimes)> {
     let dir = dir.join(thread.to_string());
     let schedule = fs::read_to_string(dir.join("schedstat")).ok()?;
     let mut numbers = schedule.split_whitespace().map_while(|number| number.parse().ok());
-    let (ran, waited) = (numbers.next()?, numbers.next()?);
+    let (ran, waited) = (Duration::from_nanos(numbers.next()?), Duration::from_nanos(numbers.next()?));
     let runnable = state_and_parent(dir)?.0 == 'R';
-    Some((
-        thread,
-        ThreadTimes { ran: Duration::from_nanos(ran), waited: Duration::from_nanos(waited), runnable },
-    ))
+    Some((thread, ThreadTimes { ran, waited, runnable }))
 }
 
 // The names of these items up to version 0.3.0.
@@ -300,10 +288,8 @@ mod tests {
         let (go, hangs) = channel::<()>();
         assert_eq!(run_with_timeout(TIMEOUT, move || hangs.recv().is_ok()), None);
         let begin = Instant::now();
-        assert_eq!(
-            run_with_timeout::<()>(Duration::from_secs(100), || panic!("as expected by this test")),
-            None
-        );
+        let work = || panic!("as expected by this test");
+        assert_eq!(run_with_timeout::<()>(Duration::from_secs(100), work), None);
         assert!(begin.elapsed() < Duration::from_secs(50));
         let stopped = std::process::Command::new("sleep").arg("100").spawn().map(|mut child| {
             let given_up = wait(TIMEOUT, &WaitTarget::Process(child.id()), |time| {
@@ -319,18 +305,14 @@ mod tests {
 
     #[test]
     fn waiting_for_a_kernel_lock_is_not_a_hang() {
-        assert_eq!(
-            run_with_timeout(TIMEOUT, || waiting_for_kernel_lock(|| thread::sleep(5 * TIMEOUT))),
-            Some(())
-        );
+        let work = || waiting_for_kernel_lock(|| thread::sleep(5 * TIMEOUT));
+        assert_eq!(run_with_timeout(TIMEOUT, work), Some(()));
     }
 
     #[test]
     fn a_result_that_arrives_during_the_last_measurement_is_returned() {
-        assert_eq!(
-            wait(TIMEOUT, &WaitTarget::Process(u32::MAX), |time| (time == LAST_ROUND).then_some(())),
-            Some(())
-        );
+        let in_last_round = |time| (time == LAST_ROUND).then_some(());
+        assert_eq!(wait(TIMEOUT, &WaitTarget::Process(u32::MAX), in_last_round), Some(()));
     }
 
     #[test]
@@ -360,9 +342,9 @@ mod tests {
     /// The work needs little CPU time, but its only CPU is occupied by a higher-priority thread.
     #[test]
     fn starved_thread_is_waited_for() {
-        let cpu = first_cpu(&sched_getaffinity(None).unwrap()).unwrap();
+        let allowed = sched_getaffinity(None).unwrap();
         let mut one = CpuSet::new();
-        one.set(cpu);
+        one.set((0..CpuSet::MAX_CPU).find(|cpu| allowed.is_set(*cpu)).unwrap());
         let (stop, over) = channel::<()>();
         let busy = thread::spawn(move || {
             sched_setaffinity(None, &one).unwrap();
@@ -380,10 +362,6 @@ mod tests {
         println!("waited for {:?}", begin.elapsed());
         drop(stop);
         busy.join().unwrap();
-    }
-
-    fn first_cpu(set: &CpuSet) -> Option<usize> {
-        (0..CpuSet::MAX_CPU).find(|cpu| set.is_set(*cpu))
     }
 
     /// Nearly any other thread takes precedence over a `SCHED_IDLE` thread.

@@ -43,8 +43,6 @@ mod tests {
 
     #[test]
     fn search_path_includes_sbin_directories() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir(dir.path().join("sh")).unwrap();
         assert!(path().to_string_lossy().ends_with(":/usr/sbin:/sbin"));
         assert_eq!(find("sh").map(|sh| sh.is_file()), Some(true));
         assert_eq!(find("no such program"), None);

@@ -53,12 +53,10 @@ impl<'a> Participants<'a> {
         let mut is_node_missing = false;
         for entry in memory.supervised.iter().map(|entry| entry.load(SeqCst)).filter(|entry| *entry != 0) {
             let is_process = |slot: &Slot| slot.pid.load(SeqCst) == entry & !PAUSED;
-            match entry & PAUSED {
-                0 => {
-                    is_node_missing |=
-                        !slots.iter().any(|(index, slot)| *index < NODE_SLOTS && is_process(slot))
-                }
-                _ => slots.retain(|(_, slot)| !is_process(slot)),
+            if entry & PAUSED != 0 {
+                slots.retain(|(_, slot)| !is_process(slot));
+            } else if !slots.iter().any(|(index, slot)| *index < NODE_SLOTS && is_process(slot)) {
+                is_node_missing = true;
             }
         }
         Self { memory, slots, is_node_missing }

@@ -78,12 +78,8 @@ impl FastClock {
     }
 
     fn with(mapping: Mapping, path: Option<PathBuf>) -> Self {
-        Self(Arc::new(Shared {
-            mapping,
-            path,
-            boot_offset: boot_offset().unwrap_or(0),
-            own_slots: Mutex::default(),
-        }))
+        let boot_offset = boot_offset().unwrap_or(0);
+        Self(Arc::new(Shared { mapping, path, boot_offset, own_slots: Mutex::default() }))
     }
 
     /// The file of a clock that was created by [`open`](Self::open).
@@ -196,9 +192,8 @@ impl FastClock {
 
     /// The host's `CLOCK_BOOTTIME`, without the offset of this time namespace.
     fn real_time(&self) -> Duration {
-        Duration::from_nanos(
-            nanos(since_boot(None)).saturating_add_signed(self.0.boot_offset.saturating_neg()),
-        )
+        let in_namespace = nanos(since_boot(None));
+        Duration::from_nanos(in_namespace.saturating_add_signed(self.0.boot_offset.saturating_neg()))
     }
 
     fn memory(&self) -> &Memory {
