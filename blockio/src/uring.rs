@@ -132,27 +132,27 @@ impl Uring {
     ) -> Result<(), Refused> {
         let disk = self.disks.get(key).filter(|disk| !disk.removed).ok_or(Refused::NoDisk)?;
         let (index, file) = (key.index, types::Fd(disk.descriptor));
-        let (half, place) = match op {
+        let (request, buffer_index) = match op {
             Op::Read => (&mut disk.read, 2 * index),
             Op::Write => (&mut disk.write, 2 * index + 1),
         };
         match () {
-            () if half.in_flight => return Err(Refused::Busy),
-            () if length > half.capacity => return Err(Refused::TooLong),
-            () => half.buffer[..bytes.len()].copy_from_slice(bytes),
+            () if request.in_flight => return Err(Refused::Busy),
+            () if length > request.capacity => return Err(Refused::TooLong),
+            () => request.buffer[..bytes.len()].copy_from_slice(bytes),
         }
         // The length is at most the buffer capacity, which `add` keeps below 2^31.
         let length = length as u32;
-        let (memory, place) = (half.buffer.start(), place as u16);
+        let (memory, buffer_index) = (request.buffer.start(), buffer_index as u16);
         macro_rules! entry {
             ($file:expr) => {
-                match (op, half.fixed) {
+                match (op, request.fixed) {
                     (Op::Read, true) => {
-                        opcode::ReadFixed::new($file, memory, length, place).offset(offset).build()
+                        opcode::ReadFixed::new($file, memory, length, buffer_index).offset(offset).build()
                     }
                     (Op::Read, false) => opcode::Read::new($file, memory, length).offset(offset).build(),
                     (Op::Write, true) => {
-                        opcode::WriteFixed::new($file, memory, length, place).offset(offset).build()
+                        opcode::WriteFixed::new($file, memory, length, buffer_index).offset(offset).build()
                     }
                     (Op::Write, false) => opcode::Write::new($file, memory, length).offset(offset).build(),
                 }
@@ -165,7 +165,7 @@ impl Uring {
         let pushed = unsafe { self.ring.submission().push(&entry) };
         // This cannot fail, because the ring has an entry for every possible request.
         pushed.map_err(|_| Refused::Busy)?;
-        (half.in_flight, half.tag) = (true, tag);
+        (request.in_flight, request.tag) = (true, tag);
         Ok(())
     }
 
@@ -237,23 +237,23 @@ impl Uring {
                 continue;
             }
             let Some((key, disk)) = disks.at((entry.user_data() >> 1) as usize) else { continue };
-            let (op, half) = match entry.user_data() & 1 {
+            let (op, request) = match entry.user_data() & 1 {
                 0 => (Op::Read, &mut disk.read),
                 _ => (Op::Write, &mut disk.write),
             };
-            half.in_flight = false;
+            request.in_flight = false;
             if disk.removed {
                 needs_cleanup = true;
                 continue;
             }
             let result = match entry.result() {
-                count @ 0.. => Ok((count as usize).min(half.capacity)),
+                count @ 0.. => Ok((count as usize).min(request.capacity)),
                 error => Err(Errno::from_raw_os_error(-error)),
             };
             calls += 1;
             let count = if op == Op::Read { result.unwrap_or(0) } else { 0 };
-            let bytes = &half.buffer[..count];
-            each(Completion { disk: key, tag: half.tag, op, result, bytes });
+            let bytes = &request.buffer[..count];
+            each(Completion { disk: key, tag: request.tag, op, result, bytes });
         }
         if needs_cleanup {
             for index in 0..MAX_DISKS {
@@ -289,8 +289,8 @@ impl Uring {
             // On failure, the descriptor stays registered until the next disk overwrites the entry.
             let _ = submitter.register_files_update(index as u32, &[-1]);
         }
-        for (half, buffer_index) in [(&disk.read, 2 * index), (&disk.write, 2 * index + 1)] {
-            if half.fixed {
+        for (request, buffer_index) in [(&disk.read, 2 * index), (&disk.write, 2 * index + 1)] {
+            if request.fixed {
                 // SAFETY: the null iovec only clears a table entry.
                 let _ =
                     unsafe { submitter.register_buffers_update(buffer_index as u32, &[EMPTY_IOVEC], None) };

@@ -113,7 +113,7 @@ fn with_mode(dir: &tempfile::TempDir, name: &str, owner: u32, mode: u32) -> Path
 #[ignore = "host tier: needs root, to switch to another user"]
 fn another_user_needs_a_read_write_descriptor() {
     let Some(dir) = public_dir() else { return };
-    let owned = with_mode(&dir, "his", UID, 0o600);
+    let owned = with_mode(&dir, "owned", UID, 0o600);
     let readable = with_mode(&dir, "readable", 0, 0o644);
     let other = OtherUserProcess::start(&[
         (&owned, libc::O_RDWR),
@@ -124,7 +124,7 @@ fn another_user_needs_a_read_write_descriptor() {
         (Path::new("/proc/self/uid_map"), libc::O_RDWR),
         (Path::new("/dev/null"), libc::O_RDWR),
     ]);
-    assert_eq!(other.open(FIRST_FD).unwrap().info().name, "his");
+    assert_eq!(other.open(FIRST_FD).unwrap().info().name, "owned");
     assert_eq!(other.open_error(FIRST_FD + 1).0, OpenError::NotForWriting);
     assert_eq!(other.open_error(FIRST_FD + 2).0, OpenError::NotForWriting);
     assert_eq!(other.open_error(FIRST_FD + 3).0, OpenError::NotForWriting);
@@ -141,7 +141,7 @@ fn another_user_needs_a_read_write_descriptor() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn pid_reused_by_another_user_is_rejected() {
     let Some(dir) = public_dir() else { return };
-    let owned = with_mode(&dir, "his", UID, 0o600);
+    let owned = with_mode(&dir, "owned", UID, 0o600);
     let other = OtherUserProcess::start(&[(&owned, libc::O_RDWR)]);
     let thread = other.0.unsigned_abs();
     for uid in [0, UID + 1] {
@@ -198,7 +198,7 @@ fn thread_with_unshared_fd_table() {
 #[ignore = "host tier: needs root and loop devices"]
 fn swapping_the_descriptor_does_not_bypass_checks() {
     let Some(dir) = public_dir() else { return };
-    let owned = with_mode(&dir, "his", UID, 0o600);
+    let owned = with_mode(&dir, "owned", UID, 0o600);
     let secret = with_mode(&dir, "secret", 0, 0o600);
     let readable = with_mode(&dir, "readable", 0, 0o644);
     let backing = with_mode(&dir, "backing", 0, 0o600);
@@ -219,7 +219,7 @@ fn swapping_the_descriptor_does_not_bypass_checks() {
         assert!(Instant::now() < deadline, "{opened} opened, {refused:?} refused");
         match other.open(SWAPPED_FD) {
             Ok(file) => {
-                assert_eq!((file.info().name.as_str(), file.info().kind), ("his", Kind::File));
+                assert_eq!((file.info().name.as_str(), file.info().kind), ("owned", Kind::File));
                 opened += 1;
             }
             Err(DescriptorError { error: OpenError::BadDescriptor, .. }) => refused[0] += 1,

@@ -199,9 +199,9 @@ fn wakes_are_never_lost() {
 }
 
 #[derive(Debug)]
-struct Broken(MemDisk);
+struct PanickingDisk(MemDisk);
 
-impl Device for Broken {
+impl Device for PanickingDisk {
     fn info(&self) -> &Info {
         self.0.info()
     }
@@ -220,7 +220,7 @@ impl Device for Broken {
 #[test]
 fn a_panic_in_a_device_reaches_the_owner_of_the_queue() {
     for mut queue in queues() {
-        let disk = queue.add(Arc::new(Broken(MemDisk::new("m", 512, 1 << 20))), BUFFER_SIZES).unwrap();
+        let disk = queue.add(Arc::new(PanickingDisk(MemDisk::new("m", 512, 1 << 20))), BUFFER_SIZES).unwrap();
         queue.read(disk, 1, 0, 512).unwrap();
         let wait = AssertUnwindSafe(|| {
             let limit = deadline_in_secs(60);

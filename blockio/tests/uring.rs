@@ -87,9 +87,9 @@ fn hung_reads_delay_no_other_disk() {
     for end in &mut ends {
         end.write_all(&[5; 512]).unwrap();
     }
-    let mut ended = run_all(&mut queue, 100);
-    ended.sort_by_key(|ended| ended.tag);
-    assert!(ended.iter().enumerate().all(|(tag, ended)| ended.tag == tag as u64 && ended.bytes == [5; 512]));
+    let mut done = run_all(&mut queue, 100);
+    done.sort_by_key(|done| done.tag);
+    assert!(done.iter().enumerate().all(|(tag, done)| done.tag == tag as u64 && done.bytes == [5; 512]));
 }
 
 /// Waiting for hung disks must not spin on the CPU.

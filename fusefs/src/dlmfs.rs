@@ -25,7 +25,7 @@ use uo2cb_sys::statx;
 use crate::mount::{MountSpec, syscall};
 use crate::type_conversion::{default_attr, read_slice};
 
-const NAMES: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
+const MOUNT_SPEC: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
 
 /// Size of a lock value block, and therefore of every lock file.
 const LVB_BYTES: usize = 64;
@@ -46,7 +46,7 @@ const TTL: Duration = Duration::ZERO;
 /// The errors of mount(2), which requires `CAP_SYS_ADMIN`.
 pub fn mount(dir: &Path) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
-    let fuse = syscall::attach_for_all_users(dir.as_fd(), NAMES)?;
+    let fuse = syscall::attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
     let dlmfs = Dlmfs(Mutex::new(Inodes::new()));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map(drop)

@@ -48,9 +48,9 @@ impl TreeFilesystem {
         self.service.call_borrowed(self.view, caller(request), op, &mut responder);
     }
 
-    fn read_tree<T: Default>(&self, look: impl Fn(&Tree) -> T) -> T {
+    fn read_tree<T: Default>(&self, read: impl Fn(&Tree) -> T) -> T {
         let mut result = T::default();
-        self.service.look(self.view, &mut |tree| result = look(tree));
+        self.service.look(self.view, &mut |tree| result = read(tree));
         result
     }
 

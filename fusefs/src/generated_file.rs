@@ -21,7 +21,7 @@ const TTL: Duration = Duration::from_secs(3600);
 
 /// The names in the mount table. They differ from those of the configfs, sysfs and debugfs mounts, so that
 /// this mount is not mistaken for one of those.
-const NAMES: MountSpec = MountSpec { source: "text", subtype: "text", noexec: false };
+const MOUNT_SPEC: MountSpec = MountSpec { source: "text", subtype: "text", noexec: false };
 
 /// Generates the file's contents. The argument is the thread ID of the reader, or 0 if the reader is outside
 /// this PID namespace.
@@ -33,10 +33,10 @@ pub type Make = Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>;
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
 pub fn mount(target: BorrowedFd<'_>, generate: Make) -> io::Result<()> {
-    let fuse = syscall::attach_for_all_users(target, NAMES)?;
+    let fuse = syscall::attach_for_all_users(target, MOUNT_SPEC)?;
     let text = GeneratedFile { generate, open: Mutex::default(), next: AtomicU64::new(1) };
     let session = Session::from_fd(text, fuse, SessionACL::All, fuser::Config::default())?;
-    thread::Builder::new().name("text".into()).spawn(move || session.run()).map(drop)
+    thread::Builder::new().name("generated-file".into()).spawn(move || session.run()).map(drop)
 }
 
 struct GeneratedFile {

@@ -349,7 +349,7 @@ fn probe(root: OwnedFd, service: &dyn Service) -> io::Result<()> {
         let root = unsafe { BorrowedFd::borrow_raw(raw_fd) };
         let _ = sender.send(send_getattr(root));
     };
-    service.thread("mount", Box::new(body))?;
+    service.thread("mount-probe", Box::new(body))?;
     let answered = receiver.recv().map_err(io::Error::other);
     drop(root);
     answered?.map_err(io::Error::from)

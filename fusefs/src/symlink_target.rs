@@ -110,14 +110,14 @@ impl TargetResolver {
 
     /// The parent directory; the root is its own parent, as in the kernel's listing of a mount.
     pub(crate) fn parent(&self, ino: u64) -> u64 {
-        let above = self.look(|tree| tree.items().parent(inode::item(ino)));
+        let above = self.read_tree(|tree| tree.items().parent(inode::item(ino)));
         let above = above.map(|dir| inode::number(Object::Dir(dir)));
         above.or_else(|| self.known.parent(ino)).unwrap_or(ino)
     }
 
-    fn look<T>(&self, look: impl Fn(&Tree) -> Option<T>) -> Option<T> {
+    fn read_tree<T>(&self, read: impl Fn(&Tree) -> Option<T>) -> Option<T> {
         let mut found = None;
-        self.service.look(self.view, &mut |tree| found = look(tree));
+        self.service.look(self.view, &mut |tree| found = read(tree));
         found
     }
 }
@@ -136,8 +136,8 @@ impl<'a> TreeLookup<'a> {
     }
 
     fn credentials(&self) -> Option<&Credentials> {
-        let rights = || Some(self.targets.resolver.get()?.credentials(self.caller));
-        self.credentials.get_or_init(rights).as_ref()
+        let credentials = || Some(self.targets.resolver.get()?.credentials(self.caller));
+        self.credentials.get_or_init(credentials).as_ref()
     }
 
     /// Applies the kernel's rule for search permission, which is granted by the matching mode class (owner,
@@ -151,7 +151,7 @@ impl<'a> TreeLookup<'a> {
         } else {
             // Read the caller's supplementary groups only if they can change the result.
             let has_group =
-                || gid == owner.gid || self.credentials().is_some_and(|rights| rights.has_group(owner.gid));
+                || gid == owner.gid || self.credentials().is_some_and(|creds| creds.has_group(owner.gid));
             if group != other && has_group() { group } else { other }
         };
         by_class || self.credentials().is_some_and(Credentials::can_search_any_dir)
@@ -175,19 +175,19 @@ fn descend(tree: &Tree, uid: u32, dir: ItemId, path: &[u8]) -> Option<ItemId> {
 impl Inside for TreeLookup<'_> {
     fn descend(&self, dir: u64, path: &[u8]) -> Option<u64> {
         let Object::Dir(dir) = inode::object(dir) else { return None };
-        let found = self.targets.look(|tree| descend(tree, self.caller.uid, dir, path))?;
+        let found = self.targets.read_tree(|tree| descend(tree, self.caller.uid, dir, path))?;
         Some(inode::number(Object::Dir(found)))
     }
 
     fn may_search(&self, dir: u64) -> bool {
-        let meta = self.targets.look(|tree| Some(tree.attr(inode::object(dir)).ok()?.meta));
+        let meta = self.targets.read_tree(|tree| Some(tree.attr(inode::object(dir)).ok()?.meta));
         // `meta` is `None` if the directory has been removed, as can happen to a caller's current directory.
         // Any caller may search a removed directory, because it is empty.
         meta.is_none_or(|meta| self.has_search_permission(&meta))
     }
 
     fn step(&self, dir: u64, name: &[u8]) -> Step {
-        let found = self.targets.look(|tree| {
+        let found = self.targets.read_tree(|tree| {
             let meta = tree.attr(inode::object(dir)).ok()?.meta;
             let step = match tree.items().child(inode::item(dir), name) {
                 None => Step::Missing,

@@ -34,7 +34,7 @@ const MAX_VALUE_LEN: usize = 4096;
 
 /// The file system type of the overlay in the mount table.
 pub const KIND: &str = "fuse.apart";
-const NAMES: MountSpec = MountSpec { source: "apart", subtype: "apart", noexec: false };
+const MOUNT_SPEC: MountSpec = MountSpec { source: "apart", subtype: "apart", noexec: false };
 
 /// The differences between the overlay and the underlying kernel directory. Paths are relative to that
 /// directory.
@@ -125,16 +125,16 @@ impl SysctlOverlay {
 ///
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
-pub fn mount(path: &Path, apart: SysctlOverlay) -> io::Result<()> {
+pub fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
     let (path, (sender, mounted)) = (path.to_owned(), mpsc::sync_channel(1));
-    let serve = move || match start_session(&path, apart) {
+    let serve = move || match start_session(&path, overlay) {
         Ok(session) => {
             let _ = sender.send(Ok(()));
             let _ = session.run();
         }
         Err(error) => drop(sender.send(Err(error))),
     };
-    thread::Builder::new().name("apart".into()).spawn(serve)?;
+    thread::Builder::new().name("sysctl-overlay".into()).spawn(serve)?;
     mounted.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
 }
 
@@ -143,7 +143,7 @@ pub fn mount(path: &Path, apart: SysctlOverlay) -> io::Result<()> {
 ///
 /// This matters if the process is killed while one of its threads waits for a reply from the overlay. The
 /// closed connection releases the waiting thread.
-fn start_session(path: &Path, apart: SysctlOverlay) -> io::Result<Session<OverlayFilesystem>> {
+fn start_session(path: &Path, overlay: SysctlOverlay) -> io::Result<Session<OverlayFilesystem>> {
     // SAFETY: this thread has not used any descriptor yet, and it closes only its private copies of the other
     // threads' descriptors.
     unsafe {
@@ -151,9 +151,9 @@ fn start_session(path: &Path, apart: SysctlOverlay) -> io::Result<Session<Overla
         libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint);
     }
     let directory = statx::open(CWD, path, OFlags::DIRECTORY)?;
-    let fuse = syscall::attach_for_all_users(directory.as_fd(), NAMES)?;
+    let fuse = syscall::attach_for_all_users(directory.as_fd(), MOUNT_SPEC)?;
     let (inodes, open, next_id) = (Mutex::default(), Mutex::default(), AtomicU64::new(2));
-    let filesystem = OverlayFilesystem { directory, apart, inodes, open, next_id };
+    let filesystem = OverlayFilesystem { directory, overlay, inodes, open, next_id };
     let mut config = Config::default();
     config.n_threads = Some(FUSE_THREADS);
     Session::from_fd(filesystem, fuse, SessionACL::All, config)
@@ -161,7 +161,7 @@ fn start_session(path: &Path, apart: SysctlOverlay) -> io::Result<Session<Overla
 
 struct OverlayFilesystem {
     directory: OwnedFd,
-    apart: SysctlOverlay,
+    overlay: SysctlOverlay,
     inodes: Mutex<InodeTable>,
     open: Mutex<HashMap<u64, Arc<OpenFile>>>,
     next_id: AtomicU64,
@@ -195,8 +195,8 @@ impl OverlayFilesystem {
 
     /// Returns `None` if the entry is hidden.
     fn kernel_path(&self, path: &Path) -> Option<PathBuf> {
-        let path = &self.apart.with_kernel_partitions(path).filter(|_| !self.apart.is_hidden(path))?;
-        for (visible, kernel) in &self.apart.names {
+        let path = &self.overlay.with_kernel_partitions(path).filter(|_| !self.overlay.is_hidden(path))?;
+        for (visible, kernel) in &self.overlay.names {
             if let Ok(rest) = path.strip_prefix(visible) {
                 // Avoid a trailing slash, which would make the kernel follow a symlink.
                 return Some(kernel.iter().chain(rest).collect());
@@ -209,17 +209,17 @@ impl OverlayFilesystem {
     }
 
     fn open_kernel_file(&self, path: &Path, flags: OFlags) -> Result<File, Errno> {
-        let real = self.kernel_path(path).ok_or(Errno::ENOENT)?;
+        let kernel_path = self.kernel_path(path).ok_or(Errno::ENOENT)?;
         let flags = flags | OFlags::CLOEXEC | OFlags::NONBLOCK;
-        Ok(openat(&self.directory, real, flags, Mode::empty()).map_err(errno)?.into())
+        Ok(openat(&self.directory, kernel_path, flags, Mode::empty()).map_err(errno)?.into())
     }
 
     fn attr(&self, ino: INodeNo, path: &Path) -> Result<FileAttr, Errno> {
-        if self.apart.is_hidden(path) {
+        if self.overlay.is_hidden(path) {
             return Err(Errno::ENOENT);
         }
         let found =
-            self.kernel_path(path).map(|real| statat(&self.directory, real, AtFlags::SYMLINK_NOFOLLOW));
+            self.kernel_path(path).map(|path| statat(&self.directory, path, AtFlags::SYMLINK_NOFOLLOW));
         match found {
             Some(Ok(found)) => {
                 let kind = kind(rustix::fs::FileType::from_raw_mode(found.st_mode)).ok_or(Errno::ENOENT)?;
@@ -227,11 +227,11 @@ impl OverlayFilesystem {
                 Ok(FileAttr { size, ..default_attr(ino, kind, (found.st_mode & 0o7777) as u16) })
             }
             Some(Err(other)) if other != rustix::io::Errno::NOENT => Err(errno(other)),
-            _ if self.apart.links.contains_key(path) => Ok(default_attr(ino, FileType::Symlink, 0o777)),
-            _ if self.apart.directories.iter().any(|directory| directory.starts_with(path)) => {
+            _ if self.overlay.links.contains_key(path) => Ok(default_attr(ino, FileType::Symlink, 0o777)),
+            _ if self.overlay.directories.iter().any(|directory| directory.starts_with(path)) => {
                 Ok(default_attr(ino, FileType::Directory, 0o755))
             }
-            _ => match self.apart.texts.lock().keys().find(|known| known.starts_with(path)) {
+            _ => match self.overlay.texts.lock().keys().find(|known| known.starts_with(path)) {
                 Some(known) if known == path => Ok(default_attr(ino, FileType::RegularFile, 0o644)),
                 Some(_) => Ok(default_attr(ino, FileType::Directory, 0o755)),
                 None => Err(Errno::ENOENT),
@@ -241,7 +241,7 @@ impl OverlayFilesystem {
 
     fn look_up(&self, parent: INodeNo, name: &OsStr) -> Result<(FileAttr, Duration), Errno> {
         let path = self.path(parent)?.join(name);
-        let ttl = self.apart.ttl(&path);
+        let ttl = self.overlay.ttl(&path);
         let mut attr = self.attr(INodeNo::ROOT, &path)?;
         let mut inodes = self.inodes.lock();
         let number = *inodes.by_path.entry(path.clone()).or_insert_with(|| self.new_id());
@@ -252,29 +252,29 @@ impl OverlayFilesystem {
 
     /// Returns the target of a symlink, with kernel names replaced by their visible names.
     fn link_target(&self, path: &Path) -> Result<PathBuf, Errno> {
-        if let Some(target) = self.apart.links.get(path) {
+        if let Some(target) = self.overlay.links.get(path) {
             return Ok(target.clone());
         }
-        let real = self.kernel_path(path).ok_or(Errno::ENOENT)?;
-        let target = readlinkat(&self.directory, real, Vec::new()).map_err(errno)?;
+        let kernel_path = self.kernel_path(path).ok_or(Errno::ENOENT)?;
+        let target = readlinkat(&self.directory, kernel_path, Vec::new()).map_err(errno)?;
         let target = Path::new(OsStr::from_bytes(target.as_bytes()));
-        let visible = |name: &OsStr| {
-            let renamed = self.apart.names.iter().find(|(_, there)| there.file_name() == Some(name));
-            let renamed = renamed.and_then(|(here, _)| here.file_name()).unwrap_or(name);
-            self.apart.visible_partition(name).map_or_else(|| renamed.into(), OsString::from)
+        let to_visible = |name: &OsStr| {
+            let renamed = self.overlay.names.iter().find(|(_, kernel)| kernel.file_name() == Some(name));
+            let renamed = renamed.and_then(|(visible, _)| visible.file_name()).unwrap_or(name);
+            self.overlay.visible_partition(name).map_or_else(|| renamed.into(), OsString::from)
         };
-        Ok(target.iter().map(visible).collect())
+        Ok(target.iter().map(to_visible).collect())
     }
 
     /// The `uevent` file of a partition of a renamed disk. Returns `None` for any other path.
     fn partition_uevent(&self, path: &Path) -> Option<Vec<u8>> {
         let name = path.parent().filter(|_| path.ends_with("uevent"))?.file_name()?;
-        let kernel = self.apart.kernel_partition(name)?;
+        let kernel = self.overlay.kernel_partition(name)?;
         Some(String::from_utf8_lossy(&self.read_kernel_file(path)?).replace(&kernel, name.to_str()?).into())
     }
 
     fn is_passthrough(&self, path: &Path) -> bool {
-        self.apart.own.iter().any(|own| path.starts_with(own))
+        self.overlay.own.iter().any(|own| path.starts_with(own))
     }
 
     fn new_id(&self) -> u64 {
@@ -331,13 +331,13 @@ impl OverlayFilesystem {
     }
 
     fn overlay_value(&self, path: &Path) -> Option<Vec<u8>> {
-        let kept = self.apart.kept.as_ref().and_then(|kept| fs::read(kept.join(path)).ok());
-        kept.or_else(|| self.apart.texts.lock().get(path).cloned())
+        let kept = self.overlay.kept.as_ref().and_then(|kept| fs::read(kept.join(path)).ok());
+        kept.or_else(|| self.overlay.texts.lock().get(path).cloned())
     }
 
     fn store_value(&self, path: PathBuf, text: Vec<u8>) -> Result<(), Errno> {
-        let Some(kept) = &self.apart.kept else {
-            self.apart.texts.lock().insert(path, text);
+        let Some(kept) = &self.overlay.kept else {
+            self.overlay.texts.lock().insert(path, text);
             return Ok(());
         };
         let file = kept.join(path);
@@ -362,7 +362,7 @@ impl OverlayFilesystem {
                 let entry = entry.map_err(errno)?;
                 let name = OsStr::from_bytes(entry.file_name().to_bytes());
                 let is_hidden = |name: &OsStr| self.kernel_path(&path.join(name)).is_none();
-                let partition = self.apart.visible_partition(name).filter(|_| is_hidden(name));
+                let partition = self.overlay.visible_partition(name).filter(|_| is_hidden(name));
                 let name = partition.as_ref().map_or(name, OsStr::new);
                 let is_visible = name == "." || name == ".." || !is_hidden(name);
                 if let Some(kind) = kind(entry.file_type()).filter(|_| is_visible) {
@@ -370,9 +370,10 @@ impl OverlayFilesystem {
                 }
             }
         }
-        let texts = self.apart.texts.lock().keys().cloned().collect::<Vec<_>>();
-        let renamed = self.apart.names.iter().map(|(here, _)| here);
-        let added = texts.iter().chain(self.apart.links.keys()).chain(renamed).chain(&self.apart.directories);
+        let texts = self.overlay.texts.lock().keys().cloned().collect::<Vec<_>>();
+        let renamed = self.overlay.names.iter().map(|(visible, _)| visible);
+        let added =
+            texts.iter().chain(self.overlay.links.keys()).chain(renamed).chain(&self.overlay.directories);
         for name in added.filter_map(|added| added.strip_prefix(&path).ok()?.iter().next()) {
             if let Ok(attr) = self.attr(INodeNo::ROOT, &path.join(name)) {
                 all.insert(name.to_owned(), attr.kind);
@@ -400,9 +401,9 @@ fn value_after_write(before: &[u8], data: &[u8]) -> Result<Option<Vec<u8>>, Errn
         return Ok(None);
     }
     let tokens: Vec<_> = before.split_whitespace().collect();
-    let chosen = |word: &&str| word.len() > 2 && word.starts_with('[') && word.ends_with(']');
+    let is_selected = |word: &&str| word.len() > 2 && word.starts_with('[') && word.ends_with(']');
     let separator = if before.contains('\t') { "\t" } else { " " };
-    let text = if tokens.iter().any(chosen) {
+    let text = if tokens.iter().any(is_selected) {
         // The file lists choices, with the selected one in brackets.
         let names: Vec<_> = tokens.iter().map(|word| word.trim_matches(['[', ']'])).collect();
         names.contains(&data).then_some(()).ok_or(Errno::EINVAL)?;

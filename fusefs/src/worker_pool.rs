@@ -78,7 +78,7 @@ impl WorkerPool {
             work()
         };
         let body = move || {
-            let result = match run_on_thread(timeout, |body| spawn("target", body), work) {
+            let result = match run_on_thread(timeout, |body| spawn("resolve", body), work) {
                 Some(result) => result.ok_or(JobError::Failed),
                 None => {
                     if let Some(permit) = waiting.upgrade() {
@@ -91,7 +91,7 @@ impl WorkerPool {
                 finish(result);
             }
         };
-        if (self.spawn)("offload", Box::new(body)).is_err() {
+        if (self.spawn)("resolve-timeout", Box::new(body)).is_err() {
             if let Some(finish) = finish.lock().take() {
                 finish(Err(JobError::TooMany));
             }
@@ -134,33 +134,33 @@ mod tests {
 
     type ResultReceiver = Receiver<Result<u32, JobError>>;
 
-    fn start(offload: &WorkerPool, uid: u32, work: impl FnOnce() -> u32 + Send + 'static) -> ResultReceiver {
+    fn start(pool: &WorkerPool, uid: u32, work: impl FnOnce() -> u32 + Send + 'static) -> ResultReceiver {
         let (sender, receiver) = channel();
-        offload.start(uid, work, move |result| sender.send(result).unwrap_or_default());
+        pool.start(uid, work, move |result| sender.send(result).unwrap_or_default());
         receiver
     }
 
     /// Starts a job that blocks until the returned sender is dropped.
-    fn stuck(offload: &WorkerPool, uid: u32) -> (Sender<()>, ResultReceiver) {
+    fn stuck(pool: &WorkerPool, uid: u32) -> (Sender<()>, ResultReceiver) {
         let (release, released) = channel::<()>();
-        (release, start(offload, uid, move || released.recv().map_or(1, |()| 2)))
+        (release, start(pool, uid, move || released.recv().map_or(1, |()| 2)))
     }
 
-    fn offload(wait: Duration, each: usize, all: usize) -> WorkerPool {
+    fn new_pool(timeout: Duration, max_overdue_per_user: usize, max_jobs: usize) -> WorkerPool {
         let spawn = |name: &str, body| Builder::new().name(name.into()).spawn(body);
-        WorkerPool::new(Limits { timeout: wait, max_overdue_per_user: each, max_jobs: all }, Arc::new(spawn))
+        WorkerPool::new(Limits { timeout, max_overdue_per_user, max_jobs }, Arc::new(spawn))
     }
 
     /// Only overdue jobs count against the per-user limit, but one user gets at most three quarters of the
     /// permits.
     #[test]
     fn only_overdue_jobs_count_against_the_user_limit() {
-        let offload = offload(TEST_TIMEOUT, 2, 8);
-        let (releases, waiting): (Vec<_>, Vec<_>) = (0..6).map(|_| stuck(&offload, 1)).unzip();
-        assert_eq!(start(&offload, 1, || 7).try_recv(), Ok(Err(JobError::TooMany)));
+        let pool = new_pool(TEST_TIMEOUT, 2, 8);
+        let (releases, waiting): (Vec<_>, Vec<_>) = (0..6).map(|_| stuck(&pool, 1)).unzip();
+        assert_eq!(start(&pool, 1, || 7).try_recv(), Ok(Err(JobError::TooMany)));
         // A finished job no longer counts against the limits.
         for n in 0..20 {
-            assert_eq!(start(&offload, 2, move || n).recv_timeout(TEST_TIMEOUT), Ok(Ok(n)));
+            assert_eq!(start(&pool, 2, move || n).recv_timeout(TEST_TIMEOUT), Ok(Ok(n)));
         }
         drop(releases);
         assert!(waiting.iter().all(|result| result.recv_timeout(TEST_TIMEOUT) == Ok(Ok(1))));
@@ -168,19 +168,19 @@ mod tests {
 
     #[test]
     fn timed_out_jobs_keep_their_permits() {
-        let offload = offload(Duration::from_millis(20), 2, 3);
+        let pool = new_pool(Duration::from_millis(20), 2, 3);
         let mut releases = Vec::new();
         for (uid, next) in [(1, 2), (1, 1), (2, 3)] {
-            let (release, result) = stuck(&offload, uid);
+            let (release, result) = stuck(&pool, uid);
             assert_eq!(result.recv_timeout(TEST_TIMEOUT), Ok(Err(JobError::TimedOut)));
             releases.push(release);
             let refused = releases.len() > 1;
-            let result = start(&offload, next, || 7).recv_timeout(TEST_TIMEOUT).unwrap();
+            let result = start(&pool, next, || 7).recv_timeout(TEST_TIMEOUT).unwrap();
             assert_eq!(result.is_err(), refused, "{uid}");
         }
         drop(releases);
         let deadline = Instant::now() + TEST_TIMEOUT;
-        while start(&offload, 1, || 7).recv_timeout(TEST_TIMEOUT) != Ok(Ok(7)) {
+        while start(&pool, 1, || 7).recv_timeout(TEST_TIMEOUT) != Ok(Ok(7)) {
             assert!(Instant::now() < deadline, "a finished job still counts against the limit");
         }
     }
@@ -188,11 +188,11 @@ mod tests {
     #[test]
     fn serialized_callers_wait_at_most_twice_the_timeout() {
         let wait = Duration::from_millis(400);
-        let offload = offload(wait, 40, 60);
+        let pool = new_pool(wait, 40, 60);
         let (mut releases, mut waits) = (Vec::new(), Vec::new());
         for _ in 0..40 {
             let begin = Instant::now();
-            let (release, result) = stuck(&offload, 1);
+            let (release, result) = stuck(&pool, 1);
             assert_eq!(result.recv_timeout(TEST_TIMEOUT), Ok(Err(JobError::TimedOut)));
             waits.push(begin.elapsed());
             releases.push(release);
@@ -214,23 +214,23 @@ mod tests {
                 }
             })
         };
-        let offload = WorkerPool::new(ONE_JOB, Arc::new(spawn));
-        let failed = start(&offload, 1, || panic!("as expected by this test"));
+        let pool = WorkerPool::new(ONE_JOB, Arc::new(spawn));
+        let failed = start(&pool, 1, || panic!("as expected by this test"));
         assert_eq!(failed.recv_timeout(TEST_TIMEOUT), Ok(Err(JobError::Failed)));
-        assert_eq!(panics.recv_timeout(TEST_TIMEOUT).as_deref(), Ok("target"));
-        assert_eq!(start(&offload, 1, || 7).recv_timeout(TEST_TIMEOUT), Ok(Ok(7)));
+        assert_eq!(panics.recv_timeout(TEST_TIMEOUT).as_deref(), Ok("resolve"));
+        assert_eq!(start(&pool, 1, || 7).recv_timeout(TEST_TIMEOUT), Ok(Ok(7)));
     }
 
     #[test]
     fn spawn_failure_is_reported() {
-        for (allowed_thread, expected) in [("offload", JobError::Failed), ("", JobError::TooMany)] {
+        for (allowed_thread, expected) in [("resolve-timeout", JobError::Failed), ("", JobError::TooMany)] {
             let spawn = move |name: &str, body| match name == allowed_thread {
                 true => Builder::new().spawn(body),
                 false => Err(io::Error::other("no thread")),
             };
-            let offload = WorkerPool::new(ONE_JOB, Arc::new(spawn));
+            let pool = WorkerPool::new(ONE_JOB, Arc::new(spawn));
             for _ in 0..2 {
-                assert_eq!(start(&offload, 1, || 7).recv_timeout(TEST_TIMEOUT), Ok(Err(expected)));
+                assert_eq!(start(&pool, 1, || 7).recv_timeout(TEST_TIMEOUT), Ok(Err(expected)));
             }
         }
     }

@@ -44,17 +44,17 @@ pub(crate) struct OwnedCompletion {
 }
 
 pub(crate) fn run_all(queue: &mut dyn Queue, count: usize) -> Vec<OwnedCompletion> {
-    let mut ended = Vec::new();
+    let mut completed = Vec::new();
     let deadline = Instant::now() + Duration::from_secs(60);
-    while ended.len() < count {
-        assert!(Instant::now() < deadline, "{} of {count} have completed: {ended:?}", ended.len());
+    while completed.len() < count {
+        assert!(Instant::now() < deadline, "{} of {count} have completed: {completed:?}", completed.len());
         let each = &mut |Completion { disk, tag, op, result, bytes }: Completion<'_>| {
-            ended.push(OwnedCompletion { disk, tag, op, result, bytes: bytes.to_vec() });
+            completed.push(OwnedCompletion { disk, tag, op, result, bytes: bytes.to_vec() });
         };
         queue.complete(Some(deadline), each).unwrap();
     }
-    assert_eq!(ended.len(), count);
-    ended
+    assert_eq!(completed.len(), count);
+    completed
 }
 
 pub(crate) fn run(

@@ -95,15 +95,15 @@ impl<'a> Iterator for Names<'a> {
 
     /// Returns the next component, which is never empty.
     fn next(&mut self) -> Option<Self::Item> {
-        while let Some((text, walked)) = self.stack.last_mut() {
-            let rest = &text[*walked..];
+        while let Some((text, consumed)) = self.stack.last_mut() {
+            let rest = &text[*consumed..];
             let Some(start) = rest.iter().position(|&byte| byte != b'/') else {
                 self.stack.pop();
                 continue;
             };
-            let start = *walked + start;
+            let start = *consumed + start;
             let length = text[start..].iter().position(|&byte| byte == b'/').unwrap_or(text.len() - start);
-            *walked = start + length;
+            *consumed = start + length;
             return Some(match text {
                 Cow::Borrowed(text) => Cow::Borrowed(&text[start..start + length]),
                 Cow::Owned(text) => Cow::Owned(text[start..start + length].to_vec()),

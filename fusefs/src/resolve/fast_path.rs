@@ -61,9 +61,9 @@ struct Watch {
 enum PathState {
     /// The path has not been walked yet, or the walk failed.
     Unknown,
-    /// The path resolves to the mount with this ID, and any change will be reported. `open` is true if every
-    /// directory in the path is world-searchable.
-    Resolved { mount: u64, open: bool },
+    /// The path resolves to the mount with this ID, and any change will be reported. `searchable` is true if
+    /// every directory in the path is world-searchable.
+    Resolved { mount: u64, searchable: bool },
     /// The mount point's path leads somewhere other than the mount. This result stays valid until the kernel
     /// reports a change.
     Elsewhere,
@@ -131,18 +131,18 @@ impl Resolver {
         };
         // A caller with another UID may lack search permission on the mount point's path, even though this
         // process has it.
-        let own = caller.uid == self.uid;
+        let same_user = caller.uid == self.uid;
         let opened;
         let root = if ident.same(&self.root.ident) {
-            if let Some((mount, open)) = self.cached_mount() {
-                return (own || open).then(|| Dir::Inside(ROOT, EntryMount::whole_tree(mount)));
+            if let Some((mount, searchable)) = self.cached_mount() {
+                return (same_user || searchable).then(|| Dir::Inside(ROOT, EntryMount::whole_tree(mount)));
             }
             self.root.fd.as_fd()
         } else {
             opened = statx::open(&self.proc, root_link(thread).as_str(), OFlags::empty()).ok()?;
             opened.as_fd()
         };
-        if !own {
+        if !same_user {
             return None;
         }
         // Uses only the kernel's cache, so no file system gets a request.
@@ -180,7 +180,7 @@ impl Resolver {
             watch.refresh(self);
         }
         match watch.state {
-            PathState::Resolved { mount, open } => Some((mount, open)),
+            PathState::Resolved { mount, searchable } => Some((mount, searchable)),
             _ => None,
         }
     }
@@ -199,13 +199,14 @@ impl Resolver {
             self.mount_components().split(|&byte| byte == b'/').filter(|name| !name.is_empty()).peekable();
         let mut dir = statx::open(&*self.root.fd, c".", OFlags::empty())?;
         let mut current = self.root.ident;
-        let mut open = true;
+        let mut searchable = true;
         while let Some(name) = names.next() {
             let sysfs = kind(&current) == SYSFS;
             if !sysfs && !LOCAL_FS_TYPES.contains(&kind(&current)) {
                 return Ok(PathState::Uncacheable);
             }
-            open = open && watch(renames, &dir, WatchFlags::ATTRIB).is_ok() && is_world_searchable(&dir);
+            searchable =
+                searchable && watch(renames, &dir, WatchFlags::ATTRIB).is_ok() && is_world_searchable(&dir);
             let next = statx::open(&dir, name, OFlags::NOFOLLOW)?;
             let ident = FileId::of(&next)?;
             if ident.kind != Kind::Directory {
@@ -224,7 +225,7 @@ impl Resolver {
             if ident.dev == self.mount.dev {
                 let at_root = ident.ino == ROOT && names.peek().is_none();
                 return Ok(if at_root {
-                    PathState::Resolved { mount: ident.mount, open }
+                    PathState::Resolved { mount: ident.mount, searchable }
                 } else {
                     PathState::Elsewhere
                 });

@@ -159,9 +159,9 @@ impl<'a> Walk<'a> {
         match dir {
             Dir::Outside(dir) => self.enter_outside(dir, name),
             Dir::Inside(..) if name.len() > NAME_MAX => Err(Failure::TooLong.into()),
-            Dir::Inside(ino, through) => match self.inside.step(ino, name) {
-                Step::Directory(next) => Ok(Met::Place(Dir::Inside(next, through))),
-                Step::Link(body) => Ok(Met::Link(Dir::Inside(ino, through), body)),
+            Dir::Inside(ino, entry_mount) => match self.inside.step(ino, name) {
+                Step::Directory(next) => Ok(Met::Place(Dir::Inside(next, entry_mount))),
+                Step::Link(body) => Ok(Met::Link(Dir::Inside(ino, entry_mount), body)),
                 Step::File => Err(Failure::NotDirectory.into()),
                 Step::Missing => Err(Failure::Missing.into()),
                 Step::Denied => Err(Failure::Denied.into()),
@@ -221,7 +221,7 @@ impl<'a> Walk<'a> {
                 let ident = FileId::of(&fd)?;
                 self.classify(fd, ident, None)
             }
-            Dir::Inside(ino, through) => self.up_inside(ino, through),
+            Dir::Inside(ino, entry_mount) => self.up_inside(ino, entry_mount),
         }
     }
 
@@ -337,8 +337,8 @@ impl<'a> Walk<'a> {
         let mount = self.resolver.mount.dev;
         let root = self.callers_root()?;
         Ok(if root.ident.dev == mount {
-            let through = EntryMount { mount: root.ident.mount, root: None, outer: None };
-            Dir::Inside(root.ident.ino, through)
+            let entry_mount = EntryMount { mount: root.ident.mount, root: None, outer: None };
+            Dir::Inside(root.ident.ino, entry_mount)
         } else {
             Dir::Outside(Arc::clone(&root.fd))
         })

@@ -48,21 +48,25 @@ mod tests {
 
     #[test]
     fn virtual_address_moves_between_ports() {
-        let (mut all, address) = (AddressTable::default(), [0, 0, 0x5e, 0, 1, 51]);
-        let ports = |all: &AddressTable, address| [1, 2, 3].map(|port| all.is_at(address, port));
-        assert_eq!(ports(&all, address), [true; 3], "the address has not been learned yet");
-        all.learn(address, 1, |_| true);
-        assert_eq!(ports(&all, address), [true, false, false]);
-        all.learn(address, 2, |other| other != 1);
-        assert_eq!(ports(&all, address), [true, true, false], "node 1 does not know that node 2 has it, too");
-        all.learn(address, 2, |_| true);
-        assert_eq!(ports(&all, address), [false, true, false]);
-        all.learn(mac(3), 1, |_| true);
-        assert_eq!(ports(&all, mac(3)), [false; 3], "each node's own address stays where it is");
+        let (mut table, address) = (AddressTable::default(), [0, 0, 0x5e, 0, 1, 51]);
+        let ports = |table: &AddressTable, address| [1, 2, 3].map(|port| table.is_at(address, port));
+        assert_eq!(ports(&table, address), [true; 3], "the address has not been learned yet");
+        table.learn(address, 1, |_| true);
+        assert_eq!(ports(&table, address), [true, false, false]);
+        table.learn(address, 2, |other| other != 1);
+        assert_eq!(
+            ports(&table, address),
+            [true, true, false],
+            "node 1 does not know that node 2 has it, too"
+        );
+        table.learn(address, 2, |_| true);
+        assert_eq!(ports(&table, address), [false, true, false]);
+        table.learn(mac(3), 1, |_| true);
+        assert_eq!(ports(&table, mac(3)), [false; 3], "each node's own address stays where it is");
         for number in 0..2 * MAX_ADDRESSES as u32 {
             let [a, b, c, d] = number.to_be_bytes();
-            all.learn([2, 0, a, b, c, d], 1, |_| true);
-            assert!(all.0.len() <= MAX_ADDRESSES);
+            table.learn([2, 0, a, b, c, d], 1, |_| true);
+            assert!(table.0.len() <= MAX_ADDRESSES);
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn new(node: u8) -> io::Result<(File, File)> {
 fn on_temporary_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let thread = std::thread::Builder::new().name("network".into()).spawn(work)?;
+    let thread = std::thread::Builder::new().name("netns-setup".into()).spawn(work)?;
     thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
 }
 

@@ -186,11 +186,11 @@ pub fn run_daemon<T>(
     let ready = streams().map_err(start_error).and_then(|streams| Ok((start()?, streams)));
     let (mut ready, (report, null)) = match ready {
         Ok(ready) => ready,
-        Err(fail) => {
+        Err(error) => {
             // Report the error only through the pipe to the starting process, not on standard error. If that
             // process has stopped waiting, the terminal may be in use for something else.
-            print_text(&json_line(&Report::Failed { code: fail.code, error: fail.message }));
-            std::process::exit(fail.code.into());
+            print_text(&json_line(&Report::Failed { code: error.code, error: error.message }));
+            std::process::exit(error.code.into());
         }
     };
     // The daemon must not keep the file system of the caller's directory busy.

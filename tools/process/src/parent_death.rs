@@ -115,7 +115,7 @@ pub fn watch(pid: Pid, on_exit: impl FnOnce(String) + Send + 'static) -> Result<
             return Err(CommandError::new(format!("cannot monitor pid {pid}: pidfd_open failed: {errno}")));
         }
     };
-    spawn("lifeline", move || {
+    spawn("parent-death", move || {
         if let Some(process) = process {
             while poll(&mut [PollFd::new(&process, PollFlags::IN)], None).is_err() {}
         }

@@ -101,7 +101,7 @@ pub fn on_signal(mut handler: impl FnMut(SignalRequest) + Send + 'static) -> Res
     let interrupted = Arc::clone(&dispatch);
     ctrlc::set_handler(move || interrupted.lock()(SignalRequest::Terminate))
         .map_err(|error| CommandError::new(format!("cannot install a signal handler: {error}")))?;
-    spawn("ending", move || {
+    spawn("termination", move || {
         for signal in signals.forever() {
             let mut terminates = TERMINATION_SIGNALS.contains(&signal);
             if signal == libc::SIGHUP {

@@ -10,11 +10,11 @@ const PERCENT: f64 = 10_000.0;
 impl Fault {
     /// Formats a network fault as the `uo2cb lab` subcommand that injects it, such as `lose 5%`.
     pub fn order(&self) -> String {
-        let late = self.ms.unwrap_or_default();
+        let delay_ms = self.ms.unwrap_or_default();
         match (&self.kind, self.jitter_ms) {
             (FaultKind::Lose, _) => format!("lose {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
-            (FaultKind::Delay, None) => format!("delay {late}ms"),
-            (FaultKind::Delay, Some(jitter)) => format!("delay {late}ms --jitter {jitter}ms"),
+            (FaultKind::Delay, None) => format!("delay {delay_ms}ms"),
+            (FaultKind::Delay, Some(jitter)) => format!("delay {delay_ms}ms --jitter {jitter}ms"),
             (kind, _) => kind.to_string(),
         }
     }
@@ -53,8 +53,8 @@ impl fmt::Display for Fault {
 /// Formats the links as, for example, `n2 <-> all`.
 impl fmt::Display for Cables {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = if self.one_way { "->" } else { "<->" };
-        write!(f, "{} {way} {}", name(self.node), name(self.other))
+        let arrow = if self.one_way { "->" } else { "<->" };
+        write!(f, "{} {arrow} {}", name(self.node), name(self.other))
     }
 }
 

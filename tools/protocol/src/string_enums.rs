@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Defines string enums. An unknown value from a newer version becomes `Other`.
 /// docs/control-socket-and-json.md describes the values.
-macro_rules! words {
+macro_rules! string_enums {
     ($($(#[$about:meta])* $name:ident { $($variant:ident = $word:literal,)+ })+) => {$(
         $(#[$about])*
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub trait Word {
     fn word(&self) -> &str;
 }
 
-words! {
+string_enums! {
     /// Whether an event reports a node as up or down.
     Edge {
         Up = "up",

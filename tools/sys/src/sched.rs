@@ -14,17 +14,17 @@ pub fn urgent_thread() {
 
 /// Gives another thread of this process real-time priority, because urgent work is waiting for it.
 pub fn hurry(thread: libc::pid_t) {
-    let _ = raise_thread(thread, libc::SCHED_RESET_ON_FORK);
+    let _ = set_realtime_priority(thread, libc::SCHED_RESET_ON_FORK);
 }
 
 /// Gives the calling thread real-time priority. Threads that it starts inherit the priority, unless `flags`
 /// contains `SCHED_RESET_ON_FORK`.
 pub fn raise(flags: libc::c_int) -> Result<(), String> {
-    raise_thread(0, flags)
+    set_realtime_priority(0, flags)
 }
 
 /// Thread ID 0 means the calling thread.
-fn raise_thread(thread: libc::pid_t, flags: libc::c_int) -> Result<(), String> {
+fn set_realtime_priority(thread: libc::pid_t, flags: libc::c_int) -> Result<(), String> {
     let parameter = libc::sched_param { sched_priority: REALTIME_PRIORITY };
     // SAFETY: `parameter` is valid for the call.
     let done = unsafe { libc::sched_setscheduler(thread, libc::SCHED_RR | flags, &parameter) };

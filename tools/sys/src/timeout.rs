@@ -115,7 +115,7 @@ pub fn run_with_timeout<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
-    run_on_thread(timeout, |body| thread::Builder::new().name("look".into()).spawn(body), work).flatten()
+    run_on_thread(timeout, |body| thread::Builder::new().name("timed".into()).spawn(body), work).flatten()
 }
 
 /// Like [`run_with_timeout`], but starts the thread with `spawn`. Returns `None` on a timeout, and
@@ -156,7 +156,7 @@ pub fn parallel_map<I: Send + 'static, T: Send + 'static>(
         let start = items.iter().map(|item| {
             let work = work.clone();
             let body = move || item.lock().take().map(work);
-            (item, thread::Builder::new().name("ask".into()).spawn_scoped(scope, body))
+            (item, thread::Builder::new().name("parallel-map".into()).spawn_scoped(scope, body))
         });
         let started: Vec<_> = start.collect();
         let results = started.into_iter().filter_map(|(item, thread)| match thread {
@@ -233,13 +233,13 @@ impl SchedSample {
     /// Returns whether either the waiting thread or an awaited thread was starved of CPU since the sample
     /// `last`. A thread counts as starved if it waited for a CPU for at least half of `round`.
     fn was_starved(&self, last: &Self, round: Duration) -> bool {
-        let passed = self.at.saturating_duration_since(last.at);
+        let elapsed = self.at.saturating_duration_since(last.at);
         let Some(threads) = &self.threads else { return true };
         if self.lock_wait_seq % 2 == 1 || self.lock_wait_seq != last.lock_wait_seq {
             return true;
         }
         // The waiting thread itself was starved if it woke up late.
-        let late = passed.saturating_sub(round) >= round / 2;
+        let late = elapsed.saturating_sub(round) >= round / 2;
         late || threads.iter().any(|(thread, now)| {
             let before = last.threads.as_ref().and_then(|last| last.get(thread)).copied().unwrap_or_default();
             let ran = now.ran.saturating_sub(before.ran);
@@ -247,7 +247,7 @@ impl SchedSample {
             // samples, assume that it waited whenever it did not run. Do not assume that for a thread that is
             // runnable only in the new sample, because it may have just woken up.
             let waited = if now.runnable && before.runnable {
-                passed.saturating_sub(ran)
+                elapsed.saturating_sub(ran)
             } else {
                 now.waited.saturating_sub(before.waited)
             };
@@ -259,8 +259,8 @@ impl SchedSample {
 /// Returns `None` if the thread has exited or the kernel does not provide `schedstat`.
 fn read_thread_times(dir: &Path, thread: i32) -> Option<(i32, ThreadTimes)> {
     let dir = dir.join(thread.to_string());
-    let schedule = fs::read_to_string(dir.join("schedstat")).ok()?;
-    let mut numbers = schedule.split_whitespace().map_while(|number| number.parse().ok());
+    let schedstat = fs::read_to_string(dir.join("schedstat")).ok()?;
+    let mut numbers = schedstat.split_whitespace().map_while(|number| number.parse().ok());
     let (ran, waited) = (Duration::from_nanos(numbers.next()?), Duration::from_nanos(numbers.next()?));
     let runnable = state_and_parent(dir)?.0 == 'R';
     Some((thread, ThreadTimes { ran, waited, runnable }))

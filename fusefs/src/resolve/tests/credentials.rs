@@ -10,7 +10,7 @@ use uo2cb_core::Caller;
 use uo2cb_test_support::poll::until;
 
 use super::super::{Failure, MountId, Resolver};
-use super::fixture::{CLUSTER, MountedTree, N1, Resolution, Tree, in_own_mount_namespace, rerun};
+use super::fixture::{CLUSTER, MountedTree, N1, Resolution, Tree, in_own_mount_namespace, rerun_unshared};
 
 /// An otherwise unused UID and GID.
 const UID: u32 = 54_321;
@@ -58,7 +58,7 @@ fn set_mode(path: &Path, mode: u32) {
 
 /// Mounts the tree below a world-searchable directory. Also creates the directory `outside/closed`, which
 /// only root may search, and puts a few entries in it.
-fn served() -> MountedTree {
+fn tree_with_closed_dir() -> MountedTree {
     let served = MountedTree::new();
     set_mode(served.mount.parent().unwrap(), 0o755);
     set_mode(&served.outside, 0o755);
@@ -73,7 +73,7 @@ fn served() -> MountedTree {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn unsearchable_directory_leaks_no_information() {
-    let served = served();
+    let served = tree_with_closed_dir();
     let (other, closed) = (CallerProcess::user(), served.outside.join("closed"));
     for name in ["directory", "file", "none", "file/x", "none/x", "mount/cluster", ".", ".."] {
         assert_eq!(other.resolve(&served, closed.join(name)), Err(Failure::Denied), "{name}");
@@ -100,7 +100,7 @@ fn unsearchable_directory_leaks_no_information() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn supplementary_groups_are_honored() {
-    let served = served();
+    let served = tree_with_closed_dir();
     let closed = served.outside.join("closed");
     chown(&closed, None, Some(GROUP)).unwrap();
     set_mode(&closed, 0o710);
@@ -118,7 +118,7 @@ fn supplementary_groups_are_honored() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn capabilities_are_honored() {
-    let served = served();
+    let served = tree_with_closed_dir();
     let closed = served.outside.join("closed");
     let target = closed.join("mount/cluster");
     let raise = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"];
@@ -136,7 +136,7 @@ fn capabilities_are_honored() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn acls_are_honored() {
-    let served = served();
+    let served = tree_with_closed_dir();
     let closed = served.outside.join("closed");
     set_mode(&closed, 0o755);
     let entry = |tag: u16, permissions: u16, id: u32| {
@@ -163,7 +163,7 @@ fn acls_are_honored() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn fast_path_requires_search_permission() {
-    let served = served();
+    let served = tree_with_closed_dir();
     let other = CallerProcess::user();
     let target = served.mount.join("cluster/c/node/n1");
     let uses_fast_path = || {
@@ -183,11 +183,11 @@ fn fast_path_requires_search_permission() {
 /// differ, for example, in a set-user-ID program that is temporarily acting for its real user.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
-fn the_user_before_file_systems_counts() {
+fn fsuid_decides_search_permission() {
     if !in_own_mount_namespace() {
         return;
     }
-    let served = served();
+    let served = tree_with_closed_dir();
     let target = served.outside.join("closed/mount/cluster");
     let (tid_sender, tid_receiver) = std::sync::mpsc::channel();
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
@@ -212,11 +212,11 @@ fn the_user_before_file_systems_counts() {
 /// directories.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
-fn without_the_right_to_take_on_others() {
+fn unprivileged_daemon_enters_only_world_searchable_directories() {
     if !in_own_mount_namespace() {
         return;
     }
-    let served = served();
+    let served = tree_with_closed_dir();
     let closed = served.outside.join("closed");
     let target = closed.join("mount/cluster");
     let other = CallerProcess::user();
@@ -245,13 +245,13 @@ fn without_the_right_to_take_on_others() {
 /// A process that is hidden by `hidepid` must not be reported as exited.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
-fn a_proc_that_hides_others() {
+fn caller_hidden_by_hidepid_is_not_reported_as_exited() {
     if !in_own_mount_namespace() {
         return;
     }
     let mounted = Command::new("mount").args(["-t", "proc", "-o", "hidepid=2", "proc", "/proc"]).status();
     assert!(mounted.unwrap().success());
-    let served = served();
+    let served = tree_with_closed_dir();
     let resolver = served.resolver();
     let (other, mut child) = (CallerProcess::user(), Command::new("true").uid(UID).spawn().unwrap());
     child.wait().unwrap();
@@ -270,8 +270,8 @@ fn a_proc_that_hides_others() {
 /// After `unshare --pid` without `--mount-proc`, /proc still shows the outer PID namespace. A caller's PID
 /// therefore names an unrelated process in /proc.
 #[test]
-fn a_proc_of_another_name_space() {
-    if !rerun(&["--pid", "--fork", "--kill-child"]) {
+fn proc_of_another_pid_namespace_is_not_used() {
+    if !rerun_unshared(&["--pid", "--fork", "--kill-child"]) {
         return;
     }
     assert!(!uo2cb_sys::procfs::proc_is_own());
@@ -290,9 +290,9 @@ fn a_proc_of_another_name_space() {
 }
 
 #[test]
-fn this_proc_is_own() {
+fn proc_of_own_pid_namespace_is_recognized() {
     assert!(uo2cb_sys::procfs::proc_is_own());
-    if !rerun(&["--pid", "--fork", "--kill-child", "--mount-proc"]) {
+    if !rerun_unshared(&["--pid", "--fork", "--kill-child", "--mount-proc"]) {
         return;
     }
     assert_eq!(std::process::id(), 1);

@@ -26,7 +26,7 @@ pub(super) const CLUSTER: u64 = 2;
 pub(super) const NODE: u64 = 4;
 pub(super) const N1: u64 = 6;
 pub(super) const REGION: u64 = 8;
-pub(super) const RAW: u64 = 9;
+pub(super) const NON_UTF8: u64 = 9;
 pub(super) const LONG: u64 = 10;
 
 /// The inode number, parent, name and symlink target of an entry. The target is `None` for a directory.
@@ -42,7 +42,7 @@ const ENTRIES: &[Entry] = &[
     (5, 3, b"heartbeat", None),
     (N1, NODE, b"n1", None),
     (7, NODE, b"n2", None),
-    (RAW, NODE, b"\xff\xfe n", None),
+    (NON_UTF8, NODE, b"\xff\xfe n", None),
     (LONG, NODE, &[b'l'; 255], None),
     (REGION, 5, b"R", None),
     (20, N1, b"num", Some(ATTRIBUTE)),
@@ -119,12 +119,12 @@ pub(super) fn in_own_mount_namespace() -> bool {
         skip(&format!("the resolver with a FUSE mount: /dev/fuse: {why}"));
         return false;
     }
-    rerun(&["-m", "--propagation", "private"])
+    rerun_unshared(&["-m", "--propagation", "private"])
 }
 
 /// Like [`in_own_mount_namespace`], but with the namespaces that these unshare(1) options create. An
 /// unprivileged user is mapped to root in a user namespace.
-pub(super) fn rerun(options: &[&str]) -> bool {
+pub(super) fn rerun_unshared(options: &[&str]) -> bool {
     const INNER: &str = "UO2CB_TEST_INNER";
     // The test harness names each test's thread after the test.
     let thread = std::thread::current();

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::super::{Failure, MountId, Resolver};
-use super::fixture::{CLUSTER, MountedTree, N1, NODE, REGION, Tree, in_own_mount_namespace, rerun};
+use super::fixture::{CLUSTER, MountedTree, N1, NODE, REGION, Tree, in_own_mount_namespace, rerun_unshared};
 
 #[test]
-fn another_name_space() {
+fn caller_in_another_mount_namespace() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     assert_eq!(served.script(r#"ln -sT "$M/cluster/c/node/n1" "$L""#), Ok(N1));
     assert_eq!(served.script(r#"cd "$M/cluster"; ln -sT c/node "$L""#), Ok(NODE));
@@ -15,7 +15,7 @@ fn another_name_space() {
 }
 
 #[test]
-fn bind_of_the_mount() {
+fn bind_mount_of_the_whole_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M" "$O"; {rest}"#));
     assert_eq!(resolve(r#"ln -sT "$O/cluster/c/node/n1" "$L""#), Ok(N1));
@@ -25,7 +25,7 @@ fn bind_of_the_mount() {
 }
 
 #[test]
-fn bind_of_a_directory() {
+fn bind_mount_of_a_subdirectory() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M/cluster/c" "$O"; {rest}"#));
     assert_eq!(resolve(r#"ln -sT "$O/node/n1" "$L""#), Ok(N1));
@@ -41,7 +41,7 @@ fn bind_of_a_directory() {
 }
 
 #[test]
-fn bind_of_an_attribute() {
+fn bind_mount_of_an_attribute() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let script = r#"touch "$O/f"; mount --bind "$M/cluster/c/node/n1/num" "$O/f"; ln -sT "$O/f" "$L""#;
     assert_eq!(served.script(script), Err(Failure::NotDirectory));
@@ -136,7 +136,7 @@ fn chroot_into_the_tree() {
 }
 
 #[test]
-fn another_pid_name_space() {
+fn caller_in_another_pid_namespace() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |inner: &str| served.script(&format!(r#"exec unshare -pf --mount-proc sh -ec '{inner}'"#));
     assert_eq!(resolve(r#"ln -sT "$M/cluster/c/node" "$L""#), Ok(NODE));
@@ -147,8 +147,8 @@ fn another_pid_name_space() {
 /// The resolver runs in its own user namespace, so it may not inspect callers outside that namespace. The
 /// test uses /proc in place of a mounted tree, because the root of /proc also has inode number 1.
 #[test]
-fn callers_that_may_not_be_looked_into() {
-    if !rerun(&["-U"]) {
+fn caller_whose_proc_links_are_inaccessible() {
+    if !rerun_unshared(&["-U"]) {
         return;
     }
     let caller = std::os::unix::process::parent_id();
@@ -163,7 +163,7 @@ fn callers_that_may_not_be_looked_into() {
 
 /// Uses a mount point below sysfs, whose path can be changed only by mounting or unmounting.
 #[test]
-fn settled_path() {
+fn fast_path_notices_mount_table_changes() {
     if !in_own_mount_namespace() {
         return;
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::super::Failure;
-use super::fixture::{CLUSTER, LONG, MountedTree, N1, NODE, RAW, REGION, Tree};
+use super::fixture::{CLUSTER, LONG, MountedTree, N1, NODE, NON_UTF8, REGION, Tree};
 
 const ROOT: &str = "/";
 
@@ -15,7 +15,7 @@ fn join(mount: &Path, rest: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn absolute() {
+fn absolute_targets() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let cases: &[(&[u8], Result<u64, Failure>)] = &[
         (b"", Ok(1)),
@@ -25,7 +25,7 @@ fn absolute() {
         (b"/cluster/c/node/n1", Ok(N1)),
         (b"//cluster///c/./node//n1//", Ok(N1)),
         (b"/cluster/c/node/n1/../../heartbeat/R", Ok(REGION)),
-        (b"/cluster/c/node/\xff\xfe n", Ok(RAW)),
+        (b"/cluster/c/node/\xff\xfe n", Ok(NON_UTF8)),
         (b"/cluster/c/node/n9", Err(Failure::Missing)),
         (b"/cluster/x/node", Err(Failure::Missing)),
         (b"/cluster/c/node/n1/num", Err(Failure::NotDirectory)),
@@ -53,7 +53,7 @@ fn absolute() {
 }
 
 #[test]
-fn names_have_limits() {
+fn name_and_path_lengths_are_limited() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = join(&served.mount, b"/cluster/c/node/");
     let resolve = |rest: &[u8]| served.symlink_from(Path::new(ROOT), [&node[..], rest].concat());
@@ -70,7 +70,7 @@ fn names_have_limits() {
 /// A target that passes through the directory of the new symlink must resolve without a deadlock. The kernel
 /// keeps that directory locked during symlink(2).
 #[test]
-fn from_the_directory_of_the_link() {
+fn target_through_the_locked_directory_does_not_deadlock() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let region = served.mount.join("cluster/c/heartbeat/R");
     for (target, expected) in [
@@ -88,7 +88,7 @@ fn from_the_directory_of_the_link() {
 }
 
 #[test]
-fn forty_links_and_no_more() {
+fn at_most_forty_symlinks_are_followed() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let out = &served.outside;
     symlink(&served.mount, out.join("0")).unwrap();
@@ -103,7 +103,7 @@ fn forty_links_and_no_more() {
 }
 
 #[test]
-fn proc_is_the_callers() {
+fn proc_self_refers_to_the_caller() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = served.mount.join("cluster/c/node");
     assert_eq!(served.symlink_from(&node, "/proc/self/cwd/n1"), Ok(N1));
@@ -117,7 +117,7 @@ fn proc_is_the_callers() {
 }
 
 #[test]
-fn callers_that_cannot_be_seen() {
+fn caller_with_pid_0_or_exited_caller() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
     let target = join(&served.mount, b"/cluster");
@@ -135,7 +135,7 @@ fn callers_that_cannot_be_seen() {
 }
 
 #[test]
-fn threads_have_numbers_too() {
+fn caller_may_be_a_secondary_thread() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
     let target = join(&served.mount, b"/cluster");
@@ -153,7 +153,7 @@ fn threads_have_numbers_too() {
 
 /// The fast path must notice when a directory in the mount point's path is renamed.
 #[test]
-fn a_directory_on_the_way_is_renamed() {
+fn fast_path_notices_a_renamed_ancestor() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
     let above = served.mount.parent().unwrap();
