@@ -227,6 +227,6 @@ mod tests {
     fn sector_size_is_found_by_probing() {
         let file = tempfile::tempfile_in(std::env::temp_dir()).unwrap();
         file.set_len(16384).unwrap();
-        assert_eq!(probe_sector_size(&file.into(), 0), Some(512), "buffered: anything goes");
+        assert_eq!(probe_sector_size(&file.into(), 0), Some(512), "buffered I/O needs no alignment");
     }
 }

@@ -136,9 +136,9 @@ fn opens_descriptors_of_the_same_user() {
     let mine = open(file.as_raw_fd()).unwrap();
     assert_eq!((mine.info().name.as_str(), mine.info().bytes), ("disk.img", 8192));
     let reader = File::open(&path).unwrap();
-    assert!(open(reader.as_raw_fd()).is_ok(), "flags of the descriptor do not count");
+    assert!(open(reader.as_raw_fd()).is_ok(), "the descriptor's access mode is ignored");
     std::fs::remove_file(&path).unwrap();
-    assert!(open(file.as_raw_fd()).is_ok(), "nor does its path");
+    assert!(open(file.as_raw_fd()).is_ok(), "the file may be unlinked");
 
     let path_fd = File::options().read(true).custom_flags(libc::O_PATH).open(dir.path()).unwrap();
     assert_eq!(open(path_fd.as_raw_fd()).unwrap_err(), OpenError::BadDescriptor, "O_PATH");
@@ -162,5 +162,5 @@ fn file_without_direct_io_is_buffered() {
     let info = device.info();
     assert_eq!((info.kind, info.direct, info.sector_bytes), (Kind::File, false, 512));
     let mut name = [0; 64];
-    assert!(device.read_at(0, &mut name).unwrap() > 1, "nor is it aligned");
+    assert!(device.read_at(0, &mut name).unwrap() > 1, "buffered reads need no alignment");
 }

@@ -130,7 +130,7 @@ fn another_user_needs_a_read_write_descriptor() {
     assert_eq!(other.open_error(FIRST_FD + 3).0, OpenError::NotForWriting);
     assert_eq!(other.open_error(FIRST_FD + 4).0, OpenError::BadDescriptor);
     let (error, open_on) = other.open_error(FIRST_FD + 5);
-    assert_eq!(error, OpenError::NotADisk, "its opener's rights count at each write");
+    assert_eq!(error, OpenError::NotADisk, "writes would use the opener's credentials");
     assert!(open_on.unwrap().ends_with("uid_map"));
     assert_eq!(other.open_error(FIRST_FD + 6), (OpenError::NotADisk, Some("/dev/null".into())));
     assert_eq!(other.open_error(FIRST_FD + 7).0, OpenError::BadDescriptor);

@@ -121,13 +121,13 @@ fn hung_disks_do_not_block_other_disks() {
         for &disk in &hung[..20] {
             queue.remove(disk);
         }
-        assert_eq!(Arc::strong_count(&gate), 41, "in flight: they stay until they end");
+        assert_eq!(Arc::strong_count(&gate), 41, "removed disks stay open while requests are in flight");
         gate.open();
         let done = run_all(&mut *queue, 20);
         assert!(done.iter().all(|done| hung[20..].contains(&done.disk) && done.result == Ok(512)));
         let limit = deadline_in_secs(10);
         while Arc::strong_count(&gate) > 21 {
-            assert!(Instant::now() < limit, "removed disks are closed when they end");
+            assert!(Instant::now() < limit, "removed disks are closed after their last request");
             queue
                 .complete(Some(Instant::now() + Duration::from_millis(5)), &mut |_| panic!("removed"))
                 .unwrap();
@@ -226,7 +226,7 @@ fn a_panic_in_a_device_reaches_the_owner_of_the_queue() {
             let limit = deadline_in_secs(60);
             while Instant::now() < limit && queue.complete(Some(limit), &mut |_| ()) == Ok(0) {}
         });
-        let panic = catch_unwind(wait).expect_err("a read that panicked has a result");
+        let panic = catch_unwind(wait).expect_err("the panic is propagated");
         assert_eq!(panic.downcast_ref::<&str>(), Some(&"as expected by this test"));
     }
 }

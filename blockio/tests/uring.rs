@@ -190,5 +190,5 @@ fn number_of_disks_is_limited() {
     assert_eq!(run(&mut queue, |queue| queue.read(last, 1, 0, 512)).result, Ok(20));
     queue.remove(last);
     assert!(queue.add(device, BUFFER_SIZES).is_ok());
-    assert!(File::open("/dev/null").is_ok(), "descriptors are left");
+    assert!(File::open("/dev/null").is_ok(), "the queue has not used up all descriptors");
 }

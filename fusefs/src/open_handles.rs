@@ -140,9 +140,9 @@ mod tests {
         assert!(!handles.close_file(1, first));
         assert!(!handles.close_file(2, other));
         assert_eq!(handles.size(1), Some(7));
-        assert!(handles.close_file(1, second), "with the last one it goes");
+        assert!(handles.close_file(1, second), "the last close discards the size");
         assert_eq!(handles.size(1), None);
-        assert!(!handles.close_file(1, second), "once");
+        assert!(!handles.close_file(1, second), "the size is discarded only once");
     }
 
     #[test]

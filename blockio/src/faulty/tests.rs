@@ -69,7 +69,7 @@ fn several_faults_on_one_request() {
     assert_eq!(
         faults[0],
         RequestFaults { delay, hang: false, replacement: Some(Fault::Torn(3)) },
-        "first other fault, all delays"
+        "the first replacement wins, and delays add up"
     );
     assert_eq!(faults[1], RequestFaults { delay, hang: true, replacement: Some(Fault::Torn(3)) });
     assert_eq!(faults[2], RequestFaults { delay, hang: false, replacement: None });
@@ -178,7 +178,7 @@ fn spawn_blocked_read(faulty: &Arc<Faulty>) -> thread::JoinHandle<[u8; 4]> {
         let faulty = faulty.clone();
         move || first_bytes(&*faulty)
     });
-    until("it is held", || faulty.active.lock().blocked == 1);
+    until("the read is blocked", || faulty.active.lock().blocked == 1);
     reader
 }
 

@@ -54,15 +54,11 @@ mod tests {
         table.learn(address, 1, |_| true);
         assert_eq!(ports(&table, address), [true, false, false]);
         table.learn(address, 2, |other| other != 1);
-        assert_eq!(
-            ports(&table, address),
-            [true, true, false],
-            "node 1 does not know that node 2 has it, too"
-        );
+        assert_eq!(ports(&table, address), [true, true, false], "partitioned nodes can share an address");
         table.learn(address, 2, |_| true);
         assert_eq!(ports(&table, address), [false, true, false]);
         table.learn(mac(3), 1, |_| true);
-        assert_eq!(ports(&table, mac(3)), [false; 3], "each node's own address stays where it is");
+        assert_eq!(ports(&table, mac(3)), [false; 3], "a node's own address is never learned");
         for number in 0..2 * MAX_ADDRESSES as u32 {
             let [a, b, c, d] = number.to_be_bytes();
             table.learn([2, 0, a, b, c, d], 1, |_| true);

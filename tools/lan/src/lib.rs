@@ -343,7 +343,7 @@ mod tests {
             assert!(begin.elapsed() >= delay);
             assert_eq!(found.is_sorted(), jitter.is_zero(), "{found:?}");
             found.sort_unstable();
-            assert!(found.into_iter().eq(0..100), "each arrives once");
+            assert!(found.into_iter().eq(0..100), "each frame arrives once");
         }
     }
 
@@ -364,6 +364,6 @@ mod tests {
         let switch = Switch::start(None).unwrap();
         // Like a removed tap device, this file always polls as ready and never yields a frame.
         switch.plug(1, Box::new(File::options().write(true).open("/dev/null").unwrap()));
-        until("it is unplugged", || switch.shared.ports.lock().is_empty());
+        until("the port is unplugged", || switch.shared.ports.lock().is_empty());
     }
 }

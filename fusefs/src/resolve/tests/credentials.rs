@@ -78,7 +78,7 @@ fn unsearchable_directory_leaks_no_information() {
     for name in ["directory", "file", "none", "file/x", "none/x", "mount/cluster", ".", ".."] {
         assert_eq!(other.resolve(&served, closed.join(name)), Err(Failure::Denied), "{name}");
     }
-    assert_eq!(other.resolve(&served, &closed), Err(Failure::OutsideDirectory), "itself may be found");
+    assert_eq!(other.resolve(&served, &closed), Err(Failure::OutsideDirectory), "it can still be found");
     // Root may search the directory, so it gets the actual error for each entry instead of `Denied`.
     let root = CallerProcess::new(0, &[]);
     let answers = [
@@ -205,7 +205,7 @@ fn fsuid_decides_search_permission() {
         drop(stop);
     });
     // SAFETY: the call takes only integers.
-    assert_eq!(unsafe { libc::prctl(libc::PR_GET_DUMPABLE, 0, 0, 0, 0) }, 1, "as before");
+    assert_eq!(unsafe { libc::prctl(libc::PR_GET_DUMPABLE, 0, 0, 0, 0) }, 1, "still dumpable");
 }
 
 /// A daemon that cannot assume other users' credentials follows paths only through world-searchable
@@ -235,11 +235,11 @@ fn unprivileged_daemon_enters_only_world_searchable_directories() {
     assert_eq!(resolve(&target), Ok(CLUSTER));
     chown(&closed, Some(UID + 7), None).unwrap();
     set_mode(&closed, 0o700);
-    assert_eq!(resolve(&target), Err(Failure::Denied), "this process may, the caller may not");
+    assert_eq!(resolve(&target), Err(Failure::Denied), "only the daemon has search permission");
     set_mode(&closed, 0o711);
     assert_eq!(resolve(&target), Ok(CLUSTER));
     set_mode(&closed, 0o701);
-    assert_eq!(resolve(&target), Err(Failure::Denied), "not known to be of the class that may");
+    assert_eq!(resolve(&target), Err(Failure::Denied), "the caller's groups are unknown");
 }
 
 /// A process that is hidden by `hidepid` must not be reported as exited.
@@ -285,7 +285,7 @@ fn proc_of_another_pid_namespace_is_not_used() {
     assert_eq!(resolve("//proc/./cluster"), Ok(CLUSTER));
     for name in ["self", "thread-self"] {
         let target = format!("/dev/../proc/{name}/cwd");
-        assert_eq!(resolve(&target), Err(Failure::Missing), "in the tree's memory");
+        assert_eq!(resolve(&target), Err(Failure::Missing), "looked up in the tree, not in /proc");
     }
 }
 
