@@ -5,8 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
 use rustix::param::clock_ticks_per_second;
-use rustix::thread::{UnshareFlags, unshare_unsafe};
+use rustix::thread::UnshareFlags;
 use rustix::time::{ClockId, clock_gettime};
+
+use super::namespaces::unshare;
 
 /// The identity of one boot of a node. A node counts as booted when its process starts.
 #[derive(Debug)]
@@ -37,14 +39,11 @@ impl BootIdentity {
     /// Creates a time namespace for this process's future children, in which the monotonic and boot clocks
     /// count from the node's boot. If the kernel lacks time namespaces, the children see the host's clocks.
     pub(super) fn unshare_time_namespace(&self) {
-        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-        if unsafe { unshare_unsafe(UnshareFlags::NEWTIME) }.is_ok() {
+        if unshare(UnshareFlags::NEWTIME).is_ok() {
             let offset = |clock| self.start_time_secs.min(clock_gettime(clock).tv_sec);
             let (monotonic, boot) = (offset(ClockId::Monotonic), offset(ClockId::Boottime));
-            let _ = fs::write(
-                "/proc/self/timens_offsets",
-                format!("monotonic -{monotonic} 0\nboottime -{boot} 0\n"),
-            );
+            let offsets = format!("monotonic -{monotonic} 0\nboottime -{boot} 0\n");
+            let _ = fs::write("/proc/self/timens_offsets", offsets);
         }
     }
 

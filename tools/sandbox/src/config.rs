@@ -1,6 +1,7 @@
 //! The configuration of a sandbox.
 
 use std::ffi::OsString;
+use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -79,6 +80,11 @@ pub enum TreeSource {
 
 pub(crate) fn sandbox_error(what: &str, why: impl std::fmt::Display) -> CommandError {
     CommandError::new(format!("run: {what}: {why}"))
+}
+
+/// Prints a warning. Unlike [`uo2cb_sys::error::warn`], it keeps "(os error N)" suffixes and escapes nothing.
+pub(crate) fn warn_verbatim(message: &str) {
+    let _ = writeln!(io::stderr(), "uo2cb: warning: {message}");
 }
 
 /// The network namespace of a sandbox.

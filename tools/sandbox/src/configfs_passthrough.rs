@@ -1,13 +1,13 @@
 //! Keeps the host's other configfs subsystems, such as `target` and `nvmet`, visible in the sandbox.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use rustix::mount::mount_bind_recursive;
 use uo2cb_sys::mountinfo::Mounts;
 
 use super::mount_helpers;
-use super::paths::{CONFIG, in_root};
+use super::paths::{CONFIG, in_root, subdirectories};
 
 const HOST_CONFIGFS: &str = "/run/world/configfs";
 
@@ -30,12 +30,8 @@ pub(super) fn bind_into_root(root: &Path, named: &[PathBuf]) -> io::Result<()> {
 }
 
 pub(super) fn names() -> Vec<String> {
-    let all = fs::read_dir(HOST_CONFIGFS).into_iter().flatten().flatten();
-    let directories = all.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    directories
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .filter(|name| name != "cluster")
-        .collect()
+    let name = |dir: PathBuf| dir.file_name()?.to_str().map(str::to_owned);
+    subdirectories(Path::new(HOST_CONFIGFS)).filter_map(name).filter(|name| name != "cluster").collect()
 }
 
 /// Bind-mounts the named subsystems into the node's tree, which has a directory for each.

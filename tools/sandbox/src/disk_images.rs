@@ -6,7 +6,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use uo2cb_fusefs::sysctl_overlay::{SysctlOverlay, partition_name, partition_numb
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::loop_device;
 
+use super::config::warn_verbatim;
 use super::mount_helpers::with_path;
 
 /// A `--device` option: a host file, and its name in the sandbox's /dev.
@@ -26,10 +27,6 @@ pub struct Device {
 }
 
 impl Device {
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
     /// Formats the device as a `PATH=NAME` argument for another command line.
     pub fn to_arg(&self) -> OsString {
         let mut text = OsString::from(&self.path);
@@ -147,16 +144,15 @@ impl Disk {
                     let name = if links == "dev/block" { &number } else { name };
                     sys.links.insert(Path::new(links).join(name), Path::new(up).join(&dir));
                 }
+                let uevent =
+                    format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", self.name);
                 for (file, text) in [
                     ("dev", format!("{FAKE_MAJOR}:{number}\n")),
                     ("size", format!("{}\n", length * 2)),
                     ("ro", "0\n".into()),
                     ("removable", "0\n".into()),
                     ("queue/logical_block_size", "512\n".into()),
-                    (
-                        "uevent",
-                        format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", self.name),
-                    ),
+                    ("uevent", uevent),
                 ] {
                     sys.texts.get_mut().insert(dir.join(file), text.into());
                 }
@@ -254,11 +250,6 @@ pub(super) fn has_typed_mbr_entry(disk: &File) -> bool {
     // Each entry has the boot flag at offset 0 and the partition type at offset 4.
     let mut entries = sector[446..510].chunks(16);
     entries.clone().all(|entry| matches!(entry[0], 0 | 0x80)) && entries.any(|entry| entry[4] != 0)
-}
-
-/// Prints a warning. Unlike [`uo2cb_sys::error::warn`], it keeps "(os error N)" suffixes and escapes nothing.
-pub(super) fn warn_verbatim(message: &str) {
-    let _ = writeln!(io::stderr(), "uo2cb: warning: {message}");
 }
 
 #[cfg(test)]

@@ -41,12 +41,10 @@ pub fn merge(nodes: &str, host: &str) -> String {
             let mut words = entry.split_whitespace();
             let address = words.next().unwrap_or_default();
             let remaining: Vec<_> = words.filter(|name| !taken.contains(&name.to_lowercase())).collect();
-            let line = if remaining.is_empty() {
-                String::new()
-            } else {
-                format!("{address} {} ", remaining.join(" "))
-            };
-            out += &(line + comment);
+            if !remaining.is_empty() {
+                out += &format!("{address} {} ", remaining.join(" "));
+            }
+            out += comment;
         }
         out.push('\n');
     }
@@ -83,10 +81,8 @@ mod tests {
             ("b.example.org", "10.0.0.9 b.example.org b\n"),
             ("a.example.org", "10.0.0.9 a.example.org\n"),
         ] {
-            assert_eq!(
-                entries(&nodes, Some((hostname, address(9))), existing),
-                format!("10.0.0.1 a\n{added}")
-            );
+            let found = entries(&nodes, Some((hostname, address(9))), existing);
+            assert_eq!(found, format!("10.0.0.1 a\n{added}"));
         }
     }
 }

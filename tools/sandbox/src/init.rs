@@ -61,9 +61,11 @@ impl ExitReason {
 }
 
 fn send(mut parent: &UnixStream, message: &Message) -> Result<(), CommandError> {
-    parent
-        .write_all(json_line(message).as_bytes())
-        .map_err(|error| sandbox_error("cannot communicate with the sandbox's parent process", error))
+    parent.write_all(json_line(message).as_bytes()).map_err(parent_error)
+}
+
+fn parent_error(error: std::io::Error) -> CommandError {
+    sandbox_error("cannot communicate with the sandbox's parent process", error)
 }
 
 /// Runs the command and exits. If this process is PID 1, the kernel then kills all other processes in the PID
@@ -115,9 +117,7 @@ fn supervise(
     }
     // Only the command stays in the parent's process group, so terminal signals do not reach this process.
     let _ = setpgid(None, None);
-    let mut signals = parent
-        .try_clone()
-        .map_err(|error| sandbox_error("cannot communicate with the sandbox's parent process", error))?;
+    let mut signals = parent.try_clone().map_err(parent_error)?;
     let command = pidfd_open(child, PidfdFlags::empty())
         .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
     let forward_signals = move || {
@@ -200,7 +200,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
             .map_err(|error| sandbox_error("cannot resolve the path of the log", error))?;
     }
     let disks = disk_images::open(&sandbox.devices).map_err(|error| sandbox_error("--device", error))?;
-    let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(device.path()).ok());
+    let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(&device.path).ok());
     sandbox.shared_paths.extend(images.filter(|image| image.is_file()));
     // The new directories must be accessible to all users, regardless of the caller's umask.
     let mask = umask(Mode::from_raw_mode(0o022));
@@ -210,16 +210,12 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let log = open_log(&sandbox.log.path)?;
     let syslog = syslog::start(log, sandbox.log.json)
         .map_err(|error| sandbox_error("cannot create /dev/log", error))?;
-    let daemon = match &sandbox.trees {
-        TreeSource::Start { options, .. } => {
-            Some(daemon_process::start(&program, options, &sandbox.log.path)?)
-        }
-        TreeSource::Mounted { .. } | TreeSource::Joined => None,
+    let (daemon, proxies) = if let TreeSource::Start { options, .. } = &sandbox.trees {
+        (Some(daemon_process::start(&program, options, &sandbox.log.path)?), None)
+    } else {
+        let failed = |error| sandbox_error("cannot create the socket for heartbeat threads", error);
+        (None, Some(HeartbeatProxies::serve(Path::new(paths::RUNTIME_DIR)).map_err(failed)?))
     };
-    let proxies =
-        daemon.is_none().then(|| HeartbeatProxies::serve(Path::new(paths::RUNTIME_DIR))).transpose();
-    let proxies =
-        proxies.map_err(|error| sandbox_error("cannot create the socket for heartbeat threads", error))?;
     Ok(Resources { disks, daemon, syslog: Some(syslog), proxies })
 }
 

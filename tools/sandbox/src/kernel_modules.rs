@@ -54,10 +54,8 @@ impl Module {
 
     pub(super) fn set_loaded(&self, loaded: bool) -> Result<(), CommandError> {
         if self.name != OCFS2 {
-            return Err(CommandError::new(format!(
-                "module {} is in use by uo2cb, and cannot be removed",
-                self.name
-            )));
+            let message = format!("module {} is in use by uo2cb, and cannot be removed", self.name);
+            return Err(CommandError::new(message));
         }
         let result = if loaded { fs::remove_file(removed_marker()) } else { fs::write(removed_marker(), "") };
         result.map_err(|error| CommandError::new(format!("cannot load or remove module {OCFS2}: {error}")))

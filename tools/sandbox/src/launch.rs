@@ -8,10 +8,8 @@ use std::path::PathBuf;
 use uo2cb_sys::error::CommandError;
 
 use super::config::{Sandbox, TreeSource};
-use super::disk_images;
-use super::namespaces;
 use super::paths::CLUSTER_CONF;
-use super::{init, parent_process};
+use super::{disk_images, init, namespaces, parent_process};
 
 /// If this sysctl is 3, no process may write to the memory of another process.
 const PTRACE_SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";

@@ -1,12 +1,13 @@
 //! Replacements for modprobe, rmmod, lsmod and modinfo. Requests for modules that the sandbox does not
 //! emulate go to the host's programs.
 
+use std::ffi::OsStr;
 use std::fs;
 
 use uo2cb_sys::error::CommandError;
 
 use super::kernel_modules::{self, Module};
-use crate::replacement_support::{host_program, write_output};
+use crate::replacement_support::{host_program, run_host_program, write_output};
 
 /// The plugin for userspace cluster stacks. The host may have it, but it would not work with the emulated modules.
 const USER_STACK: &str = "ocfs2_stack_user";
@@ -44,22 +45,10 @@ fn split(arguments: &[String]) -> (Vec<String>, Vec<&str>) {
     (options, operands)
 }
 
-/// Returns the program's exit status.
-fn run_on_host(program: &str, arguments: impl Iterator<Item = impl AsRef<str>>) -> Result<u8, CommandError> {
-    let mut command = host_program(program)?;
-    let status = command.args(arguments.map(|word| word.as_ref().to_owned())).status();
-    let status =
-        status.map_err(|error| CommandError::new(format!("cannot run the host's {program}: {error}")))?;
-    Ok(status.code().map_or(1, |code| code as u8))
-}
-
 /// Runs the host's `program` to load or remove real modules. The sandbox cannot change the kernel's modules,
 /// so this succeeds only if there is nothing to do.
-fn change_on_host(
-    program: &str,
-    arguments: impl Iterator<Item = impl AsRef<str>>,
-) -> Result<u8, CommandError> {
-    match run_on_host(program, arguments)? {
+fn change_on_host(program: &str, arguments: impl Iterator<Item: AsRef<OsStr>>) -> Result<u8, CommandError> {
+    match run_host_program(host_program(program)?.args(arguments))? {
         0 => Ok(0),
         code => Err(CommandError {
             code,
@@ -107,9 +96,8 @@ pub(super) fn rmmod(arguments: &[String]) -> Result<u8, CommandError> {
     let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|word| is_emulated(word));
     for word in &emulated {
         let loaded = find(word).ok().filter(|module| module.is_loaded());
-        loaded
-            .ok_or_else(|| CommandError::new(format!("module {word} is not currently loaded")))?
-            .set_loaded(false)?;
+        let not_loaded = || CommandError::new(format!("module {word} is not currently loaded"));
+        loaded.ok_or_else(not_loaded)?.set_loaded(false)?;
     }
     if others.is_empty() && !emulated.is_empty() {
         return Ok(0);
@@ -136,7 +124,7 @@ pub(super) fn lsmod(arguments: &[String]) -> Result<u8, CommandError> {
 
 pub(super) fn modinfo(arguments: &[String]) -> Result<u8, CommandError> {
     if !arguments.iter().any(|word| is_emulated(word)) {
-        return run_on_host("modinfo", arguments.iter());
+        return run_host_program(host_program("modinfo")?.args(arguments));
     }
     let (mut field, mut names, mut words) = (None, Vec::new(), arguments.iter().map(String::as_str));
     while let Some(word) = words.next() {
@@ -152,8 +140,8 @@ pub(super) fn modinfo(arguments: &[String]) -> Result<u8, CommandError> {
     let mut status = 0;
     for name in names {
         if !is_emulated(name) {
-            let option = field.map(|field| ["-F", field]);
-            status = status.max(run_on_host("modinfo", option.into_iter().flatten().chain([name]))?);
+            let option = field.into_iter().flat_map(|field| ["-F", field]);
+            status = status.max(run_host_program(host_program("modinfo")?.args(option).arg(name))?);
             continue;
         }
         let module = find(name)?;

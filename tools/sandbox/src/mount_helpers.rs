@@ -101,13 +101,15 @@ pub(super) fn bind_entries(from: &Path, to: &Path, excluded: &[&OsStr]) -> io::R
             true => fs::read_link(&source).and_then(|target| symlink(target, &destination)),
             false => bind(&source, &destination, kind.is_dir()),
         };
-        match result {
-            // The entry was removed in the meantime.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            other => other.map_err(with_path(&source))?,
-        }
+        ignore_missing(result).map_err(with_path(&source))?;
     }
     Ok(())
+}
+
+/// Treats a `NotFound` error as success, because the host may remove or unmount a path while the sandbox is
+/// being built.
+pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Also creates the mount point.

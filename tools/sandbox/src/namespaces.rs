@@ -24,13 +24,19 @@ fn started_by_root() -> bool {
     *ROOT.get_or_init(|| geteuid().is_root())
 }
 
+/// Calls unshare(2) for namespaces. It only makes a system call, so it is safe after fork(2).
+pub(crate) fn unshare(flags: UnshareFlags) -> Result<(), Errno> {
+    assert!(!flags.contains(UnshareFlags::FILES));
+    // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
+    unsafe { unshare_unsafe(flags) }
+}
+
 /// Enters a new user namespace as its root, and creates the namespaces in `others` with it. Must be called
 /// while the process is single-threaded.
 pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     started_by_root();
-    // SAFETY: only `CLONE_FILES` makes this call unsafe, and `others` holds only namespace flags.
-    unsafe { unshare_unsafe(UnshareFlags::NEWUSER | others) }?;
+    unshare(UnshareFlags::NEWUSER | others)?;
     fs::write("/proc/self/setgroups", "deny")?;
     fs::write("/proc/self/uid_map", format!("0 {user} 1"))?;
     fs::write("/proc/self/gid_map", format!("0 {group} 1"))
@@ -40,8 +46,7 @@ pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
 pub fn create_ipc() -> io::Result<File> {
     // Use a temporary thread, so that the calling thread keeps its namespace.
     let create = || {
-        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-        unsafe { unshare_unsafe(UnshareFlags::NEWIPC) }?;
+        unshare(UnshareFlags::NEWIPC)?;
         File::open("/proc/thread-self/ns/ipc")
     };
     let thread = thread::Builder::new().name("semaphores".into()).spawn(create)?;
@@ -55,16 +60,12 @@ pub(super) fn prepare(net: &Net, boot: &BootIdentity) -> Result<Option<File>, Co
         Net::OfProcess(pid) => Some(open_namespaces(*pid)?),
         Net::Private | Net::Host | Net::Entered => None,
     };
-    // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-    let result = match unsafe { unshare_unsafe(UnshareFlags::NEWPID) } {
+    let result = match unshare(UnshareFlags::NEWPID) {
         Err(Errno::PERM) => match &other {
             // A network namespace can be joined only from the user namespace that owns it.
-            Some((user, _)) => {
-                move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))
-                    // SAFETY: as above.
-                    .and_then(|()| unsafe { unshare_unsafe(UnshareFlags::NEWPID) })
-                    .map_err(io::Error::from)
-            }
+            Some((user, _)) => move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))
+                .and_then(|()| unshare(UnshareFlags::NEWPID))
+                .map_err(io::Error::from),
             None => enter_user(UnshareFlags::NEWPID),
         },
         other => other.map_err(io::Error::from),
@@ -103,9 +104,7 @@ fn find_init(parent: u32) -> u32 {
         let children =
             fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
         let child = children.split_whitespace().next().and_then(|child| child.parse().ok());
-        if let Some(child) =
-            child.filter(|child| mount_ns(*child).is_some_and(|mount_ns| mount_ns != outside))
-        {
+        if let Some(child) = child.filter(|child| mount_ns(*child).is_some_and(|ns| ns != outside)) {
             return child;
         }
         thread::sleep(Duration::from_millis(5));
@@ -121,14 +120,12 @@ pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Res
         move_into_link_name_space(net.as_fd(), Some(LinkNameSpaceType::Network))?;
     }
     if sandbox.net == Net::Private {
-        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
+        unshare(UnshareFlags::NEWNET)?;
         network::configure(network::address(sandbox))?;
     }
     let mut flags = UnshareFlags::NEWNS | UnshareFlags::NEWUTS;
     flags.set(UnshareFlags::NEWIPC, ipc);
-    // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-    unsafe { unshare_unsafe(flags) }?;
+    unshare(flags)?;
     if let Some(name) = &sandbox.hostname {
         rustix::system::sethostname(name.as_bytes())?;
     }

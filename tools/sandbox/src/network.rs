@@ -1,11 +1,11 @@
 //! Sets up the private network of a sandbox.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::Ipv4Addr;
 
 use uo2cb_lan::{isolated, netns};
 
-use super::Sandbox;
+use super::config::{Sandbox, warn_verbatim};
 
 /// The address of `eth0`: the local node's address if it is a unicast address outside 127.0.0.0/8, and
 /// otherwise a default.
@@ -19,11 +19,10 @@ pub(super) fn configure(address: Ipv4Addr) -> io::Result<()> {
     netns::raise_loopback()?;
     // Loopback addresses work without eth0, so a kernel without veth is not an error.
     if let Err(error) = isolated::create(address) {
-        let _ = writeln!(
-            io::stderr(),
-            "uo2cb: warning: cannot create eth0 in the sandbox ({error}), so only addresses in 127.0.0.0/8 work; \
+        warn_verbatim(&format!(
+            "cannot create eth0 in the sandbox ({error}), so only addresses in 127.0.0.0/8 work; \
              run `modprobe veth` on the host"
-        );
+        ));
     }
     Ok(())
 }

@@ -138,11 +138,7 @@ impl Parent {
                 let mut buffer = [0; 4096];
                 match self.init_socket.read(&mut buffer) {
                     Ok(count @ 1..) => status.add(&buffer[..count]),
-                    _ => {
-                        return status
-                            .exit_reason
-                            .unwrap_or_else(|| terminated("its init process was killed"));
-                    }
+                    _ => return status.exit_reason.unwrap_or(terminated("its init process was killed")),
                 }
             }
             if let Some((signal, from_terminal)) = ready[1].then(|| self.read_signal()).flatten() {

@@ -10,24 +10,28 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use parking_lot::Mutex;
-use rustix::fs::{CWD, FileType, Mode, major, makedev, minor, mknodat};
+use rustix::fs::{CWD, FileType, Mode, major, minor, mknodat};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 use uo2cb_fusefs::sysctl_overlay::{partition_name, partition_number};
 use uo2cb_sys::which;
 
-use super::disk_images::{Disk, has_typed_mbr_entry, warn_verbatim};
+use super::config::warn_verbatim;
+use super::disk_images::{Disk, has_typed_mbr_entry};
+use super::isolation::dev::device_number;
+use super::isolation::syscall_errno::last_errno;
 use super::mount_helpers::with_path;
+use super::paths::subdirectories;
 use super::statfs::IoctlHandler;
 
 /// Requests from linux/fs.h and linux/blkpg.h.
 const BLKRRPART: u32 = 0x125f;
 const BLKPG: u32 = 0x1269;
+pub(super) const PARTITION_REQUESTS: [u32; 2] = [BLKRRPART, BLKPG];
 /// The layout of `struct blkpg_ioctl_arg` and `struct blkpg_partition`, in bytes.
 const BLKPG_ARG_SIZE: usize = 24;
 const BLKPG_PARTITION_SIZE: usize = 152;
@@ -49,17 +53,18 @@ pub(super) fn publish(disks: &[Disk]) -> io::Result<()> {
 /// Returns the handler for the ioctl requests that change the kernel's partition list.
 pub(super) fn handler(disks: &[Disk]) -> IoctlHandler {
     let (disks, serial) = (Disks::of(disks), Mutex::new(()));
-    Box::new(move |thread, [fd, request, argument, ..]| {
-        let path = format!("/proc/{thread}/fd/{}", fd as i32);
+    Box::new(move |call| {
+        let [fd, request, argument, ..] = call.arguments;
+        let path = format!("/proc/{}/fd/{}", call.thread, fd as i32);
         let device = block_device(Path::new(&path))?;
         let (name, _) = disks.0.iter().find(|(_, number)| **number == Some(device))?;
         // Prefer the caller's own descriptor. If the caller has opened the disk with `O_EXCL`, BLKRRPART
         // works only on that descriptor.
-        let file = duplicate(thread, fd as i32).or_else(|| File::open(&path).ok().map(OwnedFd::from))?;
+        let file = call.copy_descriptor(fd as i32).or_else(|_| File::open(&path).map(OwnedFd::from)).ok()?;
         let _serial = serial.lock();
         let result = match request as u32 {
             BLKRRPART => ioctl(&file, BLKRRPART, &mut []).inspect(|()| disks.scan(name)),
-            BLKPG => edit_partition(&file, thread, argument),
+            BLKPG => edit_partition(&file, call.thread, argument),
             _ => return None,
         };
         let updated = disks.update(name).map_err(|error| {
@@ -84,18 +89,12 @@ impl Disks {
     /// The device number of each partition that the kernel knows, by its name in the sandbox.
     fn partitions(&self, disk: &str) -> BTreeMap<String, u64> {
         let Some(Some(device)) = self.0.get(disk) else { return BTreeMap::new() };
-        let partition = |entry: fs::DirEntry| {
-            let read = |file| fs::read_to_string(entry.path().join(file)).ok();
-            let (number, device) = (read("partition")?.trim().parse().ok()?, read("dev")?);
-            let (major, minor) = device.trim().split_once(':')?;
-            Some((partition_name(disk, number), makedev(major.parse().ok()?, minor.parse().ok()?)))
+        let partition = |dir: PathBuf| {
+            let number = fs::read_to_string(dir.join("partition")).ok()?.trim().parse().ok()?;
+            Some((partition_name(disk, number), device_number(&dir)?))
         };
-        let entries = fs::read_dir(format!("/sys/dev/block/{}:{}", major(*device), minor(*device)));
-        let entries = entries.into_iter().flatten().flatten();
-        entries
-            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
-            .filter_map(partition)
-            .collect()
+        let dir = format!("/sys/dev/block/{}:{}", major(*device), minor(*device));
+        subdirectories(Path::new(&dir)).filter_map(partition).collect()
     }
 
     /// Registers the partitions with partx(8) if the kernel found none. Kernels for small VMs are often built
@@ -152,14 +151,6 @@ fn block_device(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
 }
 
-/// Duplicates a file descriptor of another thread. Requires Linux 5.6.
-fn duplicate(thread: u32, fd: i32) -> Option<OwnedFd> {
-    let status = fs::read_to_string(format!("/proc/{thread}/status")).ok()?;
-    let process = status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()?;
-    let process = pidfd_open(Pid::from_raw(process)?, PidfdFlags::empty()).ok()?;
-    pidfd_getfd(process, fd, PidfdGetfdFlags::empty()).ok()
-}
-
 /// Performs a BLKPG request whose argument is at `address` in the memory of `thread`.
 fn edit_partition(disk: &OwnedFd, thread: u32, address: u64) -> Result<(), Errno> {
     let memory = File::open(format!("/proc/{thread}/mem")).map_err(|_| Errno::PERM)?;
@@ -176,6 +167,6 @@ fn ioctl(disk: &OwnedFd, request: u32, argument: &mut [u8]) -> Result<(), Errno>
     // to a complete `blkpg_partition`; the kernel only reads them.
     match unsafe { libc::ioctl(disk.as_raw_fd(), request as libc::Ioctl, argument.as_mut_ptr()) } {
         0 => Ok(()),
-        _ => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO)),
+        _ => Err(last_errno()),
     }
 }

@@ -1,5 +1,6 @@
-//! Well-known paths inside the sandbox.
+//! Well-known paths inside the sandbox, and helpers for paths and directories.
 
+use std::fs::{self, DirEntry};
 use std::path::{Path, PathBuf};
 
 pub(super) const CONFIG: &str = "/sys/kernel/config";
@@ -31,4 +32,15 @@ pub(super) const RUNTIME_DIR_ENV: (&str, &str) = ("UO2CB_RUNTIME_DIR", RUNTIME_D
 pub(super) fn in_root(root: &Path, path: impl AsRef<Path>) -> PathBuf {
     let path = path.as_ref();
     root.join(path.strip_prefix("/").unwrap_or(path))
+}
+
+/// Lists a directory, which counts as empty if it is missing or unreadable.
+pub(super) fn dir_entries(dir: &Path) -> impl Iterator<Item = DirEntry> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten()
+}
+
+pub(super) fn subdirectories(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    dir_entries(dir)
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .map(|entry| entry.path())
 }

@@ -9,11 +9,10 @@ use rustix::mount::{MountFlags, mount, mount_bind, mount_bind_recursive, mount_r
 use uo2cb_fusefs::sysctl_overlay::{self, SysctlOverlay};
 use uo2cb_sys::mountinfo::Mounts;
 
-use super::Net;
 use super::disk_images::Disk;
-use super::mount_helpers::{bind, bind_entries, mount_tmpfs, with_path};
+use super::mount_helpers::{bind, bind_entries, ignore_missing, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, in_root};
-use super::{Sandbox, kernel_modules};
+use super::{Net, Sandbox, kernel_modules};
 
 /// The sysctls that belong to the sandbox's own IPC, UTS and PID namespaces. Writes to them go to the kernel.
 const NAMESPACED_SYSCTLS: [&str; 16] = [
@@ -68,10 +67,7 @@ pub(super) fn set_up_sys(
     {
         fs::create_dir_all(new_sys.join(dir))?;
         let excluded: Vec<_> = excluded.iter().map(std::ffi::OsStr::new).collect();
-        match bind_entries(&kernel.join(dir), &new_sys.join(dir), &excluded) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            other => other?,
-        }
+        ignore_missing(bind_entries(&kernel.join(dir), &new_sys.join(dir), &excluded))?;
     }
     for link in ["fs/o2cb", "fs/ocfs2"].into_iter().chain(has_legacy_link.then_some("o2cb")) {
         std::os::unix::fs::symlink(Path::new(SYSFS).join(link), new_sys.join(link))?;
@@ -109,10 +105,8 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
 /// The directory in which a lab node stores the state named `tree`, such as the values written to /sys. All
 /// commands on the node share this state until the node reboots. Returns `None` outside a lab.
 pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
-    sandbox
-        .persistent_etc
-        .as_ref()
-        .map(|_| Path::new(PERSISTENT_ETC).join("kernel").join(sandbox.boot.boot_id()).join(tree))
+    let dir = Path::new(PERSISTENT_ETC).join("kernel").join(sandbox.boot.boot_id()).join(tree);
+    sandbox.persistent_etc.is_some().then_some(dir)
 }
 
 fn remount_read_only(path: &Path) -> io::Result<()> {

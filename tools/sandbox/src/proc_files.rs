@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{UnmountFlags, unmount};
+use uo2cb_fusefs::{SUBTYPE, generated_file};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
@@ -28,10 +29,7 @@ pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
     filter_list("modules", kernel_modules::proc_modules)?;
     let link = statx::open(CWD, "/proc/mounts", OFlags::NOFOLLOW)?;
     let hidden_prefixes = extra_tree_prefixes(&fs::read("/proc/self/mounts")?);
-    uo2cb_fusefs::generated_file::mount(
-        link.as_fd(),
-        Box::new(move |thread| mounts(thread, &hidden_prefixes)),
-    )
+    generated_file::mount(link.as_fd(), Box::new(move |thread| mounts(thread, &hidden_prefixes)))
 }
 
 /// Passes the text of a file in /proc through `filter` each time the file is opened. Does nothing if the kernel lacks
@@ -43,7 +41,7 @@ fn filter_list(name: &str, filter: impl Fn(&str) -> String + Send + Sync + 'stat
     }
     bind(&list, &original, false)?;
     let text = move |_| filter(&fs::read_to_string(&original).unwrap_or_default()).into();
-    uo2cb_fusefs::generated_file::mount(statx::open(CWD, &list, OFlags::NOFOLLOW)?.as_fd(), Box::new(text))
+    generated_file::mount(statx::open(CWD, &list, OFlags::NOFOLLOW)?.as_fd(), Box::new(text))
 }
 
 /// Unmounts the trees of other nodes. A real node has only its own trees, and a program that stats all mounts
@@ -68,14 +66,18 @@ fn extra_tree_prefixes(mounts: &[u8]) -> Vec<Vec<u8>> {
         mounts.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' ').collect::<Vec<_>>());
     let other = |fields: Vec<&[u8]>| match fields[..] {
         [source, point, kind, ..]
-            if kind == format!("fuse.{}", uo2cb_fusefs::SUBTYPE).as_bytes()
-                && ![CONFIG, DEBUGFS].map(str::as_bytes).contains(&point) =>
+            if is_tree(kind) && ![CONFIG, DEBUGFS].map(str::as_bytes).contains(&point) =>
         {
             Some([source, point, b""].join(&b' '))
         }
         _ => None,
     };
     lines.filter_map(other).collect()
+}
+
+/// Whether a file system type in /proc/mounts is the type of a uo2cb tree.
+fn is_tree(kind: &[u8]) -> bool {
+    kind.strip_prefix(b"fuse.") == Some(SUBTYPE.as_bytes())
 }
 
 /// /proc/mounts lines with these substrings are the sandbox's internal mounts, and are hidden. `fuse.apart`
@@ -91,11 +93,8 @@ fn mounts(thread: u32, hidden_prefixes: &[Vec<u8>]) -> Vec<u8> {
         INTERNAL_MOUNTS.iter().any(|pattern| line.windows(pattern.len()).any(|part| part == *pattern))
             || hidden_prefixes.iter().any(|other| line.starts_with(other))
     };
-    table
-        .split_inclusive(|byte| *byte == b'\n')
-        .filter(|line| !is_hidden(line))
-        .flat_map(rewrite_line)
-        .collect()
+    let lines = table.split_inclusive(|byte| *byte == b'\n');
+    lines.filter(|line| !is_hidden(line)).flat_map(rewrite_line).collect()
 }
 
 /// Rewrites one `source mountpoint type options 0 0` line. It works on bytes, because paths need not be
@@ -104,10 +103,7 @@ fn rewrite_line(line: &[u8]) -> Vec<u8> {
     let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
     match fields[..] {
         [_, b"/sys", b"tmpfs", ..] => b"sysfs /sys sysfs rw,nosuid,nodev,noexec,relatime 0 0\n".into(),
-        [source, point, kind, ..]
-            if kind == format!("fuse.{}", uo2cb_fusefs::SUBTYPE).as_bytes()
-                || (source, kind) == (b"ocfs2_dlmfs", b"fuse.dlmfs") =>
-        {
+        [source, point, kind, ..] if is_tree(kind) || (source, kind) == (b"ocfs2_dlmfs", b"fuse.dlmfs") => {
             [source, point, source, b"rw,relatime 0 0\n"].join(&b' ')
         }
         _ => line.to_owned(),

@@ -145,13 +145,10 @@ pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
         // The command has booted a real systemd.
         host_program(name).and_then(|mut host| exec(host.args(arguments)))
     } else {
-        helper(
-            &arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect::<Vec<_>>(),
-            parse_systemctl,
-        )
+        let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        helper(&arguments, parse_systemctl)
     };
-    Some(result.map_or_else(
-        |fail| CommandError { message: format!("{name}: {}", fail.message), ..fail }.report(),
-        ExitCode::from,
-    ))
+    let report =
+        |fail: CommandError| CommandError { message: format!("{name}: {}", fail.message), ..fail }.report();
+    Some(result.map_or_else(report, ExitCode::from))
 }

@@ -24,6 +24,15 @@ pub(super) fn host_program(name: &str) -> Result<Command, CommandError> {
     Ok(Command::new(path))
 }
 
+/// Runs a command from [`host_program`], and returns its exit status.
+pub(super) fn run_host_program(command: &mut Command) -> Result<u8, CommandError> {
+    let status = command.status();
+    let name = Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy();
+    let status =
+        status.map_err(|error| CommandError::new(format!("cannot run the host's {name}: {error}")))?;
+    Ok(status.code().map_or(1, |code| code as u8))
+}
+
 /// Returns only on an error.
 pub(super) fn exec(command: &mut Command) -> Result<u8, CommandError> {
     let error = command.exec();

@@ -37,12 +37,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         other => other.into(),
     })?;
     let (mounts, subsystems) = (Mounts::read()?, configfs_passthrough::is_mounted()?);
-    let named: Vec<_> = sandbox
-        .shared_paths
-        .iter()
-        .chain(sandbox.log.persistent.then_some(&sandbox.log.path))
-        .cloned()
-        .collect();
+    let mut named = sandbox.shared_paths.clone();
+    named.extend(sandbox.log.persistent.then(|| sandbox.log.path.clone()));
     let mut shared = shared_paths::paths(&named);
     // Do not share a host disk whose path is also used by a `--device` or one of its partitions. The host
     // disk would hide the sandbox's device.
@@ -74,11 +70,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
     }
-    kernel_modules::mount_dlmfs(
-        root,
-        !matches!(&sandbox.trees, TreeSource::Start { cluster_conf: None, .. }),
-    )
-    .map_err(with_path(Path::new(DLM)))?;
+    let online = !matches!(&sandbox.trees, TreeSource::Start { cluster_conf: None, .. });
+    kernel_modules::mount_dlmfs(root, online).map_err(with_path(Path::new(DLM)))?;
     if let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = &sandbox.trees {
         bind(&data.0, &in_root(root, &data.1), true)?;
         for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS), (runtime, RUNTIME_DIR)] {
@@ -123,11 +116,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         .and_then(|()| proc_files::install(disks))
         .map_err(with_path(Path::new("/proc")))?;
     // The root directory itself is read-only, since new files in it would be lost.
-    Ok(mount_remount(
-        "/",
-        MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV,
-        c"",
-    )?)
+    let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
+    Ok(mount_remount("/", flags, c"")?)
 }
 
 fn mount_proc(path: &Path) -> io::Result<()> {

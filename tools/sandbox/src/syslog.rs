@@ -186,10 +186,8 @@ mod tests {
         );
         assert_eq!(text("<30>plain"), format!("{begin} INFO  plain\n"));
         assert_eq!(text("a\nb"), format!("{begin} INFO  a b\n"));
-        assert_eq!(
-            text("\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}"),
-            format!("{begin} INFO  \u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\u{e4}\n")
-        );
+        let umlauts = "\u{e4}".repeat(9);
+        assert_eq!(text(&umlauts), format!("{begin} INFO  {umlauts}\n"));
         assert!(format_line(true, time, b"<31>x").contains("\"level\":\"DEBUG\""));
     }
 }

@@ -50,7 +50,7 @@ const NETWORK_TOOLS: [&str; 8] = ["ifconfig", "ip", "ip6tables", "ipset", "iptab
 
 /// Limits the capabilities of the programs that this thread starts from now on. The thread itself keeps its
 /// effective capabilities.
-pub(in super::super) fn restrict(protect_network: bool) -> io::Result<()> {
+pub(crate) fn restrict(protect_network: bool) -> io::Result<()> {
     let mut kept: CapabilitySet = RETAINED.into_iter().collect();
     // Drop `CAP_NET_ADMIN` only if it could change the host's network. If an outer user namespace owns that
     // network, the capability does not apply to it. Keep it in that case, because `unshare --net` needs it.
@@ -86,7 +86,7 @@ pub(super) fn owning_user_namespace(namespace: impl AsFd) -> Option<OwnedFd> {
 }
 
 /// Whether a command line, which may contain a shell script, names one of the `NETWORK_TOOLS`.
-pub(in super::super) fn uses_network_tool(command: &[OsString]) -> bool {
+pub(crate) fn uses_network_tool(command: &[OsString]) -> bool {
     command.iter().any(|argument| {
         let text = argument.to_string_lossy();
         let mut names =

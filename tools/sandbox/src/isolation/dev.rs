@@ -1,22 +1,20 @@
 //! Builds the sandbox's /dev: the disks that the host does not use, and a few harmless character devices.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, FileType, Mode, fstat, makedev, mknodat};
+use rustix::fs::{CWD, FileType, Mode, fstat, major, makedev, minor, mknodat};
 use rustix::mount::{MountAttrFlags, MountFlags, MoveMountFlags, UnmountFlags, mount, move_mount, unmount};
 use rustix::stdio::{stderr, stdin, stdout};
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
-use super::super::disk_images::Disk;
-use super::super::mount_helpers::{self, with_path};
-use super::super::paths::{KERNEL_SYSFS, in_root};
-use super::system_dir_overlay::ignore_missing;
+use crate::disk_images::Disk;
+use crate::mount_helpers::{self, ignore_missing, with_path};
+use crate::paths::{KERNEL_SYSFS, dir_entries, in_root};
 
 /// The character devices that hold no host state. All others are omitted, except for the caller's terminal.
 const CHARACTER_DEVICES: [&str; 14] = [
@@ -41,7 +39,7 @@ const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", 
 
 /// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
 /// host's mount table.
-pub(in super::super) fn populate(
+pub(crate) fn populate(
     root: &Path,
     disks: &[Disk],
     shm: Option<&OwnedFd>,
@@ -100,8 +98,8 @@ struct Builder<'a> {
 impl Builder<'_> {
     fn copy_directory(&self, dir: &Path) -> io::Result<()> {
         // A directory that the user cannot read stays empty.
-        let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let mut paths = paths.filter(|path| !self.omitted.contains(path));
+        let mut paths =
+            dir_entries(dir).map(|entry| entry.path()).filter(|path| !self.omitted.contains(path));
         paths.try_for_each(|path| ignore_missing(self.copy(&path)).map_err(with_path(&path)))
     }
 
@@ -118,10 +116,8 @@ impl Builder<'_> {
             // Tools can still list a disk that the host uses, but the `nodev` flag makes open(2) fail with
             // EACCES.
             mount_helpers::bind(path, &target, false)?;
-            mount_helpers::restrict(
-                &target,
-                MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV,
-            )
+            let flags = MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV;
+            mount_helpers::restrict(&target, flags)
         } else if kind.is_block_device()
             || kind.is_char_device() && (is_harmless() || self.terminals.contains(&metadata.rdev()))
         {
@@ -160,7 +156,7 @@ pub(super) fn add_free_loop_device(index: u32) -> io::Result<()> {
 }
 
 /// The device number of a directory in /sys/class/block.
-fn device_number(dir: &Path) -> Option<u64> {
+pub(crate) fn device_number(dir: &Path) -> Option<u64> {
     let device: Device = fs::read_to_string(dir.join("dev")).ok()?.trim().parse().ok()?;
     Some(makedev(device.major, device.minor))
 }
@@ -172,7 +168,7 @@ fn device_number(dir: &Path) -> Option<u64> {
 /// Opening each disk with `O_EXCL` would also detect this, but would make a concurrent mkfs or mount on the
 /// host fail.
 fn disks_in_use(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
-    let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let list = |dir: PathBuf| dir_entries(&dir).map(|entry| entry.path());
     let block = host.join("sys/class/block");
     // Unlike the mount table, /sys/fs also lists disks that are mounted in other mount namespaces.
     let btrfs = list(host.join("sys/fs/btrfs")).flat_map(|volume| list(volume.join("devices")));
@@ -183,14 +179,12 @@ fn disks_in_use(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
         swaps.lines().filter_map(|line| line.split(' ').next()).filter(|path| path.starts_with("/dev/"));
     let held = list(block.clone()).filter(|disk| list(disk.join("holders")).next().is_some());
     let named = btrfs.chain(others).chain(swaps.map(PathBuf::from)).chain(held);
-    let mut used: BTreeSet<_> = named
-        .filter_map(|path| device_number(&block.join(path.file_name().unwrap_or(OsStr::new("")))))
-        .collect();
+    let mut used: BTreeSet<_> =
+        named.filter_map(|path| device_number(&block.join(path.file_name().unwrap_or_default()))).collect();
     let mounted = mounts.iter().map(|mount| mount.device).filter(|device| device.major != 0);
     used.extend(mounted.map(|device| makedev(device.major, device.minor)));
     let parent = |number: &u64| {
-        let dir =
-            host.join(format!("sys/dev/block/{}:{}", rustix::fs::major(*number), rustix::fs::minor(*number)));
+        let dir = host.join(format!("sys/dev/block/{}:{}", major(*number), minor(*number)));
         dir.join("partition").exists().then(|| device_number(&dir.join("..")))?
     };
     let parents: Vec<_> = used.iter().filter_map(parent).collect();

@@ -19,13 +19,11 @@ use linux_raw_sys::loop_device::{
 use parking_lot::Mutex;
 use rustix::fs::{FileType, fstat, major, minor};
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
-use uo2cb_sys::procfs::field;
 
-use super::super::paths::INTERNAL_DIR;
-use super::super::statfs::{Call, Outcome};
 use super::dev;
-use super::syscall_errno::errno;
+use super::syscall_errno::{errno, last_errno};
+use crate::paths::INTERNAL_DIR;
+use crate::statfs::{Call, Outcome};
 
 pub(super) const REQUESTS: [u32; 5] =
     [LOOP_CTL_GET_FREE, LOOP_CONFIGURE, LOOP_SET_FD, LOOP_SET_STATUS64, LOOP_CLR_FD];
@@ -42,7 +40,7 @@ pub(super) struct LoopDevices(Mutex<Vec<JoinHandle<()>>>);
 
 impl LoopDevices {
     pub(super) fn ioctl(&self, call: &Call, request: u32) -> Result<Outcome, Errno> {
-        let device = copy_descriptor(call, call.arguments[0] as i32)?;
+        let device = call.copy_descriptor(call.arguments[0] as i32)?;
         let found = fstat(&device)?;
         let number = (major(found.st_rdev), minor(found.st_rdev));
         let is_loop = FileType::from_raw_mode(found.st_mode).is_block_device() && number.0 == LOOP_MAJOR;
@@ -70,7 +68,7 @@ impl LoopDevices {
                     return Ok(Outcome::Continue);
                 }
                 let file =
-                    copy_descriptor(call, i32::from_ne_bytes([config[0], config[1], config[2], config[3]]))?;
+                    call.copy_descriptor(i32::from_ne_bytes([config[0], config[1], config[2], config[3]]))?;
                 config[..4].copy_from_slice(&file.as_raw_fd().to_ne_bytes());
                 ioctl(&device, LOOP_CONFIGURE, &mut config)?;
                 self.hold(&device, number.1).map(|()| Outcome::Done).map_err(errno)
@@ -139,15 +137,8 @@ fn set_autoclear(status: &mut [u8]) -> bool {
     std::mem::replace(flags, *flags | autoclear) & autoclear != 0
 }
 
-fn copy_descriptor(call: &Call, descriptor: i32) -> Result<OwnedFd, Errno> {
-    let status = fs::read_to_string(format!("/proc/{}/status", call.thread)).map_err(errno)?;
-    let process =
-        field(&status, "Tgid").and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(Errno::SRCH)?;
-    pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, descriptor, PidfdGetfdFlags::empty())
-}
-
 fn ioctl(device: &OwnedFd, request: u32, argument: &mut [u8]) -> Result<u32, Errno> {
     // SAFETY: the device is a loop device or /dev/loop-control, and `argument` has the size that `request` needs.
     let result = unsafe { libc::ioctl(device.as_raw_fd(), request as libc::Ioctl, argument.as_mut_ptr()) };
-    u32::try_from(result).map_err(|_| errno(io::Error::last_os_error()))
+    u32::try_from(result).map_err(|_| last_errno())
 }

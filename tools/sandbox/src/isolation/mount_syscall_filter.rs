@@ -18,10 +18,10 @@ use rustix::thread::move_into_link_name_space;
 use uo2cb_sys::mountinfo::{Id, Mount, Mounts};
 use uo2cb_sys::{procfs, statx};
 
-use super::super::paths::INTERNAL_DIR;
-use super::super::statfs::{Call, Outcome};
 use super::run_in_child;
 use super::syscall_errno::errno;
+use crate::paths::INTERNAL_DIR;
+use crate::statfs::{Call, Outcome};
 
 /// The ioctl requests that affect a whole file system.
 pub(super) const SUPERBLOCK_REQUESTS: [u32; 7] = [
@@ -47,7 +47,7 @@ const CAP_SYS_ADMIN: u32 = 21;
 
 /// Records which of the sandbox's mounts share their file system with a mount on the host. `host` is the
 /// host's mount table.
-pub(in super::super) fn record_host(host: &Mounts) -> io::Result<()> {
+pub(crate) fn record_host(host: &Mounts) -> io::Result<()> {
     let devices: BTreeSet<_> = host.iter().filter(|mount| !mount.ours).map(|mount| mount.device).collect();
     let mounts = Mounts::read()?;
     let lines =

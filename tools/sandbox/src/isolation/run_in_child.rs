@@ -10,6 +10,8 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use rustix::process::{Pid, WaitOptions, waitpid};
 use uo2cb_fusefs::receive_descriptor;
 
+use super::syscall_errno::last_errno;
+
 /// Runs `job` in a child process, and waits for its result.
 ///
 /// # Safety
@@ -19,7 +21,7 @@ pub(super) unsafe fn run(job: impl FnOnce() -> Result<(), Errno>) -> Result<(), 
     // SAFETY: without flags, clone(2) copies the process like fork(2). The child only runs `job`.
     let pid = unsafe { libc::syscall(libc::SYS_clone, 0_usize, 0_usize, 0_usize, 0_usize, 0_usize) };
     if pid < 0 {
-        return Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::AGAIN));
+        return Err(last_errno());
     }
     let Some(child) = Pid::from_raw(pid as i32) else {
         let status = job().map_or_else(Errno::raw_os_error, |()| 0);
@@ -40,15 +42,16 @@ pub(super) unsafe fn run(job: impl FnOnce() -> Result<(), Errno>) -> Result<(), 
 /// As for [`run`].
 pub(super) unsafe fn open(job: impl FnOnce() -> Result<OwnedFd, Errno>) -> io::Result<OwnedFd> {
     let (sender, receiver) = UnixStream::pair()?;
-    let send = || {
-        let opened = job()?;
-        let descriptors = [opened.as_fd()];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        control.push(SendAncillaryMessage::ScmRights(&descriptors));
-        sendmsg(&sender, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL).map(drop)
-    };
-    // SAFETY: the caller guarantees that `job` only makes system calls. `send` runs `job` and sendmsg(2).
-    unsafe { run(send) }?;
+    // SAFETY: the caller guarantees that `job` only makes system calls, and so does `send_descriptor`.
+    unsafe { run(|| send_descriptor(&sender, &job()?)) }?;
     receive_descriptor(&receiver)?.ok_or_else(|| Errno::MFILE.into())
+}
+
+/// Passes a descriptor to [`receive_descriptor`]. It only makes a system call, so it is safe after fork(2).
+pub(crate) fn send_descriptor(socket: &UnixStream, descriptor: &OwnedFd) -> Result<(), Errno> {
+    let descriptors = [descriptor.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL).map(drop)
 }

@@ -7,15 +7,14 @@ use std::{fs, io};
 use rustix::mount::mount_bind;
 use uo2cb_sys::mountinfo::Mounts;
 
-use super::super::mount_helpers::{self, with_path};
-use super::super::paths::{INTERNAL_DIR, in_root};
-use super::system_dir_overlay::ignore_missing;
+use crate::mount_helpers::{self, ignore_missing, with_path};
+use crate::paths::{INTERNAL_DIR, dir_entries, in_root};
 
 /// Deep enough for /run/user/UID/DAEMON/SOCKET.
 const MAX_DEPTH: usize = 3;
 
 /// Shares the files in /run/user, and covers each socket outside the `shared` paths with an empty file.
-pub(in super::super) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
+pub(crate) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let users = Path::new("/run/user");
     if !users.is_dir() {
         return Ok(());
@@ -25,7 +24,7 @@ pub(in super::super) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[P
     fs::write(&cover, "")?;
     let mut pending = vec![(users.to_owned(), 1)];
     while let Some((dir, depth)) = pending.pop() {
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        for entry in dir_entries(&dir) {
             let (path, Ok(kind)) = (entry.path(), entry.file_type()) else { continue };
             if shared.contains(&path) {
                 continue;

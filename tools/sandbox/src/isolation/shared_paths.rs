@@ -10,13 +10,16 @@ use std::{env, fs, io};
 
 use rustix::fs::{CWD, FileType, StatVfs, StatVfsMountFlags, fstat, fstatvfs, statvfs};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
-use rustix::thread::{UnshareFlags, unshare_unsafe};
+use rustix::thread::UnshareFlags;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 
-use super::super::etc_overlay;
-use super::super::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
-use super::super::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR};
-use super::{run_in_child, system_dir_overlay};
+use super::run_in_child;
+use super::system_dir_overlay::is_system;
+use crate::etc_overlay::PRIVATE_DIRS;
+use crate::mount_helpers::{create_mount_point, stop_mount_propagation, with_path};
+use crate::namespaces::unshare;
+use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR, dir_entries};
 
 /// The names of system directories. A path such as /usr/local/bin consists only of these names, so it stays
 /// private even if it is the working or home directory. A leading /var is ignored, as in /var/lib.
@@ -32,9 +35,7 @@ const VAR_TMP: &str = "/var/tmp";
 pub fn resolve(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
     let sbin = fs::canonicalize("/sbin").unwrap_or_else(|_| "/sbin".into());
     let resolve = |argument: &PathBuf| {
-        let invalid = |why: String| {
-            CommandError::usage(format!("--share {}: {why}", uo2cb_sys::escape::escape_path(argument)))
-        };
+        let invalid = |why: String| CommandError::usage(format!("--share {}: {why}", escape_path(argument)));
         let path = fs::canonicalize(argument).map_err(|error| invalid(error.to_string()))?;
         let needed = [Path::new("/etc"), Path::new("/dev"), Path::new(INTERNAL_DIR), &sbin];
         if let Some(needed) = needed.iter().find(|needed| needed.starts_with(&path)) {
@@ -57,20 +58,17 @@ pub fn is_configfs_subsystem(path: &Path) -> bool {
 
 /// Returns the canonical paths to bind-mount from the host. These are the `named` paths and the user's data
 /// directories, if they lie in a directory that is private to the sandbox. No returned path is below another.
-pub(in super::super) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
+pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let variables =
         ["HOME", "TMPDIR", "SSH_AUTH_SOCK"].into_iter().filter_map(env::var_os).map(PathBuf::from);
     // Include top-level symlinks, because on some distributions /home or /srv is a symlink into /var.
-    let links = fs::read_dir("/").into_iter().flatten().flatten();
-    let links = links.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()));
     let links =
-        links.map(|entry| entry.path()).filter(|link| !system_dir_overlay::is_system(link) && link.is_dir());
+        dir_entries(Path::new("/")).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()));
+    let links = links.map(|entry| entry.path()).filter(|link| !is_system(link) && link.is_dir());
     let data = variables.chain(links).chain([VAR_TMP.into()]).filter(|path| path.is_absolute());
     let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir());
     let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
-    paths.retain(|path| {
-        system_dir_overlay::is_system(path) || path.starts_with("/run") || path.starts_with("/dev")
-    });
+    paths.retain(|path| is_system(path) || path.starts_with("/run") || path.starts_with("/dev"));
     paths.sort();
     paths.dedup_by(|inner, outer| inner.starts_with(outer));
     paths
@@ -81,10 +79,8 @@ fn can_be_data(path: &Path) -> bool {
     let rest = path.strip_prefix("/var").unwrap_or(path);
     let is_standard =
         rest.iter().all(|name| name == "/" || STANDARD_NAMES.iter().any(|known| name == *known));
-    let is_reserved = ["/boot", "/efi", INTERNAL_DIR]
-        .iter()
-        .chain(&etc_overlay::PRIVATE_DIRS)
-        .any(|dir| path.starts_with(dir));
+    let is_reserved =
+        ["/boot", "/efi", INTERNAL_DIR].iter().chain(&PRIVATE_DIRS).any(|dir| path.starts_with(dir));
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
     // Exclude /run/user/UID, because its sockets must stay hidden. `share_run_user` shares its regular files.
     let is_session = path.ancestors().take(2).any(|dir| dir == Path::new("/run/user"));
@@ -104,7 +100,7 @@ const CLONE_TREE: OpenTreeFlags =
 
 impl HostMounts {
     /// Copies the mounts at `paths`. Must be called in the sandbox's mount namespace, before pivot_root(2).
-    pub(in super::super) fn open(paths: &[PathBuf]) -> io::Result<Self> {
+    pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
         Self::open_with(paths, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
     }
 
@@ -117,8 +113,6 @@ impl HostMounts {
         Self::open_with(&paths, |path| {
             let path = CString::new(path.as_os_str().as_bytes())?;
             let job = || {
-                // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-                let unshare = |flags| unsafe { unshare_unsafe(flags) };
                 unshare(UnshareFlags::NEWNS)
                     .or_else(|_| unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS))?;
                 // Stop propagation first, so that mounts made in the sandbox cannot reach the host through

@@ -14,18 +14,17 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, OpenTreeFlags, UnmountFlags, mount, mount_change, open_tree, unmount,
 };
 use rustix::process::{chdir, getegid, geteuid, pivot_root};
-use rustix::thread::{UnshareFlags, move_into_link_name_space, unshare_unsafe};
+use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
 use super::capabilities::owning_user_namespace;
 use super::run_in_child;
+use crate::namespaces::unshare;
 
 /// Creates the tmpfs. Returns its mount namespace, which keeps it alive.
 pub fn create() -> io::Result<OwnedFd> {
     let [uid_map, gid_map] = [geteuid().as_raw(), getegid().as_raw()].map(|id| format!("0 {id} 1"));
     let set = |file: &CStr, text: &str| write(open(file, OFlags::WRONLY, Mode::empty())?, text.as_bytes());
     let job = || {
-        // SAFETY: only `CLONE_FILES` makes this call unsafe, and that flag is not set.
-        let unshare = |flags| unsafe { unshare_unsafe(flags) };
         if unshare(UnshareFlags::NEWNS).is_err() {
             unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
             set(c"/proc/self/setgroups", "deny")?;

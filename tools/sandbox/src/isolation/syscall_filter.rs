@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use super::super::statfs::{self, Action, Call, IoctlHandler, Outcome, Rule, TypedTree};
 use super::loop_devices::{self, LoopDevices};
-use super::mount_syscall_filter::{self, MountGuard};
+use super::mount_syscall_filter::{MountGuard, SUPERBLOCK_REQUESTS};
+use crate::partition_devices::PARTITION_REQUESTS;
+use crate::statfs::{self, Action, Call, IoctlHandler, Outcome, Rule, TypedTree};
 
 /// These calls affect global state: swap, kexec, process accounting, quotas, the kernel log, keyrings and BPF
 /// objects.
@@ -31,18 +32,12 @@ const REFUSED_CALLS: [libc::c_long; 12] = [
     libc::SYS_bpf,
 ];
 
-/// `BLKRRPART` and `BLKPG`, which change the partitions of a disk.
-const PARTITION_REQUESTS: [u32; 2] = [0x125f, 0x1269];
-
-pub(in super::super) fn rules() -> Vec<Rule> {
+pub(crate) fn rules() -> Vec<Rule> {
     let refuse = Action::Fail(Errno::PERM);
     let ioctl = |request: &u32, action| Rule::new(libc::SYS_ioctl, action).when(1, *request);
     let mut rules: Vec<_> = REFUSED_CALLS.map(|call| Rule::new(call, refuse)).into();
     rules.extend(loop_devices::REFUSED_REQUESTS.iter().map(|request| ioctl(request, refuse)));
-    let examined = loop_devices::REQUESTS
-        .iter()
-        .chain(&mount_syscall_filter::SUPERBLOCK_REQUESTS)
-        .chain(&PARTITION_REQUESTS);
+    let examined = loop_devices::REQUESTS.iter().chain(&SUPERBLOCK_REQUESTS).chain(&PARTITION_REQUESTS);
     rules.extend(examined.map(|request| ioctl(request, Action::Notify)));
     rules.extend(
         [libc::SYS_mount, libc::SYS_fsopen, libc::SYS_fspick].map(|call| Rule::new(call, Action::Notify)),
@@ -57,11 +52,7 @@ pub(in super::super) fn rules() -> Vec<Rule> {
 
 /// Handles the intercepted calls. Returns once all filtered processes have exited and their loop devices are
 /// detached.
-pub(in super::super) fn serve(
-    listener: OwnedFd,
-    trees: Vec<TypedTree>,
-    partitions: IoctlHandler,
-) -> io::Result<()> {
+pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlHandler) -> io::Result<()> {
     let (guard, loop_devices) = (MountGuard::new(), Arc::new(LoopDevices::default()));
     let attached = Arc::clone(&loop_devices);
     let handler = move |call: &Call| {
@@ -69,8 +60,7 @@ pub(in super::super) fn serve(
         let outcome = match request {
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
             Some(request) if PARTITION_REQUESTS.contains(&request) => {
-                let result = partitions(call.thread, call.arguments);
-                result.map_or(Ok(Outcome::Continue), |result| result.map(|()| Outcome::Done))
+                partitions(call).map_or(Ok(Outcome::Continue), |result| result.map(|()| Outcome::Done))
             }
             _ => guard.examine(call),
         };

@@ -6,8 +6,8 @@ use std::{fs, io};
 use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
-use super::super::mount_helpers::{self, with_path};
-use super::super::paths::{INTERNAL_DIR, in_root};
+use crate::mount_helpers::{self, ignore_missing, with_path};
+use crate::paths::{INTERNAL_DIR, in_root};
 
 /// The top-level directories of the operating system. All others hold the user's data.
 const SYSTEM_DIRECTORIES: [&str; 15] = [
@@ -18,18 +18,13 @@ const SYSTEM_DIRECTORIES: [&str; 15] = [
 /// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.
 const MAX_COPY_BYTES: u64 = 4 << 20;
 
-pub(in super::super) fn is_system(path: &Path) -> bool {
+pub(crate) fn is_system(path: &Path) -> bool {
     path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
 }
 
 /// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Skips the
 /// mounts in the `shared` paths, because [`super::shared_paths`] attaches them.
-pub(in super::super) fn populate(
-    root: &Path,
-    omitted: &[&str],
-    mounts: &Mounts,
-    shared: &[PathBuf],
-) -> io::Result<()> {
+pub(crate) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let mut builder = Builder { root, mounts, shared, overlays: 0 };
     for entry in fs::read_dir("/")? {
         let entry = entry?;
@@ -54,12 +49,6 @@ pub(in super::super) fn populate(
         ignore_missing(added).map_err(with_path(&path))?;
     }
     Ok(())
-}
-
-/// Treats a `NotFound` error as success, because the host may remove or unmount a path while the sandbox is
-/// being built.
-pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 struct Builder<'a> {

@@ -3,17 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::super::paths::{CLUSTER_CONF, CONFIG};
+use crate::paths::{CLUSTER_CONF, CONFIG, subdirectories};
 
 pub(super) const O2CB: &str = "o2cb.service";
 pub(super) const OCFS2: &str = "ocfs2.service";
 /// In start order.
 pub(super) const SERVICES: [&str; 2] = [O2CB, OCFS2];
-
-fn subdirectories(path: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
-}
 
 /// The configfs directory of the registered cluster.
 pub(super) fn cluster() -> Option<PathBuf> {

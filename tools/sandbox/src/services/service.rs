@@ -76,10 +76,8 @@ impl Service {
     /// The result of the last start or stop.
     fn recorded_state(&self) -> State {
         let text = fs::read_to_string(self.state_file()).unwrap_or_default();
-        [State::Active, State::Failed]
-            .into_iter()
-            .find(|state| state.name() == text)
-            .unwrap_or(State::Inactive)
+        let recorded = [State::Active, State::Failed].into_iter().find(|state| state.name() == text);
+        recorded.unwrap_or(State::Inactive)
     }
 
     fn record(&self, state: State) -> Result<(), CommandError> {
@@ -120,12 +118,8 @@ impl Service {
 
     /// Performs an action of systemctl, such as `start`. Returns `None` if the action is unknown.
     pub(super) fn perform(&mut self, action: &str) -> Option<Result<(), CommandError>> {
-        let reload_or_restart: Action = if self.unit.value("ExecReload").is_some() && self.script().is_none()
-        {
-            Self::reload
-        } else {
-            Self::restart
-        };
+        let can_reload = self.unit.value("ExecReload").is_some() && self.script().is_none();
+        let reload_or_restart: Action = if can_reload { Self::reload } else { Self::restart };
         let (if_active, if_inactive): (Action, Action) = match action {
             "start" => (|_| Ok(()), Self::start),
             "stop" => (Self::stop, Self::stop),
@@ -137,7 +131,7 @@ impl Service {
             _ => return None,
         };
         Some(if !self.unit.exists() {
-            Err(CommandError { code: NOT_INSTALLED, message: format!("unit {} not found", self.unit.name) })
+            Err(self.unit.not_found(NOT_INSTALLED))
         } else if self.unit.masked && action != "stop" {
             Err(self.error(action, "it is masked; run `systemctl unmask` first"))
         } else if self.state() == State::Active {
@@ -251,14 +245,10 @@ impl Service {
         let values = |key: &str| if use_settings { self.unit.values(key) } else { Vec::new() };
         let split =
             |line: &str| split_words(line).ok_or_else(|| unsupported(&format!("the syntax of `{line}`")));
-        let is_unknown =
-            |key: &&str| use_settings && !SUPPORTED_KEYS.split_whitespace().any(|known| known == *key);
-        if let Some(key) = self.unit.keys("Service").find(is_unknown) {
-            return Err(unsupported(&format!("{key}=")));
-        }
-        let is_condition =
-            |key: &&str| use_settings && (key.starts_with("Condition") || key.starts_with("Assert"));
-        if let Some(key) = self.unit.keys("Unit").find(is_condition) {
+        let is_unknown = |key: &&str| !SUPPORTED_KEYS.split_whitespace().any(|known| known == *key);
+        let is_condition = |key: &&str| key.starts_with("Condition") || key.starts_with("Assert");
+        let unknown = self.unit.keys("Service").find(is_unknown);
+        if let Some(key) = unknown.or(self.unit.keys("Unit").find(is_condition)).filter(|_| use_settings) {
             return Err(unsupported(&format!("{key}=")));
         }
         let environment =
@@ -297,11 +287,8 @@ fn run(command: &mut Command, environment: &[String]) -> io::Result<(bool, Strin
     // running has exited.
     let mut output = File::from(rustix::fs::memfd_create("output", rustix::fs::MemfdFlags::CLOEXEC)?);
     let inherited = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"UO2CB_"));
-    command
-        .env_clear()
-        .env("PATH", PATH)
-        .envs(inherited)
-        .envs(environment.iter().filter_map(|word| word.split_once('=')));
+    command.env_clear().env("PATH", PATH).envs(inherited);
+    command.envs(environment.iter().filter_map(|word| word.split_once('=')));
     // Without this variable, Debian's init scripts would call back into systemctl if /run/systemd/system
     // exists.
     command.env("SYSTEMCTL_SKIP_REDIRECT", "1");

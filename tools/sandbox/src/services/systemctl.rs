@@ -9,7 +9,7 @@ use uo2cb_sys::error::CommandError;
 use super::service::{Service, State};
 use super::unit::Unit;
 use super::unit_enablement;
-use crate::replacement_support::{exec, host_program, write_output};
+use crate::replacement_support::{exec, host_program, run_host_program, write_output};
 
 /// Exit statuses of `status`, as defined by the LSB.
 pub(super) const NOT_RUNNING: u8 = 3;
@@ -57,7 +57,7 @@ fn unsupported(what: &str) -> CommandError {
     ))
 }
 
-pub(in super::super) fn systemctl(arguments: &[String], parse: SystemctlParser) -> Result<u8, CommandError> {
+pub(crate) fn systemctl(arguments: &[String], parse: SystemctlParser) -> Result<u8, CommandError> {
     let is_offline = |word: &String| OFFLINE_OPTIONS.contains(&word.split('=').next().unwrap_or_default());
     if arguments.iter().any(is_offline) {
         return exec(host_program("systemctl")?.args(arguments));
@@ -71,10 +71,8 @@ pub(in super::super) fn systemctl(arguments: &[String], parse: SystemctlParser) 
         "is-system-running" => return options.print("running"),
         "list-units" | "list-unit-files" => return options.list(),
         "reset-failed" if options.units.is_empty() => {
-            return Unit::all()
-                .into_iter()
-                .try_for_each(|unit| Service::new(unit).reset_failed())
-                .map(|()| 0);
+            Unit::all().into_iter().try_for_each(|unit| Service::new(unit).reset_failed())?;
+            return Ok(0);
         }
         _ if options.units.is_empty() => return Err(unsupported(&format!("`{command}` without a unit"))),
         _ => {}
@@ -107,9 +105,7 @@ impl SystemctlOptions {
                 let state = service.state();
                 self.print(state.name()).map(|_| if state == wanted { 0 } else { otherwise })
             }
-            "is-enabled" | "cat" if !unit.exists() => {
-                Err(CommandError::new(format!("unit {} not found", unit.name)))
-            }
+            "is-enabled" | "cat" if !unit.exists() => Err(unit.not_found(1)),
             "is-enabled" => {
                 let state = unit_enablement::state(unit);
                 self.print(state).map(|_| u8::from(!matches!(state, "enabled" | "static")))
@@ -147,12 +143,8 @@ impl SystemctlOptions {
             // Leave units other than `o2cb` and `ocfs2` to the host's systemctl. They may use aliases and
             // templates, which `unit_enablement::set_enabled` does not handle.
             Ok(mut host) if !service.is_stack() && (unit.file.is_some() || unit.script.is_none()) => {
-                let status =
-                    host.args(self.quiet.then_some("--quiet")).args([command, "--", &unit.name]).status();
-                let status = status.map_err(|error| {
-                    CommandError::new(format!("cannot run the host's systemctl: {error}"))
-                })?;
-                Ok(u8::from(!status.success()))
+                host.args(self.quiet.then_some("--quiet")).args([command, "--", &unit.name]);
+                Ok(u8::from(run_host_program(&mut host)? != 0))
             }
             _ => unit_enablement::set_enabled(unit, command != "disable").map(|()| 0),
         }
@@ -235,11 +227,8 @@ fn matches(pattern: &str, name: &str) -> bool {
     let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == name };
     let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = name.strip_prefix(prefix).and_then(|name| name.strip_suffix(suffix));
-    inner
-        .and_then(|inner| {
-            middle.split('*').try_fold(inner, |remaining, part| Some(remaining.split_once(part)?.1))
-        })
-        .is_some()
+    let Some(inner) = inner else { return false };
+    middle.split('*').try_fold(inner, |remaining, part| Some(remaining.split_once(part)?.1)).is_some()
 }
 
 /// Performs an action. There is no journal, so the output of a failed action goes to standard error.
@@ -253,9 +242,7 @@ fn perform(mut service: Service, action: &str) -> Result<u8, CommandError> {
 
 pub(super) fn status(service: &Service) -> Result<u8, CommandError> {
     let (unit, state) = (&service.unit, service.state());
-    let Some(path) = unit.file.as_ref().or(unit.script.as_ref()) else {
-        return Err(CommandError { code: NO_SUCH_UNIT, message: format!("unit {} not found", unit.name) });
-    };
+    let path = unit.file.as_ref().or(unit.script.as_ref()).ok_or_else(|| unit.not_found(NO_SUCH_UNIT))?;
     write_output(&format!(
         "* {} - {}\n     Loaded: {} ({}; {})\n     Active: {} ({})\n",
         unit.name,

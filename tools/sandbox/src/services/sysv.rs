@@ -1,7 +1,6 @@
 //! Replacements for service(8) and invoke-rc.d(8). Requests for services other than `o2cb` and `ocfs2` go to
 //! the host's programs.
 
-use std::io::{self, Write};
 use std::process::Command;
 
 use uo2cb_sys::error::CommandError;
@@ -10,9 +9,10 @@ use super::service::{Service, State};
 use super::systemctl::{NOT_RUNNING, status};
 use super::unit::Unit;
 use super::unit_enablement;
+use crate::config::warn_verbatim;
 use crate::replacement_support::{exec, host_program, write_output};
 
-pub(in super::super) fn service(arguments: &[String]) -> Result<u8, CommandError> {
+pub(crate) fn service(arguments: &[String]) -> Result<u8, CommandError> {
     if arguments == ["--status-all"] {
         let line = |service: Service| {
             let mark = if service.state() == State::Active { '+' } else { '-' };
@@ -35,7 +35,7 @@ pub(in super::super) fn service(arguments: &[String]) -> Result<u8, CommandError
 ///
 /// policy-rc.d is ignored. Container images use it to deny every action, but the sandbox emulates a booted
 /// host.
-pub(in super::super) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
+pub(crate) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
     /// The exit statuses of `--query`.
     const DENIED: u8 = 101;
     const ALLOWED: u8 = 104;
@@ -65,7 +65,7 @@ pub(in super::super) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandE
         // During a package installation, only warn. dpkg's scripts start the service before it is configured,
         // and an error would abort the installation.
         Err(fail) if std::env::var_os("DPKG_MAINTSCRIPT_PACKAGE").is_some() => {
-            let _ = writeln!(io::stderr(), "uo2cb: warning: invoke-rc.d: {}", fail.message);
+            warn_verbatim(&format!("invoke-rc.d: {}", fail.message));
             Ok(0)
         }
         other => other,

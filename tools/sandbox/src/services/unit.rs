@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
 
+use crate::paths::dir_entries;
+
 pub(super) const LOCAL_UNITS: &str = "/etc/systemd/system";
 /// All unit directories, in order of precedence.
 const UNIT_DIRECTORIES: [&str; 4] =
@@ -37,11 +39,7 @@ pub(super) struct Unit {
 }
 
 pub(super) fn file_names(directory: impl AsRef<Path>) -> impl Iterator<Item = String> {
-    fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok())
+    dir_entries(directory.as_ref()).filter_map(|entry| entry.file_name().into_string().ok())
 }
 
 fn has_type(name: &str) -> bool {
@@ -60,9 +58,8 @@ impl Unit {
         let name = if has_type(name) { name.to_owned() } else { format!("{name}.service") };
         let mut files = UNIT_DIRECTORIES.iter().map(|directory| Path::new(directory).join(&name));
         let file = files.find(|file| file.exists());
-        let masked = file
-            .as_ref()
-            .is_some_and(|file| fs::read_link(file).is_ok_and(|to| to == Path::new("/dev/null")));
+        let link_target = file.as_ref().and_then(|file| fs::read_link(file).ok());
+        let masked = link_target.is_some_and(|target| target == Path::new("/dev/null"));
         let mut drop_ins = BTreeMap::new();
         for directory in UNIT_DIRECTORIES.map(|directory| Path::new(directory).join(format!("{name}.d"))) {
             for file in file_names(&directory).filter(|file| file.ends_with(".conf")) {
@@ -91,6 +88,10 @@ impl Unit {
 
     pub(super) fn exists(&self) -> bool {
         self.file.is_some() || self.script.is_some()
+    }
+
+    pub(super) fn not_found(&self, code: u8) -> CommandError {
+        CommandError { code, message: format!("unit {} not found", self.name) }
     }
 
     pub(super) fn base_name(&self) -> &str {

@@ -6,9 +6,9 @@ use std::{fs, io};
 
 use uo2cb_sys::error::CommandError;
 
-use super::super::paths::PERSISTENT_ETC;
 use super::o2cb_state::SERVICES;
 use super::unit::{LOCAL_UNITS, Unit, file_names};
+use crate::paths::PERSISTENT_ETC;
 
 const RUNLEVEL_DIRECTORIES: [&str; 4] = ["/etc/rc2.d", "/etc/rc3.d", "/etc/rc4.d", "/etc/rc5.d"];
 /// The keys of the `[Install]` section, and the suffix of the directory in which each creates a link.
@@ -88,7 +88,7 @@ fn create_link(target: &Path, link: &Path) -> Result<(), CommandError> {
 
 pub(super) fn set_enabled(unit: &Unit, enabled: bool) -> Result<(), CommandError> {
     if !unit.exists() {
-        return Err(CommandError::new(format!("unit {} not found", unit.name)));
+        return Err(unit.not_found(1));
     }
     if enabled && unit.masked {
         return Err(CommandError::new(format!("unit {} is masked; run `systemctl unmask` first", unit.name)));
@@ -122,12 +122,10 @@ pub(super) fn set_enabled(unit: &Unit, enabled: bool) -> Result<(), CommandError
 
 pub(super) fn set_masked(unit: &Unit, masked: bool) -> Result<(), CommandError> {
     let link = Path::new(LOCAL_UNITS).join(&unit.name);
-    match masked {
+    let result = match masked {
         _ if masked == unit.masked => Ok(()),
-        true => {
-            let created = fs::create_dir_all(LOCAL_UNITS).and_then(|()| symlink("/dev/null", &link));
-            created.map_err(|error| CommandError::at(&link, error))
-        }
-        false => fs::remove_file(&link).map_err(|error| CommandError::at(&link, error)),
-    }
+        true => fs::create_dir_all(LOCAL_UNITS).and_then(|()| symlink("/dev/null", &link)),
+        false => fs::remove_file(&link),
+    };
+    result.map_err(|error| CommandError::at(&link, error))
 }

@@ -1,20 +1,20 @@
 //! The seccomp filter that intercepts statfs(2) and fstatfs(2). The child installs it and passes its listener
 //! descriptor to the supervisor.
 
-use std::io::{self, IoSlice, Read as _};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
+use std::io::{self, Read as _};
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use libc::{c_long, c_ulong, sock_filter, sock_fprog};
 use rustix::io::Errno;
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::thread::set_no_new_privs;
 use uo2cb_fusefs::receive_descriptor;
 
 use super::seccomp_notify::supports_continue;
+use crate::isolation::run_in_child::send_descriptor;
+use crate::isolation::syscall_errno::last_errno;
 
 /// `AUDIT_ARCH_X86_64`. x32 system calls have different numbers, so the rules do not match them.
 #[cfg(target_arch = "x86_64")]
@@ -144,7 +144,7 @@ fn seccomp(flags: c_ulong, program: &[sock_filter]) -> Result<OwnedFd, Errno> {
     // SAFETY: `program` points to `len` valid instructions, which the kernel reads only during the call.
     let fd = unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program) };
     if fd < 0 {
-        return Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::NOSYS));
+        return Err(last_errno());
     }
     // SAFETY: the descriptor is new, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
@@ -175,12 +175,7 @@ pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<ListenerRec
             // Send the errno, so that the parent can distinguish this error from an exec failure.
             let _ = rustix::io::write(&theirs, &errno.raw_os_error().to_ne_bytes());
         })?;
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        let descriptors = [listener.as_fd()];
-        control.push(SendAncillaryMessage::ScmRights(&descriptors));
-        sendmsg(&theirs, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
-        Ok(())
+        Ok(send_descriptor(&theirs, &listener)?)
     };
     // SAFETY: the closure only makes system calls and does not allocate.
     unsafe { command.pre_exec(prepare) };

@@ -17,6 +17,7 @@ use rustix::param::page_size;
 use super::resolve::{Resolver, Target};
 use super::seccomp_notify::{Call, Listener, Next, Outcome};
 use super::{Handler, TypedTree};
+use crate::isolation::syscall_errno::last_errno;
 
 /// A statfs call that takes longer than this is passed on to the kernel, where the caller may continue to
 /// wait.
@@ -96,10 +97,8 @@ impl Supervisor {
             // because it might change the host.
             let is_statfs = matches!(i64::from(call.number), libc::SYS_statfs | libc::SYS_fstatfs);
             if !self.try_become_busy() {
-                self.listener.answer(
-                    call.id,
-                    if is_statfs { Outcome::Continue } else { Outcome::Fails(Errno::AGAIN) },
-                );
+                let outcome = if is_statfs { Outcome::Continue } else { Outcome::Fails(Errno::AGAIN) };
+                self.listener.answer(call.id, outcome);
                 continue;
             }
             if is_statfs {
@@ -189,10 +188,8 @@ impl Supervisor {
     fn resolve(&self, call: &Call) -> Result<Target, Errno> {
         if i64::from(call.number) == libc::SYS_fstatfs {
             // The kernel uses only 32 bits of the descriptor.
-            return Ok(self
-                .resolver
-                .descriptor(call.thread, call.arguments[0] as u32)
-                .unwrap_or(Target::Elsewhere));
+            let fd = call.arguments[0] as u32;
+            return Ok(self.resolver.descriptor(call.thread, fd).unwrap_or(Target::Elsewhere));
         }
         match call.path(0) {
             Ok(path) if !path.is_empty() => self.resolver.path(call.thread, &path),
@@ -223,7 +220,7 @@ impl Statfs {
         // SAFETY: the buffer has the size of `struct statfs`.
         match unsafe { libc::syscall(libc::SYS_fstatfs, fd, statfs.0.as_mut_ptr()) } {
             0 => Ok(statfs),
-            _ => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::IO)),
+            _ => Err(last_errno()),
         }
     }
 

@@ -41,10 +41,8 @@ pub use self::seccomp_notify::{Call, Outcome};
 /// Answers a call that a [`Rule`] has passed to the supervisor.
 pub type Handler = Box<dyn Fn(&Call) -> Outcome + Send + Sync>;
 
-/// Handles an intercepted ioctl(2). It receives the caller's thread ID and the call's arguments, and returns
-/// `None` to leave the call to the kernel.
-pub(crate) type IoctlHandler =
-    Box<dyn Fn(u32, [u64; 6]) -> Option<Result<(), rustix::io::Errno>> + Send + Sync>;
+/// Handles an intercepted ioctl(2). Returns `None` to leave the call to the kernel.
+pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), rustix::io::Errno>> + Send + Sync>;
 
 /// The magic number that statfs(2) reports in `f_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -167,11 +167,8 @@ impl Walk<'_> {
                 if let Ok(up) = openat2(&fd, c"..", flags, Mode::empty(), ResolveFlags::CACHED) {
                     return self.position_of(Arc::new(up));
                 }
-                let path = readlinkat(
-                    &self.resolver.proc,
-                    format!("thread-self/fd/{}", fd.as_raw_fd()),
-                    Vec::new(),
-                )?;
+                let link = format!("thread-self/fd/{}", fd.as_raw_fd());
+                let path = readlinkat(&self.resolver.proc, link, Vec::new())?;
                 // Find the tree's mount point by walking `path` from the supervisor's root directory. If the
                 // mount is not visible from there, walk from the caller's root directory.
                 let entrance = |root| self.entrance(root, path.to_bytes());

@@ -1,7 +1,7 @@
 //! Receives and answers seccomp user notifications, and accesses the memory of the calling process.
 
 use std::ffi::c_void;
-use std::io;
+use std::fs;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
@@ -10,6 +10,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::ioctl::{IntegerSetter, Opcode, Updater, ioctl, opcode};
 use rustix::param::page_size;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+use uo2cb_sys::procfs::field;
+
+use crate::isolation::syscall_errno::{errno, last_errno};
 
 const RECEIVE: Opcode = opcode::read_write::<seccomp_notif>(b'!', 0);
 const SEND: Opcode = opcode::read_write::<seccomp_notif_resp>(b'!', 1);
@@ -25,7 +29,7 @@ const PATH_MAX: usize = 4096;
 pub struct Call {
     pub(super) id: u64,
     /// The ID of the calling thread, or 0 if it is not visible in this PID namespace.
-    pub thread: u32,
+    pub(crate) thread: u32,
     pub(crate) number: i32,
     pub(crate) arguments: [u64; 6],
 }
@@ -71,6 +75,14 @@ impl Call {
         let written = unsafe { libc::process_vm_writev(self.thread as pid_t, &local, 1, &remote, 1, 0) };
         check_complete(written, bytes.len())
     }
+
+    /// Duplicates a file descriptor of the caller. Requires Linux 5.6.
+    pub(crate) fn copy_descriptor(&self, descriptor: i32) -> Result<OwnedFd, Errno> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.thread)).map_err(errno)?;
+        let process =
+            field(&status, "Tgid").and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(Errno::SRCH)?;
+        pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, descriptor, PidfdGetfdFlags::empty())
+    }
 }
 
 fn io_vector(start: *mut c_void, length: usize) -> iovec {
@@ -81,7 +93,7 @@ fn check_complete(done: isize, length: usize) -> Result<(), Errno> {
     match usize::try_from(done) {
         Ok(done) if done == length => Ok(()),
         Ok(_) => Err(Errno::FAULT),
-        Err(_) => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::FAULT)),
+        Err(_) => Err(last_errno()),
     }
 }
 
