@@ -22,10 +22,10 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, bind, connect, socket_with};
 use rustix::process::Signal;
 use rustix::rand::{GetRandomFlags, getrandom};
+use uo2cb_sys::unix_socket;
 
 use super::host_guest_protocol::{Port, Streams, forward_socket, kind, send_error};
 use super::host_requests::{Exit, Task};
-use uo2cb_sys::unix_socket;
 
 /// How long the lab supervisor may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -217,16 +217,13 @@ impl Agent {
     }
 
     fn connect_to_host(&self, id: u32, path: &[u8]) {
-        let is_exposed = self
-            .sockets
-            .get()
-            .is_some_and(|sessions| sessions.iter().any(|one| one.as_os_str().as_bytes() == path));
+        let path = OsStr::from_bytes(path);
+        let is_exposed = self.sockets.get().into_iter().flatten().any(|socket| socket.as_os_str() == path);
         let keep = |streams| self.add(id, Session::Local { streams, end: channel().0, _input_guard: None });
         let sessions = self.sessions.clone();
         let on_close = move || drop(sessions.lock().as_mut().and_then(|sessions| sessions.remove(&id)));
-        let refused = io::Error::from_raw_os_error(libc::ECONNREFUSED);
         let socket =
-            if is_exposed { self.connect_for_guest(OsStr::from_bytes(path).as_ref()) } else { Err(refused) };
+            if is_exposed { self.connect_for_guest(path.as_ref()) } else { Err(Errno::CONNREFUSED.into()) };
         if let Err(error) = socket.and_then(|socket| forward_socket(&self.port, id, socket, keep, on_close)) {
             // This fails only if the VM has exited.
             let _ = send_error(&self.port, id, &error);

@@ -34,28 +34,22 @@ pub(super) fn add(image: &mut Initramfs, kernel: &Kernel) -> io::Result<()> {
         return Ok(());
     }
     let generated = if existing.is_none() { run_depmod(kernel)? } else { None };
-    let index_dir = generated.as_ref().map(|(_, index_dir)| index_dir.as_path()).or(existing);
-    for entry in index_dir.into_iter().map(fs::read_dir).collect::<Result<Vec<_>, _>>()?.into_iter().flatten()
-    {
+    let Some(index_dir) = generated.as_ref().map(|(_, dir)| dir.as_path()).or(existing) else {
+        return Ok(());
+    };
+    for entry in fs::read_dir(index_dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if name.starts_with(INDEX_PREFIX) && path.is_file() {
             image.file(&format!("{INDEX_DIR}/{name}"), 0o644, &fs::read(&path)?);
         }
     }
-    if index_dir.is_some() {
-        let paths = index_paths(kernel);
-        for name in
-            paths.filter_map(|(path, _)| Some(path.iter().next()?.to_owned())).collect::<BTreeSet<_>>()
-        {
-            let target =
-                fs::canonicalize(if name == STOCK_DIR { tree.clone() } else { tree.with_file_name(&name) })?;
-            image.file(
-                &format!("{INDEX_DIR}/{}", name.to_string_lossy()),
-                0o644,
-                target.as_os_str().as_encoded_bytes(),
-            );
-        }
+    let top_dirs = index_paths(kernel).filter_map(|(path, _)| Some(path.iter().next()?.to_owned()));
+    for name in top_dirs.collect::<BTreeSet<_>>() {
+        let target =
+            fs::canonicalize(if name == STOCK_DIR { tree.clone() } else { tree.with_file_name(&name) })?;
+        let path = format!("{INDEX_DIR}/{}", name.to_string_lossy());
+        image.file(&path, 0o644, target.as_os_str().as_encoded_bytes());
     }
     Ok(())
 }
@@ -137,8 +131,8 @@ pub(super) fn install(index_dir: &File) -> io::Result<()> {
     let dir = modules_dir(release.trim());
     fs::create_dir_all(&dir)?;
     for entry in fs::read_dir(format!("/proc/self/fd/{}", index_dir.as_raw_fd()))? {
-        let (entry, destination) = (entry?, dir.clone());
-        let (content, destination) = (fs::read(entry.path())?, destination.join(entry.file_name()));
+        let entry = entry?;
+        let (content, destination) = (fs::read(entry.path())?, dir.join(entry.file_name()));
         if entry.file_name().as_encoded_bytes().starts_with(INDEX_PREFIX.as_bytes()) {
             fs::write(destination, content)?;
         } else {
@@ -169,9 +163,8 @@ mod tests {
     fn modprobe_gets_the_same_modules_as_the_boot() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().canonicalize().unwrap().join("lib/modules/0.1");
-        for file in
-            ["vmlinuz", MAIN_INDEX, "kernel/a.ko", "kernel/b.ko", "updates/a.ko"].map(|name| dir.join(name))
-        {
+        for name in ["vmlinuz", MAIN_INDEX, "kernel/a.ko", "kernel/b.ko", "updates/a.ko"] {
+            let file = dir.join(name);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, "").unwrap();
         }
@@ -188,10 +181,8 @@ mod tests {
         add(&mut image, &kernel).unwrap();
         let image = String::from_utf8(image.finish()).unwrap();
         for name in ["kernel", "updates"] {
-            assert!(
-                image.contains(&format!("{INDEX_DIR}/{name}\0"))
-                    && image.contains(dir.join(name).to_str().unwrap())
-            );
+            assert!(image.contains(&format!("{INDEX_DIR}/{name}\0")));
+            assert!(image.contains(dir.join(name).to_str().unwrap()));
         }
     }
 }

@@ -210,8 +210,7 @@ impl Streams {
         let Some((&stream, rest)) = data.split_first() else { return };
         if frame == kind::ACK {
             let count = rest.try_into().map_or(0, |bytes| u32::from_le_bytes(bytes) as usize);
-            let sent = self.sent.iter().find(|(number, _)| *number == stream);
-            if let Some((_, window)) = sent {
+            if let Some((_, window)) = self.sent.iter().find(|(number, _)| *number == stream) {
                 window.change(|in_flight| (count > 0).then(|| in_flight.saturating_sub(count)));
             }
         } else if rest.is_empty() {

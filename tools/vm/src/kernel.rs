@@ -61,18 +61,14 @@ impl Kernel {
 
     fn load(&self, name: &str, loaded: &mut Vec<(String, Vec<u8>)>) -> Result<(), Error> {
         // A dependency without a file is built into the kernel.
-        let Some(path) = self.modules.get(name) else {
-            return Ok(());
-        };
+        let Some(path) = self.modules.get(name) else { return Ok(()) };
         if loaded.iter().any(|(known, _)| known == name) {
             return Ok(());
         }
-        let content = decompress(fs::read(path)?)?;
-        let content = if content.len() > STRIP_THRESHOLD_BYTES {
-            strip_debug_info(&content).unwrap_or(content)
-        } else {
-            content
-        };
+        let mut content = decompress(fs::read(path)?)?;
+        if content.len() > STRIP_THRESHOLD_BYTES {
+            content = strip_debug_info(&content).unwrap_or(content);
+        }
         for needed in dependencies(&content) {
             self.load(&needed, loaded)?;
         }
@@ -88,9 +84,8 @@ impl Kernel {
     pub fn bootable(&self) -> Result<File, Error> {
         let image = fs::read(&self.image)?;
         let kernel = payload(&image).and_then(|compressed| decompress(compressed).ok());
-        memfd_with(
-            &kernel.filter(|kernel| memchr::memmem::find(kernel, PVH_NOTE_HEADER).is_some()).unwrap_or(image),
-        )
+        let kernel = kernel.filter(|kernel| memchr::memmem::find(kernel, PVH_NOTE_HEADER).is_some());
+        memfd_with(&kernel.unwrap_or(image))
     }
 }
 
@@ -132,7 +127,7 @@ fn decompress(content: Vec<u8>) -> Result<Vec<u8>, Error> {
     let Some((tool, _)) = tools.iter().find(|(_, magic)| content.starts_with(magic)) else {
         return Ok(content);
     };
-    let output = which::command(tool).arg("-dc").stdin(Stdio::from(memfd_with(&content)?)).output();
+    let output = which::command(tool).arg("-dc").stdin(memfd_with(&content)?).output();
     let output = output.map_err(|error| Error::new(format!("cannot run {tool}: {error}")))?;
     if !output.status.success() {
         return Err(Error::new(format!("{tool}: {}", String::from_utf8_lossy(&output.stderr).trim())));
@@ -156,9 +151,7 @@ pub(super) fn normalize_module_name(name: &str) -> String {
 fn dependencies(module: &[u8]) -> Vec<String> {
     let mut needed = Vec::new();
     for setting in module.split(|&byte| byte == 0) {
-        let Ok(setting) = std::str::from_utf8(setting) else {
-            continue;
-        };
+        let Ok(setting) = std::str::from_utf8(setting) else { continue };
         if let Some(names) = setting.strip_prefix("depends=") {
             needed.extend(names.split(',').map(normalize_module_name));
         } else if let Some(names) = setting.strip_prefix("softdep=pre:") {

@@ -70,14 +70,13 @@ impl Kernel {
                 _ if root.join(RELEASE_FILE).exists() => Self::from_build_tree(root),
                 _ => Self::installed(root, release),
             };
-            let reason = match found {
+            rejected.push(match found {
                 Ok(kernel) => match kernel.missing_modules(modules) {
                     missing if missing.is_empty() => return Ok(kernel),
                     missing => kernel.describe_missing(&missing),
                 },
                 Err(error) => error.to_string(),
-            };
-            rejected.push(reason);
+            });
         }
         let roots: Vec<_> = roots.iter().map(|root| escape_path(root)).collect();
         let roots = roots.join(" and ");
@@ -105,7 +104,6 @@ impl Kernel {
         if !image.exists() {
             return Err(Error::new(format!("{} has not been built; run make", escape_path(&image))));
         }
-        let text = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
         // A line of `modules.order` looks like `fs/ocfs2/ocfs2.o` or `fs/ocfs2/ocfs2.ko`. Old kernels prefix
         // every line with `kernel/`. The source tree also has a real directory named `kernel`, so try each
         // path both with and without the prefix.
@@ -113,16 +111,10 @@ impl Kernel {
             let candidates = [Some(line), line.strip_prefix("kernel/")].into_iter().flatten();
             candidates.map(|name| dir.join(name).with_extension("ko")).find(|path| path.exists())
         };
-        let order = text("modules.order");
+        let order = fs::read_to_string(dir.join("modules.order")).unwrap_or_default();
         let modules = order.lines().filter_map(path).filter_map(|path| Some((module_name(&path)?, path)));
         let modules = modules.collect();
-        Ok(Self {
-            image,
-            release,
-            modules,
-            built_in: Some(module_names(&text("modules.builtin"))),
-            tree: Some(dir.into()),
-        })
+        Ok(Self { image, release, modules, built_in: Some(built_in_modules(dir)), tree: Some(dir.into()) })
     }
 
     /// The modules are searched for in the image's build tree, in the extracted package that contains the
@@ -137,14 +129,12 @@ impl Kernel {
         }
         let roots = [path.parent().and_then(Path::parent), Some(Path::new("/"))];
         let installed = |root: &Path| Self::installed(root, release.clone()).ok();
-        let kernel = roots.into_iter().flatten().find_map(installed);
-        Ok(kernel.map(|kernel| Self { image: image.into(), ..kernel }).unwrap_or_else(|| Self {
-            image: image.into(),
-            release,
-            modules: HashMap::new(),
-            built_in: None,
-            tree: None,
-        }))
+        Ok(match roots.into_iter().flatten().find_map(installed) {
+            Some(kernel) => Self { image: image.into(), ..kernel },
+            None => {
+                Self { image: image.into(), release, modules: HashMap::new(), built_in: None, tree: None }
+            }
+        })
     }
 
     fn installed(root: &Path, release: String) -> Result<Self, Error> {
@@ -163,16 +153,9 @@ impl Kernel {
         let Some(module_dir) = module_dirs.iter().find(has_modules) else {
             return Err(Error::new(format!("{} has no modules", escape_path(image))));
         };
-        let tree = module_dir.join("kernel");
         let modules = installed_modules(root, module_dir, &release)?;
-        let built_in = fs::read_to_string(module_dir.join("modules.builtin")).unwrap_or_default();
-        Ok(Self {
-            image: image.clone(),
-            release,
-            modules,
-            built_in: Some(module_names(&built_in)),
-            tree: Some(tree),
-        })
+        let built_in = Some(built_in_modules(module_dir));
+        Ok(Self { image: image.clone(), release, modules, built_in, tree: Some(module_dir.join("kernel")) })
     }
 }
 
@@ -226,7 +209,8 @@ fn version_key(release: &str) -> (Vec<u64>, u64, Vec<u64>) {
     (upstream, candidate.unwrap_or(u64::MAX), numbers(suffix))
 }
 
-fn module_names(list: &str) -> HashSet<String> {
+fn built_in_modules(dir: &Path) -> HashSet<String> {
+    let list = fs::read_to_string(dir.join("modules.builtin")).unwrap_or_default();
     list.lines().filter_map(|line| module_name(Path::new(line))).collect()
 }
 
@@ -346,13 +330,10 @@ mod tests {
         let found = |root: &Path, modules: &[&str]| Kernel::for_machines(&[root.into()], modules);
         let here = root(&files);
         assert_eq!(found(here.path(), &[]).unwrap().release(), "6.9.0-2-amd64");
-        let message = found(here.path(), &["ocfs2"])
-            .unwrap_err()
-            .to_string()
-            .replace(here.path().to_str().unwrap(), "");
+        let message = found(here.path(), &["ocfs2"]).unwrap_err().to_string();
         let expected = "no usable kernel in : /boot/vmlinuz-7.3.0 has no modules; /boot/vmlinuz-6.10.0-1-cloud-amd64 \
                         lacks 9p, 9pnet_virtio, overlay, virtio_console, configfs, ocfs2; /boot/vmlinuz-6.9.0-2-amd64 lacks ocfs2";
-        assert_eq!(message, expected);
+        assert_eq!(message.replace(here.path().to_str().unwrap(), ""), expected);
 
         // Modules alone are not a kernel. The image may be in the modules' directory, where some packages
         // install it.
@@ -364,11 +345,7 @@ mod tests {
         let there = root(&files);
         let both = [here.path().into(), there.path().into()];
         assert_eq!(Kernel::for_machines(&both, &[]).unwrap().release(), "7.2+deb-amd64");
-        assert!(
-            found(Path::new("/nowhere"), &[])
-                .unwrap_err()
-                .to_string()
-                .contains("no kernel found in /nowhere")
-        );
+        let message = found(Path::new("/nowhere"), &[]).unwrap_err().to_string();
+        assert!(message.contains("no kernel found in /nowhere"));
     }
 }

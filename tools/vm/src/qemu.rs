@@ -81,15 +81,8 @@ pub struct VmConfig {
 impl VmConfig {
     /// Creates a configuration that boots `kernel` and shares the current directory read-write.
     pub fn new(kernel: Kernel) -> Self {
-        let dir = std::env::current_dir().unwrap_or_else(|_| "/".into());
-        Self {
-            kernel,
-            modules: Vec::new(),
-            folders: vec![dir],
-            disks: Vec::new(),
-            network: false,
-            memory: 512,
-        }
+        let folders = vec![std::env::current_dir().unwrap_or_else(|_| "/".into())];
+        Self { kernel, modules: Vec::new(), folders, disks: Vec::new(), network: false, memory: 512 }
     }
 
     pub(super) fn initramfs(&self) -> Result<Vec<u8>, Error> {
@@ -270,22 +263,15 @@ impl Machine {
                     identity_sent = true;
                     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
                     let (identity, shared_dirs) = (identity.clone(), self.shared_dirs.clone());
-                    let all = serde_json::to_vec(&GuestConfig {
-                        identity,
-                        shared_dirs,
-                        cache: self.cache,
-                        now,
-                        seed,
-                    });
+                    let config = GuestConfig { identity, shared_dirs, cache: self.cache, now, seed };
+                    let config = serde_json::to_vec(&config).map_err(io::Error::from)?;
                     // This fails only if the VM has exited, which the next iteration detects.
-                    let _ = self.agent.send_control(kind::IDENTITY, &all.map_err(io::Error::from)?);
+                    let _ = self.agent.send_control(kind::IDENTITY, &config);
                 }
                 Ok(kind::READY) => return Ok(()),
                 Ok(kind::HALTED) => return Err(self.lost()),
                 Ok(_) => {}
-                Err(error) if error.is_timeout() => {
-                    return Err(timeout_error());
-                }
+                Err(error) if error.is_timeout() => return Err(timeout_error()),
                 Err(_) => return Err(self.lost()),
             }
         }
@@ -325,15 +311,13 @@ impl Machine {
     pub fn lost(&self) -> Error {
         let _ = self.qemu.lock().kill();
         let console = self.console();
-        let line =
-            |pattern: &str| console.lines().find_map(|line| Some(line[line.find(pattern)?..].to_owned()));
         if let Some(crash) = find_crash(&console) {
             return Error::of_crash(format!("the VM exited: {crash}"), &console);
         }
         Error::new(if console.contains("Cannot allocate memory") {
             format!("not enough memory on the host: the VM needs {} MB", self.memory)
-        } else if let Some(message) = line(ERROR_PREFIX) {
-            format!("the VM exited: {}", &message[ERROR_PREFIX.len()..])
+        } else if let Some((_, message)) = console.lines().find_map(|line| line.split_once(ERROR_PREFIX)) {
+            format!("the VM exited: {message}")
         } else {
             let last = console.lines().rfind(|line| !line.trim().is_empty());
             format!("the VM exited: {}", last.unwrap_or("no console output").trim())
@@ -521,9 +505,7 @@ mod tests {
             let found = find_crash(&String::from_utf8_lossy(&buffer.bytes));
             assert_eq!(found, Some(format!("{cause} in ocfs2_put_super+0x1/0x2 [ocfs2]")));
         }
-        assert_eq!(
-            find_crash(&format!("WARNING: CPU: 0 PID: 1 at a.c:1\nCPU: 0 Not tainted 6.1.0 #1\n{rip_line}")),
-            None
-        );
+        let warning = format!("WARNING: CPU: 0 PID: 1 at a.c:1\nCPU: 0 Not tainted 6.1.0 #1\n{rip_line}");
+        assert_eq!(find_crash(&warning), None);
     }
 }

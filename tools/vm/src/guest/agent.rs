@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::thread;
 
 use parking_lot::Mutex;
+use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use rustix::mount::mount_bind;
 use rustix::pipe::{PipeFlags, pipe_with};
@@ -217,7 +218,9 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     let group = Some(Pid::from_child(&child));
     activate(sessions, id, Session { group, terminal, ..Session::connection(streams) });
     let mut status = child.wait().map_or(libc::SIGKILL, ExitStatusExt::into_raw);
-    cgroup.iter().for_each(|cgroup| cgroup.on_command_exit(task.stay));
+    if let (Some(cgroup), KillScope::Command) = (&cgroup, task.stay) {
+        let _ = fs::write(cgroup.0.join("cgroup.kill"), "1");
+    }
     if let Err(error) = shares.sync() {
         // If this write fails, the exit status still reports the failure.
         let _ = writeln!(
@@ -267,11 +270,8 @@ fn spawn(
         command.spawn()
     };
     thread::scope(|scope| {
-        thread::Builder::new()
-            .name("spawn".into())
-            .spawn_scoped(scope, spawn)?
-            .join()
-            .map_err(|_| Errno::IO)?
+        let thread = thread::Builder::new().name("spawn".into()).spawn_scoped(scope, spawn)?;
+        thread.join().map_err(|_| Errno::IO)?
     })
 }
 
@@ -288,12 +288,6 @@ impl Cgroup {
     /// A process joins the cgroup by writing 0 to this file.
     fn open_procs_file(&self) -> io::Result<File> {
         File::options().write(true).open(self.0.join("cgroup.procs"))
-    }
-
-    fn on_command_exit(&self, stay: KillScope) {
-        if stay == KillScope::Command {
-            let _ = fs::write(self.0.join("cgroup.kill"), "1");
-        }
     }
 }
 
@@ -329,12 +323,8 @@ fn open_pty(size: (u16, u16)) -> io::Result<(OwnedFd, OwnedFd)> {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
     unlockpt(&master)?;
     resize(&master, size)?;
-    let slave = Path::new(OsStr::from_bytes(ptsname(&master, Vec::new())?.as_bytes())).to_owned();
-    let slave = rustix::fs::open(
-        slave,
-        rustix::fs::OFlags::RDWR | rustix::fs::OFlags::NOCTTY | rustix::fs::OFlags::CLOEXEC,
-        rustix::fs::Mode::empty(),
-    )?;
+    let slave = ptsname(&master, Vec::new())?;
+    let slave = open(slave, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty())?;
     Ok((master, slave))
 }
 

@@ -2,14 +2,15 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
 use parking_lot::Mutex;
-use rustix::fs::{CWD, Mode, OFlags, openat, statfs, syncfs};
+use rustix::fs::{CWD, OFlags, statfs, syncfs};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_move, mount_remount, unmount};
 use uo2cb_sys::mountinfo::{Id, Mounts};
+use uo2cb_sys::statx;
 
 /// These directories are never shared with the host, because each cluster node must have its own files in
 /// them.
@@ -40,10 +41,9 @@ impl Shares {
     /// Opens the three mount points. They must be unreachable by path afterwards, so that `rm -rf /` in a
     /// guest cannot affect the host.
     pub(super) fn new(writable: &str, exclusive: &str, lower: &str) -> io::Result<Self> {
-        let open =
-            |path| openat(CWD, path, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         let (writable, exclusive) = (File::open(writable)?, File::open(exclusive)?);
-        Ok(Self { writable, exclusive, lower: open(lower)?, mounting: Mutex::new(()) })
+        let lower = statx::open(CWD, lower, OFlags::DIRECTORY)?;
+        Ok(Self { writable, exclusive, lower, mounting: Mutex::new(()) })
     }
 
     /// Makes the guest see changes on the host. Running without the 9p cache would be too slow, because a
@@ -51,11 +51,10 @@ impl Shares {
     pub(super) fn drop_dentry_cache(&self) {
         // A remount drops the unused dentries and changes nothing else. If it fails, the guest may see stale
         // files.
-        let fd_path = |file: RawFd| format!("/proc/self/fd/{file}");
         let _ = mount_remount("/", MountFlags::empty(), c"");
-        let _ = mount_remount(fd_path(self.lower.as_raw_fd()), MountFlags::RDONLY, c"");
-        let _ = mount_remount(fd_path(self.writable.as_raw_fd()), MountFlags::empty(), c"");
-        let _ = mount_remount(fd_path(self.exclusive.as_raw_fd()), EXCLUSIVE_FLAGS, c"");
+        let _ = mount_remount(fd_path(&self.lower), MountFlags::RDONLY, c"");
+        let _ = mount_remount(fd_path(&self.writable), MountFlags::empty(), c"");
+        let _ = mount_remount(fd_path(&self.exclusive), EXCLUSIVE_FLAGS, c"");
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -66,7 +65,7 @@ impl Shares {
     pub(super) fn share_exclusive(&self, dir: &Path, mount_point: &Path) -> io::Result<()> {
         let source = open_below(&self.exclusive, dir)?;
         fs::create_dir_all(mount_point)?;
-        Ok(mount_bind(format!("/proc/self/fd/{}", source.as_raw_fd()), mount_point)?)
+        Ok(mount_bind(fd_path(&source), mount_point)?)
     }
 
     /// Mounts the host's directory over the guest's. Does nothing if the guest already has another file
@@ -85,7 +84,7 @@ impl Shares {
         fs::create_dir_all(dir)?;
         let under = Id::of(File::open(dir)?)?;
         fs::create_dir_all(STAGING_DIR)?;
-        mount_bind(format!("/proc/self/fd/{}", source.as_raw_fd()), STAGING_DIR)?;
+        mount_bind(fd_path(&source), STAGING_DIR)?;
         // Preserve the mounts inside the directory, such as the lab's trees, by moving them onto the share.
         let mounts = Mounts::read()?;
         let inside = mounts.iter().filter(|mount| mount.parent == under.shown() && mount.point != dir);
@@ -103,6 +102,10 @@ impl Shares {
     }
 }
 
+fn fd_path(fd: &impl AsRawFd) -> String {
+    format!("/proc/self/fd/{}", fd.as_raw_fd())
+}
+
 fn needs_mount(dir: &Path) -> io::Result<bool> {
     if PRIVATE_DIRS.iter().any(|own| dir == Path::new(own)) {
         return Ok(false);
@@ -118,5 +121,5 @@ fn needs_mount(dir: &Path) -> io::Result<bool> {
 /// Opens a directory, given by its absolute path on the host, in a mount of the host's root.
 fn open_below(root: &File, dir: &Path) -> io::Result<OwnedFd> {
     let relative = dir.strip_prefix("/").map_err(io::Error::other)?;
-    Ok(openat(root, relative, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
+    Ok(statx::open(root, relative, OFlags::DIRECTORY)?)
 }
