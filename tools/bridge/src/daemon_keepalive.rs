@@ -72,7 +72,7 @@ struct PendingCall {
 }
 
 impl PendingCall {
-    fn keepalive(&self) -> Option<Request<'static>> {
+    fn keepalive(self) -> Option<Request<'static>> {
         let expired = self.good_until.is_some_and(|until| Instant::now() >= until);
         (!expired && self.since.elapsed() < MAX_CALL_DURATION).then(|| keepalive_request(self.good_until))
     }
@@ -111,9 +111,7 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
             Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {
                 let current_call: Option<PendingCall> = *current_call.lock();
-                let Some(request) = current_call.and_then(|pending_call| pending_call.keepalive()) else {
-                    continue;
-                };
+                let Some(request) = current_call.and_then(PendingCall::keepalive) else { continue };
                 request
             }
         };
@@ -122,13 +120,8 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
         }
     };
     spawn("node", forward)?;
-    let mut session = DaemonSession {
-        requests,
-        pending_call,
-        links: BTreeSet::new(),
-        good_until: None,
-        last_keepalive: Instant::now(),
-    };
+    let (links, last_keepalive) = (BTreeSet::new(), Instant::now());
+    let mut session = DaemonSession { requests, pending_call, links, good_until: None, last_keepalive };
     session.send_keepalive();
     SESSION.set(Some(session));
     Ok(())

@@ -220,12 +220,8 @@ impl Bridge {
                 // A consumer may have started using a region while the local node was leaving it.
                 let used =
                     |region: &&ManagedRegion| matches!(region.state, RegionState::Out(Some(Reason::InUse)));
-                let used = self.regions.values().find(used).map(|region| region.name.as_str());
-                return result.and_then(|()| {
-                    used.map_or(Ok(()), |name| {
-                        Err(CommandError::new(Reason::InUse.to_string()).in_region(name))
-                    })
-                });
+                let Some(region) = self.regions.values().find(used) else { return result };
+                return result.and(Err(CommandError::new(Reason::InUse.to_string()).in_region(&region.name)));
             }
         }
     }
@@ -305,11 +301,8 @@ impl Bridge {
     fn on_event(&mut self, event: BridgeEvent) -> Result<(), CommandError> {
         match event {
             BridgeEvent::Prepared(region, ready) => {
-                if let Err(fail) =
-                    ready.and_then(|(dir, rejoining)| self.join_group(&region, &dir, rejoining))
-                {
-                    self.on_join_failed(&region, fail)?;
-                }
+                let joined = ready.and_then(|(dir, rejoining)| self.join_group(&region, &dir, rejoining));
+                joined.or_else(|fail| self.on_join_failed(&region, fail))?;
             }
             BridgeEvent::Tree(region, input) => {
                 if matches!(input, Input::Refused(_)) {
@@ -386,21 +379,13 @@ impl Bridge {
         self.nodes.update()?;
         let mut own = String::new();
         let connection = self.corosync.join(&format!("ocfs2:{name}"), |node| {
-            let unnamed = || {
-                CommandError::new(format!(
-                    "the Corosync nodelist has no `name` for this node (nodeid {node})"
-                ))
-            };
-            own = self.nodes.name(node).ok_or_else(unnamed)?.to_owned();
+            let unnamed = format!("the Corosync nodelist has no `name` for this node (nodeid {node})");
+            own = self.nodes.name(node).ok_or_else(|| CommandError::new(unnamed))?.to_owned();
             self.node.check_local_name(&own)
         })?;
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
-        let membership = Membership::new(
-            connection,
-            self.fence,
-            dir.join(&own),
-            rejoining || region.previous_reason.is_some(),
-        );
+        let rejoining = rejoining || region.previous_reason.is_some();
+        let membership = Membership::new(connection, self.fence, dir.join(&own), rejoining);
         self.name = own;
         region.state = RegionState::InGroup(Box::new(membership));
         if let Some((ring, quorate)) = self.quorum {

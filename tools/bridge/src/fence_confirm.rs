@@ -94,12 +94,10 @@ impl FenceConfirmation {
         } else if listed.is_none() {
             format!("{name}: no such node in the Corosync nodelist")
         } else {
-            let location = self
-                .only_region
-                .as_ref()
-                .map_or("not in any region".into(), |only| format!("not in region {only}"));
+            let region =
+                self.only_region.as_ref().map_or("any region".into(), |only| format!("region {only}"));
             format!(
-                "cannot confirm fencing of {name}: this node is {location}; run the command on a member node"
+                "cannot confirm fencing of {name}: this node is not in {region}; run the command on a member node"
             )
         }))
     }

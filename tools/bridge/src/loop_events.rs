@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use uo2cb_blockio::Waker;
 use uo2cb_core::membership::Input;
 use uo2cb_process::{print_text, spawn};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{since_boot, unix_now};
 
 /// A request from another uo2cb command to the bridge.
 #[derive(Serialize, Deserialize)]
@@ -126,9 +127,9 @@ impl Reporter {
     }
 
     pub(super) fn log(&self, region: &str, line: &str) {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now = uo2cb_protocol::utc(unix_now(None));
         let line = format!("{region}: {line}").replace('\n', "\\n");
-        if self.lines.try_send(Output::Text(format!("{} {line}\n", uo2cb_protocol::utc(now)))).is_err() {
+        if self.lines.try_send(Output::Text(format!("{now} {line}\n"))).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -144,6 +145,5 @@ impl Reporter {
 
 /// `CLOCK_BOOTTIME` includes time in suspend, during which the other nodes keep running.
 pub(super) fn now() -> uo2cb_core::Instant {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    uo2cb_core::Instant::at(Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec as u32))
+    uo2cb_core::Instant::at(since_boot(None))
 }

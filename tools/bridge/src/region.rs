@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
-use serde_json::{Value, json};
+use serde_json::json;
 use uo2cb_core::membership::{Action, Departure, Fence, Group, Input, Member, Message, Note, Phase, Reason};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
@@ -21,7 +21,7 @@ const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(super) struct ManagedRegion {
     pub(super) name: String,
-    pub(super) jobs: Sender<LinkJob>,
+    jobs: Sender<LinkJob>,
     pub(super) state: RegionState,
     /// Whether the bridge exits if joining this region fails. This is set for a region named on the command
     /// line, until the local node is first up in it.
@@ -83,9 +83,8 @@ impl Membership {
     }
 
     /// The name under which a node was linked, or else its name in Corosync's node list.
-    pub(super) fn name(&self, node: u32, nodes: &NodeList) -> String {
-        let name = self.names.get(&node);
-        name.cloned().unwrap_or_else(|| nodes.display_name(node))
+    fn name(&self, node: u32, nodes: &NodeList) -> String {
+        self.names.get(&node).cloned().unwrap_or_else(|| nodes.display_name(node))
     }
 
     /// Returns the ID of the node whose symlink has this name. If a new node has reused the name of a dead
@@ -260,14 +259,13 @@ impl ManagedRegion {
         let refused = |why: &str| error(&format!("region {name}: {why}"));
         let blocker = self.describe_join_blocker(nodes);
         self.waiters.retain(|waiter| {
-            let answer: Value = match (waiter.join, failed) {
+            let answer = match (waiter.join, failed) {
                 (_, Some(why)) => refused(why),
                 (true, None) if up => json!({"joined": name}),
-                (true, None) if out => {
-                    refused(&why.map_or("this node left before the join completed".into(), |why| {
-                        why.words(|node| nodes.display_name(node))
-                    }))
-                }
+                (true, None) if out => match why {
+                    Some(why) => refused(&why.words(|node| nodes.display_name(node))),
+                    None => refused("this node left before the join completed"),
+                },
                 // A consumer started using the region while the node was leaving.
                 (false, None) if out && !waiter.check_pending && why == Some(Reason::InUse) => {
                     refused(&Reason::InUse.to_string())
@@ -282,7 +280,8 @@ impl ManagedRegion {
     }
 
     pub(super) fn log_slow_join(&mut self, nodes: &NodeList, reporter: &Reporter) {
-        let is_joining = matches!(&self.state, RegionState::InGroup(membership) if membership.group.phase() == Phase::Joining);
+        let is_joining =
+            self.membership().is_some_and(|membership| membership.group.phase() == Phase::Joining);
         let blocker = if is_joining { self.describe_join_blocker(nodes) } else { String::new() };
         if blocker != self.join_blocker.0 {
             self.join_blocker = (blocker, is_joining.then(Instant::now));
@@ -291,8 +290,8 @@ impl ManagedRegion {
         }
     }
 
-    pub(super) fn describe_join_blocker(&self, nodes: &NodeList) -> String {
-        let RegionState::InGroup(membership) = &self.state else {
+    fn describe_join_blocker(&self, nodes: &NodeList) -> String {
+        let Some(membership) = self.membership() else {
             return "waiting for the configfs tree to respond".into();
         };
         match membership.group.ring() {

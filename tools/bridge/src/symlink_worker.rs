@@ -15,6 +15,7 @@ use uo2cb_core::membership::{Incarnation, Input, Reason};
 use uo2cb_process::spawn;
 use uo2cb_protocol::Time;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 
 use super::local_node_client::BridgedNode;
 use super::loop_events::{BridgeEvent, Reporter};
@@ -83,7 +84,7 @@ impl RegionLinks {
         let region = self.region.clone();
         Some(match job {
             LinkJob::Prepare => BridgeEvent::Prepared(region, self.prepare()),
-            LinkJob::Link(incarnation, name) => match self.link(incarnation, name.as_deref()) {
+            LinkJob::Link(incarnation, name) => match self.link(incarnation.node, name.as_deref()) {
                 Ok(()) => {
                     self.failed_nodes.remove(&incarnation.node);
                     BridgeEvent::Tree(region, Input::Linked(incarnation))
@@ -147,7 +148,7 @@ impl RegionLinks {
             if links.is_empty() {
                 return Ok((dir, false));
             }
-            let (names, dir) = (links.join(", "), uo2cb_sys::escape::escape_path(&dir));
+            let (names, dir) = (links.join(", "), escape_path(&dir));
             return Err(CommandError::new(format!(
                 "found symlinks of another cluster stack ({names}); stop that stack and remove them from {dir}"
             )));
@@ -183,25 +184,22 @@ impl RegionLinks {
         Ok(())
     }
 
-    fn link(&mut self, incarnation: Incarnation, name: Option<&str>) -> Result<(), CommandError> {
-        let unknown = || {
-            CommandError::new(format!("the Corosync nodelist has no `name` for nodeid {}", incarnation.node))
-        };
+    fn link(&mut self, node: u32, name: Option<&str>) -> Result<(), CommandError> {
+        let unknown = || CommandError::new(format!("the Corosync nodelist has no `name` for nodeid {node}"));
         let name = name.ok_or_else(unknown)?;
         // The region directory is `DIR/cluster/NAME/heartbeat/REGION`.
         let cluster = self.dir.ancestors().nth(2).unwrap_or(&self.dir);
         let target = cluster.join("node").join(name);
         if !target.is_dir() {
-            let target = uo2cb_sys::escape::escape_path(&target);
+            let target = escape_path(&target);
             return Err(CommandError::new(format!(
                 "{name} is a Corosync member, but is missing from the configfs tree: no directory {target}"
             )));
         }
-        if let Some(other) = self.created.get(name).filter(|other| **other != incarnation.node) {
+        if let Some(other) = self.created.get(name).filter(|other| **other != node) {
             return Err(CommandError::new(format!(
-                "cannot link {name} for nodeid {}: it is already linked for nodeid {other}; either two nodes share this name, or \
-                 nodeid {other} is dead and has not been fenced yet",
-                incarnation.node
+                "cannot link {name} for nodeid {node}: it is already linked for nodeid {other}; either two nodes share this name, or \
+                 nodeid {other} is dead and has not been fenced yet"
             )));
         }
         if let Err(error) = update_record(&self.node, &self.region, true) {
@@ -210,7 +208,7 @@ impl RegionLinks {
         }
         let result = symlink(&target, self.dir.join(name));
         result.map_err(|error| CommandError::new(format!("cannot create the symlink {name}: {error}")))?;
-        self.created.insert(name.to_owned(), incarnation.node);
+        self.created.insert(name.to_owned(), node);
         Ok(())
     }
 

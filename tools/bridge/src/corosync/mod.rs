@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::membership::{Departure, Input, Member, Message, Ring};
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::timeout::run_with_timeout;
 
 pub(super) use self::node_list::NodeList;
@@ -22,7 +23,6 @@ use self::ffi::{
     RingId, call_with_retry,
 };
 use super::daemon_keepalive::BlockingCallGuard;
-use uo2cb_sys::error::CommandError;
 
 const CS_DISPATCH_ALL: c_int = 2;
 /// Agreed ordering: all members receive the messages in the same order.
@@ -60,10 +60,8 @@ impl Corosync {
     pub(super) fn connect() -> Result<(Self, NodeList), CommandError> {
         let connect = || Self::open().and_then(|corosync| Ok((corosync, NodeList::load()?)));
         run_with_timeout(CONNECT_TIMEOUT, connect).unwrap_or_else(|| {
-            Err(CommandError::new(format!(
-                "Corosync is running but did not respond within {} s",
-                CONNECT_TIMEOUT.as_secs()
-            )))
+            let seconds = CONNECT_TIMEOUT.as_secs();
+            Err(CommandError::new(format!("Corosync is running but did not respond within {seconds} s")))
         })
     }
 
@@ -96,10 +94,8 @@ impl Corosync {
         check: impl FnOnce(u32) -> Result<(), CommandError>,
     ) -> Result<GroupConnection, CommandError> {
         let mut name = GroupName { length: group.len() as u32, value: [0; CPG_MAX_NAME_LENGTH] };
-        let value = name.value.get_mut(..group.len());
-        value
-            .ok_or_else(|| CommandError::new("the region name is too long"))?
-            .copy_from_slice(group.as_bytes());
+        let too_long = || CommandError::new("the region name is too long");
+        name.value.get_mut(..group.len()).ok_or_else(too_long)?.copy_from_slice(group.as_bytes());
         let mut model = CpgModel {
             model: 1,
             deliver: Some(on_message),
@@ -247,27 +243,21 @@ extern "C" fn on_membership_change(
     joined_count: usize,
 ) {
     // SAFETY: the library passes each array with its length.
-    let (members, left, joined) = unsafe {
-        (
-            slice_from_raw(members, member_count),
-            slice_from_raw(left, left_count),
-            slice_from_raw(joined, joined_count),
-        )
-    };
+    let slice = |first, count| unsafe { slice_from_raw::<GroupMember>(first, count) };
+    let (members, left, joined) =
+        (slice(members, member_count), slice(left, left_count), slice(joined, joined_count));
     let member = |address: &GroupMember| Member { node: address.node, pid: address.pid };
     let departure = |address: &GroupMember| match address.reason {
         2 => Departure::Left,
         3 => Departure::NodeDown,
         _ => Departure::Died,
     };
-    push_event(CorosyncEvent::Group(
-        handle,
-        Input::Members {
-            members: members.iter().map(member).collect(),
-            left: left.iter().map(|address| (member(address), departure(address))).collect(),
-            joined: joined.iter().map(|address| (member(address), address.reason == 4)).collect(),
-        },
-    ));
+    let input = Input::Members {
+        members: members.iter().map(member).collect(),
+        left: left.iter().map(|address| (member(address), departure(address))).collect(),
+        joined: joined.iter().map(|address| (member(address), address.reason == 4)).collect(),
+    };
+    push_event(CorosyncEvent::Group(handle, input));
 }
 
 extern "C" fn on_ring_change(handle: u64, id: RingId, count: u32, nodes: *const u32) {

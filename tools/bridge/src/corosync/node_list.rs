@@ -25,13 +25,8 @@ pub(crate) struct NodeList {
 
 impl NodeList {
     pub(crate) fn load() -> Result<Self, CommandError> {
-        let mut nodes = Self {
-            cmap: Cmap::load()?,
-            names: BTreeMap::new(),
-            count: 0,
-            two_node: false,
-            ring_timeout: Duration::ZERO,
-        };
+        let (cmap, names) = (Cmap::load()?, BTreeMap::new());
+        let mut nodes = Self { cmap, names, count: 0, two_node: false, ring_timeout: Duration::ZERO };
         nodes.update()?;
         Ok(nodes)
     }
