@@ -24,25 +24,21 @@ pub(super) fn warnings(logs: &[History]) -> Vec<String> {
             let is_same_connection = |a: &Handshake, b: &Handshake| {
                 a.peer == theirs && b.peer == own && a.outbound != b.outbound && a.port == b.port
             };
-            let mut pairs: Vec<_> = (one.handshakes.iter())
-                .flat_map(|a| {
-                    other.handshakes.iter().filter(|b| is_same_connection(a, b)).map(|b| (a.at, b.at))
-                })
-                .collect();
+            let pairs = one.handshakes.iter().flat_map(|a| {
+                other.handshakes.iter().filter(|b| is_same_connection(a, b)).map(|b| (a.at, b.at))
+            });
             // Ports can be reused. Of several matches, the pair that is closest in time belongs to the same
             // connection.
-            pairs.sort_by_key(|(a, b)| a.abs_diff(*b));
-            let Some((a, b)) = pairs.first().filter(|(a, b)| a.abs_diff(*b) > MAX_IGNORED_SKEW) else {
-                continue;
-            };
+            let closest = pairs.min_by_key(|(a, b)| a.abs_diff(*b));
+            let Some((a, b)) = closest.filter(|(a, b)| a.abs_diff(*b) > MAX_IGNORED_SKEW) else { continue };
             let (ahead, behind) = if a > b { (one, other) } else { (other, one) };
             found.push(format!(
                 "The clock of {} is {} ahead of the clock of {}. The two nodes logged the same connection at {} and {}.",
                 ahead.title(),
-                format_duration(a.abs_diff(*b)),
+                format_duration(a.abs_diff(b)),
                 behind.title(),
-                uo2cb_protocol::utc(*a.max(b)),
-                uo2cb_protocol::utc(*a.min(b)),
+                uo2cb_protocol::utc(a.max(b)),
+                uo2cb_protocol::utc(a.min(b)),
             ));
         }
     }

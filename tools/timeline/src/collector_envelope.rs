@@ -104,14 +104,11 @@ pub(super) fn is_frame(line: &[u8]) -> bool {
 /// Whether the object has keys that only a node, a lab or `uo2cb watch` writes. The strings in such an object
 /// are never searched for embedded log lines, because they contain names that the user chose.
 fn is_uo2cb_line(value: &Value) -> bool {
+    const KEYS: [&str; 10] =
+        ["about", "call", "errno", "fault", "healed", "watching", "holding", "ended", "released", "repeated"];
     let has = |value: &Value, keys: &[&str]| keys.iter().any(|key| value.get(key).is_some());
-    has(
-        value,
-        &[
-            "about", "call", "errno", "fault", "healed", "watching", "holding", "ended", "released",
-            "repeated",
-        ],
-    ) || value.get("event").is_some_and(|event| has(event, &["edge"]))
+    has(value, &KEYS)
+        || value.get("event").is_some_and(|event| has(event, &["edge"]))
         || value.get("note").is_some_and(|note| has(note, &["about"]))
 }
 
@@ -157,11 +154,8 @@ mod tests {
             json!({"MESSAGE": twice}),
             json!({"data": {"result": [{"stream": {"job": "{}"}, "values": [["1767225600000000000", text]]}]}}),
         ] {
-            assert_eq!(
-                Unwrapper::default().open(wrapped.clone()),
-                [Payload::Line(line.clone())],
-                "{wrapped}"
-            );
+            let found = Unwrapper::default().open(wrapped.clone());
+            assert_eq!(found, [Payload::Line(line.clone())], "{wrapped}");
         }
         let sender = json!({"MESSAGE": "x", "_CMDLINE": text});
         assert_eq!(Unwrapper::default().open(sender.clone()), [Payload::Line(sender)]);

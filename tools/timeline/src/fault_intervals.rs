@@ -98,10 +98,7 @@ pub(super) fn close_spans_of_killed_nodes(logs: &mut [History]) {
         _ => None,
     });
     for (at, name, text) in kills.collect::<Vec<_>>() {
-        let is_target = |log: &&mut History| {
-            log.local_node.is_some_and(|own| log.names.get(&own).is_some_and(|own| *own == name))
-        };
-        logs.iter_mut().filter(is_target).for_each(|log| log.record_kill(at, &text));
+        logs.iter_mut().filter(|log| log.is_written_by(&name)).for_each(|log| log.record_kill(at, &text));
     }
 }
 
@@ -145,7 +142,6 @@ fn normalize_name(name: &str) -> impl Iterator<Item = char> {
 mod tests {
     use uo2cb_protocol::{Cables, make};
 
-    use super::super::log_entry::{LogEntry, Origin};
     use super::*;
 
     #[test]
@@ -157,13 +153,8 @@ mod tests {
             (3, true, "N2\u{2019}s  cable\u{a0}pulled"),
             (4, true, "disc slow"),
         ] {
-            let at = Some(Duration::from_secs(second));
-            log.add(LogEntry {
-                at,
-                origin: Origin::default(),
-                text: text.into(),
-                kind: EntryKind::Fault { healed, details: None, number: None },
-            });
+            let kind = EntryKind::Fault { healed, details: None, number: None };
+            log.add_at(Duration::from_secs(second), text, kind);
         }
         log.finish();
         let (faults, unmatched) = faults(&[log]);

@@ -11,7 +11,7 @@ use super::log_entry::EntryKind;
 use super::node_history::{Event, History, subject};
 use super::svg::Axis;
 use super::terminology::Subject;
-use super::time::format_duration;
+use super::time::{format_duration, time_of_day};
 use super::violations::Violation;
 
 const STYLE: &str = include_str!("html.css");
@@ -28,14 +28,9 @@ pub(super) fn title(logs: &[History], axis: Axis) -> String {
     };
     let (from, to) = (uo2cb_protocol::utc(axis.from), uo2cb_protocol::utc(axis.to));
     let short = |time: &str| time.get(..19).unwrap_or_default().replace('T', " ");
-    let to =
-        if from.get(..10) == to.get(..10) { to.get(11..19).unwrap_or_default().into() } else { short(&to) };
-    format!(
-        "{cluster}{} to {} UTC ({})",
-        short(&from),
-        to,
-        format_duration(Duration::from_secs((axis.to - axis.from).as_secs()))
-    )
+    let to = if from.get(..10) == to.get(..10) { time_of_day(axis.to) } else { short(&to) };
+    let length = format_duration(Duration::from_secs((axis.to - axis.from).as_secs()));
+    format!("{cluster}{} to {to} UTC ({length})", short(&from))
 }
 
 /// A link to another timeline in the same directory.
@@ -61,10 +56,8 @@ pub(super) struct Page<'a> {
 // Writing to a string cannot fail, so the results of `write!` are ignored.
 impl Page<'_> {
     pub(super) fn html(&self) -> String {
-        let heading = self
-            .violations
-            .first()
-            .map_or("Cluster timeline".into(), |first| format!("FAIL: {}", first.name));
+        let first = self.violations.first();
+        let heading = first.map_or("Cluster timeline".into(), |first| format!("FAIL: {}", first.name));
         let mut out = format!(
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
              <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\

@@ -22,16 +22,14 @@ pub(super) enum Record {
     Other { line: Vec<u8>, truncated: bool },
 }
 
-pub(super) struct Records<R> {
-    input: R,
+pub(super) struct Records {
+    input: Box<dyn BufRead>,
     scanner: Scanner,
 }
 
 /// Detects the encoding of `input`. UTF-16 is recognized with or without a byte order mark. If the input is
 /// compressed, the inner error names the program that decompresses it.
-pub(super) fn open(
-    mut input: impl BufRead + 'static,
-) -> io::Result<Result<Records<Box<dyn BufRead>>, &'static str>> {
+pub(super) fn open(mut input: impl BufRead + 'static) -> io::Result<Result<Records, &'static str>> {
     let mut first = Vec::new();
     input.by_ref().take(2).read_to_end(&mut first)?;
     if let Some(program) = magic_bytes::decompressor_for(&first) {
@@ -39,12 +37,12 @@ pub(super) fn open(
     }
     let Some(units) = magic_bytes::byte_order(&first) else {
         let whole = CriLineJoiner::new(Cursor::new(first).chain(input));
-        return Ok(Ok(Records::new(Box::new(BufReader::new(whole)))));
+        return Ok(Ok(Records::new(whole)));
     };
     let mut bytes = Cursor::new(first).chain(input).bytes().map_while(Result::ok);
     let units = std::iter::from_fn(move || Some(units([bytes.next()?, bytes.next()?])));
     let chars = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
-    Ok(Ok(Records::new(Box::new(BufReader::new(Utf8Encoder(chars))))))
+    Ok(Ok(Records::new(Utf8Encoder(chars))))
 }
 
 /// Reassembles lines that Kubernetes has split into parts. Each part has the form `TIME stderr P text`, with
@@ -115,9 +113,9 @@ impl<I: Iterator<Item = char>> Read for Utf8Encoder<I> {
     }
 }
 
-impl<R: BufRead> Records<R> {
-    fn new(input: R) -> Self {
-        Self { input, scanner: Scanner::default() }
+impl Records {
+    fn new(input: impl Read + 'static) -> Self {
+        Self { input: Box::new(BufReader::new(input)), scanner: Scanner::default() }
     }
 
     pub(super) fn next(&mut self) -> io::Result<Option<Record>> {
@@ -332,11 +330,8 @@ mod tests {
             all.push(match record {
                 Record::Object(object) => String::from_utf8(object).unwrap(),
                 Record::Other { line, truncated } => {
-                    format!(
-                        "({}{})",
-                        String::from_utf8_lossy(&line).trim_end(),
-                        if truncated { "..." } else { "" }
-                    )
+                    let ellipsis = if truncated { "..." } else { "" };
+                    format!("({}{ellipsis})", String::from_utf8_lossy(&line).trim_end())
                 }
             });
         }
@@ -372,11 +367,8 @@ mod tests {
         assert_eq!(scan_all(b"{\"a\":\"b\n{\"c\":1}\n"), ["({\"a\":\"b)", "{\"c\":1}"]);
         assert_eq!(scan_all(b"{\"a\":\n{\"c\":1}\n"), ["({\"a\":)", "{\"c\":1}"]);
         assert_eq!(scan_all(b"{\"c\":1}\n{\"a\""), ["{\"c\":1}", "({\"a\"...)"]);
-        let long = format!(
-            "{}\n{{\"c\":1}}\n{{\"a\":\"{}\"}}\n{{\"d\":1}}",
-            "y".repeat(1 << 20),
-            "z".repeat(1 << 20)
-        );
+        let (text, string) = ("y".repeat(1 << 20), "z".repeat(1 << 20));
+        let long = format!("{text}\n{{\"c\":1}}\n{{\"a\":\"{string}\"}}\n{{\"d\":1}}");
         let found = scan_all(long.as_bytes());
         assert_eq!((found.len(), &*found[1], &*found[3]), (4, "{\"c\":1}", "{\"d\":1}"));
         let broken = "{\"a\":{\"b\":1},\n{\"c\":1}\n{\"d\":1}\n";

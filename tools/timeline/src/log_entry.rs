@@ -99,26 +99,18 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
         return from_log_line(log);
     }
     let fault_line = FaultLine::deserialize(&line).ok()?;
+    let origin = Origin { lab: fault_line.lab, ..Origin::default() };
     if let Some(zero) = fault_line.time_zero {
-        let origin = Origin { lab: fault_line.lab, ..Origin::default() };
-        return Some(LogEntry {
-            at: Some(timestamp(fault_line.time)?),
-            origin,
-            text: String::new(),
-            kind: EntryKind::TimeZero(zero),
-        });
+        let at = Some(timestamp(fault_line.time)?);
+        return Some(LogEntry { at, origin, text: String::new(), kind: EntryKind::TimeZero(zero) });
     }
     let healed = fault_line.healed.is_some();
     if let Some(text) = fault_line.fault.or(fault_line.healed) {
-        let origin = Origin { lab: fault_line.lab, ..Origin::default() };
+        let (details, number) = (fault_line.details.map(Box::new), fault_line.fault_number);
         let kind = match fault_line.broken {
             Some(_) if healed => EntryKind::Ignored,
             Some(broken) => EntryKind::Violation(Box::new(broken)),
-            None => EntryKind::Fault {
-                healed,
-                details: fault_line.details.map(Box::new),
-                number: fault_line.fault_number,
-            },
+            None => EntryKind::Fault { healed, details, number },
         };
         return Some(LogEntry { at: Some(timestamp(fault_line.time)?), origin, text, kind });
     }
@@ -134,23 +126,15 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
     }
     if line.ended.is_some() || line.released.is_some() {
         let text = format!("watch ended: {}", line.ended.unwrap_or_default());
-        return Some(LogEntry {
-            at: timestamp(line.time.unwrap_or_default()),
-            origin,
-            text,
-            kind: EntryKind::Stopped,
-        });
+        let at = timestamp(line.time.unwrap_or_default());
+        return Some(LogEntry { at, origin, text, kind: EntryKind::Stopped });
     }
     let from_holding = line.holding.map(|Holding { up, .. }| make!(Watching { up }));
     let Watching { cluster, node, time, up, .. } = line.watching.or(from_holding)?;
     let up = up.into_iter().filter_map(|up| Some((up.region, node_id(up.node)?))).collect();
     let origin = Origin { cluster, node: node.and_then(node_id), lab: None };
-    Some(LogEntry {
-        at: timestamp(time),
-        origin,
-        text: "watch started".into(),
-        kind: EntryKind::Watching(up),
-    })
+    let kind = EntryKind::Watching(up);
+    Some(LogEntry { at: timestamp(time), origin, text: "watch started".into(), kind })
 }
 
 /// Restores a line to the form in which the node wrote it.
@@ -188,7 +172,7 @@ fn normalize(value: &mut Value, raw_time: &mut Option<String>) {
 
 fn from_log_line(line: LogLine) -> Option<LogEntry> {
     let LogLine { cluster, details, level, message, node, node_num, repeated, time, .. } = line;
-    let what = match (details.about.as_deref(), details.facts.what.as_deref()) {
+    let kind = match (details.about.as_deref(), details.facts.what.as_deref()) {
         (Some("daemon"), Some("started")) => EntryKind::DaemonStarted,
         (Some("daemon"), Some("mounted")) => EntryKind::DaemonReady,
         (Some("daemon"), Some("stopped")) => EntryKind::Stopped,
@@ -204,7 +188,7 @@ fn from_log_line(line: LogLine) -> Option<LogEntry> {
         _ => EntryKind::Ignored,
     };
     let origin = Origin { cluster, node: node_num.map(|num| NodeId { num, name: node }), lab: None };
-    Some(LogEntry { at: Some(timestamp(time)?), origin, text: message, kind: what })
+    Some(LogEntry { at: Some(timestamp(time)?), origin, text: message, kind })
 }
 
 /// Classifies a record from a log or from `uo2cb watch`, which use the same keywords. `about` is the record's

@@ -164,10 +164,7 @@ mod tests {
         let times =
             "{\"time\":\"1.1.2026\",\"fault\":\"x\"}\n{\"time\":\"2026-01-01 00:00\",\"fault\":\"x\"}\n";
         let notices = read(times.as_bytes()).unwrap().notices.join(" ");
-        assert!(
-            notices.contains("\"1.1.2026\" is not ISO 8601")
-                && notices.contains("\"2026-01-01 00:00\" have no UTC offset"),
-            "{notices}"
-        );
+        assert!(notices.contains("\"1.1.2026\" is not ISO 8601"), "{notices}");
+        assert!(notices.contains("\"2026-01-01 00:00\" have no UTC offset"), "{notices}");
     }
 }

@@ -178,6 +178,11 @@ impl History {
         self.store_event(Event { at, text, kind });
     }
 
+    #[cfg(test)]
+    pub(super) fn add_at(&mut self, at: Duration, text: &str, kind: EntryKind) {
+        self.add(LogEntry { at: Some(at), origin: Origin::default(), text: text.into(), kind });
+    }
+
     pub(super) fn add_notice(&mut self, remark: String) {
         if self.notices.len() < 10 && !self.notices.contains(&remark) {
             self.notices.push(remark);
@@ -198,6 +203,10 @@ impl History {
             Some(name) => format!("{name} ({num})"),
             None => format!("node {num}"),
         }
+    }
+
+    pub(super) fn is_written_by(&self, node: &str) -> bool {
+        self.local_node.and_then(|own| self.names.get(&own)).is_some_and(|name| name == node)
     }
 
     pub(super) fn title(&self) -> String {
@@ -267,8 +276,7 @@ impl History {
                     self.open_span(row, RowState::Up, at, text);
                 } else {
                     self.close_span(row.clone(), RowState::Up, at, text);
-                    let spans = self.rows.get_mut(&row).into_iter().flatten().rev();
-                    if let Some(span) = { spans }.find(|span| span.state == RowState::Up) {
+                    if let Some(span) = self.last_span(&row, RowState::Up) {
                         span.cause.clone_from(cause);
                     }
                 }
@@ -287,11 +295,7 @@ impl History {
                 let row = self.register_node(node);
                 // Assume that the last silence continued until the connection was lost. Extend its span only
                 // if that less than doubles the span.
-                let silent = self
-                    .rows
-                    .get_mut(&row)
-                    .and_then(|row| row.iter_mut().rev().find(|span| span.state == RowState::Silent));
-                if let Some(Span { from, to: Some(to), .. }) = silent {
+                if let Some(Span { from, to: Some(to), .. }) = self.last_span(&row, RowState::Silent) {
                     if at.saturating_sub(*to) < to.saturating_sub(*from) {
                         *to = at.max(*to);
                     }
@@ -325,8 +329,7 @@ impl History {
                 let Some(took) = took else { return self.open_span(row, RowState::Recovering, at, text) };
                 self.close_span(row.clone(), RowState::Recovering, at, text);
                 let cause = format!("{} recovered in {}", self.name(node.num), format_duration(*took));
-                let spans = self.rows.get_mut(&row).into_iter().flatten().rev();
-                if let Some(span) = { spans }.find(|span| span.state == RowState::Recovering) {
+                if let Some(span) = self.last_span(&row, RowState::Recovering) {
                     span.cause = cause;
                 }
             }
@@ -358,6 +361,10 @@ impl History {
             self.truncated_before = self.truncated_before.max(evicted_until);
         }
         Some(row)
+    }
+
+    fn last_span(&mut self, key: &RowKey, state: RowState) -> Option<&mut Span> {
+        self.rows.get_mut(key)?.iter_mut().rfind(|span| span.state == state)
     }
 
     fn open_span(&mut self, key: RowKey, state: RowState, at: Duration, text: &str) {
@@ -437,11 +444,8 @@ impl History {
             if is_fault { (&mut self.faults, MAX_FAULT_ENTRIES) } else { (&mut self.events, MAX_EVENTS) };
         if events.len() >= limit {
             // Evict trace entries first, so that they do not displace more important events.
-            let oldest_trace = if is_fault {
-                None
-            } else {
-                events.iter().position(|event| event.kind == EntryKind::TreeChanged)
-            };
+            let is_trace = |event: &Event| event.kind == EntryKind::TreeChanged;
+            let oldest_trace = if is_fault { None } else { events.iter().position(is_trace) };
             self.truncated_before =
                 self.truncated_before.max(events.remove(oldest_trace.unwrap_or(0)).map(|event| event.at));
         }
@@ -488,11 +492,9 @@ impl History {
         // If the log has no entry for the daemon's start, assume that the daemon was already running when the
         // log began.
         if let Some((from, _)) = self.range.filter(|_| !self.rows.contains_key(&RowKey::Daemon)) {
-            let ended = self
-                .events
-                .iter()
-                .find(|event| matches!(event.kind, EntryKind::Fenced(_) | EntryKind::Stopped));
-            let span = Span::new(RowState::Running, from, ended.map(|end| end.at), "start of the log");
+            let is_exit = |event: &&Event| matches!(event.kind, EntryKind::Fenced(_) | EntryKind::Stopped);
+            let to = self.events.iter().find(is_exit).map(|exit| exit.at);
+            let span = Span::new(RowState::Running, from, to, "start of the log");
             self.rows.insert(RowKey::Daemon, VecDeque::from([span]));
         }
         if self.rows_dropped {
@@ -545,22 +547,13 @@ mod tests {
     fn a_peer_is_lost_and_this_node_is_fenced() {
         let own = r#""level":"INFO","cluster":"demo","node":"beta","node_num":1"#;
         let log = |time: &str, rest: &str| format!(r#"{{"time":"T:{time}Z",{own},{rest}}}"#);
-        let alpha = r#""peer":"alpha","peer_num":0"#;
+        let peer = |time: &str, rest: &str| log(time, &format!(r#"{rest},"peer":"alpha","peer_num":0"#));
         let lines = [
             log("01", r#""message":"config mounted on x","about":"daemon","what":"mounted""#),
-            log("02", &format!(r#""message":"up","about":"node","edge":"up","cause":"beats",{alpha}"#)),
-            log(
-                "03",
-                &format!(r#""message":"conn","about":"connection","what":"connected","port":99,{alpha}"#),
-            ),
-            log(
-                "10",
-                &format!(r#""message":"half","about":"connection","what":"silent","silent_ms":3000,{alpha}"#),
-            ),
-            log(
-                "13",
-                &format!(r#""message":"idle","about":"connection","what":"idle","silent_ms":6000,{alpha}"#),
-            ),
+            peer("02", r#""message":"up","about":"node","edge":"up","cause":"beats""#),
+            peer("03", r#""message":"conn","about":"connection","what":"connected","port":99"#),
+            peer("10", r#""message":"half","about":"connection","what":"silent","silent_ms":3000"#),
+            peer("13", r#""message":"idle","about":"connection","what":"idle","silent_ms":6000"#),
             log("13", r#""message":"held","about":"hold","what":"held","peer_num":0"#),
             log("29", r#""message":"free","about":"hold","what":"free","peer_num":0"#),
             log("29", r#""message":"must go","about":"decision","what":"fence""#),
@@ -594,13 +587,8 @@ mod tests {
         let start = r#"{"watching":{"time":"T:01Z","cluster":"c","node":{"name":"n1","num":1},
             "up":[{"region":"R","node":{"name":"n1","num":1},"since":"T:00Z"}]}}"#;
         let end = r#"{"ended":"the node stops","time":"T:20Z"}"#;
-        let history = history_of(&[
-            start,
-            &event("05", "up", 2),
-            &event("06", "down", 1),
-            &event("07", "down", 3),
-            end,
-        ]);
+        let lines = [start, &event("05", "up", 2), &event("06", "down", 1), &event("07", "down", 3), end];
+        let history = history_of(&lines);
         let row = |num| spans(&history, RowKey::Node(Some("R".into()), num), RowState::Up);
         assert_eq!((row(1), row(2)), (vec![secs(1, 6)], vec![secs(5, 20)]));
         // The down event for n3 implies that n3 was up, although the first line of `uo2cb watch` does not
@@ -683,23 +671,13 @@ mod tests {
     fn a_long_log_loses_its_oldest_entries() {
         let mut history = History::new("log");
         for ms in 0..50_000_u64 {
-            let what = EntryKind::Node {
-                node: NodeId { num: 1, name: None },
-                region: None,
-                up: ms % 2 == 0,
-                cause: "beats".into(),
-            };
-            let at = Some(Duration::from_millis(ms));
-            history.add(LogEntry { at, origin: Origin::default(), text: "t".into(), kind: what });
+            let node = NodeId { num: 1, name: None };
+            let kind = EntryKind::Node { node, region: None, up: ms % 2 == 0, cause: "beats".into() };
+            history.add_at(Duration::from_millis(ms), "t", kind);
         }
         for region in 0..2_000 {
-            let what = EntryKind::Late { region: region.to_string(), silent: Duration::ZERO };
-            history.add(LogEntry {
-                at: Some(Duration::from_secs(50)),
-                origin: Origin::default(),
-                text: "t".into(),
-                kind: what,
-            });
+            let kind = EntryKind::Late { region: region.to_string(), silent: Duration::ZERO };
+            history.add_at(Duration::from_secs(50), "t", kind);
         }
         history.finish();
         assert!(history.events.len() <= MAX_EVENTS && history.rows.len() <= MAX_ROWS + 1);

@@ -55,9 +55,8 @@ impl Timeline {
         if self.output == Path::new("-") {
             return Ok(Some(text));
         }
-        write_atomically(&self.output, &text, None)
-            .map(|()| None)
-            .map_err(|error| CommandError::new(format!("{}: {error}", escape_path(&self.output))))
+        write_atomically(&self.output, &text, None).map_err(|error| CommandError::at(&self.output, error))?;
+        Ok(None)
     }
 
     /// Deletes an earlier timeline at the output path, so that it is not mistaken for the timeline of these
@@ -116,7 +115,8 @@ impl Timeline {
 
     /// Reads one log. The inner error is a one-line reason why the file is not a usable log.
     fn read(&self, path: &Path) -> Result<Result<History, String>, CommandError> {
-        let failed = |error: io::Error| CommandError::new(format!("{}: {error}", escape_path(path)));
+        let source = escape_path(path);
+        let failed = |error: io::Error| CommandError::at(path, error);
         let file = match path == Path::new("-") {
             true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
             false => File::open(path),
@@ -125,14 +125,11 @@ impl Timeline {
         let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let log_id = identity(file.metadata().map_err(failed)?);
         if fs::metadata(&self.output).is_ok_and(|output| output.is_file() && identity(output) == log_id) {
-            return Err(CommandError::usage(format!(
-                "the output would overwrite the log {}",
-                escape_path(path)
-            )));
+            return Err(CommandError::usage(format!("the output would overwrite the log {source}")));
         }
-        let log = log_reader::read(&escape_path(path), self.subject, BufReader::with_capacity(1 << 16, file))
+        let log = log_reader::read(&source, self.subject, BufReader::with_capacity(1 << 16, file))
             .map_err(failed)?;
-        Ok(log.map_err(|why| format!("{}: {why}", escape_path(path))))
+        Ok(log.map_err(|why| format!("{source}: {why}")))
     }
 
     fn render(&self, logs: &[History], faults: &[Fault], mut notices: Vec<String>) -> String {
@@ -153,17 +150,8 @@ impl Timeline {
             notices.extend(log.notices.iter().map(|remark| format!("{}: {remark}", log.source)));
         }
         let title = self.run.as_ref().map_or_else(|| title.clone(), |run| format!("{run}: {title}"));
-        Page {
-            title: &title,
-            link: self.link,
-            notices: &notices,
-            svg: &svg,
-            logs,
-            faults,
-            violations: &violations,
-            axis,
-        }
-        .html()
+        let (link, violations) = (self.link, &violations);
+        Page { title: &title, link, notices: &notices, svg: &svg, logs, faults, violations, axis }.html()
     }
 }
 

@@ -75,14 +75,7 @@ fn shapes(logs: &[&History], faults: &[Fault], violations: &[Violation], axis: A
     for (index, log) in logs.iter().enumerate() {
         y = draw_log(log, index, &markers, axis, y + 4.0, &mut shapes);
     }
-    let grid = axis.ticks().into_iter().map(|tick| Shape::Bar {
-        x: tick.x,
-        y: top,
-        width: 1.0,
-        height: y - top,
-        class: "grid".into(),
-        title: String::new(),
-    });
+    let grid = axis.ticks().into_iter().map(|tick| Shape::bar(tick.x, top, 1.0, y - top, "grid"));
     let mut shapes: Vec<_> =
         grid.chain(shapes).chain(violation_markers::guide_line(violations, axis, top, y)).collect();
     shapes.sort_by_key(Shape::layer);
@@ -275,8 +268,8 @@ fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
         let listed = events.iter().take(MAX_TOOLTIP_EVENTS);
         let mut title: Vec<_> =
             listed.map(|event| format!("{} {}", axis.instant(event.at), event.text)).collect();
-        if let Some(more) = events.len().checked_sub(MAX_TOOLTIP_EVENTS).filter(|more| *more > 0) {
-            title.push(format!("and {more} more"));
+        if events.len() > MAX_TOOLTIP_EVENTS {
+            title.push(format!("and {} more", events.len() - MAX_TOOLTIP_EVENTS));
         }
         let (count, title) = (events.len(), title.join("\n"));
         shapes.push(Shape::Mark { x: *x, y: y + 23.0, kind: worst.0, count, title });
@@ -285,7 +278,7 @@ fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
     groups.sort_by_key(|group| std::cmp::Reverse(group.worst.0));
     let mut taken: Vec<(f64, f64)> = Vec::new();
     for MarkGroup { x, worst, .. } in &groups {
-        let Some(text) = mark_label(*worst) else { continue };
+        let Some(text) = mark_label(worst.1) else { continue };
         let text = ellipsize(&text, 400.0);
         let label_width = width(&text);
         let x = (x - label_width / 2.0).clamp(LEFT, RIGHT - label_width);
@@ -297,18 +290,18 @@ fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
 }
 
 /// Returns `None` for marks that have only a tooltip.
-fn mark_label((kind, event): (MarkKind, &Event)) -> Option<String> {
-    match (kind, &event.kind) {
-        (MarkKind::Fenced, EntryKind::Fenced(why)) => Some(match why.as_str() {
+fn mark_label(event: &Event) -> Option<String> {
+    match &event.kind {
+        EntryKind::Fenced(why) => Some(match why.as_str() {
             "quorum" => "self-fenced: lost quorum".into(),
             "write timeout" => "self-fenced: heartbeat write timeout".into(),
             "network" => "self-fenced: network unusable".into(),
             _ if event.text.starts_with("fenced") => "self-fenced".into(),
             _ => "exited after an internal error".into(),
         }),
-        (MarkKind::QuorumLost, _) => Some("quorum lost".into()),
-        (MarkKind::QuorumKept, _) => Some("quorum kept".into()),
-        (MarkKind::Fault, EntryKind::FaultyDisk(faults)) => Some(format!("disk faults: {faults}")),
+        EntryKind::Decision(true) => Some("quorum lost".into()),
+        EntryKind::Decision(false) => Some("quorum kept".into()),
+        EntryKind::FaultyDisk(faults) => Some(format!("disk faults: {faults}")),
         _ => None,
     }
 }
@@ -344,7 +337,7 @@ fn ellipsize(text: &str, max_width: f64) -> String {
 mod tests {
     use std::time::Duration;
 
-    use super::super::log_entry::{LogEntry, NodeId, Origin};
+    use super::super::log_entry::NodeId;
     use super::*;
 
     /// A log with `entries` pseudo-random entries of all kinds.
@@ -361,7 +354,7 @@ mod tests {
             let node = NodeId { num: (dice % 5) as u8, name };
             let region = (dice % 3 == 0).then(|| "region".repeat(9));
             let silent = Duration::from_millis(dice % 9_000);
-            let what = match dice % 14 {
+            let kind = match dice % 14 {
                 0 | 1 => EntryKind::Node { node, region, up: true, cause: "beats".into() },
                 2 => EntryKind::Node { node, region, up: false, cause: "silent".into() },
                 3 => EntryKind::Connected { node, by_this_node: true, port: None },
@@ -377,12 +370,7 @@ mod tests {
                 13 => EntryKind::Recovery { region: "R".into(), node, took: Some(silent) },
                 _ => EntryKind::FaultyDisk("hang=write@30s..".into()),
             };
-            history.add(LogEntry {
-                at: Some(at),
-                origin: Origin::default(),
-                text: "text".into(),
-                kind: what,
-            });
+            history.add_at(at, "text", kind);
         }
         history.finish();
         history
@@ -451,17 +439,12 @@ mod tests {
         for kind in MarkKind::ALL {
             let has =
                 many.iter().any(|shape| matches!(shape, Shape::Mark { kind: found, .. } if *found == kind));
-            assert_eq!(
-                (has, text(kind.style().2)),
-                (kind != MarkKind::Fenced && kind != MarkKind::Warning, has),
-                "{kind:?}"
-            );
+            let expected = kind != MarkKind::Fenced && kind != MarkKind::Warning;
+            assert_eq!((has, text(kind.style().2)), (expected, has), "{kind:?}");
         }
-        assert!(
-            [RowState::Held, RowState::Late]
-                .into_iter()
-                .all(|state| text(bar_style(state, Subject::Nodes).3))
-        );
+        for state in [RowState::Held, RowState::Late] {
+            assert!(text(bar_style(state, Subject::Nodes).3));
+        }
     }
 
     #[test]
@@ -471,13 +454,7 @@ mod tests {
         log.subject = Subject::Resources;
         // The node boots twice, and neither boot logs its end.
         for second in [0, 10] {
-            let at = Some(start + Duration::from_secs(second));
-            log.add(LogEntry {
-                at,
-                origin: Origin::default(),
-                text: "node booted".into(),
-                kind: EntryKind::DaemonStarted,
-            });
+            log.add_at(start + Duration::from_secs(second), "node booted", EntryKind::DaemonStarted);
         }
         log.finish();
         let (shapes, _) = shapes(&[&log], &[], &[], Axis::new(start, start + Duration::from_secs(20)));

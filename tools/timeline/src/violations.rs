@@ -13,7 +13,7 @@ pub(super) struct Violation {
     pub(super) at: Duration,
     /// For example `live node evicted [alive]`.
     pub(super) name: String,
-    pub(super) details: String,
+    details: String,
     report: Broken,
 }
 
@@ -31,12 +31,8 @@ impl Violation {
     pub(super) fn of(event: &Event, subject: Subject) -> Option<Self> {
         let EntryKind::Violation(report) = &event.kind else { return None };
         let details = event.text.strip_prefix(&format!("{}: ", report.rule)).unwrap_or(&event.text).into();
-        Some(Self {
-            at: event.at,
-            name: subject.violation(&report.rule),
-            details,
-            report: (**report).clone(),
-        })
+        let name = subject.violation(&report.rule);
+        Some(Self { at: event.at, name, details, report: (**report).clone() })
     }
 
     /// The violation as the console prints it after `FAIL`.
@@ -56,7 +52,8 @@ impl Violation {
             };
             (index, row.unwrap_or(RowKey::Daemon))
         };
-        let mut rows: Vec<_> = affected_nodes.iter().filter_map(|node| log_of(node, logs)).map(row).collect();
+        let log_of = |node: &String| logs.iter().position(|log| log.is_written_by(node));
+        let mut rows: Vec<_> = affected_nodes.iter().filter_map(log_of).map(row).collect();
         rows.sort();
         rows.dedup();
         rows
@@ -105,9 +102,4 @@ impl Violation {
         let rows = log.rows.keys().filter(is_match);
         rows.max_by_key(|row| log.is_in_state(row, RowState::Up, self.at)).cloned()
     }
-}
-
-fn log_of(node: &str, logs: &[&History]) -> Option<usize> {
-    logs.iter()
-        .position(|log| log.local_node.and_then(|own| log.names.get(&own)).is_some_and(|name| name == node))
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use uo2cb_protocol::journal::TimeZero;
 
-use super::super::time::{format_duration, seconds_since, time_of_day};
 use super::{LEFT, LINE_HEIGHT, RIGHT, Shape, WIDTH, width};
+use crate::time::{format_duration, seconds_since, time_of_day};
 
 /// The maximum number of ticks that leaves room for UTC labels.
 const MAX_UTC_TICKS: u64 = 9;
@@ -19,8 +19,8 @@ const STEPS: [u64; 17] =
 /// The period that the chart covers. All instants are durations since 1970.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Axis {
-    pub from: Duration,
-    pub to: Duration,
+    pub(crate) from: Duration,
+    pub(crate) to: Duration,
     /// Time zero of a check's console output, and the event that defines it. If `None`, times are shown in
     /// UTC.
     pub(crate) zero: Option<(Duration, TimeZero)>,

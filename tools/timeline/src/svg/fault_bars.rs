@@ -1,7 +1,7 @@
 //! Draws one labeled bar for each fault and each fence, in lanes above the nodes.
 
-use super::super::fault_intervals::Fault;
 use super::{Axis, LEFT, MIN_BAR_WIDTH, RIGHT, Shape, ellipsize, interval_packing, width};
+use crate::fault_intervals::Fault;
 
 const LANE_HEIGHT: f64 = 21.0;
 const BAR_HEIGHT: f64 = 17.0;
@@ -65,15 +65,8 @@ impl<'a> Bar<'a> {
         if fault.is_instantaneous() {
             shapes.push(symbol(left + BOLT_RADIUS, "instant", BOLT));
         } else {
-            let (class, title) = (class.into(), title.clone());
-            shapes.push(Shape::Bar {
-                x: left,
-                y: top,
-                width: right - left,
-                height: BAR_HEIGHT,
-                class,
-                title,
-            });
+            let (width, class, title) = (right - left, class.into(), title.clone());
+            shapes.push(Shape::Bar { x: left, y: top, width, height: BAR_HEIGHT, class, title });
         }
         if fault.to.is_none() {
             shapes.push(symbol(right, if fault.is_fence() { "unhealed fence" } else { "unhealed" }, ARROW));
@@ -118,14 +111,7 @@ fn section(heading: &str, faults: &[&Fault], axis: Axis, top: f64, shapes: &mut 
 
 /// The legend entries for the shapes of this module, each drawn at the origin.
 pub(super) fn legend() -> [(Shape, &'static str); 4] {
-    let bar = |class: &str| Shape::Bar {
-        x: 0.0,
-        y: 2.0,
-        width: 18.0,
-        height: 12.0,
-        class: class.into(),
-        title: String::new(),
-    };
+    let bar = |class| Shape::bar(0.0, 2.0, 18.0, 12.0, class);
     let symbol = |x, class, path| Shape::Symbol { x, y: 8.0, class, path, title: String::new() };
     [
         (bar("fault"), "fault, from injection until healed"),

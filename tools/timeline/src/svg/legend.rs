@@ -1,9 +1,8 @@
 //! The legend below the chart.
 
-use super::super::terminology::Subject;
 use super::shapes::{MarkKind, STATES, Shape, bar_style};
-use super::violation_markers;
-use super::{FONT_SIZE, LINE_HEIGHT, RIGHT, fault_bars, width};
+use super::{FONT_SIZE, LINE_HEIGHT, RIGHT, fault_bars, violation_markers, width};
+use crate::terminology::Subject;
 
 /// Draws a legend for the kinds of shapes that occur in the chart. Returns the y coordinate of the next free
 /// line.
@@ -16,8 +15,7 @@ pub(super) fn draw_legend(mut y: f64, subject: Subject, shapes: &mut Vec<Shape>)
     for state in STATES {
         let (class, _, height, meaning) = bar_style(state, subject);
         if has_shape(&|shape| matches!(shape, Shape::Bar { class: found, .. } if found == class)) {
-            let (y, class, title) = (8.0 - height / 2.0, class.into(), String::new());
-            items.push((Shape::Bar { x: 0.0, y, width: SAMPLE_WIDTH, height, class, title }, meaning));
+            items.push((Shape::bar(0.0, 8.0 - height / 2.0, SAMPLE_WIDTH, height, class), meaning));
         }
     }
     for kind in MarkKind::ALL {
@@ -27,11 +25,8 @@ pub(super) fn draw_legend(mut y: f64, subject: Subject, shapes: &mut Vec<Shape>)
         }
     }
     if has_shape(&|shape| matches!(shape, Shape::Bar { class, .. } if class.ends_with("unsaid"))) {
-        let (class, title) = ("up unsaid".into(), String::new());
-        items.push((
-            Shape::Bar { x: 0.0, y: 3.5, width: SAMPLE_WIDTH, height: 9.0, class, title },
-            "last known state (no later log entries)",
-        ));
+        let sample = Shape::bar(0.0, 3.5, SAMPLE_WIDTH, 9.0, "up unsaid");
+        items.push((sample, "last known state (no later log entries)"));
     }
     for (mut sample, meaning) in items {
         let room = SAMPLE_WIDTH + 6.0 + width(meaning);

@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use uo2cb_sys::escape::escape_xml;
 
-use super::super::log_entry::EntryKind;
-use super::super::node_history::RowState;
-use super::super::terminology::Subject;
+use crate::log_entry::EntryKind;
+use crate::node_history::RowState;
+use crate::terminology::Subject;
 
 /// An element of the chart. Within a layer, later shapes are drawn on top of earlier ones.
 #[derive(Clone, PartialEq, Debug)]
@@ -34,6 +34,11 @@ pub(super) enum MarkKind {
 }
 
 impl Shape {
+    /// A bar without a tooltip.
+    pub(super) fn bar(x: f64, y: f64, width: f64, height: f64, class: &str) -> Self {
+        Self::Bar { x, y, width, height, class: class.into(), title: String::new() }
+    }
+
     pub(super) fn text(x: f64, y: f64, class: &'static str, text: impl Into<String>) -> Self {
         Self::Text { x, y, class, text: text.into(), title: String::new() }
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use uo2cb_sys::word_wrap::wrap_text;
 
-use super::super::node_history::{History, RowKey};
-use super::super::violations::Violation;
 use super::{Axis, FONT_SIZE, LEFT, LINE_HEIGHT, RIGHT, Shape, WIDTH, ellipsize, interval_packing, width};
+use crate::node_history::{History, RowKey};
+use crate::violations::Violation;
 
 /// The SVG path of a violation marker, an octagon with an exclamation mark cut out. `RADIUS` is half its
 /// width.
@@ -79,13 +79,8 @@ impl<'a> Markers<'a> {
                 let (y, class) = (bottom + (LABEL_HEIGHT + 2.0) * *lane as f64, "violation-box".into());
                 let (width, height) = (right - left, LABEL_HEIGHT);
                 shapes.push(Shape::Bar { x: left, y, width, height, class, title: title.clone() });
-                shapes.push(Shape::Text {
-                    x: left + PADDING,
-                    y: y + 13.0,
-                    class: "violation-name",
-                    text,
-                    title,
-                });
+                let (x, y) = (left + PADDING, y + 13.0);
+                shapes.push(Shape::Text { x, y, class: "violation-name", text, title });
             }
         }
         bottom + (LABEL_HEIGHT + 2.0) * interval_packing::count(&assigned).min(MAX_LABEL_LANES) as f64
@@ -121,8 +116,7 @@ pub(super) fn draw_headline(violations: &[Violation], axis: Axis, shapes: &mut V
 
 /// A vertical line at the time of the first violation. It crosses the bars of the faults that were active.
 pub(super) fn guide_line(violations: &[Violation], axis: Axis, top: f64, bottom: f64) -> Option<Shape> {
-    let (x, class, title) = (axis.x(violations.first()?.at) - 0.75, "violation-line".into(), String::new());
-    Some(Shape::Bar { x, y: top, width: 1.5, height: bottom - top, class, title })
+    Some(Shape::bar(axis.x(violations.first()?.at) - 0.75, top, 1.5, bottom - top, "violation-line"))
 }
 
 pub(super) fn legend() -> (Shape, &'static str) {
