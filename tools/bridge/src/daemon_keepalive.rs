@@ -32,7 +32,7 @@ struct DaemonSession {
     requests: Sender<Request<'static>>,
     pending_call: Arc<Mutex<Option<PendingCall>>>,
     links: BTreeSet<String>,
-    good_until: Option<Instant>,
+    expiry: Option<Instant>,
     last_keepalive: Instant,
 }
 
@@ -44,15 +44,14 @@ impl DaemonSession {
 
     fn send_keepalive(&mut self) {
         self.last_keepalive = Instant::now();
-        self.send(keepalive_request(self.good_until));
+        self.send(keepalive_request(self.expiry));
     }
 }
 
 /// Builds a keepalive, which tells the daemon how long to wait for the next one. That timeout is shortened so
-/// that it ends at `good_until`, when the ephemeral symlinks expire.
-fn keepalive_request(good_until: Option<Instant>) -> Request<'static> {
-    let remaining =
-        good_until.map_or(KEEPALIVE_TIMEOUT, |until| until.saturating_duration_since(Instant::now()));
+/// that it ends at `expiry`, when the ephemeral symlinks expire.
+fn keepalive_request(expiry: Option<Instant>) -> Request<'static> {
+    let remaining = expiry.map_or(KEEPALIVE_TIMEOUT, |until| until.saturating_duration_since(Instant::now()));
     Request::Expect {
         within_ms: Some(remaining.clamp(MIN_KEEPALIVE_TIMEOUT, KEEPALIVE_TIMEOUT).as_millis() as u64),
     }
@@ -68,20 +67,20 @@ pub(super) struct BlockingCallGuard(Option<PendingCall>);
 #[derive(Clone, Copy)]
 struct PendingCall {
     since: Instant,
-    good_until: Option<Instant>,
+    expiry: Option<Instant>,
 }
 
 impl PendingCall {
     fn keepalive(self) -> Option<Request<'static>> {
-        let expired = self.good_until.is_some_and(|until| Instant::now() >= until);
-        (!expired && self.since.elapsed() < MAX_CALL_DURATION).then(|| keepalive_request(self.good_until))
+        let expired = self.expiry.is_some_and(|until| Instant::now() >= until);
+        (!expired && self.since.elapsed() < MAX_CALL_DURATION).then(|| keepalive_request(self.expiry))
     }
 }
 
 impl BlockingCallGuard {
     pub(super) fn new() -> Self {
         let register = |session: &DaemonSession| {
-            let call = PendingCall { since: Instant::now(), good_until: session.good_until };
+            let call = PendingCall { since: Instant::now(), expiry: session.expiry };
             session.pending_call.lock().replace(call)
         };
         Self(SESSION.with_borrow(|session| session.as_ref().and_then(register)))
@@ -119,17 +118,17 @@ pub(super) fn start(node: &BridgedNode, reporter: &Reporter) -> Result<(), Comma
             return reporter.send(BridgeEvent::NodeLost(failure.to_string()));
         }
     };
-    spawn("node", forward)?;
+    spawn("keepalive", forward)?;
     let (links, last_keepalive) = (BTreeSet::new(), Instant::now());
-    let mut session = DaemonSession { requests, pending_call, links, good_until: None, last_keepalive };
+    let mut session = DaemonSession { requests, pending_call, links, expiry: None, last_keepalive };
     session.send_keepalive();
     SESSION.set(Some(session));
     Ok(())
 }
 
-/// Sets the ephemeral symlinks, which the daemon removes if the keepalives stop. `good_until` is the time at
+/// Sets the ephemeral symlinks, which the daemon removes if the keepalives stop. `expiry` is the time at
 /// which they expire. Also sends a keepalive if one is due.
-pub(super) fn update(links: BTreeSet<String>, good_until: Option<Instant>) {
+pub(super) fn update(links: BTreeSet<String>, expiry: Option<Instant>) {
     SESSION.with_borrow_mut(|session| {
         let Some(session) = session else { return };
         let changed = session.links != links;
@@ -139,7 +138,7 @@ pub(super) fn update(links: BTreeSet<String>, good_until: Option<Instant>) {
         for link in session.links.difference(&links) {
             session.send(Request::Untie { link: link.clone().into() });
         }
-        (session.links, session.good_until) = (links, good_until);
+        (session.links, session.expiry) = (links, expiry);
         if changed || session.last_keepalive.elapsed() >= KEEPALIVE_INTERVAL {
             session.send_keepalive();
         }

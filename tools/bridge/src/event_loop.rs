@@ -21,7 +21,7 @@ use uo2cb_sys::error::CommandError;
 
 use super::corosync::{Corosync, CorosyncEvent, NodeList};
 use super::daemon_keepalive;
-use super::fence_confirm::{ClaimContext, FenceConfirmation};
+use super::fence_confirm::{ConfirmationContext, FenceConfirmation};
 use super::local_node_client::BridgedNode;
 use super::loop_events::{BridgeEvent, BridgeRequest, Reporter, now};
 use super::region::{ManagedRegion, Membership, RegionState};
@@ -156,7 +156,7 @@ fn check_fence_wait(fence: Fence, ring_timeout: Duration) -> Option<String> {
 /// because Corosync may be slow to respond.
 fn watch_ring_timeout(mut known: Duration, reporter: &Reporter) -> Result<(), CommandError> {
     let reporter = reporter.clone();
-    spawn("times", move || {
+    spawn("ring-timeout", move || {
         loop {
             std::thread::sleep(CONFIG_POLL_INTERVAL);
             // If Corosync has exited, the event loop detects that and shuts down.
@@ -183,10 +183,10 @@ impl Bridge {
             for event in Corosync::take_events() {
                 self.on_corosync_event(event);
             }
-            while let Ok(report) = self.inbox.try_recv() {
-                self.on_event(report)?;
+            while let Ok(event) = self.inbox.try_recv() {
+                self.on_event(event)?;
             }
-            let mut context = ClaimContext {
+            let mut context = ConfirmationContext {
                 name: &self.name,
                 regions: &mut self.regions,
                 nodes: &mut self.nodes,
@@ -241,8 +241,8 @@ impl Bridge {
             ),
             _ => None,
         };
-        let idle = self.exit_result.is_none() && !self.regions.values().any(|region| region.was_up);
-        self.regions.values().find_map(refused).filter(|_| idle)
+        let is_starting = self.exit_result.is_none() && !self.regions.values().any(|region| region.was_up);
+        self.regions.values().find_map(refused).filter(|_| is_starting)
     }
 
     /// Blocks until an event arrives or a deadline passes.
@@ -291,9 +291,9 @@ impl Bridge {
             }
             CorosyncEvent::Group(handle, input) => (handle, input),
         };
-        let mine =
+        let has_handle =
             |region: &&mut ManagedRegion| region.membership().and_then(Membership::handle) == Some(handle);
-        if let Some(region) = self.regions.values_mut().find(mine) {
+        if let Some(region) = self.regions.values_mut().find(has_handle) {
             region.handle(Some(input), &self.nodes, &self.reporter);
         }
     }
@@ -424,9 +424,9 @@ impl Bridge {
     /// Registers the local node's symlinks with the daemon, which removes them if the bridge dies or hangs.
     /// The symlinks expire when the first of the regions' leases ends.
     fn update_ephemeral_links(&self) {
-        let inside = || self.regions.values().filter_map(ManagedRegion::membership);
-        let links = inside().map(|inside| self.node.relative_path(&inside.own_link)).collect();
-        let expiry = inside().filter_map(|inside| inside.group.good_until()).min();
+        let memberships = || self.regions.values().filter_map(ManagedRegion::membership);
+        let links = memberships().map(|membership| self.node.relative_path(&membership.own_link)).collect();
+        let expiry = memberships().filter_map(|membership| membership.group.good_until()).min();
         daemon_keepalive::update(links, expiry.map(|expiry| Instant::now() + expiry.since(now())));
     }
 

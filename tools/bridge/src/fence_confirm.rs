@@ -26,7 +26,7 @@ pub(super) struct FenceConfirmation {
     submitted_at: Option<Instant>,
 }
 
-pub(super) struct ClaimContext<'a> {
+pub(super) struct ConfirmationContext<'a> {
     /// The name of the local node.
     pub(super) name: &'a str,
     pub(super) regions: &'a mut BTreeMap<String, ManagedRegion>,
@@ -40,7 +40,7 @@ impl FenceConfirmation {
     }
 
     /// Replies to the client once the outcome is known. Returns true while the confirmation is still pending.
-    pub(super) fn poll(&mut self, bridge: &mut ClaimContext<'_>) -> bool {
+    pub(super) fn poll(&mut self, bridge: &mut ConfirmationContext<'_>) -> bool {
         let answer = if self.submitted_at.is_none() { self.submit(bridge) } else { None };
         let answer = answer.or_else(|| self.outcome(bridge));
         answer.iter().for_each(|answer| reply(&self.stream, answer));
@@ -53,14 +53,14 @@ impl FenceConfirmation {
 
     /// Passes the confirmation to the group of each region that it applies to. Returns an error reply if no
     /// group accepts it.
-    fn submit(&mut self, bridge: &mut ClaimContext<'_>) -> Option<Value> {
+    fn submit(&mut self, bridge: &mut ConfirmationContext<'_>) -> Option<Value> {
         let name = &self.name;
         if *name == bridge.name {
             return Some(error(&format!(
                 "{name} is the local node and is still running; confirm fencing on another node"
             )));
         }
-        let ClaimContext { regions, nodes, reporter, .. } = bridge;
+        let ConfirmationContext { regions, nodes, reporter, .. } = bridge;
         if nodes.node_id(name).is_none() {
             let _ = nodes.update();
         }
@@ -103,7 +103,7 @@ impl FenceConfirmation {
     }
 
     /// The reply for a submitted confirmation, or `None` while the outcome is unknown.
-    fn outcome(&self, bridge: &ClaimContext<'_>) -> Option<Value> {
+    fn outcome(&self, bridge: &ConfirmationContext<'_>) -> Option<Value> {
         let (name, submitted_at) = (&self.name, self.submitted_at?);
         let regions = bridge.regions.values().filter(|region| self.applies_to(region));
         let membership = regions.filter_map(ManagedRegion::membership);

@@ -89,11 +89,11 @@ impl Reporter {
         let (sender, inbox) = unbounded();
         let waker =
             Waker::new().map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;
-        let (lines, printed) = bounded(MAX_QUEUED_LINES);
+        let (lines, queue) = bounded(MAX_QUEUED_LINES);
         let dropped = Arc::new(AtomicUsize::new(0));
         let unreported = Arc::clone(&dropped);
         let print = move || {
-            for line in printed {
+            for line in queue {
                 if let count @ 1.. = unreported.swap(0, Ordering::Relaxed) {
                     print_text(&format!(
                         "{count} lines were dropped because the output was read too slowly\n"
@@ -101,11 +101,11 @@ impl Reporter {
                 }
                 match line {
                     Output::Text(text) => drop(print_text(&text)),
-                    Output::Flush(all) => drop(all.send(())),
+                    Output::Flush(ack) => drop(ack.send(())),
                 }
             }
         };
-        spawn("lines", print)?;
+        spawn("log-writer", print)?;
         Ok((Self { sender, waker, lines, dropped }, inbox))
     }
 
@@ -136,9 +136,9 @@ impl Reporter {
 
     /// Waits until all queued lines have been printed, for at most `FLUSH_TIMEOUT`.
     pub(super) fn flush(&self) {
-        let (printed, all) = bounded(1);
-        if self.lines.try_send(Output::Flush(printed)).is_ok() {
-            let _ = all.recv_timeout(FLUSH_TIMEOUT);
+        let (ack, acked) = bounded(1);
+        if self.lines.try_send(Output::Flush(ack)).is_ok() {
+            let _ = acked.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }

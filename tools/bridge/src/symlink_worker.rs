@@ -52,7 +52,7 @@ pub(super) fn start(
         failed_nodes: BTreeSet::new(),
         created: BTreeMap::new(),
     };
-    spawn("links", move || links.run(&jobs))?;
+    spawn("symlinks", move || links.run(&jobs))?;
     Ok(sender)
 }
 

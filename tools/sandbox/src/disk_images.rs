@@ -111,13 +111,13 @@ impl Disk {
     }
 
     /// For a loop device, the kernel's name (such as `loop3`), which the sandbox replaces with `name`.
-    pub(super) fn hidden_name(&self) -> Option<&str> {
+    pub(super) fn loop_name(&self) -> Option<&str> {
         let Backing::Loop(dir) = &self.backing else { return None };
         dir.file_name()?.to_str()
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        [Some(self.name.as_str()), self.hidden_name()].into_iter().flatten()
+        [Some(self.name.as_str()), self.loop_name()].into_iter().flatten()
     }
 
     /// Makes the disk appear in /sys under its sandbox name. `number` is the disk's index, which serves as
@@ -127,17 +127,17 @@ impl Disk {
         match &self.backing {
             Backing::HostDevice => {}
             Backing::Loop(dir) => {
-                let hidden = dir.file_name().unwrap_or_default();
+                let loop_name = dir.file_name().unwrap_or_default();
                 let links = ["block", "class/block"].map(Path::new);
-                sys.names.extend(links.map(|links| (links.join(name), links.join(hidden))));
+                sys.names.extend(links.map(|links| (links.join(name), links.join(loop_name))));
                 sys.names.push((dir.with_file_name(name), dir.clone()));
-                let event =
+                let uevent =
                     fs::read_to_string(Path::new("/sys").join(dir).join("uevent")).unwrap_or_default();
-                let hidden = format!("DEVNAME={}\n", hidden.to_string_lossy());
-                let event = event.replace(&hidden, &format!("DEVNAME={}\n", self.name));
-                sys.texts.get_mut().insert(dir.with_file_name(name).join("uevent"), event.into());
+                let devname = format!("DEVNAME={}\n", loop_name.to_string_lossy());
+                let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", self.name));
+                sys.texts.get_mut().insert(dir.with_file_name(name).join("uevent"), uevent.into());
             }
-            Backing::File(length) => {
+            Backing::File(size_kib) => {
                 let dir = Path::new("devices/virtual/block").join(name);
                 for (links, up) in [("block", ".."), ("class/block", "../.."), ("dev/block", "../..")] {
                     let number = PathBuf::from(format!("{FAKE_MAJOR}:{number}"));
@@ -148,7 +148,7 @@ impl Disk {
                     format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", self.name);
                 for (file, text) in [
                     ("dev", format!("{FAKE_MAJOR}:{number}\n")),
-                    ("size", format!("{}\n", length * 2)),
+                    ("size", format!("{}\n", size_kib * 2)),
                     ("ro", "0\n".into()),
                     ("removable", "0\n".into()),
                     ("queue/logical_block_size", "512\n".into()),
@@ -185,7 +185,7 @@ pub(super) fn rename(list: &str, disks: &[(String, String)]) -> String {
 /// The lines to add to /proc/partitions for disks that the kernel does not know.
 pub(super) fn unlisted(disks: &[Disk]) -> String {
     let line = |(disk, number): (&Disk, u32)| match disk.backing {
-        Backing::File(length) => format!("{FAKE_MAJOR:4} {number:8} {length:>10} {}\n", disk.name),
+        Backing::File(size_kib) => format!("{FAKE_MAJOR:4} {number:8} {size_kib:>10} {}\n", disk.name),
         Backing::HostDevice | Backing::Loop(_) => String::new(),
     };
     disks.iter().zip(0..).map(line).collect()
@@ -214,13 +214,13 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
     }
     let image = File::options().read(true).write(true).open(&disk.source)?;
     match attach(&image) {
-        Ok((source, held)) => {
+        Ok((source, loop_device)) => {
             // If the host has no /sys, the loop device has no sysfs entry to rename.
             let dir =
                 source.file_name().and_then(|name| fs::canonicalize(Path::new("/sys/block").join(name)).ok());
             let dir = dir.and_then(|dir| dir.strip_prefix("/sys").ok().map(Path::to_owned));
             disk.backing = dir.map_or(Backing::HostDevice, Backing::Loop);
-            (disk.source, disk._loop_device) = (source, Some(held));
+            (disk.source, disk._loop_device) = (source, Some(loop_device));
         }
         // This user may not create loop devices.
         Err(_) => {
@@ -269,8 +269,8 @@ mod tests {
         let parse = |text: &str| Device::parse(OsStr::new(text));
         assert_eq!(parse("/a/disk.img"), device("/a/disk.img", "disk.img"));
         assert_eq!(parse("a=b=sdx"), device("a=b", "sdx"));
-        for wrong in ["", "=x", "a=", "a=b/c", "a=..", "/"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["", "=x", "a=", "a=b/c", "a=..", "/"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -113,7 +113,7 @@ fn supervise(
             let _ = daemon.and_then(stop);
         })?;
     if sandbox.persistent_etc.is_some() {
-        spawn("etc", host_identity::synchronize_periodically)?;
+        spawn("etc-sync", host_identity::synchronize_periodically)?;
     }
     // Only the command stays in the parent's process group, so terminal signals do not reach this process.
     let _ = setpgid(None, None);

@@ -17,8 +17,8 @@ fn canonical(name: &str) -> String {
     name.strip_prefix("fs-").unwrap_or(name).trim_end_matches(".ko").replace('-', "_")
 }
 
-fn is_emulated(word: &str) -> bool {
-    let name = canonical(word);
+fn is_emulated(arg: &str) -> bool {
+    let name = canonical(arg);
     name == USER_STACK || Module::find(&name).is_some()
 }
 
@@ -35,11 +35,11 @@ fn unsupported(option: &str) -> CommandError {
 /// Splits a command line into options and operands. Combined short options such as `-rs` are separated.
 fn split(arguments: &[String]) -> (Vec<String>, Vec<&str>) {
     let (mut options, mut operands) = (Vec::new(), Vec::new());
-    for word in arguments.iter().filter(|word| *word != "--") {
-        match word.strip_prefix('-') {
-            Some(rest) if rest.starts_with('-') => options.push(word.clone()),
+    for arg in arguments.iter().filter(|arg| *arg != "--") {
+        match arg.strip_prefix('-') {
+            Some(rest) if rest.starts_with('-') => options.push(arg.clone()),
             Some(letters) => options.extend(letters.chars().map(|letter| format!("-{letter}"))),
-            None => operands.push(word.as_str()),
+            None => operands.push(arg.as_str()),
         }
     }
     (options, operands)
@@ -65,7 +65,7 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
         // Only the first operand names a module. The remaining operands are its parameters.
         operands.truncate(1);
     }
-    let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|word| is_emulated(word));
+    let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|arg| is_emulated(arg));
     if emulated.is_empty() {
         return change_on_host("modprobe", arguments.iter());
     }
@@ -74,8 +74,8 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
     if let Some(option) = options.iter().find(|option| !supported.split(' ').any(|known| known == *option)) {
         return Err(unsupported(option));
     }
-    for word in emulated {
-        let module = find(word)?;
+    for arg in emulated {
+        let module = find(arg)?;
         if module.is_loaded() != remove {
             if has("", "--first-time") {
                 let state = if remove { "not" } else { "already" };
@@ -93,10 +93,10 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
 
 pub(super) fn rmmod(arguments: &[String]) -> Result<u8, CommandError> {
     let (options, operands) = split(arguments);
-    let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|word| is_emulated(word));
-    for word in &emulated {
-        let loaded = find(word).ok().filter(|module| module.is_loaded());
-        let not_loaded = || CommandError::new(format!("module {word} is not currently loaded"));
+    let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|arg| is_emulated(arg));
+    for arg in &emulated {
+        let loaded = find(arg).ok().filter(|module| module.is_loaded());
+        let not_loaded = || CommandError::new(format!("module {arg} is not currently loaded"));
         loaded.ok_or_else(not_loaded)?.set_loaded(false)?;
     }
     if others.is_empty() && !emulated.is_empty() {
@@ -123,18 +123,18 @@ pub(super) fn lsmod(arguments: &[String]) -> Result<u8, CommandError> {
 }
 
 pub(super) fn modinfo(arguments: &[String]) -> Result<u8, CommandError> {
-    if !arguments.iter().any(|word| is_emulated(word)) {
+    if !arguments.iter().any(|arg| is_emulated(arg)) {
         return run_host_program(host_program("modinfo")?.args(arguments));
     }
-    let (mut field, mut names, mut words) = (None, Vec::new(), arguments.iter().map(String::as_str));
-    while let Some(word) = words.next() {
-        match word {
-            "-F" | "--field" => field = words.next(),
+    let (mut field, mut names, mut args) = (None, Vec::new(), arguments.iter().map(String::as_str));
+    while let Some(arg) = args.next() {
+        match arg {
+            "-F" | "--field" => field = args.next(),
             "-n" | "--filename" => field = Some("filename"),
             "-d" | "--description" => field = Some("description"),
-            _ if word.starts_with("--field=") => field = word.strip_prefix("--field="),
-            _ if word.starts_with('-') => return Err(unsupported(word)),
-            _ => names.push(word),
+            _ if arg.starts_with("--field=") => field = arg.strip_prefix("--field="),
+            _ if arg.starts_with('-') => return Err(unsupported(arg)),
+            _ => names.push(arg),
         }
     }
     let mut status = 0;

@@ -49,7 +49,7 @@ pub fn create_ipc() -> io::Result<File> {
         unshare(UnshareFlags::NEWIPC)?;
         File::open("/proc/thread-self/ns/ipc")
     };
-    let thread = thread::Builder::new().name("semaphores".into()).spawn(create)?;
+    let thread = thread::Builder::new().name("ipc-namespace".into()).spawn(create)?;
     thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
 }
 

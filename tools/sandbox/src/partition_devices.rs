@@ -42,7 +42,7 @@ const BLKPG_DATA_OFFSET: usize = 16;
 pub(super) fn publish(disks: &[Disk]) -> io::Result<()> {
     let all = Disks::of(disks);
     for disk in disks {
-        if disk.hidden_name().is_some() {
+        if disk.loop_name().is_some() {
             all.scan(&disk.name);
         }
         all.update(&disk.name)?;

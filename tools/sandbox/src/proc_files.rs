@@ -18,7 +18,7 @@ use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR};
 
 pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
     let names: Vec<_> =
-        disks.iter().filter_map(|disk| Some((disk.hidden_name()?.to_owned(), disk.name.clone()))).collect();
+        disks.iter().filter_map(|disk| Some((disk.loop_name()?.to_owned(), disk.name.clone()))).collect();
     for (name, added) in [("partitions", disk_images::unlisted(disks)), ("diskstats", String::new())] {
         if !(names.is_empty() && added.is_empty()) {
             let names = names.clone();

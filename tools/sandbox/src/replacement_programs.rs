@@ -44,15 +44,15 @@ const HELPERS: [(&str, Helper); 7] = [
 /// The mount helper for configfs and debugfs. It bind-mounts the tree on the target directory, which mount(8)
 /// passes as `$2`. It does nothing if the target is the tree's usual path and is already a mount point.
 const MOUNT_SCRIPT: &str = r#"#!/bin/sh
-[ "$2" = PLACE ] && mountpoint -q PLACE && exit
-exec mount --bind KEPT "$2"
+[ "$2" = TARGET ] && mountpoint -q TARGET && exit
+exec mount --bind SOURCE "$2"
 "#;
 
 /// The mount helper for `ocfs2_dlmfs`. The kernel's dlmfs loses its contents when its last mount is removed.
 /// The script imitates this: if no dlmfs is mounted, it empties the emulated one before mounting it.
 const MOUNT_DLMFS_SCRIPT: &str = r#"#!/bin/sh
-grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf KEPT/*
-exec mount --bind KEPT "$2"
+grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf SOURCE/*
+exec mount --bind SOURCE "$2"
 "#;
 
 /// Installs the replacements in /sbin, and over the host's programs of the same names in /bin and /usr.
@@ -72,12 +72,12 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     let mount = |target: &str| {
         let source = backup_mount(target);
         let source = if source.is_dir() { &*source.to_string_lossy() } else { target };
-        MOUNT_SCRIPT.replace("PLACE", target).replace("KEPT", source)
+        MOUNT_SCRIPT.replace("TARGET", target).replace("SOURCE", source)
     };
     let mut scripts = vec![
         ("mount.configfs", mount(CONFIG)),
         ("mount.debugfs", mount(DEBUGFS)),
-        ("mount.ocfs2_dlmfs", MOUNT_DLMFS_SCRIPT.replace("KEPT", &backup_mount(DLM).to_string_lossy())),
+        ("mount.ocfs2_dlmfs", MOUNT_DLMFS_SCRIPT.replace("SOURCE", &backup_mount(DLM).to_string_lossy())),
     ];
     for (name, _) in HELPERS {
         // Keep the host program's file name, because kmod is a multi-call binary that selects its function by

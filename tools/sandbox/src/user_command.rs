@@ -56,24 +56,24 @@ pub(super) fn start(
     let failed = |error: io::Error| crate::config::sandbox_error("cannot intercept statfs(2)", error);
     // Look up the device number of each tree before the command starts. The statfs handler recognizes the
     // trees by these numbers.
-    let locks = paths::backup_mount(DLM);
+    let dlmfs = paths::backup_mount(DLM);
     let trees = [
         (Path::new(CONFIG), Magic::Configfs),
         (Path::new(SYSFS), Magic::Sysfs),
         (Path::new(DEBUGFS), Magic::Debugfs),
-        (&locks, Magic::Dlmfs),
+        (&dlmfs, Magic::Dlmfs),
         (Path::new(KERNEL_SYSFS), Magic::Sysfs),
         (Path::new("/proc/sys"), Magic::Proc),
     ];
     let trees = trees.into_iter().map(|(path, magic)| TypedTree::at(path, magic));
     let trees = trees.collect::<io::Result<_>>().map_err(failed)?;
     die_with_parent(&mut command);
-    let handover = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(failed)?;
-    let child = command.spawn().map_err(|error| match handover.install_error() {
+    let receiver = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(failed)?;
+    let child = command.spawn().map_err(|error| match receiver.install_error() {
         Some(errno) => CommandError::new(format!("run: {}", statfs::explain_error(errno))),
         None => not_started(exec_error::not_started(&program, &which::path(), &error)),
     })?;
-    let listener = handover.listener().map_err(failed)?;
+    let listener = receiver.listener().map_err(failed)?;
     let started = thread::Builder::new()
         .name("statfs".into())
         .spawn(|| syscall_filter::serve(listener, trees, partitions));

@@ -93,7 +93,7 @@ pub(super) fn parse_object(text: &str) -> Option<Value> {
 }
 
 /// Whether a non-JSON line is metadata that `journalctl` prints around a message, such as `_PID=7`.
-pub(super) fn is_frame(line: &[u8]) -> bool {
+pub(super) fn is_journald_metadata(line: &[u8]) -> bool {
     let line = line.trim_ascii();
     let name = line.split(|byte| *byte == b'=').next().unwrap_or_default();
     let is_name =

@@ -107,7 +107,7 @@ impl Page<'_> {
             out,
             "<table>\n<tr><th>UTC</th><th>{elapsed}</th><th>{node_heading}</th><th>event</th></tr>"
         );
-        let day = if axis.has_midnight() { 0 } else { 11 };
+        let day = if axis.crosses_midnight() { 0 } else { 11 };
         for (log, event) in events.into_iter().skip(omitted) {
             let class = match event.kind {
                 EntryKind::Violation(_) => " class=\"important failure\"",

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead};
 
-use super::collector_envelope::{Payload, Unwrapper, is_frame, parse_object};
+use super::collector_envelope::{Payload, Unwrapper, is_journald_metadata, parse_object};
 use super::json_scanner::{self, Record};
 use super::log_entry;
 use super::node_history::History;
@@ -19,22 +19,22 @@ pub(super) fn read(
 ) -> io::Result<Result<History, String>> {
     let mut history = History::new(source);
     history.subject = subject;
-    let (mut parsed, mut malformed, mut text, mut truncated) = (0_u64, 0_u64, false, false);
+    let (mut parsed, mut malformed, mut is_text_log, mut truncated) = (0_u64, 0_u64, false, false);
     let (mut invalid_time, mut local_time, mut invalid_utf8) = (None, None, false);
     let mut records = match json_scanner::open(input)? {
         Ok(records) => records,
         Err(program) => return Ok(Err(format!("the file is compressed; decompress it with {program}"))),
     };
     // Counts the framing lines of log collectors, which are skipped without a warning.
-    let mut frames = 0;
+    let mut framing = 0;
     let mut unwrapper = Unwrapper::default();
     while let Some(record) = records.next()? {
         truncated = matches!(record, Record::Other { truncated: true, .. });
         if match &record {
             Record::Object(object) => object == b"{}",
-            Record::Other { line, .. } => is_frame(line),
+            Record::Other { line, .. } => is_journald_metadata(line),
         } {
-            frames += 1;
+            framing += 1;
             continue;
         }
         let lines = match &record {
@@ -67,11 +67,11 @@ pub(super) fn read(
             parsed += 1;
         } else {
             malformed += 1;
-            text |= matches!(&record, Record::Other { line, .. } if is_text(line));
+            is_text_log |= matches!(&record, Record::Other { line, .. } if is_text(line));
         }
     }
     if parsed == 0 || history.range.is_none() {
-        return Ok(Err(match (parsed + malformed + frames, text, invalid_time) {
+        return Ok(Err(match (parsed + malformed + framing, is_text_log, invalid_time) {
             (0, ..) => "the file is empty".into(),
             (_, _, Some(time)) => {
                 format!("\"{time}\" is not an ISO 8601 time such as 2026-11-22T07:55:31Z")

@@ -151,15 +151,15 @@ impl History {
         // - A node event reaches `uo2cb watch` only after the consumers of higher priority have handled it.
         //   If one of them is the host's kernel, that takes 10 s.
         // - A violation may not be logged until the end of a run.
-        let late = matches!(
+        let may_be_late = matches!(
             kind,
             EntryKind::Node { .. } | EntryKind::Violation(_) | EntryKind::TimeZero(_) | EntryKind::Ignored
         );
         // In a check's journal, any entry may be out of order. The Pacemaker check does not record some
         // faults until they are over.
-        let late = late || self.time_zero.is_some();
-        self.previous_time = Some(if late { at.max(previous) } else { at });
-        if !late && at + CLOCK_JUMP_THRESHOLD < previous {
+        let may_be_late = may_be_late || self.time_zero.is_some();
+        self.previous_time = Some(if may_be_late { at.max(previous) } else { at });
+        if !may_be_late && at + CLOCK_JUMP_THRESHOLD < previous {
             self.add_notice(format!(
                 "The clock jumped back by {} to {}. Events around that time may be shown out of order.",
                 format_duration(previous - at),
@@ -169,7 +169,7 @@ impl History {
         self.range = Some((first.min(at), last.max(at)));
         // If the clock was set back to before `truncated_before`, move that limit back too, so that it does
         // not hide the new entries.
-        self.truncated_before = self.truncated_before.map(|left_out| left_out.min(at));
+        self.truncated_before = self.truncated_before.map(|limit| limit.min(at));
         if kind == EntryKind::DaemonStarted {
             // If the log has no exit entry for the previous daemon, that daemon was killed.
             self.close_all_spans(previous, Some(at), "");
@@ -183,9 +183,9 @@ impl History {
         self.add(LogEntry { at: Some(at), origin: Origin::default(), text: text.into(), kind });
     }
 
-    pub(super) fn add_notice(&mut self, remark: String) {
-        if self.notices.len() < 10 && !self.notices.contains(&remark) {
-            self.notices.push(remark);
+    pub(super) fn add_notice(&mut self, notice: String) {
+        if self.notices.len() < 10 && !self.notices.contains(&notice) {
+            self.notices.push(notice);
         }
     }
 
@@ -619,7 +619,7 @@ mod tests {
         let back = r#"{"time":"T:01Z","level":"WARN","message":"other"}"#;
         let after = r#"{"time":"T:02Z","level":"WARN","message":"third"}"#;
         let history = history_of(&[refused, again, back, after]);
-        let texts: Vec<_> = history.events.iter().map(|moment| moment.text.as_str()).collect();
+        let texts: Vec<_> = history.events.iter().map(|event| event.text.as_str()).collect();
         assert_eq!(texts, ["no (last line 4 times more)", "other", "third"]);
         assert_eq!(history.notices.len(), 1);
         assert!(history.notices[0].starts_with("The clock jumped back by 30 s"), "{:?}", history.notices);

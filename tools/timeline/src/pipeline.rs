@@ -90,8 +90,8 @@ impl Timeline {
             notices.extend(logs.iter().map(faults_only));
             return Err(CommandError::new(notices.join("; ")));
         }
-        for remark in &notices {
-            print_warning(&format!("skipped {remark}"));
+        for notice in &notices {
+            print_warning(&format!("skipped {notice}"));
         }
         for log in &logs {
             log.warnings.iter().for_each(|warning| print_warning(&format!("{}: {warning}", log.source)));
@@ -103,12 +103,12 @@ impl Timeline {
             log.has_sibling_logs = owners.iter().filter(|owner| **owner == owner_of(log)).count() > 1;
         }
         fault_intervals::close_spans_of_killed_nodes(&mut logs);
-        let (faults, unknown) = fault_intervals::faults(&logs);
-        for name in unknown {
-            let remark =
+        let (faults, unmatched) = fault_intervals::faults(&logs);
+        for name in unmatched {
+            let notice =
                 format!("The \"healed\" entry for \"{name}\" has no earlier \"fault\" entry with that name.");
-            print_warning(&remark);
-            notices.push(remark);
+            print_warning(&notice);
+            notices.push(notice);
         }
         Ok(self.render(&logs, &faults, notices))
     }
@@ -147,7 +147,7 @@ impl Timeline {
             return svg;
         }
         for log in logs {
-            notices.extend(log.notices.iter().map(|remark| format!("{}: {remark}", log.source)));
+            notices.extend(log.notices.iter().map(|notice| format!("{}: {notice}", log.source)));
         }
         let title = self.run.as_ref().map_or_else(|| title.clone(), |run| format!("{run}: {title}"));
         let (link, violations) = (self.link, &violations);

@@ -100,18 +100,19 @@ fn draw_log(
     }
     draw_marks(log, axis, y, shapes);
     y = markers.draw(Some((index, &RowKey::Daemon)), y + 23.0, y + 34.0, shapes);
-    let merged = log.only_region();
+    let only_region = log.only_region();
     for (key, row) in &log.rows {
         // With a single region, a peer needs only one row. The bar for the peer's connection is drawn in that
         // row, below the bar for its symlink.
         let connection = match key {
             RowKey::Daemon => continue,
             RowKey::Node(None, num)
-                if merged.is_some() && log.rows.contains_key(&RowKey::Node(merged.cloned(), *num)) =>
+                if only_region.is_some()
+                    && log.rows.contains_key(&RowKey::Node(only_region.cloned(), *num)) =>
             {
                 continue;
             }
-            RowKey::Node(Some(_), num) if merged.is_some() => log.rows.get(&RowKey::Node(None, *num)),
+            RowKey::Node(Some(_), num) if only_region.is_some() => log.rows.get(&RowKey::Node(None, *num)),
             _ => None,
         };
         let (text, title) = (row_name(log, key, LEFT - INDENT - FONT_SIZE), row_name(log, key, f64::MAX));

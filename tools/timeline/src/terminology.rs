@@ -80,11 +80,11 @@ impl Subject {
         entry.origin.cluster = None;
         match &mut entry.kind {
             EntryKind::Node { region: Some(region), up, cause, .. } => {
-                let (name, role, words) = match region.strip_prefix(PROMOTED_PREFIX) {
+                let (name, role, verbs) = match region.strip_prefix(PROMOTED_PREFIX) {
                     Some(name) => (name, ", promoted", ["demoted", "promoted"]),
                     None => (region.as_str(), "", ["stopped", "started"]),
                 };
-                entry.text = format!("{name} {}", words[usize::from(*up)]);
+                entry.text = format!("{name} {}", verbs[usize::from(*up)]);
                 *region = format!("{name}{role}");
                 cause.clear();
             }
@@ -100,7 +100,7 @@ impl Subject {
             }
             EntryKind::DaemonStarted => entry.text = "node booted".into(),
             EntryKind::Stopped => entry.text = "end of scenario".into(),
-            EntryKind::Warning if LAB_INDUCED_WARNINGS.iter().any(|words| entry.text.contains(words)) => {
+            EntryKind::Warning if LAB_INDUCED_WARNINGS.iter().any(|known| entry.text.contains(known)) => {
                 entry.kind = EntryKind::Ignored
             }
             EntryKind::Warning

@@ -50,7 +50,7 @@ type Sessions = Mutex<Option<HashMap<u32, Session>>>;
 enum Session {
     Local {
         streams: Streams,
-        end: Sender<Exit>,
+        exit: Sender<Exit>,
         /// The command's input is read only as long as this socket is open.
         _input_guard: Option<UnixStream>,
     },
@@ -80,7 +80,7 @@ impl Agent {
             // Dropping the sessions wakes all threads that are waiting for a command.
             this.sessions.lock().take();
         };
-        thread::Builder::new().name("machine".into()).spawn(listen)?;
+        thread::Builder::new().name("agent-client".into()).spawn(listen)?;
         Ok(agent)
     }
 
@@ -112,7 +112,7 @@ impl Agent {
         let out = client.clone();
         // The `frames` channel is unbounded, but each stream's flow control window limits its contents if the
         // client stops reading.
-        let answer = move || {
+        let send_replies = move || {
             for (id, frame, data) in frames {
                 if out.send(id, frame, &data).is_err() {
                     break;
@@ -120,12 +120,12 @@ impl Agent {
             }
             out.shut_down();
         };
-        thread::Builder::new().name("relay".into()).spawn(answer)?;
+        thread::Builder::new().name("relay".into()).spawn(send_replies)?;
         let agent = self.clone();
         let relay = move || {
-            let Ok((first, frame, data)) = client.receive() else { return };
+            let Ok((client_id, frame, data)) = client.receive() else { return };
             let guest_id = agent.next_id();
-            agent.add(guest_id, Session::Relayed(first, sender));
+            agent.add(guest_id, Session::Relayed(client_id, sender));
             let mut sent = agent.port.send(guest_id, frame, &data);
             while let (Ok(()), Ok((_, frame, data))) = (&sent, client.receive()) {
                 sent = agent.port.send(guest_id, frame, &data);
@@ -145,8 +145,8 @@ impl Agent {
         let id = self.next_id();
         let mut streams = Streams::new(&self.port, id);
         let outputs = vec![streams.receive(1, output)?, streams.receive(2, errors)?];
-        let end = self.start(id, kind::START, &task.encode()?, streams, input)?;
-        Ok(Running { control: Control { port: self.port.clone(), id }, end, outputs })
+        let exit = self.start(id, kind::START, &task.encode()?, streams, input)?;
+        Ok(Running { control: Control { port: self.port.clone(), id }, exit, outputs })
     }
 
     /// Shares a host directory read-write with the guest, unless the guest has another file system at that
@@ -171,11 +171,11 @@ impl Agent {
     /// Sends a request that has no streams, and waits for its result.
     fn request(&self, frame: u8, data: &[u8]) -> io::Result<()> {
         let id = self.next_id();
-        let (sender, end) = channel();
+        let (sender, exit) = channel();
         let streams = Streams::new(&self.port, id);
-        self.add(id, Session::Local { streams, end: sender, _input_guard: None });
+        self.add(id, Session::Local { streams, exit: sender, _input_guard: None });
         self.port.send(id, frame, data)?;
-        match end.recv() {
+        match exit.recv() {
             Ok(Exit::Refused(errno)) => Err(io::Error::from_raw_os_error(errno)),
             Ok(_) => Ok(()),
             Err(_) => Err(io::ErrorKind::ConnectionAborted.into()),
@@ -219,12 +219,15 @@ impl Agent {
     fn connect_to_host(&self, id: u32, path: &[u8]) {
         let path = OsStr::from_bytes(path);
         let is_exposed = self.sockets.get().into_iter().flatten().any(|socket| socket.as_os_str() == path);
-        let keep = |streams| self.add(id, Session::Local { streams, end: channel().0, _input_guard: None });
+        let register =
+            |streams| self.add(id, Session::Local { streams, exit: channel().0, _input_guard: None });
         let sessions = self.sessions.clone();
         let on_close = move || drop(sessions.lock().as_mut().and_then(|sessions| sessions.remove(&id)));
         let socket =
             if is_exposed { self.connect_for_guest(path.as_ref()) } else { Err(Errno::CONNREFUSED.into()) };
-        if let Err(error) = socket.and_then(|socket| forward_socket(&self.port, id, socket, keep, on_close)) {
+        if let Err(error) =
+            socket.and_then(|socket| forward_socket(&self.port, id, socket, register, on_close))
+        {
             // This fails only if the VM has exited.
             let _ = send_error(&self.port, id, &error);
         }
@@ -246,18 +249,18 @@ impl Agent {
         streams: Streams,
         input: OwnedFd,
     ) -> io::Result<Receiver<Exit>> {
-        let (sender, end) = channel();
-        let (ended, reads) = UnixStream::pair()?;
+        let (sender, exit) = channel();
+        let (stop, input_guard) = UnixStream::pair()?;
         // Register the session first, because its output may arrive immediately.
-        self.add(id, Session::Local { streams, end: sender, _input_guard: Some(reads) });
+        self.add(id, Session::Local { streams, exit: sender, _input_guard: Some(input_guard) });
         // This fails only if the VM has exited, which all waiting threads notice anyway.
         let _ = self.port.send(id, frame, data);
         if let Some(Session::Local { streams, .. }) =
             self.sessions.lock().as_mut().and_then(|all| all.get_mut(&id))
         {
-            streams.send(0, input, ended.into())?;
+            streams.send(0, input, stop.into())?;
         }
-        Ok(end)
+        Ok(exit)
     }
 
     /// If the VM has exited, the session is dropped, which wakes the threads that wait for it.
@@ -287,7 +290,7 @@ pub fn own_streams() -> io::Result<[OwnedFd; 3]> {
 #[derive(Debug)]
 pub struct Running {
     control: Control,
-    end: Receiver<Exit>,
+    exit: Receiver<Exit>,
     outputs: Vec<JoinHandle<Result<(), Errno>>>,
 }
 
@@ -300,13 +303,13 @@ impl Running {
     /// Waits until the command has exited and all its output has been written. Returns `None` if the VM has
     /// exited. To detect output errors, use [`finish`](Self::finish).
     pub fn wait(self) -> Option<Exit> {
-        self.finish().map(|(end, _)| end)
+        self.finish().map(|(exit, _)| exit)
     }
 
     /// Like [`wait`](Self::wait), but also returns whether the output could be written. A reader that has
     /// closed its pipe is not an error.
     pub fn finish(self) -> Option<(Exit, io::Result<()>)> {
-        let end = self.end.recv().ok()?;
+        let exit = self.exit.recv().ok()?;
         let mut written = Ok(());
         for output in self.outputs {
             match output.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
@@ -314,7 +317,7 @@ impl Running {
                 Err(errno) => written = Err(errno.into()),
             }
         }
-        Some((end, written))
+        Some((exit, written))
     }
 }
 
@@ -346,11 +349,11 @@ fn dispatch_frame(sessions: &mut HashMap<u32, Session>, id: u32, frame: u8, data
             let _ = client.send((*client_id, frame, data));
         }
         Some(Session::Local { streams, .. }) if !is_final => streams.handle(frame, data),
-        Some(Session::Local { end, .. }) => {
+        Some(Session::Local { exit, .. }) => {
             let number = data.as_slice().try_into().map_or(0, i32::from_le_bytes);
             let status = ExitStatus::from_raw(number);
             // This fails if no thread is waiting for the result.
-            let _ = end.send(match status.code() {
+            let _ = exit.send(match status.code() {
                 _ if frame == kind::FAILED => Exit::Refused(number),
                 Some(code) => Exit::Exited(code),
                 None => Exit::Killed(status.signal().unwrap_or_default()),

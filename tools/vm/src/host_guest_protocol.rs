@@ -131,26 +131,26 @@ impl Window {
 pub(super) struct Streams {
     port: Arc<Port>,
     id: u32,
-    sent: Vec<(u8, Arc<Window>)>,
-    received: Vec<(u8, Sender<Vec<u8>>)>,
+    outgoing: Vec<(u8, Arc<Window>)>,
+    incoming: Vec<(u8, Sender<Vec<u8>>)>,
 }
 
 impl Streams {
     pub(super) fn new(port: &Arc<Port>, id: u32) -> Self {
-        Self { port: port.clone(), id, sent: Vec::new(), received: Vec::new() }
+        Self { port: port.clone(), id, outgoing: Vec::new(), incoming: Vec::new() }
     }
 
     /// Starts a thread that reads `from` and sends the data to the peer as stream number `stream`. The thread
-    /// stops at EOF, or when `end` is readable and `from` has no data pending.
-    pub(super) fn send(&mut self, stream: u8, from: OwnedFd, end: OwnedFd) -> io::Result<JoinHandle<()>> {
+    /// stops at EOF, or when `stop` is readable and `from` has no data pending.
+    pub(super) fn send(&mut self, stream: u8, from: OwnedFd, stop: OwnedFd) -> io::Result<JoinHandle<()>> {
         let window = Arc::new(Window { in_flight: Mutex::new(Some(0)), changed: Condvar::new() });
-        self.sent.push((stream, window.clone()));
+        self.outgoing.push((stream, window.clone()));
         let (port, id) = (self.port.clone(), self.id);
         let send = move || {
             let mut data = vec![0; 1 + CHUNK_BYTES];
             data[0] = stream;
             while window.wait() {
-                let mut fds = [PollFd::new(&from, PollFlags::IN), PollFd::new(&end, PollFlags::IN)];
+                let mut fds = [PollFd::new(&from, PollFlags::IN), PollFd::new(&stop, PollFlags::IN)];
                 let polled = poll(&mut fds, None);
                 if polled.is_ok() && fds[0].revents().is_empty() {
                     break;
@@ -178,14 +178,14 @@ impl Streams {
     /// returns that error.
     pub(super) fn receive(&mut self, stream: u8, to: OwnedFd) -> io::Result<JoinHandle<Result<(), Errno>>> {
         let (sender, queue) = channel::<Vec<u8>>();
-        self.received.push((stream, sender));
+        self.incoming.push((stream, sender));
         let (port, id) = (self.port.clone(), self.id);
         let receive = move || {
             for data in queue {
                 let written = write_all(&to, &data[1..]);
-                let taken = if written.is_ok() { data.len() - 1 } else { 0 };
+                let consumed = if written.is_ok() { data.len() - 1 } else { 0 };
                 // This fails only if the peer is gone.
-                let _ = port.send(id, kind::ACK, &[&[stream], &(taken as u32).to_le_bytes()[..]].concat());
+                let _ = port.send(id, kind::ACK, &[&[stream], &(consumed as u32).to_le_bytes()[..]].concat());
                 written?;
             }
             Ok(())
@@ -210,12 +210,12 @@ impl Streams {
         let Some((&stream, rest)) = data.split_first() else { return };
         if frame == kind::ACK {
             let count = rest.try_into().map_or(0, |bytes| u32::from_le_bytes(bytes) as usize);
-            if let Some((_, window)) = self.sent.iter().find(|(number, _)| *number == stream) {
+            if let Some((_, window)) = self.outgoing.iter().find(|(number, _)| *number == stream) {
                 window.change(|in_flight| (count > 0).then(|| in_flight.saturating_sub(count)));
             }
         } else if rest.is_empty() {
-            self.received.retain(|(number, _)| *number != stream);
-        } else if let Some((_, queue)) = self.received.iter().find(|(number, _)| *number == stream) {
+            self.incoming.retain(|(number, _)| *number != stream);
+        } else if let Some((_, queue)) = self.incoming.iter().find(|(number, _)| *number == stream) {
             // This fails if the writing thread has stopped, in which case the peer has already been notified.
             let _ = queue.send(data);
         }
@@ -233,13 +233,13 @@ pub(super) fn forward_socket(
 ) -> io::Result<()> {
     let mut streams = Streams::new(port, id);
     streams.receive_to_socket(0, &socket)?;
-    let (end, open) = UnixStream::pair()?;
-    let sender = streams.send(1, socket.into(), end.into())?;
+    let (stop, input_guard) = UnixStream::pair()?;
+    let sender = streams.send(1, socket.into(), stop.into())?;
     register(streams);
     let port = port.clone();
     let wait = move || {
         let _ = sender.join();
-        drop(open);
+        drop(input_guard);
         on_close();
         // This fails only if the peer is gone.
         let _ = port.send(id, kind::EXITED, &[0; 4]);
@@ -253,7 +253,7 @@ pub(super) fn send_error(port: &Port, id: u32, error: &io::Error) -> io::Result<
 
 impl Drop for Streams {
     fn drop(&mut self) {
-        self.sent.iter().for_each(|(_, window)| window.change(|_| None));
+        self.outgoing.iter().for_each(|(_, window)| window.change(|_| None));
     }
 }
 

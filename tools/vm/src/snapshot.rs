@@ -101,7 +101,8 @@ fn boot(config: &VmConfig, hardware: &Hardware) -> Result<Guest, Error> {
         return Ok(guest);
     }
     // Some arguments, such as -icount, work only with emulation.
-    boot_with(KVM).or_else(|error| if names_accelerator(&error) { boot_with(EMULATED) } else { Err(error) })
+    boot_with(KVM)
+        .or_else(|error| if mentions_accelerator(&error) { boot_with(EMULATED) } else { Err(error) })
 }
 
 /// Returns the first guest that boots, and kills the others.
@@ -109,7 +110,7 @@ fn race(mut guests: Vec<Guest>) -> Result<Guest, Error> {
     let frames =
         guests.iter().map(|(machine, accelerator)| (&machine.control_frames, *accelerator)).collect();
     let grace_period = |index: usize| {
-        if names_accelerator(&guests[index].0.lost()) { KVM_GRACE_PERIOD } else { SHORT_GRACE_PERIOD }
+        if mentions_accelerator(&guests[index].0.lost()) { KVM_GRACE_PERIOD } else { SHORT_GRACE_PERIOD }
     };
     match first_to_boot(frames, grace_period) {
         BootResult::Booted(index) => Ok(guests.swap_remove(index)),
@@ -119,7 +120,7 @@ fn race(mut guests: Vec<Guest>) -> Result<Guest, Error> {
 }
 
 /// Whether QEMU's error message suggests that the other accelerator may work.
-fn names_accelerator(error: &Error) -> bool {
+fn mentions_accelerator(error: &Error) -> bool {
     let message = error.to_string().to_lowercase();
     error.crash_console().is_none()
         && [KVM, EMULATED, "accel", "hardware virt"].iter().any(|name| message.contains(name))
@@ -227,9 +228,9 @@ mod tests {
 
     #[test]
     fn only_errors_about_the_accelerator_justify_waiting_for_the_other_guest() {
-        assert!(names_accelerator(&Error::new("CPU model 'host' requires KVM")));
-        assert!(!names_accelerator(&Error::new("-x: invalid option")));
-        assert!(!names_accelerator(&Error::of_crash("Oops in kvm_init".into(), "")));
+        assert!(mentions_accelerator(&Error::new("CPU model 'host' requires KVM")));
+        assert!(!mentions_accelerator(&Error::new("-x: invalid option")));
+        assert!(!mentions_accelerator(&Error::of_crash("Oops in kvm_init".into(), "")));
     }
 
     #[test]

@@ -106,11 +106,11 @@ library! {
     Cpg of c"libcpg.so.4", "libcpg4" {
         initialize = c"cpg_model_initialize" (*mut u64, c_int, *mut CpgModel, *mut c_void),
         finalize = c"cpg_finalize" (u64),
-        descriptor = c"cpg_fd_get" (u64, *mut c_int),
+        fd_get = c"cpg_fd_get" (u64, *mut c_int),
         dispatch = c"cpg_dispatch" (u64, c_int),
         join = c"cpg_join" (u64, *const GroupName),
         leave = c"cpg_leave" (u64, *const GroupName),
-        own_node = c"cpg_local_get" (u64, *mut u32),
+        local_get = c"cpg_local_get" (u64, *mut u32),
         send = c"cpg_mcast_joined" (u64, c_int, *const libc::iovec, u32),
     }
 }
@@ -119,7 +119,7 @@ library! {
     Quorum of c"libquorum.so.5", "libquorum5" {
         initialize = c"quorum_model_initialize" (*mut u64, c_int, *mut QuorumModel, *mut u32, *mut c_void),
         finalize = c"quorum_finalize" (u64),
-        descriptor = c"quorum_fd_get" (u64, *mut c_int),
+        fd_get = c"quorum_fd_get" (u64, *mut c_int),
         dispatch = c"quorum_dispatch" (u64, c_int),
         track = c"quorum_trackstart" (u64, u32),
     }
@@ -129,12 +129,12 @@ library! {
     Cmap of c"libcmap.so.4", "libcmap4" {
         initialize = c"cmap_initialize" (*mut u64),
         finalize = c"cmap_finalize" (u64),
-        iterate = c"cmap_iter_init" (u64, *const c_char, *mut u64),
-        next = c"cmap_iter_next" (u64, u64, *mut c_char, *mut usize, *mut c_int),
-        end = c"cmap_iter_finalize" (u64, u64),
-        number = c"cmap_get_uint32" (u64, *const c_char, *mut u32),
-        byte = c"cmap_get_uint8" (u64, *const c_char, *mut u8),
-        text = c"cmap_get_string" (u64, *const c_char, *mut *mut c_char),
+        iter_init = c"cmap_iter_init" (u64, *const c_char, *mut u64),
+        iter_next = c"cmap_iter_next" (u64, u64, *mut c_char, *mut usize, *mut c_int),
+        iter_finalize = c"cmap_iter_finalize" (u64, u64),
+        get_u32 = c"cmap_get_uint32" (u64, *const c_char, *mut u32),
+        get_u8 = c"cmap_get_uint8" (u64, *const c_char, *mut u8),
+        get_string = c"cmap_get_string" (u64, *const c_char, *mut *mut c_char),
     }
 }
 

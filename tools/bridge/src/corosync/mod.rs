@@ -74,7 +74,7 @@ impl Corosync {
             (quorum.initialize)(&raw mut handle, 1, &raw mut model, &raw mut kind, std::ptr::null_mut())
         })?;
         // SAFETY: the handle is open, and the pointer is to a live value.
-        call_with_retry("quorum", || unsafe { (quorum.descriptor)(handle, &raw mut descriptor) })?;
+        call_with_retry("quorum", || unsafe { (quorum.fd_get)(handle, &raw mut descriptor) })?;
         if kind == 0 {
             return Err(CommandError::new(
                 "Corosync has no quorum provider; set `provider: corosync_votequorum` in the quorum section of corosync.conf",
@@ -112,9 +112,9 @@ impl Corosync {
         let mut connection = GroupConnection { cpg, name, handle, node, descriptor };
         let cpg = &connection.cpg;
         // SAFETY: the handle is open, and the pointer is to a live value.
-        call_with_retry("cpg", || unsafe { (cpg.descriptor)(handle, &raw mut descriptor) })?;
+        call_with_retry("cpg", || unsafe { (cpg.fd_get)(handle, &raw mut descriptor) })?;
         // SAFETY: the handle is open, and the pointer is to a live value.
-        call_with_retry("cpg", || unsafe { (cpg.own_node)(handle, &raw mut node) })?;
+        call_with_retry("cpg", || unsafe { (cpg.local_get)(handle, &raw mut node) })?;
         check(node)?;
         // SAFETY: the handle is open, and the pointer is to a live value.
         call_with_retry("cpg", || unsafe { (cpg.join)(handle, &raw const connection.name) })?;

@@ -37,19 +37,19 @@ impl NodeList {
         // SAFETY: the pointer is to a live value.
         call_with_retry("cmap", || unsafe { (cmap.initialize)(&raw mut handle) })?;
         let keys = self.keys(handle);
-        let mut two = 0;
+        let mut two_node = 0;
         // SAFETY: the handle is open, the key is NUL-terminated, and the pointer is to a live integer.
-        unsafe { (cmap.byte)(handle, c"runtime.votequorum.two_node".as_ptr(), &raw mut two) };
-        let numbers = keys.iter().filter(|key| key.to_bytes().ends_with(b".nodeid"));
-        let numbers: Vec<_> = numbers.filter_map(|key| Some((key, self.get_u32(handle, key)?))).collect();
+        unsafe { (cmap.get_u8)(handle, c"runtime.votequorum.two_node".as_ptr(), &raw mut two_node) };
+        let ids = keys.iter().filter(|key| key.to_bytes().ends_with(b".nodeid"));
+        let ids: Vec<_> = ids.filter_map(|key| Some((key, self.get_u32(handle, key)?))).collect();
         let name = |key: &CStr| {
             let key = key.to_str().ok()?.strip_suffix("nodeid")?;
             self.get_string(handle, &CString::new(format!("{key}name")).ok()?)
         };
-        let times = [c"runtime.config.totem.token", c"runtime.config.totem.consensus"];
-        let ring_timeout = times.iter().filter_map(|key| self.get_u32(handle, key)).map(u64::from).sum();
-        let names = numbers.iter().filter_map(|(key, number)| Some((*number, name(key)?))).collect();
-        let count = numbers.len();
+        let timeouts = [c"runtime.config.totem.token", c"runtime.config.totem.consensus"];
+        let ring_timeout = timeouts.iter().filter_map(|key| self.get_u32(handle, key)).map(u64::from).sum();
+        let names = ids.iter().filter_map(|(key, number)| Some((*number, name(key)?))).collect();
+        let count = ids.len();
         // SAFETY: the handle is open, and not used after this.
         unsafe { (cmap.finalize)(handle) };
         if count == 0 {
@@ -57,7 +57,7 @@ impl NodeList {
                 "corosync.conf has no nodelist; the bridge needs it for the node names",
             ));
         }
-        (self.names, self.count, self.two_node) = (names, count, two != 0);
+        (self.names, self.count, self.two_node) = (names, count, two_node != 0);
         self.ring_timeout = Duration::from_millis(ring_timeout);
         Ok(())
     }
@@ -75,36 +75,36 @@ impl NodeList {
     }
 
     fn keys(&self, handle: u64) -> Vec<CString> {
-        let (mut iteration, mut keys) = (0, Vec::new());
+        let (mut iter, mut keys) = (0, Vec::new());
         // SAFETY: the handle is open, and the prefix is NUL-terminated.
-        let result = unsafe { (self.cmap.iterate)(handle, c"nodelist.node.".as_ptr(), &raw mut iteration) };
+        let result = unsafe { (self.cmap.iter_init)(handle, c"nodelist.node.".as_ptr(), &raw mut iter) };
         if result != CS_OK {
             return keys;
         }
         let (mut key, mut length, mut kind) = ([0 as c_char; KEY_BUFFER_SIZE], 0, 0);
         // SAFETY: the buffer has the size that the library requires for a key.
-        while unsafe { (self.cmap.next)(handle, iteration, key.as_mut_ptr(), &raw mut length, &raw mut kind) }
+        while unsafe { (self.cmap.iter_next)(handle, iter, key.as_mut_ptr(), &raw mut length, &raw mut kind) }
             == CS_OK
         {
             // SAFETY: the library has written a NUL-terminated key.
             keys.push(unsafe { CStr::from_ptr(key.as_ptr()) }.to_owned());
         }
         // SAFETY: the iteration is open, and not used after this.
-        unsafe { (self.cmap.end)(handle, iteration) };
+        unsafe { (self.cmap.iter_finalize)(handle, iter) };
         keys
     }
 
     fn get_u32(&self, handle: u64, key: &CStr) -> Option<u32> {
         let mut number = 0;
         // SAFETY: the handle is open, the key is NUL-terminated, and the pointer is to a live integer.
-        let found = unsafe { (self.cmap.number)(handle, key.as_ptr(), &raw mut number) };
+        let found = unsafe { (self.cmap.get_u32)(handle, key.as_ptr(), &raw mut number) };
         (found == CS_OK).then_some(number)
     }
 
     fn get_string(&self, handle: u64, key: &CStr) -> Option<String> {
         let mut text = std::ptr::null_mut();
         // SAFETY: the handle is open, the key is NUL-terminated, and the output pointer is to a live value.
-        let found = unsafe { (self.cmap.text)(handle, key.as_ptr(), &raw mut text) };
+        let found = unsafe { (self.cmap.get_string)(handle, key.as_ptr(), &raw mut text) };
         if found != CS_OK || text.is_null() {
             return None;
         }

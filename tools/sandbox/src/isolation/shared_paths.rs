@@ -148,13 +148,13 @@ impl HostMounts {
 
 fn attach(path: &Path, tree: &OwnedFd) -> io::Result<()> {
     let host = fstat(tree)?;
-    let limits = |found: StatVfs| found.f_flag & (StatVfsMountFlags::RDONLY | StatVfsMountFlags::NODEV);
+    let restrictions = |found: StatVfs| found.f_flag & (StatVfsMountFlags::RDONLY | StatVfsMountFlags::NODEV);
     match fs::metadata(path) {
         // An earlier command shared this path, and the host has since deleted and recreated it.
         Ok(found) if found.nlink() == 0 => unmount(path, UnmountFlags::DETACH)?,
         Ok(found)
             if (found.dev(), found.ino()) == (host.st_dev, host.st_ino)
-                && limits(statvfs(path)?) == limits(fstatvfs(tree)?) =>
+                && restrictions(statvfs(path)?) == restrictions(fstatvfs(tree)?) =>
         {
             return Ok(());
         }

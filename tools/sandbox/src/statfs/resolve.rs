@@ -67,8 +67,8 @@ impl Resolver {
     }
 
     pub(super) fn descriptor(&self, thread: u32, fd: u32) -> io::Result<Target> {
-        let ident = FileId::at(&self.proc, format!("{thread}/fd/{fd}"))?;
-        Ok(self.tree(&ident).map_or(Target::Elsewhere, Target::Tree))
+        let id = FileId::at(&self.proc, format!("{thread}/fd/{fd}"))?;
+        Ok(self.tree(&id).map_or(Target::Elsewhere, Target::Tree))
     }
 
     /// Prepares a walk from the root or the working directory of `thread`.
@@ -79,8 +79,8 @@ impl Resolver {
         Ok(Walk { resolver: self, thread, root: (FileId::of(&root)?, root), start, crossed_tree: false })
     }
 
-    fn tree(&self, ident: &FileId) -> Option<TypedTree> {
-        let dev = rustix::fs::makedev(ident.dev.0, ident.dev.1);
+    fn tree(&self, id: &FileId) -> Option<TypedTree> {
+        let dev = rustix::fs::makedev(id.dev.0, id.dev.1);
         self.trees.iter().find(|tree| tree.dev == dev).copied()
     }
 }
@@ -122,9 +122,9 @@ impl Walk<'_> {
     }
 
     fn enter(&mut self, dir: Arc<OwnedFd>, name: &[u8]) -> io::Result<Met<Position>> {
-        let (fd, ident) = statx::step(&dir, name)?;
-        if ident.kind != Kind::Link {
-            return Ok(Met::Place(match self.resolver.tree(&ident) {
+        let (fd, id) = statx::step(&dir, name)?;
+        if id.kind != Kind::Link {
+            return Ok(Met::Place(match self.resolver.tree(&id) {
                 Some(tree) => Position::Inside(tree, Entrance::Mount(dir), 0),
                 None => Position::Outside(Arc::new(fd)),
             }));
@@ -189,8 +189,8 @@ impl Walk<'_> {
         let mut names = Names::new(path);
         let mut dir = Arc::clone(root);
         while let Some(name) = names.next() {
-            let (fd, ident) = statx::step(&dir, &name).ok()?;
-            if self.resolver.tree(&ident).is_some() {
+            let (fd, id) = statx::step(&dir, &name).ok()?;
+            if self.resolver.tree(&id).is_some() {
                 return Some((dir, names.count()));
             }
             dir = Arc::new(fd);

@@ -51,7 +51,7 @@ impl Axis {
         LEFT + part.min(1.0) * (RIGHT - LEFT)
     }
 
-    pub(crate) fn has_midnight(&self) -> bool {
+    pub(crate) fn crosses_midnight(&self) -> bool {
         self.from.as_secs() / SECS_PER_DAY != self.to.as_secs() / SECS_PER_DAY
     }
 
@@ -118,7 +118,7 @@ impl Axis {
         let (seconds, step) = ((self.to - self.from).as_secs(), self.step(MAX_UTC_TICKS));
         let tick = |since: u64| {
             let at = self.from + Duration::from_secs(since);
-            let clock = match (seconds < SECS_PER_DAY, self.has_midnight()) {
+            let clock = match (seconds < SECS_PER_DAY, self.crosses_midnight()) {
                 (true, false) => time_of_day(at),
                 // Show month, day, hour and minute. If the axis is shorter than a day, also show the second.
                 (short, _) => {

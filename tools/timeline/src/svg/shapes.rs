@@ -159,12 +159,12 @@ pub(super) const STATES: [RowState; 8] = [
 /// Returns the CSS class of a state's bars, their offset from the top of the row, their height, and the
 /// legend text.
 pub(super) fn bar_style(state: RowState, subject: Subject) -> (&'static str, f64, f64, &'static str) {
-    let (runs, up) = match subject {
+    let (running, up) = match subject {
         Subject::Nodes => ("daemon running", "node up (disk heartbeat or symlink)"),
         Subject::Resources => ("node powered on", "resource active"),
     };
     match state {
-        RowState::Running => ("runs", 22.0, 2.0, runs),
+        RowState::Running => ("runs", 22.0, 2.0, running),
         RowState::Up => ("up", 3.0, 9.0, up),
         RowState::Connected => ("connected", 14.0, 4.0, "connected"),
         RowState::Silent => ("silent", 14.0, 4.0, "connected, but no traffic"),

@@ -64,8 +64,8 @@ type Sessions = Arc<Mutex<HashMap<u32, Entry>>>;
 pub(super) fn serve(port: Port, shares: Shares, sockets: Vec<PathBuf>) -> io::Result<Infallible> {
     let (port, shares) = (Arc::new(port), Arc::new(shares));
     let sessions = Sessions::default();
-    for (at, path) in sockets.into_iter().enumerate() {
-        expose_host_socket(&port, &sessions, FIRST_GUEST_ID + at as u32 * IDS_PER_SOCKET, path)?;
+    for (index, path) in sockets.into_iter().enumerate() {
+        expose_host_socket(&port, &sessions, FIRST_GUEST_ID + index as u32 * IDS_PER_SOCKET, path)?;
     }
     port.send(0, kind::READY, &[])?;
     loop {
@@ -110,9 +110,9 @@ fn handle(
             shares.share_exclusive(path(&data[..separator]), path(&data[separator + 1..])).map(|()| 0)?
         }
         _ => {
-            let (socket, ended) = (UnixStream::connect(path(data))?, sessions.clone());
-            let keep = |streams| activate(sessions, id, Session::connection(streams));
-            return forward_socket(port, id, socket, keep, move || drop(ended.lock().remove(&id)));
+            let (socket, table) = (UnixStream::connect(path(data))?, sessions.clone());
+            let register = |streams| activate(sessions, id, Session::connection(streams));
+            return forward_socket(port, id, socket, register, move || drop(table.lock().remove(&id)));
         }
     };
     sessions.lock().remove(&id);
@@ -136,10 +136,10 @@ const IDS_PER_SOCKET: u32 = 1 << 20;
 
 /// Listens at the path of a host socket, and forwards each connection to the host.
 fn expose_host_socket(port: &Arc<Port>, sessions: &Sessions, first_id: u32, path: PathBuf) -> io::Result<()> {
-    let own = PathBuf::from(format!("/run/host-{first_id}"));
-    let listener = UnixListener::bind(&own)?;
+    let listen_path = PathBuf::from(format!("/run/host-{first_id}"));
+    let listener = UnixListener::bind(&listen_path)?;
     // The host's socket file is visible at this path but unusable in the guest, so mount over it.
-    mount_bind(&own, &path)?;
+    mount_bind(&listen_path, &path)?;
     let (port, sessions) = (port.clone(), sessions.clone());
     let accept = move || {
         for (count, client) in (0..).zip(listener.incoming().flatten()) {
@@ -147,7 +147,7 @@ fn expose_host_socket(port: &Arc<Port>, sessions: &Sessions, first_id: u32, path
             let _ = forward_to_host(&port, &sessions, first_id + count % IDS_PER_SOCKET, &path, client);
         }
     };
-    thread::Builder::new().name("sockets".into()).spawn(accept).map(drop)
+    thread::Builder::new().name("socket-accept".into()).spawn(accept).map(drop)
 }
 
 fn forward_to_host(
@@ -159,11 +159,11 @@ fn forward_to_host(
 ) -> io::Result<()> {
     let mut streams = Streams::new(port, id);
     streams.receive_to_socket(1, &client)?;
-    let (ended, open) = UnixStream::pair()?;
-    activate(sessions, id, Session { _input_guard: Some(open), ..Session::connection(streams) });
+    let (stop, input_guard) = UnixStream::pair()?;
+    activate(sessions, id, Session { _input_guard: Some(input_guard), ..Session::connection(streams) });
     port.send(id, kind::CONNECT, path.as_os_str().as_bytes())?;
     if let Some(Entry::Active(session)) = sessions.lock().get_mut(&id) {
-        session.streams.send(0, client.into(), ended.into())?;
+        session.streams.send(0, client.into(), stop.into())?;
     }
     Ok(())
 }

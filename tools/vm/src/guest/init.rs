@@ -63,7 +63,7 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     // Free the memory that the initramfs files occupy.
     fs::remove_dir_all(MODULES_DIR)?;
     fs::remove_file("/init")?;
-    let lists = guest_modules::open_index_dir();
+    let index_dir = guest_modules::open_index_dir();
     mount_fs("devtmpfs", "/dev", "devtmpfs", MountFlags::empty(), "")?;
     let port = open_port()?;
     // The snapshot is taken here, so all earlier steps are common to all clones.
@@ -71,10 +71,10 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
     let now = Timespec { tv_sec: now.as_secs() as i64, tv_nsec: now.subsec_nanos().into() };
     clock_settime(ClockId::Realtime, now)?;
     reseed_rng(&seed)?;
-    let shared = mount_root(cache)?;
-    lists.as_ref().map(guest_modules::install).transpose()?;
+    let shares = mount_root(cache)?;
+    index_dir.as_ref().map(guest_modules::install).transpose()?;
     for dir in &shared_dirs {
-        let result = shared.share(Path::new(dir));
+        let result = shares.share(Path::new(dir));
         result.map_err(|error| io::Error::other(format!("{}: {error}", Path::new(dir).display())))?;
     }
     for dir in &identity.own {
@@ -104,7 +104,7 @@ fn boot() -> io::Result<(Port, Shares, Vec<PathBuf>)> {
         });
         written.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
     }
-    Ok((port, shared, identity.sockets))
+    Ok((port, shares, identity.sockets))
 }
 
 /// The port appears shortly after its driver has been loaded.
