@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::from_value;
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::daemonize::runnable_exe;
-use uo2cb_protocol::Lab;
+use uo2cb_protocol::{Lab, LabNode};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -35,11 +35,7 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
         None => supervisor.receive().map(Some),
     });
     Err(match answer {
-        Ok(Some(answer)) => {
-            return from_value(answer).map_err(|error| {
-                CommandError::new(format!("invalid reply from the lab supervisor: {error}"))
-            });
-        }
+        Ok(Some(answer)) => return from_value(answer).map_err(invalid_reply),
         Ok(None) => CommandError::new(format!(
             "n{} did not finish starting or stopping within {} s",
             target_node.unwrap_or_default(),
@@ -57,6 +53,18 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
     })
 }
 
+fn invalid_reply(error: serde_json::Error) -> CommandError {
+    CommandError::new(format!("invalid reply from the lab supervisor: {error}"))
+}
+
+/// Connects to the supervisor and sends a request. The caller reads the reply from the returned connection.
+fn connect_with(lab_dir: &LabDir, request: &LabRequest) -> Result<Client, CommandError> {
+    let mut supervisor =
+        lab_dir.connect_supervisor().ok_or_else(|| CommandError::new("the lab is not running"))?;
+    supervisor.send(&to_json(request))?;
+    Ok(supervisor)
+}
+
 /// Queries the supervisor for the status of the lab and its nodes.
 pub fn query_status(lab_dir: &LabDir) -> Result<Lab, CommandError> {
     match send_request(lab_dir, LabRequest::Status)? {
@@ -68,9 +76,7 @@ pub fn query_status(lab_dir: &LabDir) -> Result<Lab, CommandError> {
 /// Connects to the guest agent of a VM node. The supervisor forwards the connection, so this works wherever
 /// the supervisor's socket is reachable.
 pub fn connect_to_vm(lab_dir: &LabDir, node: u8) -> Result<UnixStream, CommandError> {
-    let mut supervisor =
-        lab_dir.connect_supervisor().ok_or_else(|| CommandError::new("the lab is not running"))?;
-    supervisor.send(&to_json(&LabRequest::ConnectToVm { node }))?;
+    let mut supervisor = connect_with(lab_dir, &LabRequest::ConnectToVm { node })?;
     supervisor.receive()?;
     let stream = supervisor.sender()?;
     let timeouts_cleared = stream.set_read_timeout(None).and_then(|()| stream.set_write_timeout(None));
@@ -80,7 +86,7 @@ pub fn connect_to_vm(lab_dir: &LabDir, node: u8) -> Result<UnixStream, CommandEr
 /// Sends a request without waiting for the reply. Errors are ignored, because callers detect a stopped lab by
 /// other means.
 pub fn send_without_reply(lab_dir: &LabDir, request: &LabRequest) {
-    let _ = lab_dir.connect_supervisor().map(|mut supervisor| supervisor.send(&to_json(request)));
+    let _ = connect_with(lab_dir, request);
 }
 
 /// A connection on which the supervisor sends a snapshot of the lab whenever its state changes.
@@ -94,13 +100,8 @@ impl Subscription {
         region: &str,
         reboot_delay: Option<Duration>,
     ) -> Result<Self, CommandError> {
-        let mut supervisor =
-            lab_dir.connect_supervisor().ok_or_else(|| CommandError::new("the lab is not running"))?;
-        supervisor.send(&to_json(&LabRequest::Subscribe {
-            region: region.into(),
-            boot_ms: reboot_delay.map(|reboot_delay| reboot_delay.as_millis() as u64),
-        }))?;
-        Ok(Self(supervisor))
+        let boot_ms = reboot_delay.map(|delay| delay.as_millis() as u64);
+        connect_with(lab_dir, &LabRequest::Subscribe { region: region.into(), boot_ms }).map(Self)
     }
 
     /// Returns a duplicate of the socket for use with poll(2).
@@ -110,17 +111,19 @@ impl Subscription {
 
     /// Returns the next snapshot, or `None` if none arrives within `timeout`.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<LabSnapshot>, CommandError> {
-        let snapshot = self.0.receive_within(timeout)?.map(from_value).transpose();
-        snapshot.map_err(|error| CommandError::new(format!("invalid reply from the lab supervisor: {error}")))
+        self.0.receive_within(timeout)?.map(from_value).transpose().map_err(invalid_reply)
     }
+}
+
+/// Returns the node with the number `num`, or an error that lists the lab's nodes.
+pub fn find_node(lab: &Lab, num: u8) -> Result<&LabNode, CommandError> {
+    let node = lab.nodes.iter().find(|node| node.num == num);
+    node.ok_or_else(|| CommandError::new(unknown_node_message(&format!("n{num}"), lab.nodes.len())))
 }
 
 /// Fails if one of `nodes` is not a node of the lab.
 pub fn check_nodes(lab: &Lab, nodes: impl IntoIterator<Item = u8>) -> Result<(), CommandError> {
-    let missing = nodes.into_iter().find(|num| !lab.nodes.iter().any(|node| node.num == *num));
-    missing.map_or(Ok(()), |num| {
-        Err(CommandError::new(unknown_node_message(&format!("n{num}"), lab.nodes.len())))
-    })
+    nodes.into_iter().try_for_each(|num| find_node(lab, num).map(drop))
 }
 
 /// Builds a `uo2cb lab` command for the lab in `dir`. The caller appends the subcommand and its arguments.

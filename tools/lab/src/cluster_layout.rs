@@ -1,5 +1,6 @@
 //! The layout of a lab, derived from its configuration: the cluster, its regions and the options of each node.
 
+use std::ffi::OsString;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
@@ -11,12 +12,12 @@ use uo2cb_node::setup::{Cluster, Member, NAME as CLUSTER, Settings};
 use uo2cb_process::daemonize;
 use uo2cb_protocol::{Lab, LabRegion, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::escape::{escape_path, shell_quote};
 
 use crate::config::{LabConfig, NetworkMode};
 use crate::disks::ReservedDisks;
 use crate::state_dir::LabDir;
-use crate::user_disk::{self, UserDisk, VolumeRequirements};
+use crate::user_disk::{self, UserDisk};
 use crate::{etc_files, volume};
 
 /// The timeouts of all nodes, unless `--set` changes them. They are short, so that failures are detected
@@ -57,16 +58,7 @@ impl LabConfig {
         let volume =
             user_disk.as_ref().filter(|_| self.is_vm()).and_then(|user_disk| user_disk.volume.as_ref());
         if let Some((user_disk, volume)) = user_disk.as_ref().zip(volume) {
-            let links = self.heartbeat_mode != "disk";
-            user_disk.check(
-                volume,
-                &VolumeRequirements {
-                    nodes: self.nodes,
-                    mount: self.mount,
-                    user_heartbeat: links,
-                    global: settings.global,
-                },
-            )?;
+            user_disk.check(volume, self)?;
         }
         let cluster = volume.and_then(user_disk::cluster_of);
         let global = cluster.is_some_and(|(_, global)| global && self.heartbeat_mode == "disk");
@@ -143,7 +135,7 @@ impl LabLayout {
     }
 
     /// Returns the `uo2cb mount` options that configure a node.
-    pub(crate) fn mount_options(&self, node: u8) -> Vec<std::ffi::OsString> {
+    pub(crate) fn mount_options(&self, node: u8) -> Vec<OsString> {
         let members: Vec<_> = self.cluster.members.iter().map(ToString::to_string).collect();
         let mut options = Vec::new();
         for (name, value) in [
@@ -161,16 +153,16 @@ impl LabLayout {
         options.push("--own-disks".into());
         options.extend(self.trace.then(|| "--trace".into()));
         if let Some(file) = &self.clock_file {
-            let mut option = std::ffi::OsString::from("--fast=");
+            let mut option = OsString::from("--fast=");
             option.push(file);
             options.extend([option, "--private-network".into()]);
         }
+        if self.heartbeat_on_mount {
+            return options;
+        }
         let vm = self.net == NetworkMode::Vms;
         for (index, (name, disk)) in self.regions.iter().enumerate() {
-            let mut region = std::ffi::OsString::from(name);
-            if self.heartbeat_on_mount {
-                continue;
-            }
+            let mut region = OsString::from(name);
             if let Some(disk) = disk.as_ref().filter(|_| self.mode == "disk") {
                 region.push("=");
                 region.push(if vm { volume::device(index) } else { disk.clone() });
@@ -193,19 +185,16 @@ impl LabLayout {
     /// content.
     pub(crate) fn guest_files(&self, lab_dir: &LabDir) -> Vec<(PathBuf, String)> {
         let program = std::env::current_exe().unwrap_or_else(|_| "uo2cb".into());
-        let etc = etc_files::cluster_files(
-            self.cluster.to_conf(),
-            &self.cluster.settings.to_string(),
-            &self.hosts(),
-        );
+        let settings = self.cluster.settings.to_string();
+        let etc = etc_files::cluster_files(self.cluster.to_conf(), &settings, &self.hosts());
         let etc = etc.into_iter().map(|(path, content)| (Path::new("/etc").join(path), content));
         // The printk level makes the kernel print the file systems' messages on the console.
         let system = [("/sys/fs/ocfs2/cluster_stack", "o2cb\n"), ("/proc/sys/kernel/printk", "7\n")];
         let system = system.map(|(path, content)| (path.into(), content.into()));
         // Multi-node programs use ssh to start processes on other nodes. These wrappers make that work
         // without an sshd.
-        let program = uo2cb_sys::escape::shell_quote([daemonize::installed_exe(program)]);
-        let ssh = include_str!("ssh.sh").replace("@LAB@", &uo2cb_sys::escape::shell_quote([lab_dir.path()]));
+        let program = shell_quote([daemonize::installed_exe(program)]);
+        let ssh = include_str!("ssh.sh").replace("@LAB@", &shell_quote([lab_dir.path()]));
         let ssh = ssh.replace("@UO2CB@", &program);
         let scp = format!("#!/bin/sh\nexec {program} vm scp -- \"$@\"\n");
         let wrappers = [("/usr/bin/ssh", ssh.clone()), ("/usr/bin/rsh", ssh), ("/usr/bin/scp", scp)];
@@ -223,11 +212,8 @@ impl LabLayout {
 
     /// Returns the nodes' addresses and names in the format of /etc/hosts.
     pub(crate) fn hosts(&self) -> String {
-        self.cluster
-            .members
-            .iter()
-            .map(|member| format!("{} {}\n", member.address.ip(), member.name))
-            .collect()
+        let line = |member: &Member| format!("{} {}\n", member.address.ip(), member.name);
+        self.cluster.members.iter().map(line).collect()
     }
 
     /// Returns the static part of the lab's description, without the nodes.

@@ -76,9 +76,8 @@ impl LabConfig {
     /// The entries that this lab may create in its directory.
     pub(crate) fn files(&self) -> FileNames {
         let has_own_disks = self.user_disks.is_empty() && (self.heartbeat_mode == "disk" || self.mount);
-        let disks = (1..=self.regions)
-            .filter(|_| has_own_disks)
-            .map(|number| format!("{}.disk", region_name(number)));
+        let disk_count = if has_own_disks { self.regions } else { 0 };
+        let disks = (1..=disk_count).map(|number| format!("{}.disk", region_name(number)));
         teardown::entry_names(self.nodes, self.is_vm()).chain(disks).collect()
     }
 }

@@ -60,7 +60,6 @@ fn mark_slots_used(disk: &Path, nodes: u8, slot_bytes: u32) -> io::Result<()> {
     Ok(())
 }
 
-#[derive(Default)]
 pub(crate) struct ReservedDisks {
     pub(crate) first: Option<UserDisk>,
     pub(crate) others: Vec<ExclusiveDevice>,

@@ -20,6 +20,7 @@ pub fn exe_dir() -> io::Result<PathBuf> {
 /// Returns the environment variables for a command on `node`, and creates the node's data directory.
 pub fn for_node(lab_dir: &LabDir, lab: &Lab, node: u8) -> io::Result<Environment> {
     let nodes: Vec<_> = lab.nodes.iter().map(|node| node.name.as_str()).collect();
+    let region = env::var_os(REGION_VAR).filter(|region| !region.is_empty());
     let first_region = || lab.regions.first().map(|region| region.name.clone()).unwrap_or_default().into();
     // Fencing uses `uo2cb lab kill NODE`, so this executable must be found regardless of the user's `PATH`.
     let path = which::path();
@@ -32,10 +33,7 @@ pub fn for_node(lab_dir: &LabDir, lab: &Lab, node: u8) -> io::Result<Environment
         ("UO2CB_LAB", lab_dir.path().into()),
         ("UO2CB_NODE", format!("n{node}").into()),
         ("UO2CB_NODES", nodes.join(" ").into()),
-        (
-            REGION_VAR,
-            env::var_os(REGION_VAR).filter(|region| !region.is_empty()).unwrap_or_else(first_region),
-        ),
+        (REGION_VAR, region.unwrap_or_else(first_region)),
         ("PATH", extended_path.unwrap_or(path)),
     ])
 }

@@ -26,9 +26,8 @@ pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Res
         }
         let conf = fs::read_to_string(lab_dir.cluster_conf())?;
         let identity_files = identity(lab_dir, node).into_iter();
-        for (path, content) in
-            identity_files.chain(cluster_files(conf, &node_entry.settings, &node_entry.hosts))
-        {
+        let files = identity_files.chain(cluster_files(conf, &node_entry.settings, &node_entry.hosts));
+        for (path, content) in files {
             fs::write(new.path().join(path), content)?;
         }
         match fs::rename(new.path(), &etc) {

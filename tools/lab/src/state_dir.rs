@@ -135,7 +135,6 @@ impl LabDir {
         self.0.join(format!("n{node}.{suffix}"))
     }
 
-    /// The path of the cluster.conf for ocfs2-tools.
     pub(crate) fn cluster_conf(&self) -> PathBuf {
         self.0.join("cluster.conf")
     }
@@ -307,8 +306,7 @@ impl LabDir {
     }
 
     pub(crate) fn was_created_by_lab(&self) -> bool {
-        self.read::<Description>()
-            .is_ok_and(|description| description.is_ok_and(|description| description.made))
+        matches!(self.read(), Ok(Ok(Description { made: true, .. })))
     }
 }
 

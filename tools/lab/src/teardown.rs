@@ -79,10 +79,8 @@ fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
         // for the old one and killed.
         let new_pid = || lab_dir.connect_supervisor().and_then(|supervisor| supervisor.pid());
         if matches!(response, Some(Ok(_))) && new_pid().is_some_and(|pid| Some(pid) != old_pid) {
-            return Err(CommandError::at(
-                lab_dir.path(),
-                "the lab is down, but another `lab up` has started a new one here",
-            ));
+            let why = "the lab is down, but another `lab up` has started a new one here";
+            return Err(CommandError::at(lab_dir.path(), why));
         }
         if Instant::now() >= deadline {
             break kill(lab_dir)?;
@@ -255,10 +253,8 @@ pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
     let suffixes = ["", ".log", ".data"].iter().chain(extra);
     let node_entries =
         suffixes.flat_map(move |suffix| (1..=nodes).map(move |node| format!("n{node}{suffix}")));
-    ["run", "keeper", "cluster.conf", "lab.log", "faults.log"]
-        .map(String::from)
-        .into_iter()
-        .chain(node_entries)
+    let lab_entries = ["run", "keeper", "cluster.conf", "lab.log", "faults.log"];
+    lab_entries.into_iter().map(String::from).chain(node_entries)
 }
 
 /// Returns the kind of the entry `name`, or `None` if the entry does not belong to the lab. `files` is the

@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
-use uo2cb_blockio::{Device as _, DirectFile, read_any};
+use uo2cb_blockio::{Device as _, read_any};
 use uo2cb_core::ocfs2::{AreaError, Superblock, Users, superblock};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotHints};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+
+use crate::config::LabConfig;
 
 #[derive(Debug)]
 pub(crate) struct UserDisk {
@@ -17,15 +19,6 @@ pub(crate) struct UserDisk {
     /// The reason why the disk has no heartbeat slots, or `None` if it has slots.
     pub(crate) slots_error: Option<String>,
     bytes: u64,
-}
-
-pub(crate) struct VolumeRequirements {
-    pub(crate) nodes: u8,
-    /// Whether all nodes will mount the volume.
-    pub(crate) mount: bool,
-    pub(crate) user_heartbeat: bool,
-    /// Whether the user selected global heartbeat (`true`), local heartbeat (`false`) or neither.
-    pub(crate) global: Option<bool>,
 }
 
 impl UserDisk {
@@ -48,29 +41,26 @@ impl UserDisk {
             }
             Err(why) => Some(why),
         };
-        Ok(Self { bytes: length(&device), disk: exclusive, volume, slots_error })
+        Ok(Self { bytes: device.info().bytes, disk: exclusive, volume, slots_error })
     }
 
     /// Fails if the nodes could not mount the volume, or would damage it.
-    pub(crate) fn check(
-        &self,
-        volume: &Superblock,
-        requirements: &VolumeRequirements,
-    ) -> Result<(), CommandError> {
+    pub(crate) fn check(&self, volume: &Superblock, config: &LabConfig) -> Result<(), CommandError> {
+        let (nodes, global) = (config.nodes, config.settings.global);
         let path = format!("'{}'", escape_path(&self.disk.path).replace('\'', r"'\''"));
         let tunefs = |args: &str| {
             format!("uo2cb run --nodes n1=127.0.0.1 --local n1 -- tunefs.ocfs2 -y {args} {path}")
         };
         let restamp = |mode: &str| format!("o2cluster -y --update=o2cb,c,{mode} {path}");
         let refuse = |why: String| Err(CommandError::at(&self.disk.path, why));
-        if volume.users == Users::OneMachine && requirements.nodes > 1 {
+        if volume.users == Users::OneMachine && nodes > 1 {
             return refuse(format!(
                 "the volume is not clustered (mkfs.ocfs2 -M local), and several nodes would corrupt it; \
                  use --nodes 1, or convert it with: {}",
-                tunefs(&format!("--fs-features=nolocal -N {}", requirements.nodes))
+                tunefs(&format!("--fs-features=nolocal -N {nodes}"))
             ));
         }
-        if !requirements.mount {
+        if !config.mount {
             return Ok(());
         }
         if volume.unfinished {
@@ -91,28 +81,25 @@ impl UserDisk {
                  convert a copy of it with: {}",
                 restamp("local")
             )),
-            Users::Cluster { name, global: true, .. } if requirements.user_heartbeat => refuse(format!(
+            Users::Cluster { name, global: true, .. } if config.heartbeat_mode != "disk" => refuse(format!(
                 "the volume belongs to cluster {name} with global heartbeat, which requires --mode disk; \
                  use that mode, or convert the volume with: {}",
                 restamp("local")
             )),
-            Users::Cluster { name, global: true, .. } if requirements.global == Some(false) => {
+            Users::Cluster { name, global: true, .. } if global == Some(false) => {
                 refuse(format!("the volume belongs to cluster {name} with global heartbeat; omit mode=local"))
             }
-            Users::AnyCluster | Users::Cluster { global: false, .. } if requirements.global == Some(true) => {
+            Users::AnyCluster | Users::Cluster { global: false, .. } if global == Some(true) => {
                 refuse(format!(
                     "the volume uses local heartbeat; omit mode=global, or convert it with: {}",
                     restamp("global")
                 ))
             }
-            Users::AnyCluster | Users::Cluster { .. } if volume.node_slots < requirements.nodes.into() => {
-                refuse(format!(
-                    "the volume has too few node slots ({}) for {} nodes; use --nodes {0}, or add slots with: {}",
-                    volume.node_slots,
-                    requirements.nodes,
-                    tunefs(&format!("-N {}", requirements.nodes))
-                ))
-            }
+            Users::AnyCluster | Users::Cluster { .. } if volume.node_slots < nodes.into() => refuse(format!(
+                "the volume has too few node slots ({}) for {nodes} nodes; use --nodes {0}, or add slots with: {}",
+                volume.node_slots,
+                tunefs(&format!("-N {nodes}"))
+            )),
             _ => Ok(()),
         }
     }
@@ -124,8 +111,4 @@ pub(crate) fn cluster_of(volume: &Superblock) -> Option<(&str, bool)> {
         Users::Cluster { stack, name, global } if stack == "o2cb" => Some((name, *global)),
         _ => None,
     }
-}
-
-fn length(device: &DirectFile) -> u64 {
-    device.info().bytes
 }

@@ -44,9 +44,8 @@ pub struct VolumeSpec<'a> {
 /// Creates the file `disk` and formats it as an OCFS2 volume.
 pub fn create(disk: PathBuf, spec: &VolumeSpec<'_>) -> Result<PathBuf, CommandError> {
     let failed = |error: io::Error| CommandError::at(&disk, error);
-    File::create(&disk)
-        .and_then(|file| file.set_len(spec.bytes.unwrap_or(DEFAULT_VOLUME_BYTES)))
-        .map_err(failed)?;
+    let bytes = spec.bytes.unwrap_or(DEFAULT_VOLUME_BYTES);
+    File::create(&disk).and_then(|file| file.set_len(bytes)).map_err(failed)?;
     let slots = spec.nodes.max(2).to_string();
     // Without this option, mkfs.ocfs2 would use the name of the host's own cluster, if it has one.
     let cluster = format!("--cluster-name={NAME}");
@@ -69,7 +68,7 @@ pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
     // running cluster.
     run_tool("fsck.ocfs2", &["-Fy"], disk, Path::new("."))?;
     let checked = run_tool("fsck.ocfs2", &["-Ffy"], disk, Path::new("."))?;
-    let stdout = String::from_utf8_lossy(&checked.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&checked.stdout);
     // Each problem that fsck.ocfs2 reports starts with its code, such as `[INODE_SIZE]`.
     let first = stdout.lines().find(|line| line.starts_with('[')).unwrap_or(stdout.trim());
     Ok((!checked.status.success()).then(|| first.to_owned()))
@@ -82,34 +81,24 @@ pub fn copy(disk: &Path, from: &str, to: &Path) -> Result<(), CommandError> {
     // working directory.
     let disk = std::path::absolute(disk).map_err(|error| CommandError::at(disk, error))?;
     let copied = run_tool("debugfs.ocfs2", &["-R", &format!("rdump {from} .")], &disk, to)?;
-    let stderr = String::from_utf8_lossy(&copied.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&copied.stderr);
     if !copied.status.success() {
-        return Err(CommandError::new(format!(
-            "debugfs.ocfs2 failed ({}): {}",
-            copied.status,
-            stderr.trim()
-        )));
+        let why = format!("debugfs.ocfs2 failed ({}): {}", copied.status, stderr.trim());
+        return Err(CommandError::new(why));
     }
     // debugfs.ocfs2 exits with status 0 even if its command fails.
     let is_error =
         |line: &&str| line.starts_with("rdump: ") && !line.ends_with(&format!("translating {from}"));
-    stderr
-        .lines()
-        .find(is_error)
-        .map_or(Ok(()), |why| Err(CommandError::new(format!("debugfs.ocfs2: {why}"))))
+    let error = stderr.lines().find(is_error);
+    error.map_or(Ok(()), |why| Err(CommandError::new(format!("debugfs.ocfs2: {why}"))))
 }
 
 /// Runs one of the ocfs2-tools in `dir`, and answers its confirmation prompt with "y".
 fn run_tool(name: &str, options: &[&str], disk: &Path, dir: &Path) -> Result<Output, CommandError> {
     let run = || {
         let mut tool = which::command(name);
-        tool.args(options)
-            .arg(disk)
-            .current_dir(dir)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = tool.spawn()?;
+        tool.args(options).arg(disk).current_dir(dir);
+        let mut child = tool.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         // The write fails if the tool has already exited without prompting.
         let _ = child.stdin.take().map(|mut input| input.write_all(b"y\n"));
         child.wait_with_output()
@@ -172,12 +161,11 @@ fn run_on_all(
         let result = client::command(lab_dir.path()).and_then(|mut lab| {
             client::run(lab.args(["run", &name, "--", "sh", "-c", &script]).current_dir("/"))
         });
-        result.map_err(|error| CommandError::new(format!("{name}: {error}")))?.map_err(
-            |failure| match failure.message() {
-                "" => CommandError::new(format!("{name}: the VM has exited")),
-                why => CommandError::new(format!("{name}: {why}")),
-            },
-        )
+        let result = result.map_err(|error| CommandError::new(format!("{name}: {error}")))?;
+        result.map_err(|failure| match failure.message() {
+            "" => CommandError::new(format!("{name}: the VM has exited")),
+            why => CommandError::new(format!("{name}: {why}")),
+        })
     };
     parallel_map(names.iter().map(|name| (name.clone(), script(name))), run).into_iter().collect()
 }

@@ -190,10 +190,8 @@ mod tests {
         let mut faults = ActiveFaults::default();
         inject(&mut faults, &cut(1));
         faults.heal(&selected_links(&cables(1, Some(2)), PORTS));
-        assert_eq!(
-            Vec::from_iter(faults.link_table().into_keys()),
-            [(GATEWAY, 1), (1, GATEWAY), (1, 3), (3, 1)]
-        );
+        let impaired = Vec::from_iter(faults.link_table().into_keys());
+        assert_eq!(impaired, [(GATEWAY, 1), (1, GATEWAY), (1, 3), (3, 1)]);
         faults.heal(&selected_links(&cables(1, Some(3)), PORTS));
         assert!(faults.link_table().is_empty());
     }

@@ -2,9 +2,10 @@
 //! out the resulting steps.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use uo2cb_protocol::{Fault, FaultKind};
+use uo2cb_sys::fast_clock::unix_now;
 
 use crate::rpc::{InjectedFault, ScheduledFault};
 
@@ -43,10 +44,9 @@ impl FaultSchedule {
             |(end, planned): &(Instant, ScheduledFault)| *end <= now && can_heal(&planned.fault, down);
         if let Some(at) = self.active.iter().position(is_over) {
             let ScheduledFault { number, fault, duration: lasts, .. } = self.active.remove(at).1;
-            self.injected
-                .iter_mut()
-                .filter(|injected| injected.number == number)
-                .for_each(|injected| injected.healed = true);
+            for injected in self.injected.iter_mut().filter(|injected| injected.number == number) {
+                injected.healed = true;
+            }
             // If the fault kept a node down, reboot that node immediately. After a fault of zero duration,
             // such as a delayed fence, wait for the normal reboot delay instead.
             self.reboot_times
@@ -55,7 +55,7 @@ impl FaultSchedule {
         }
         if let Some(at) = self.pending.iter().position(|(begin, _)| *begin <= now) {
             let planned = self.pending.remove(at).1;
-            let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().into();
+            let time = unix_now(None).into();
             self.injected.push(InjectedFault { number: planned.number, time, healed: false });
             let fault = planned.fault.clone();
             self.active.push((now + planned.duration, planned));
@@ -66,9 +66,8 @@ impl FaultSchedule {
         for node in down {
             self.reboot_times.entry(*node).or_insert(now + delay);
         }
-        let (node, _) =
+        let (&node, _) =
             self.reboot_times.iter().find(|(node, at)| **at <= now && !self.keeps_down(**node))?;
-        let node = *node;
         self.reboot_times.remove(&node);
         Some(Step::Boot(node))
     }
@@ -78,10 +77,8 @@ impl FaultSchedule {
     pub(super) fn due(&self, now: Instant, down: &BTreeSet<u8>) -> Option<Duration> {
         let heals = self.active.iter().filter(|(_, planned)| can_heal(&planned.fault, down));
         let faults = self.pending.iter().chain(heals).map(|(at, _)| *at);
-        let boots = self
-            .reboot_times
-            .iter()
-            .filter(|(node, _)| self.reboot_delay.is_some() && !self.keeps_down(**node));
+        let may_boot = |node| self.reboot_delay.is_some() && !self.keeps_down(node);
+        let boots = self.reboot_times.iter().filter(|(node, _)| may_boot(**node));
         faults.chain(boots.map(|(_, at)| *at)).min().map(|at| at.saturating_duration_since(now))
     }
 
@@ -132,10 +129,8 @@ mod tests {
         let at = |seconds| begin + second * seconds;
         let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
         let kill = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(2) }) });
-        schedule.add(
-            begin,
-            vec![ScheduledFault { number: 1, fault: kill.clone(), at: second, duration: second }],
-        );
+        let scheduled = ScheduledFault { number: 1, fault: kill.clone(), at: second, duration: second };
+        schedule.add(begin, vec![scheduled]);
         assert_eq!(schedule.due(at(2), &up), Some(Duration::ZERO), "the injection");
         assert_eq!(schedule.next(at(2), &up), Some(Step::Inject(kill.clone())));
         assert_eq!(schedule.due(at(4), &up), None, "the supervisor must not spin while the node exits");
@@ -160,10 +155,8 @@ mod tests {
         let (kill, stop) = (planned(1, FaultKind::Kill, 10, 100), planned(2, FaultKind::Stop, 50, 200));
         let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
         schedule.add(begin, vec![kill.clone(), stop.clone()]);
-        assert_eq!(
-            (schedule.next(begin, &down), schedule.due(begin, &down)),
-            (None, Some(Duration::from_millis(10)))
-        );
+        assert_eq!(schedule.next(begin, &down), None);
+        assert_eq!(schedule.due(begin, &down), Some(Duration::from_millis(10)));
         schedule.set_reboot_delay(Some(Duration::from_millis(40)));
         assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone())));
         assert_eq!(schedule.next(at(60), &down), Some(Step::Inject(stop.fault.clone())));

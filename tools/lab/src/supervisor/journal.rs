@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::FaultLine;
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Broken, Fault, Time};
+use uo2cb_protocol::{Broken, Fault, Time, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::FaultSchedule;
@@ -73,10 +73,8 @@ impl Journal {
     fn format_fault(&self, fault: &Fault) -> String {
         let named = |word: &str| {
             let number = word.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
-            number
-                .and_then(|number| self.names.get(number.checked_sub(1)?))
-                .map_or(word, String::as_str)
-                .to_owned()
+            let name = number.and_then(|number| self.names.get(number.checked_sub(1)?));
+            name.map_or(word, String::as_str).to_owned()
         };
         fault.to_string().split(' ').map(named).collect::<Vec<_>>().join(" ")
     }
@@ -116,8 +114,7 @@ impl Journal {
         if !self.open.iter().any(|(open, _)| *open == fault) {
             let text = self.format_fault(&fault);
             self.log_line(&text);
-            let text = Some(text);
-            self.write(FaultLine { fault: text, details: Some(fault.clone()), ..FaultLine::default() });
+            self.write(make!(FaultLine { fault: Some(text), details: Some(fault.clone()) }));
             self.open.push((fault, incarnation));
         }
     }
@@ -127,9 +124,8 @@ impl Journal {
         self.log_line(&format!("FAIL  {}: {}", stack_violation(&broken.rule), broken.text));
         // Write the violation as a fault entry followed by a heal entry. A program that does not know the
         // `broken` field then sees a fault that heals immediately.
-        let (fault, healed) = (Some(text.clone()), Some(text));
-        self.write(FaultLine { fault, broken: Some(broken.clone()), ..FaultLine::default() });
-        self.write(FaultLine { healed, broken: Some(broken), ..FaultLine::default() });
+        self.write(make!(FaultLine { fault: Some(text.clone()), broken: Some(broken.clone()) }));
+        self.write(make!(FaultLine { healed: Some(text), broken: Some(broken) }));
     }
 
     pub(super) fn record_healed(&mut self, is_active: impl Fn(&Fault, Incarnation) -> bool) {
@@ -137,8 +133,7 @@ impl Journal {
         let (open, ended) = open.into_iter().partition(|(fault, incarnation)| is_active(fault, *incarnation));
         self.open = open;
         for (fault, _) in ended {
-            let healed = Some(self.format_fault(&fault));
-            self.write(FaultLine { healed, details: Some(fault), ..FaultLine::default() });
+            self.write(make!(FaultLine { healed: Some(self.format_fault(&fault)), details: Some(fault) }));
         }
     }
 
@@ -155,11 +150,7 @@ impl Journal {
 }
 
 fn scheduled_entry(planned: &ScheduledFault) -> FaultLine {
-    FaultLine {
-        details: Some(planned.fault.clone()),
-        fault_number: Some(planned.number),
-        ..FaultLine::default()
-    }
+    make!(FaultLine { details: Some(planned.fault.clone()), fault_number: Some(planned.number) })
 }
 
 #[cfg(test)]
@@ -168,7 +159,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use tempfile::NamedTempFile;
-    use uo2cb_protocol::{Cables, FaultKind, make};
+    use uo2cb_protocol::{Cables, FaultKind};
 
     use super::*;
 

@@ -23,13 +23,13 @@ use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{Broken, LabNodeState, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::{FastClock, now};
+use uo2cb_sys::fast_clock::{FastClock, now, unix_now};
 use uo2cb_vm::Snapshot;
 
 use self::active_faults::ActiveFaults;
@@ -140,11 +140,8 @@ impl Supervisor {
         let until_kill = self
             .shutdown_started
             .map(|since| SHUTDOWN_TIMEOUT.saturating_sub(since.elapsed()).max(Duration::from_millis(100)));
-        let until_check = self
-            .observer
-            .as_ref()
-            .filter(|_| !self.subscribers.is_empty())
-            .and_then(|observer| observer.next_timeout());
+        let observer = self.observer.as_deref().filter(|_| !self.subscribers.is_empty());
+        let until_check = observer.and_then(Observer::next_timeout);
         let now = self.now();
         let scheduled =
             self.schedule.due(now, &self.nodes_down()).filter(|_| self.shutdown_started.is_none());
@@ -222,11 +219,11 @@ impl Supervisor {
         let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, .. } = self;
         let options = layout.mount_options(num);
         find_node(nodes, num).map_err(CommandError::new)?.start(|incarnation| {
-            let (events, observer, sockets) = (sender.clone(), observer.clone(), lab_dir.runtime_dir());
+            let (events, observer, dir) = (sender.clone(), observer.clone(), lab_dir.clone());
             let on_change = Box::new(move |change| {
                 let (state, why) = match change {
                     StateChange::Up(pid) => {
-                        let socket = sockets.join(format!("{pid}.sock"));
+                        let socket = dir.control_socket(pid);
                         observer.iter().for_each(|observer| observer.observe(num, pid, &socket));
                         (LabNodeState::Up, String::new())
                     }
@@ -237,9 +234,8 @@ impl Supervisor {
                             Some(observer) => observer.record_violation(violation),
                             None => drop(events.send(Event::Violation(violation))),
                         }
-                        return drop(
-                            events.send(Event::KernelCrashed(incarnation, format!("kernel crashed: {why}"))),
-                        );
+                        let why = format!("kernel crashed: {why}");
+                        return drop(events.send(Event::KernelCrashed(incarnation, why)));
                     }
                 };
                 drop(events.send(Event::Node(incarnation, state, why)));
@@ -263,14 +259,12 @@ impl Supervisor {
 
 fn find_node(nodes: &mut [Node], num: u8) -> Result<&mut Node, String> {
     let count = nodes.len();
-    nodes
-        .iter_mut()
-        .find(|node| node.num == num)
-        .ok_or_else(|| unknown_node_message(&format!("n{num}"), count))
+    let node = nodes.iter_mut().find(|node| node.num == num);
+    node.ok_or_else(|| unknown_node_message(&format!("n{num}"), count))
 }
 
 fn kernel_crash_violation(num: u8, why: &str) -> Broken {
     let text = format!("the kernel of n{num} crashed (not caused by the cluster stack): {why}");
-    let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().into();
+    let time = unix_now(None).into();
     make!(Broken { nodes: vec![format!("n{num}")], rule: "kernel".to_owned(), text, time })
 }

@@ -79,12 +79,9 @@ impl Network {
 
     /// Replaces the switch's impairments with `table`, which heals every network link that is not listed.
     pub(super) fn set_link_table(&self, table: LinkTable) -> Result<(), String> {
-        let Some(switch) = self.switch() else {
-            let why = "cannot inject or heal faults on the host's loopback network; \
-                       start the lab with --net namespaces";
-            return Err(why.into());
-        };
-        switch.rewire(table);
+        let why = "cannot inject or heal faults on the host's loopback network; \
+                   start the lab with --net namespaces";
+        self.switch().ok_or(why)?.rewire(table);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! The state of one lab node and the interface to its backend. This module depends on neither the other nodes
 //! nor the supervisor.
 
+use std::fmt::Display;
 use std::fs::DirBuilder;
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::SocketAddrV4;
@@ -71,7 +72,7 @@ pub(super) struct Node {
     stopping: bool,
 }
 
-pub(super) fn start_error(num: u8, error: &io::Error) -> CommandError {
+pub(super) fn start_error(num: u8, error: &impl Display) -> CommandError {
     CommandError::new(format!("cannot start n{num}: {error}"))
 }
 

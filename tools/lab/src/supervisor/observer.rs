@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::fd::OwnedFd;
@@ -29,6 +29,7 @@ use uo2cb_process::spawn;
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Blind, Broken, Edge, Request, Time, make};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::process_tree::{self, has_exited};
 use uo2cb_sys::psi::cpu_stall_time;
 
@@ -97,16 +98,14 @@ impl State {
     fn mark_unobserved(&mut self, node: u8, since: Time) {
         self.unobserved.insert(node);
         let name = format!("n{node}");
-        match self.snapshot.observation_gaps.last_mut().filter(|gap| gap.to.is_none()) {
+        let gaps = &mut self.snapshot.observation_gaps;
+        match gaps.last_mut().filter(|gap| gap.to.is_none()) {
             Some(gap) => {
                 gap.from = gap.from.min(since);
                 gap.nodes.retain(|other| *other != name);
                 gap.nodes.push(name);
             }
-            None => push_bounded(
-                &mut self.snapshot.observation_gaps,
-                make!(Blind { from: since, nodes: vec![name] }),
-            ),
+            None => push_bounded(gaps, make!(Blind { from: since, nodes: vec![name] })),
         }
     }
 }
@@ -116,17 +115,16 @@ type Links = Vec<(Name, NodeNum)>;
 
 impl Observer {
     pub(super) fn new(notify: impl Fn(Option<Broken>) + Send + Sync + 'static) -> Arc<Self> {
-        let started_unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Arc::new(Self {
-            started: Instant::now(),
-            started_unix,
-            state: Mutex::default(),
-            notify: Box::new(notify),
-        })
+        let (started_unix, started) = (unix_now(None), Instant::now());
+        Arc::new(Self { started, started_unix, state: Mutex::default(), notify: Box::new(notify) })
     }
 
     fn time(&self, at: core::Instant) -> Time {
         (self.started_unix + at.since_start()).into()
+    }
+
+    fn current_time(&self) -> Time {
+        (self.started_unix + self.started.elapsed()).into()
     }
 
     /// Reports exited nodes to the checker, calls `action` with the state locked, and then records any new
@@ -217,7 +215,7 @@ impl Observer {
 
     /// Records that `node` is being killed. If the node `by` requested the kill, also records a fence.
     pub(super) fn record_kill(&self, by: Option<u8>, node: u8) {
-        let time = (self.started_unix + self.started.elapsed()).into();
+        let time = self.current_time();
         let mut state = self.state.lock();
         state.dying.insert(node);
         if let Some(by) = by {
@@ -299,7 +297,7 @@ impl Observer {
                 if since.is_none() && has_exited(&thread_pidfd, EXIT_TIMEOUT) {
                     return (observer.notify)(None);
                 }
-                let now = || observer.time(core::Instant::at(observer.started.elapsed()));
+                let now = || observer.current_time();
                 observer.update(|state, _| state.mark_unobserved(node, since.unwrap_or_else(now)));
                 watching = watch(&socket);
                 while watching.is_err() {
@@ -323,22 +321,20 @@ impl Observer {
             }
             if lines.iter().any(|line| line.what.as_deref() == Some("expelled")) {
                 let late = lines.into_iter().find_map(|line| line.event);
-                return Some(late.map_or_else(
-                    || (self.started_unix + self.started.elapsed()).into(),
-                    |event| event.time,
-                ));
+                return Some(late.map_or_else(|| self.current_time(), |event| event.time));
             }
             for event in lines.into_iter().filter_map(|line| line.event) {
                 if let Some((region, of)) = parse_link(event.region.as_deref(), &event.node) {
                     uo2cb_node::fault_point("observer");
                     let link = Link { on, of, region };
                     self.update(|state, now| {
-                        let is_linked = event.edge == Edge::Up;
-                        *(if is_linked { &mut state.snapshot.links } else { &mut state.snapshot.unlinks }) +=
-                            1;
-                        state
-                            .checker
-                            .handle(now, if is_linked { Event::Linked(link) } else { Event::Unlinked(link) });
+                        if event.edge == Edge::Up {
+                            state.snapshot.links += 1;
+                            state.checker.handle(now, Event::Linked(link));
+                        } else {
+                            state.snapshot.unlinks += 1;
+                            state.checker.handle(now, Event::Unlinked(link));
+                        }
                     });
                 }
                 client.send(&json!({"delivered": event.number})).ok()?;
@@ -380,9 +376,8 @@ mod tests {
         let observer = Observer::new(|_| {});
         // No pidfd can be opened for PID 0.
         observer.observe(2, 0, Path::new("/none"));
-        assert!(
-            matches!(&observer.snapshot("R").observation_gaps[..], [gap] if gap.nodes == ["n2"] && gap.to.is_none())
-        );
+        let gaps = observer.snapshot("R").observation_gaps;
+        assert!(matches!(&gaps[..], [gap] if gap.nodes == ["n2"] && gap.to.is_none()));
     }
 
     #[test]

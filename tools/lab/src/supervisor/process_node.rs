@@ -133,15 +133,12 @@ impl NodeBackend for ProcessNode {
             // If this user cannot create namespaces, `lab run` fails later with a better message.
             self.shm = isolation::shm::create().ok();
         }
-        let shm = self.shm.as_ref().map(AsRawFd::as_raw_fd);
-        let raw_fd = |namespace: &Option<File>| namespace.as_ref().map(AsRawFd::as_raw_fd);
-        let (network, ipc) = (raw_fd(&self.network), raw_fd(&self.ipc));
         Ok(NodeEntry {
             supervisor_pid: std::process::id(),
             node_pid: Some(self.pid),
-            network,
-            ipc,
-            shm,
+            network: self.network.as_ref().map(AsRawFd::as_raw_fd),
+            ipc: self.ipc.as_ref().map(AsRawFd::as_raw_fd),
+            shm: self.shm.as_ref().map(AsRawFd::as_raw_fd),
             ..NodeEntry::default()
         })
     }
@@ -165,20 +162,16 @@ fn remove_stale_mount(tree: &Path) -> Result<(), Error> {
 /// daemon reports readiness. `sockets` is the directory of its control socket, where the daemon also records
 /// the reason for a self-fence.
 fn wait_for_exit(mut child: Child, sockets: &Path, on_up: impl FnOnce()) -> (LabNodeState, String) {
-    let failed = match child.stdout.take().and_then(read_report) {
-        Some(Report::Ready { .. }) => {
-            on_up();
-            None
-        }
-        Some(Report::Failed { error, .. }) => Some(error),
-        None => None,
-    };
+    let report = child.stdout.take().and_then(read_report);
+    if let Some(Report::Ready { .. }) = report {
+        on_up();
+    }
     let status = match child.wait() {
         Ok(status) => status,
         Err(error) => return (LabNodeState::Failed, format!("cannot get the daemon's exit status: {error}")),
     };
-    let state = match (failed, status.code(), status.signal()) {
-        (Some(why), ..) => return (LabNodeState::Failed, why),
+    let state = match (report, status.code(), status.signal()) {
+        (Some(Report::Failed { error, .. }), ..) => return (LabNodeState::Failed, error),
         (_, Some(0), _) => LabNodeState::Stopped,
         (_, Some(CRASH_STATUS), _) => {
             let records = Fenced::all(sockets);

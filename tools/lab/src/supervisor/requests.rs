@@ -16,7 +16,7 @@ use super::network::is_between_nodes;
 use super::node::{self, Node};
 use super::observer::Observer;
 use super::{Subscriber, Supervisor, find_node};
-use crate::rpc::{LabAnswer, LabRequest, LabSnapshot, NodeAction, NodeEntry, ScheduledFault, to_json};
+use crate::rpc::{LabAnswer, LabRequest, NodeAction, NodeEntry, ScheduledFault, to_json};
 
 impl Supervisor {
     /// Sends a new snapshot to each subscriber whose last one is out of date. A subscriber is dropped if the
@@ -24,10 +24,8 @@ impl Supervisor {
     pub(super) fn notify_subscribers(&mut self) {
         let (Some(observer), schedule) = (&self.observer, &self.schedule) else { return };
         self.subscribers.retain_mut(|subscriber| {
-            let snapshot = LabSnapshot {
-                injected: schedule.injected().to_vec(),
-                ..observer.snapshot(&subscriber.region)
-            };
+            let mut snapshot = observer.snapshot(&subscriber.region);
+            snapshot.injected = schedule.injected().to_vec();
             subscriber.last_sent.as_ref() == Some(&snapshot) || {
                 let line = format!("{}\n", to_json(&snapshot));
                 subscriber.last_sent = Some(snapshot);
@@ -42,7 +40,7 @@ impl Supervisor {
         region: String,
         reboot_delay: Option<Duration>,
     ) -> Result<(), String> {
-        self.with_observer(|_| LabAnswer::Done("followed".into()))?;
+        self.require_observer()?;
         // A slow subscriber must not block the event loop.
         client.set_nonblocking(true).map_err(|error| error.to_string())?;
         let client = client.try_clone().map_err(|error| error.to_string())?;
@@ -76,11 +74,9 @@ impl Supervisor {
             LabRequest::Heal(cables) => self.heal(&cables),
             LabRequest::Enter { node, plain } => self.attach_process(&client, node, plain),
             LabRequest::ConnectToVm { node } => {
-                match find_node(&mut self.nodes, node).and_then(Node::running) {
-                    Ok(node) => match node.forwarder() {
-                        Some(forwarder) => return proxy_to_guest(client, forwarder),
-                        None => Err(format!("n{} is not a VM", node.num)),
-                    },
+                match find_node(&mut self.nodes, node).and_then(Node::running).map(|node| node.forwarder()) {
+                    Ok(Some(forwarder)) => return proxy_to_guest(client, forwarder),
+                    Ok(None) => Err(format!("n{node} is not a VM")),
                     Err(why) => Err(why),
                 }
             }
@@ -94,11 +90,11 @@ impl Supervisor {
                 self.schedule.add(self.now(), faults);
                 Ok(LabAnswer::Done("planned".into()))
             }
-            LabRequest::Expect { goal, region, ms } => self.with_observer(|observer| {
+            LabRequest::Expect { goal, region, ms } => self.require_observer().map(|observer| {
                 observer.expect(goal, &region, Duration::from_millis(ms));
                 LabAnswer::Done("expected".into())
             }),
-            LabRequest::StackExited { node, process } => self.with_observer(|observer| {
+            LabRequest::StackExited { node, process } => self.require_observer().map(|observer| {
                 observer.stack_exited(node, process);
                 LabAnswer::Done("ended".into())
             }),
@@ -110,10 +106,9 @@ impl Supervisor {
         reply(&client, &to_response(answer));
     }
 
-    fn with_observer(&self, query: impl FnOnce(&Arc<Observer>) -> LabAnswer) -> Result<LabAnswer, String> {
+    fn require_observer(&self) -> Result<&Arc<Observer>, String> {
         self.observer
             .as_ref()
-            .map(query)
             .ok_or_else(|| "checking a cluster stack requires a lab with --mode user".into())
     }
 
@@ -166,10 +161,8 @@ impl Supervisor {
     /// For a kill request, returns the node on which the requesting client runs.
     fn fencing_node(&self, action: NodeAction, client: &UnixStream) -> Option<u8> {
         let pid = peer_pid(client).filter(|_| action == NodeAction::Kill).and_then(process_tree::to_pid)?;
-        self.nodes
-            .iter()
-            .find(|node| node.has_process(pid) || node.has_forwarded(client))
-            .map(|node| node.num)
+        let node = self.nodes.iter().find(|node| node.has_process(pid) || node.has_forwarded(client))?;
+        Some(node.num)
     }
 
     /// Replies to each pending action whose node has reached the requested state or can no longer reach it.
@@ -214,9 +207,8 @@ impl Supervisor {
         let snapshot = self.observer.as_ref().map(|observer| observer.snapshot("")).unwrap_or_default();
         (lab.blind, lab.broken) =
             (snapshot.observation_gaps, [snapshot.violations, self.crashes.clone()].concat());
-        for ((from, to), wire) in
-            self.network.link_table().into_iter().filter(|(pair, _)| is_between_nodes(pair))
-        {
+        let links = self.network.link_table().into_iter();
+        for ((from, to), wire) in links.filter(|(pair, _)| is_between_nodes(pair)) {
             let (ms, jitter_ms) = (wire.delay.as_millis() as u64, wire.jitter.as_millis() as u64);
             lab.cut.extend(wire.cut.then_some((from, to)));
             lab.late.extend(wire.is_late().then(|| make!(Late { from, jitter_ms, ms, to })));

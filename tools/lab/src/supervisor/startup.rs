@@ -172,9 +172,8 @@ impl Supervisor {
         // Verify that the supervisor can serve a request. It may have run out of file descriptors or threads.
         let lab_dir = self.lab_dir.clone();
         self.run_while_serving(move || {
-            Client::connect(&lab_dir.supervisor_socket())
-                .map_err(CommandError::from)
-                .and(query_status(&lab_dir))
+            let connected = Client::connect(&lab_dir.supervisor_socket());
+            connected.map_err(CommandError::from).and(query_status(&lab_dir))
         })??;
         self.check_startup()
     }

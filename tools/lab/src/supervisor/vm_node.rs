@@ -23,7 +23,7 @@ use uo2cb_vm as vm;
 use uo2cb_vm::{Control, Exit, Identity, KillScope, Snapshot, Task};
 
 use super::node::{
-    self, NodeBackend, StateCallback, StateChange, create_mount_point, read_report, start_error,
+    Forwarder, NodeBackend, StateCallback, StateChange, create_mount_point, read_report, start_error,
 };
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
@@ -87,9 +87,8 @@ impl VmNode {
         let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
         fs::create_dir_all(&data.0).map_err(failed)?;
         let console_name = escape_path(&lab_dir.node_path(num, "console"));
-        let (vm, net_socket) = snapshot
-            .copy_for(num, Some(console))
-            .map_err(|error| failed(io::Error::other(error.to_string())))?;
+        let (vm, net_socket) =
+            snapshot.copy_for(num, Some(console)).map_err(|error| start_error(num, &error))?;
         let pid = vm.pid();
         let agent_socket = lab_dir.runtime_dir().join(format!("{pid}.agent"));
         let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
@@ -112,13 +111,8 @@ impl VmNode {
             sockets: vec![lab_dir.supervisor_socket()],
             files,
         };
-        let session = Arc::new(VmSession {
-            vm,
-            agent_socket,
-            data,
-            daemon: OnceLock::new(),
-            kill_reason: Mutex::new(None),
-        });
+        let (daemon, kill_reason) = (OnceLock::new(), Mutex::new(None));
+        let session = Arc::new(VmSession { vm, agent_socket, data, daemon, kill_reason });
         let vm_node = Self(session.clone());
         let (records, mount_path) =
             (lab_dir.node_path(num, "state"), lab_dir.mount_point(num).to_string_lossy().into_owned());
@@ -132,32 +126,6 @@ impl VmNode {
             on_change(session.exit_state(exit, fenced, &console_name));
         })?;
         Ok((vm_node, net_socket))
-    }
-}
-
-impl VmSession {
-    fn stop(self: Arc<Self>) {
-        let session = self.clone();
-        let stop = move || {
-            let Some(daemon) = session.daemon.get() else {
-                // The VM is still starting, so there is nothing to shut down cleanly.
-                return session.kill(LabNodeState::Stopped, STOPPED_STATUS);
-            };
-            let mut task = Task::new("/bin/sh", ["-c", UNMOUNT_SCRIPT]);
-            task.stay = KillScope::System;
-            // If a volume cannot be unmounted, the daemon keeps running and logs the reason.
-            let _ = run_quietly(&session.vm, &task);
-            daemon.signal(libc::SIGTERM);
-        };
-        // A clean shutdown needs a thread. If none can be spawned, kill the VM.
-        if spawn("stop", stop).is_err() {
-            self.kill(LabNodeState::Killed, KILLED_STATUS);
-        }
-    }
-
-    fn kill(&self, state: LabNodeState, why: &'static str) {
-        *self.kill_reason.lock() = Some((state, why));
-        self.vm.signal(Signal::KILL);
     }
 }
 
@@ -184,16 +152,15 @@ impl NodeBackend for VmNode {
     }
 
     fn attach_process(&mut self, _: &UnixStream, _: bool) -> io::Result<NodeEntry> {
-        let data = Some(escape_path(&self.0.data.1));
         Ok(NodeEntry {
             vm_socket: Some(escape_path(&self.0.agent_socket)),
             can_share_dirs: true,
-            data,
+            data: Some(escape_path(&self.0.data.1)),
             ..NodeEntry::default()
         })
     }
 
-    fn forwarder(&self) -> Option<node::Forwarder> {
+    fn forwarder(&self) -> Option<Forwarder> {
         let session = self.0.clone();
         Some(Box::new(move |client| session.vm.agent().relay(client)))
     }
@@ -214,6 +181,30 @@ fn run_quietly(vm: &vm::Machine, task: &Task) -> io::Result<Exit> {
 }
 
 impl VmSession {
+    fn stop(self: Arc<Self>) {
+        let session = self.clone();
+        let stop = move || {
+            let Some(daemon) = session.daemon.get() else {
+                // The VM is still starting, so there is nothing to shut down cleanly.
+                return session.kill(LabNodeState::Stopped, STOPPED_STATUS);
+            };
+            let mut task = Task::new("/bin/sh", ["-c", UNMOUNT_SCRIPT]);
+            task.stay = KillScope::System;
+            // If a volume cannot be unmounted, the daemon keeps running and logs the reason.
+            let _ = run_quietly(&session.vm, &task);
+            daemon.signal(libc::SIGTERM);
+        };
+        // A clean shutdown needs a thread. If none can be spawned, kill the VM.
+        if spawn("stop", stop).is_err() {
+            self.kill(LabNodeState::Killed, KILLED_STATUS);
+        }
+    }
+
+    fn kill(&self, state: LabNodeState, why: &'static str) {
+        *self.kill_reason.lock() = Some((state, why));
+        self.vm.signal(Signal::KILL);
+    }
+
     /// Determines why the VM is down. `console` is the path of the file with the guest's console output.
     fn exit_state(
         &self,
@@ -226,12 +217,8 @@ impl VmSession {
         let lost = self.vm.lost().to_string();
         let crash = self.vm.crash().map(|crash| format!("{crash}; see {console}"));
         let fence_reason = fenced.map(|fenced| fenced.reason().to_owned());
-        final_state(
-            self.kill_reason.lock().take(),
-            fence_reason,
-            crash,
-            exit.and_then(|exit| exit.ok_or(lost)),
-        )
+        let exit = exit.and_then(|exit| exit.ok_or(lost));
+        final_state(self.kill_reason.lock().take(), fence_reason, crash, exit)
     }
 
     /// Runs the daemon in the guest until it exits, with its standard error going to `journal`. Calls `on_up`
