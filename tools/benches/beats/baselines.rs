@@ -96,12 +96,8 @@ impl BareLoop {
         let Self { ring, files, buffers } = self;
         for (index, buffer) in buffers.iter_mut().enumerate() {
             let part = buffer.slice(slots * SLOT);
-            let read = opcode::ReadFixed::new(
-                types::Fixed(index as u32),
-                part.as_mut_ptr(),
-                part.len() as u32,
-                index as u16,
-            );
+            let file = types::Fixed(index as u32);
+            let read = opcode::ReadFixed::new(file, part.as_mut_ptr(), part.len() as u32, index as u16);
             // SAFETY: the buffer is not accessed until the read has completed.
             unsafe { ring.submission().push(&read.build().user_data(index as u64)) }.unwrap();
         }

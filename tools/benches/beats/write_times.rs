@@ -38,8 +38,7 @@ impl WriteTimes {
     pub(crate) fn run(&mut self, time: Duration) {
         let end = Instant::now() + time;
         while let Some(remaining) = end.checked_duration_since(Instant::now()) {
-            let remaining =
-                Timespec { tv_sec: remaining.as_secs() as i64, tv_nsec: remaining.subsec_nanos().into() };
+            let remaining = Timespec::try_from(remaining).unwrap();
             if poll(&mut [PollFd::new(&self.inotify, PollFlags::IN)], Some(&remaining)).unwrap() == 0 {
                 return;
             }

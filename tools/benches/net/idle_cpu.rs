@@ -78,6 +78,5 @@ fn start_node(own: usize, port: u16, connected: bool) -> Node {
 }
 
 fn cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap())
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap()
 }
