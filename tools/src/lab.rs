@@ -63,13 +63,8 @@ impl Builder {
     pub fn up(self, options: &str) -> Result<Lab, Error> {
         let temporary = if self.dir.is_none() { Some(TempDir::with_prefix("lab-")?) } else { None };
         let dir = self.dir.or_else(|| Some(temporary.as_ref()?.path().join("lab"))).unwrap_or_default();
-        let mut lab = Lab {
-            program: self.program,
-            dir: path::absolute(dir)?,
-            temporary,
-            started: false,
-            timeout: None,
-        };
+        let dir = path::absolute(dir)?;
+        let mut lab = Lab { program: self.program, dir, temporary, started: false, timeout: None };
         lab.call(&format!("up --die-with-parent {options}"))?;
         lab.started = true;
         Ok(lab)
@@ -116,11 +111,8 @@ impl Lab {
             .map_err(|error| Error(format!("{}: {}", escape_path(&self.program), strip_errno(&error))))?;
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            return Err(Error(format!(
-                "lab {}: {}",
-                args.join(" "),
-                stderr.trim().trim_start_matches("uo2cb: ")
-            )));
+            let why = stderr.trim().trim_start_matches("uo2cb: ");
+            return Err(Error(format!("lab {}: {why}", args.join(" "))));
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }

@@ -12,9 +12,10 @@ use uo2cb::core::{Name, Refusal};
 use uo2cb::protocol::{self, BridgedLink};
 use uo2cb_bridge::BridgeRequest;
 use uo2cb_process::{json_line, print_text};
-use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escaped_names;
+use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escaped_names::{display_name, name_matches};
 
+use super::status_text::join_or_none;
 use crate::cli::common_args::{self, NodeSelector};
 
 /// Drive the user heartbeat from Corosync membership
@@ -138,12 +139,9 @@ impl Bridge {
             let status = send_request(&self.which, &BridgeRequest::Status)?["status"].take();
             let status: protocol::Bridge = serde_json::from_value(status).map_err(protocol_error)?;
             let names = || status.regions.iter().map(|region| region.name.as_str());
-            if names().next().is_some() && !names().any(|name| escaped_names::name_matches(name, region)) {
-                let (region, names) =
-                    (escaped_names::display_name(region), super::status_text::join_or_none(names(), ", "));
-                uo2cb_sys::error::warn(&format!(
-                    "the bridge is not in region {region} (its regions: {names})"
-                ));
+            if names().next().is_some() && !names().any(|name| name_matches(name, region)) {
+                let (region, names) = (display_name(region), join_or_none(names(), ", "));
+                warn(&format!("the bridge is not in region {region} (its regions: {names})"));
             }
         }
         send_request(&self.which, &request).map(drop)
@@ -183,10 +181,7 @@ fn status(which: &NodeSelector, json: bool) -> Result<(), CommandError> {
 }
 
 fn format_status(status: &protocol::Bridge) -> String {
-    let ring = status
-        .ring
-        .as_ref()
-        .map_or_else(|| "no Corosync ring".into(), |ring| format!("Corosync ring {ring}"));
+    let ring = status.ring.as_ref().map_or("no Corosync ring".into(), |ring| format!("Corosync ring {ring}"));
     let quorum = if status.quorate { "quorate" } else { "no quorum" };
     let node = status.node.as_deref().unwrap_or("-");
     let mut out = format!("node {node}: {ring}, {quorum}; fence: {}\n", status.fence);

@@ -102,9 +102,9 @@ impl ClusterArgs {
                 let conf = Conf::read(&file, self.cluster.as_deref()).map_err(|errors| {
                     CommandError::new(format_problems(path, errors.iter()).join("\nuo2cb: "))
                 })?;
-                format_problems(path, conf.warnings.iter())
-                    .iter()
-                    .for_each(|line| warn(&format!("warning: {line}")));
+                for line in format_problems(path, conf.warnings.iter()) {
+                    warn(&format!("warning: {line}"));
+                }
                 if conf.cluster.members.is_empty() {
                     let name = &conf.cluster.name;
                     return Err(CommandError::at(path, format!("cluster {name} has no nodes")));
@@ -116,21 +116,13 @@ impl ClusterArgs {
         if let Some(settings) = &self.set {
             cluster.settings = settings.clone().or(cluster.settings);
         }
-        let local = cluster.local(self.local.as_deref());
-        let local = local
-            .map_err(|error| CommandError::usage(format!("{error}; select the local node with --local")))?
-            .name
-            .clone();
+        let no_local = |error| CommandError::usage(format!("{error}; select the local node with --local"));
+        let local = cluster.local(self.local.as_deref()).map_err(no_local)?.name.clone();
         if let Some(hint) = self.missing_device_hint(&cluster) {
             warn(&hint);
         }
-        Ok(Some(ClusterSetup {
-            cluster,
-            local,
-            regions: self.regions.clone(),
-            own_disks: self.own_disks,
-            file,
-        }))
+        let regions = self.regions.clone();
+        Ok(Some(ClusterSetup { cluster, local, regions, own_disks: self.own_disks, file }))
     }
 
     /// Returns a hint if the file lists global heartbeat regions whose devices were not specified.
@@ -246,11 +238,8 @@ impl ClusterSetup {
         is_cancelled: impl Fn() -> bool,
     ) -> Result<(), CommandError> {
         self.cluster.apply(node, &self.local)?;
-        let local_num = self
-            .cluster
-            .local(Some(&self.local))
-            .map_err(|error| CommandError::usage(error.to_string()))?
-            .num;
+        let local = self.cluster.local(Some(&self.local));
+        let local_num = local.map_err(|error| CommandError::usage(error.to_string()))?.num;
         let nodes = &self.cluster.members;
         let nodes: Vec<_> = nodes.iter().map(|node| (node.num, node.address.to_string())).collect();
         let disks =
@@ -319,10 +308,7 @@ impl NewRegion {
         let equals = bytes.iter().position(|byte| *byte == b'=');
         let device = equals.map(|at| PathBuf::from(OsStr::from_bytes(&bytes[at + 1..])));
         let name = std::str::from_utf8(&bytes[..equals.unwrap_or(bytes.len())]).unwrap_or_default();
-        if name.is_empty()
-            || name.contains('/')
-            || device.as_ref().is_some_and(|device| device.as_os_str().is_empty())
-        {
+        if name.is_empty() || name.contains('/') || device.as_deref() == Some(Path::new("")) {
             return Err("expected NAME or NAME=DEVICE".into());
         }
         Ok(Self { name: common_args::region_name(name), device })

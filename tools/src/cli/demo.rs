@@ -13,6 +13,7 @@ use clap::{Args, ValueHint};
 use rustix::process::{Pid, Signal, kill_process_group};
 use uo2cb_process::{parent_death, print_text, signals};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::shell_quote;
 use uo2cb_sys::which;
 
 use super::examples;
@@ -72,10 +73,7 @@ impl Demo {
         if let Some(kernel) = self.kernel_from {
             let kernel = std::path::absolute(kernel)
                 .map_err(|error| CommandError::new(format!("--kernel-from: {error}")))?;
-            commands.insert_str(
-                0,
-                &format!("export UO2CB_KERNEL_FROM={}\n", uo2cb_sys::escape::shell_quote([kernel])),
-            );
+            commands.insert_str(0, &format!("export UO2CB_KERNEL_FROM={}\n", shell_quote([kernel])));
         }
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);

@@ -53,11 +53,8 @@ pub(crate) struct Dump {
 impl Dump {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let device = slot_layout::open(&self.device)?;
-        let area = self
-            .known
-            .hints()
-            .find_with_hint(&device)
-            .map_err(|error| CommandError::at(&self.device, error))?;
+        let area = self.known.hints().find_with_hint(&device);
+        let area = area.map_err(|error| CommandError::at(&self.device, error))?;
         let clock = DiskWriter::find_clock(&self.device);
         let (start, start_unix) = (fast_clock::now(clock.as_ref()), fast_clock::unix_now(clock.as_ref()));
         // Read the wall clock only once, and add monotonic time to it. Otherwise a clock step between the
@@ -157,8 +154,7 @@ fn format_skew(clock: Option<i64>) -> String {
     match clock {
         None => "-".into(),
         Some(0) => "0 s".into(),
-        Some(skew) if skew > 0 => format!("+{skew} s"),
-        Some(skew) => format!("-{} s", skew.unsigned_abs()),
+        Some(skew) => format!("{skew:+} s"),
     }
 }
 
@@ -187,12 +183,8 @@ fn format_table(dump: &protocol::Dump) -> String {
         let time = if *seq < SEQ_LIMIT { utc(Duration::from_secs(*seq)) } else { "-".into() };
         let other =
             if usize::from(*node) == *slot { String::new() } else { format!(", written by node {node}") };
-        let _ = writeln!(
-            out,
-            "{slot:<5} {state:<13} {:<12} {time:<25} {generation}  {} s{other}",
-            format_skew(*clock),
-            dead_ms / 1000,
-        );
+        let (skew, timeout) = (format_skew(*clock), dead_ms / 1000);
+        let _ = writeln!(out, "{slot:<5} {state:<13} {skew:<12} {time:<25} {generation}  {timeout} s{other}");
     }
     out
 }

@@ -82,7 +82,7 @@ impl Examples {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         match self.name {
             None => FILES.iter().all(|file| print_text(&format!("{:<30} {}\n", file.name(), file.about))),
-            Some(name) => FILES.iter().filter(|file| file.name() == name).all(|file| print_text(file.text)),
+            Some(name) => print_text(text(&name)),
         };
         Ok(())
     }

@@ -145,10 +145,8 @@ fn node_label(name: Option<&String>, num: u8) -> String {
 }
 
 fn label(name: &str, value: &str) -> String {
-    format!(
-        "{name}=\"{}\"",
-        escape_control_chars(value).replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
-    )
+    let value = escape_control_chars(value).replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+    format!("{name}=\"{value}\"")
 }
 
 #[cfg(test)]

@@ -27,10 +27,11 @@ mod wait;
 mod watch;
 
 use std::ffi::OsString;
+use std::io::{Write, stdout};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use uo2cb_process::{check_stdout, parent_death, signals};
+use uo2cb_process::{check_stdout, parent_death, record_write, signals};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::word_wrap::wrap_text;
 
@@ -162,9 +163,7 @@ pub(crate) fn main() -> ExitCode {
             Err(error) if error.use_stderr() => error.exit(),
             // Print the help or version here, because clap's `exit` would ignore a write error.
             Err(help) => {
-                uo2cb_process::record_write(
-                    help.print().and_then(|()| std::io::Write::flush(&mut std::io::stdout())),
-                );
+                record_write(help.print().and_then(|()| stdout().flush()));
                 Ok(())
             }
         },

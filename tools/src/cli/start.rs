@@ -7,21 +7,20 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
 use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb::Refusal;
-use uo2cb::control::open_clock;
-use uo2cb::control::{Client, choose, escape_path};
+use uo2cb::control::{Client, choose, escape_path, open_clock};
 use uo2cb::core::unescape_bytes;
 use uo2cb::protocol::{self, Region, Started, Status, Time, View, make};
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escaped_names;
+use uo2cb_sys::{escaped_names, fast_clock};
 
 use super::status_text;
 use crate::cli::common_args::{self, NodeSelector, SlotArgs};
@@ -87,7 +86,7 @@ impl Start {
         let mut client = found.client();
         let status = client.state()?;
         let dir = self.directory(&status, &mounts)?;
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().into();
+        let since = fast_clock::unix_now(None).into();
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };
@@ -117,9 +116,8 @@ impl Start {
         device: File,
         node: &mut NodeConnection,
     ) -> Result<(), CommandError> {
-        for (file, value) in
-            area.attributes().into_iter().filter(|(file, value)| read_attribute(dir, file) != Some(*value))
-        {
+        let attributes = area.attributes().into_iter();
+        for (file, value) in attributes.filter(|(file, value)| read_attribute(dir, file) != Some(*value)) {
             let path = dir.join(file);
             std::fs::write(&path, value.to_string()).map_err(|error| node.explain(&path, error))?;
         }
@@ -139,12 +137,8 @@ impl Start {
             let mode = status.heartbeat_mode.as_deref().unwrap_or("-");
             return Err(CommandError::new(format!("heartbeat mode {mode} does not use a device")));
         }
-        let cluster = status.cluster.as_ref();
-        let cluster = cluster.ok_or_else(|| {
-            CommandError::new(
-                "no cluster is configured; create one in the tree or with `uo2cb mount --nodes`",
-            )
-        })?;
+        let why = "no cluster is configured; create one in the tree or with `uo2cb mount --nodes`";
+        let cluster = status.cluster.as_ref().ok_or_else(|| CommandError::new(why))?;
         if let Some(disk) = self.region(status).and_then(|region| region.disk.as_ref()) {
             return Err(CommandError::new(format!("already started on {}", disk.device)));
         }
@@ -177,13 +171,9 @@ impl Start {
                 Some((node.num?, format!("{}:{}", node.ipv4_address.as_ref()?, node.ipv4_port?)))
             };
             let all: Vec<_> = nodes().filter_map(address).collect();
-            slot_claim = Slots {
-                path: &self.device,
-                device: &device,
-                area: &area,
-                clock: open_clock(&status.clock).as_ref(),
-            }
-            .check(local_num, &all, status.pid)?;
+            let clock = open_clock(&status.clock);
+            let slots = Slots { path: &self.device, device: &device, area: &area, clock: clock.as_ref() };
+            slot_claim = slots.check(local_num, &all, status.pid)?;
         }
         Ok((area, slot_claim))
     }

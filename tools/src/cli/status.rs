@@ -7,10 +7,9 @@ use uo2cb::protocol::{self, Followed, Node, Region};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
 
-pub(super) use super::status_text::join_or_none;
 use super::status_text::{
     QUORUM, describe_connection, describe_quorum, describe_recovery, describe_with_device,
-    describe_without_device, name_and_number, node_title, or_dash, repeat_suffix, seconds,
+    describe_without_device, join_or_none, name_and_number, node_title, or_dash, repeat_suffix, seconds,
 };
 use crate::cli::common_args::NodeSelector;
 
@@ -161,12 +160,8 @@ fn write_net(out: &mut String, status: &protocol::Status) -> std::fmt::Result {
         return Ok(());
     }
     for peer in &status.net.peers {
-        writeln!(
-            out,
-            "peer       {} {}",
-            node_title(peer.name.as_deref(), peer.num),
-            describe_connection(peer)
-        )?;
+        let title = node_title(peer.name.as_deref(), peer.num);
+        writeln!(out, "peer       {title} {}", describe_connection(peer))?;
         if let Some(warning) = &peer.warning {
             writeln!(out, "  warning  {warning}")?;
         }

@@ -39,33 +39,19 @@ struct Options {
 }
 
 pub(super) fn parse(arguments: &[String]) -> Option<SystemctlOptions> {
-    let Options {
-        command,
-        units,
-        quiet,
-        now,
-        property,
-        value_of,
-        value,
-        types,
-        state,
-        failed,
-        all,
-        no_legend,
-        ..
-    } = Options::try_parse_from(arguments).ok()?;
+    let options = Options::try_parse_from(arguments).ok()?;
     Some(SystemctlOptions {
-        command,
-        units,
-        quiet,
-        now,
-        property,
-        value_of,
-        value,
-        types,
-        state,
-        failed,
-        all,
-        no_legend,
+        command: options.command,
+        units: options.units,
+        quiet: options.quiet,
+        now: options.now,
+        property: options.property,
+        value_of: options.value_of,
+        value: options.value,
+        types: options.types,
+        state: options.state,
+        failed: options.failed,
+        all: options.all,
+        no_legend: options.no_legend,
     })
 }

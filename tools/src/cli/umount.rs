@@ -81,11 +81,8 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     };
     let found = choose(Some(dir)).inspect_err(&mut record_failure).map_err(CommandError::from);
     let stopped = found.and_then(|found| {
-        found
-            .client()
-            .stop()
-            .inspect_err(&mut record_failure)
-            .map_err(|failure| CommandError::at(dir, failure))
+        let result = found.client().stop().inspect_err(&mut record_failure);
+        result.map_err(|failure| CommandError::at(dir, failure))
     });
     if stopped.is_err() && (tree.is_none() || !may_be_exiting) {
         return stopped;
@@ -127,11 +124,8 @@ fn stop_all() -> Vec<CommandError> {
         |point: &PathBuf| remove_stale_mount(point).err().filter(|_| Tree::all_dead().contains(point));
     failed.extend(Tree::all_dead().iter().filter_map(removal_error));
     for lab in running_labs() {
-        warn(&format!(
-            "the lab in {} is still running; stop it with `{} down`",
-            escape_path(&lab),
-            lab_command(&lab)
-        ));
+        let (dir, command) = (escape_path(&lab), lab_command(&lab));
+        warn(&format!("the lab in {dir} is still running; stop it with `{command} down`"));
     }
     failed
 }

@@ -22,8 +22,7 @@ use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_process::{Progress, signals, spawn};
 use uo2cb_sandbox::{command_line, forwarded_signals, not_started, reraise_signal};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::exec_error;
-use uo2cb_sys::which;
+use uo2cb_sys::{exec_error, which};
 
 /// The file in which `run --vm` saves the console output after a kernel crash.
 const CONSOLE_FILE: &str = "vm.console";

@@ -4,7 +4,6 @@
 //! that caused the event returns.
 
 use std::io::Write;
-use std::time::SystemTime;
 
 use clap::Args;
 use clap_complete::ArgValueCompleter;
@@ -13,10 +12,9 @@ use serde::Deserialize;
 use serde_json::json;
 use uo2cb::control::{Client, Failure};
 use uo2cb::protocol::{Cause, Event, Line, NodeRef, Request, Up, Word, make};
-
 use uo2cb_process::{json_line, print_text, signals, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::escaped_names;
+use uo2cb_sys::{escaped_names, fast_clock};
 
 use super::status_text::{join_or_none, name_and_number};
 use crate::cli::common_args::{self, NodeSelector};
@@ -113,13 +111,12 @@ fn stream(
     let result =
         selector.connect().and_then(|client| print_events(client, request, json, label, &mut reason_code));
     if json {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |fail| &fail.message).to_owned()),
             // The node's reply to the release request is not printed. Copy its key `released` into this last
             // line, because programs may wait for that key.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
-            time: Some(now.into()),
+            time: Some(fast_clock::unix_now(None).into()),
             what: reason_code,
         })));
     }
@@ -185,16 +182,12 @@ fn print_events(
 }
 
 pub(super) fn stream_error(failure: Failure, client: &Client) -> CommandError {
-    match (failure, client.fenced()) {
-        (Failure::Closed, Some(fenced)) => {
-            CommandError::new(format!("the node was fenced: {}", fenced.reason()))
-        }
+    CommandError::new(match (failure, client.fenced()) {
+        (Failure::Closed, Some(fenced)) => format!("the node was fenced: {}", fenced.reason()),
         // A node that shuts down cleanly announces that before it closes the connection.
-        (Failure::Closed, None) => {
-            CommandError::new("the node exited unexpectedly (killed, crashed or fenced)")
-        }
-        (other, _) => other.into(),
-    }
+        (Failure::Closed, None) => "the node exited unexpectedly (killed, crashed or fenced)".into(),
+        (other, _) => return other.into(),
+    })
 }
 
 fn format_line(line: &Line, label: &str) -> String {

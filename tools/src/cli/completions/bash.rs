@@ -42,12 +42,8 @@ fn write_candidates(
         // The scripts of earlier uo2cb versions pass each word as a separate argument.
         Ok(index) => {
             let count = index.parse().unwrap_or(usize::MAX).saturating_add(1);
-            let mut line = Vec::new();
-            for (number, word) in arguments.iter().take(count).enumerate() {
-                line.extend_from_slice(if number > 0 { b" " } else { b"" });
-                line.extend_from_slice(word.as_bytes());
-            }
-            let words = Lexer::new(Dialect::Bash).read(&line);
+            let typed: Vec<_> = arguments.iter().take(count).map(|word| word.as_bytes()).collect();
+            let words = Lexer::new(Dialect::Bash).read(&typed.join(&b' '));
             (Lexer::new(Dialect::Bash), words, std::env::var("_CLAP_IFS").unwrap_or_default())
         }
         Err(_) => {

@@ -7,7 +7,7 @@ use uo2cb::Faults;
 use uo2cb::control::Client;
 use uo2cb::protocol::Request;
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::{check_nodes, query_status};
+use uo2cb_lab::client::{find_node, query_status};
 use uo2cb_sys::error::CommandError;
 
 use super::node_args::parse_node;
@@ -52,10 +52,9 @@ impl Disk {
         if lab.heartbeat_mode != "disk" {
             return Err(CommandError::new("this lab has no disks because it uses the user heartbeat"));
         }
-        check_nodes(&lab, [self.node])?;
-        let node = lab.nodes.iter().find(|node| node.num == self.node && node.pid.is_some());
-        let node = node.ok_or_else(|| CommandError::new(format!("n{} is not running", self.node)))?;
-        let mut node = Client::connect(&lab_dir.control_socket(node.pid.unwrap_or_default()))?;
+        let pid = find_node(&lab, self.node)?.pid;
+        let pid = pid.ok_or_else(|| CommandError::new(format!("n{} is not running", self.node)))?;
+        let mut node = Client::connect(&lab_dir.control_socket(pid))?;
         node.request(&Request::Faults { faults: (&self.faults).into() })?;
         Ok(node.receive().map(drop)?)
     }

@@ -39,36 +39,31 @@ pub(crate) struct Down {
 impl Down {
     pub(super) fn run(self, dir: &Path) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
-        if let Some(page) = self.timeline.as_ref().filter(|page| would_remove(dir, page)) {
-            return Err(CommandError::usage(format!(
-                "{}: this file would be removed with the lab; choose a path outside the lab directory",
-                escape_path(page)
-            )));
-        }
         if let Some(page) = &self.timeline {
+            if would_remove(dir, page) {
+                let why = "this file would be removed with the lab; choose a path outside the lab directory";
+                return Err(CommandError::usage(format!("{}: {why}", escape_path(page))));
+            }
             Timeline::check_output(page).and_then(|()| check_log_format(&lab_dir))?;
         }
         let wants_logs = self.keep || self.timeline.is_some();
-        match self.stop_and_clean_up(&lab_dir) {
+        match self.stop_and_clean_up(&lab_dir, wants_logs) {
             // Another process has removed the lab in the meantime.
             Err(_) if !wants_logs && !lab_dir.description().exists() => Ok(()),
             other => other,
         }
     }
 
-    fn stop_and_clean_up(self, lab_dir: &LabDir) -> Result<(), CommandError> {
+    fn stop_and_clean_up(self, lab_dir: &LabDir, wants_logs: bool) -> Result<(), CommandError> {
         let progress = Progress::show("stopping the lab");
         let (lock, errors) = stop(lab_dir)?;
         drop(progress);
-        let wants_logs = self.keep || self.timeline.is_some();
         if let Some(page) = self.timeline {
             // An error here returns before the cleanup, so the logs remain until the next `lab down`.
             let logs = logs(lab_dir)?;
             if logs.is_empty() {
-                return Err(CommandError::at(
-                    lab_dir.path(),
-                    "cannot write a timeline because all logs are empty",
-                ));
+                let why = "cannot write a timeline because all logs are empty";
+                return Err(CommandError::at(lab_dir.path(), why));
             }
             let subject = if self.resources { Subject::Resources } else { Subject::Nodes };
             crate::cli::timeline::write(Timeline::new(logs, page, self.run, subject))?;
@@ -84,13 +79,8 @@ impl Down {
                 "{why}; the logs were kept, and the next `uo2cb lab down` removes them"
             )));
         }
-        match errors.log.filter(|_| wants_logs) {
-            Some(why) => Err(CommandError::at(
-                lab_dir.path(),
-                format!("the lab is down, but its logs are incomplete: {why}"),
-            )),
-            None => Ok(()),
-        }
+        let Some(why) = errors.log.filter(|_| wants_logs) else { return Ok(()) };
+        Err(CommandError::at(lab_dir.path(), format!("the lab is down, but its logs are incomplete: {why}")))
     }
 }
 

@@ -18,8 +18,7 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::rpc::{LabRequest, NodeAction};
 use uo2cb_sys::error::CommandError;
 
-use super::top;
-use crate::cli::common_args;
+use crate::cli::{common_args, top};
 
 /// Run a multi-node cluster on this host and inject faults
 ///

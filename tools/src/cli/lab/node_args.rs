@@ -128,9 +128,8 @@ impl LinkSelector {
 pub(super) fn parse_ppm(text: &str) -> Result<u32, String> {
     let number = text.strip_suffix('%').and_then(|number| number.parse::<f64>().ok());
     let percent = number.filter(|percent| (0.0..=100.0).contains(percent));
-    percent
-        .map(|percent| (percent * 10_000.0).round() as u32)
-        .ok_or_else(|| "expected a percentage from 0% to 100%, such as 20%".into())
+    let percent = percent.ok_or("expected a percentage from 0% to 100%, such as 20%")?;
+    Ok((percent * 10_000.0).round() as u32)
 }
 
 pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
@@ -139,7 +138,7 @@ pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
-    use uo2cb::protocol::{Fault, FaultKind, make};
+    use uo2cb::protocol::{Fault, FaultKind};
 
     use super::*;
 

@@ -189,7 +189,7 @@ impl Run {
         lab_dir: &LabDir,
         socket: &Path,
         can_share_dirs: bool,
-        environment: Environment,
+        mut environment: Environment,
     ) -> Result<(), CommandError> {
         if !self.device.is_empty() {
             let message = "--device is not supported on a VM; pass disks to `uo2cb lab up --disk` instead";
@@ -215,15 +215,12 @@ impl Run {
                 CommandError::at(&cwd, format!("cannot share this directory with n{}: {error}", self.node))
             })?;
         }
+        environment.push(("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir().into()));
+        environment.push(("UO2CB_MOUNT", lab_dir.mount_point(self.node).into()));
         let exit = signals.run(&agent, &self.command, |task| {
             task.stay = if self.join { KillScope::Users } else { KillScope::Command };
-            let trees = [
-                ("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir()),
-                ("UO2CB_MOUNT", lab_dir.mount_point(self.node)),
-            ];
-            let all = environment.into_iter().chain(trees.map(|(name, path)| (name, path.into())));
             // If a variable is set twice, the later value takes effect.
-            task.environment.extend(all.map(|(name, value)| (name.into(), value)));
+            task.environment.extend(environment.into_iter().map(|(name, value)| (name.into(), value)));
         });
         let Some(exit) = exit.map_err(failed)? else { return Err(self.handle_vm_exit(lab_dir)) };
         vm::exit_like_command(&self.command, exit)
@@ -271,35 +268,8 @@ impl Run {
             unsafe { run.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
             run.spawn()
         };
-        let failed = |error: io::Error| CommandError::new(error.to_string());
-        let started = nodes.into_iter().map(|node| Ok((node, start(node)?))).collect::<io::Result<Vec<_>>>();
-        let codes = thread::scope(|scope| {
-            let watch = |(node, mut child): (u8, Child)| {
-                scope.spawn(move || {
-                    let (output, errors) = (child.stdout.take(), child.stderr.take());
-                    let written = thread::scope(|scope| {
-                        let errors = scope.spawn(|| copy_with_prefix(node, errors, io::stderr()));
-                        let output = copy_with_prefix(node, output, io::stdout());
-                        output
-                            .and(errors.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked"))))
-                    });
-                    let code = child.wait().map_or(125, |status| {
-                        status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(125)
-                    });
-                    match written {
-                        Err(error) if code == 0 => {
-                            CommandError::new(format!("n{node}: cannot write the command's output: {error}"))
-                                .report();
-                            125
-                        }
-                        _ => code,
-                    }
-                })
-            };
-            let all: Vec<_> = started.map_err(failed)?.into_iter().map(watch).collect();
-            Ok::<_, CommandError>(all.into_iter().map(|one| one.join().unwrap_or(125)).collect::<Vec<_>>())
-        })?;
-        std::process::exit(codes.into_iter().find(|code| *code != 0).unwrap_or(0))
+        let children = nodes.into_iter().map(|node| Ok((node, start(node)?))).collect::<io::Result<_>>();
+        std::process::exit(wait_for_all(children.map_err(|error| CommandError::new(error.to_string()))?))
     }
 
     fn run_in_sandbox(
@@ -362,6 +332,8 @@ impl Run {
     }
 }
 
+/// The exit status if `lab run` itself fails, as with env(1).
+const WRAPPER_FAILED: i32 = 125;
 /// Maximum time for the supervisor to detect that a VM has exited.
 const VM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The `f_type` that statfs(2) reports in a VM for a directory shared with the host (9p).
@@ -372,18 +344,43 @@ fn parse_nodes_or_all(text: &str) -> Result<NodeList, String> {
     if text == "all" { Ok(NodeList::new()) } else { parse_nodes(text) }
 }
 
+/// Forwards the output of one command per node until all commands have exited. Returns the first nonzero exit
+/// status, or 0.
+fn wait_for_all(children: Vec<(u8, Child)>) -> i32 {
+    let codes: Vec<_> = thread::scope(|scope| {
+        let watch = |(node, child)| scope.spawn(move || wait_for_one(node, child));
+        let threads: Vec<_> = children.into_iter().map(watch).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap_or(WRAPPER_FAILED)).collect()
+    });
+    codes.into_iter().find(|code| *code != 0).unwrap_or(0)
+}
+
+fn wait_for_one(node: u8, mut child: Child) -> i32 {
+    let (output, errors) = (child.stdout.take(), child.stderr.take());
+    let written = thread::scope(|scope| {
+        let errors = scope.spawn(|| copy_with_prefix(node, errors, io::stderr()));
+        let output = copy_with_prefix(node, output, io::stdout());
+        output.and(errors.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked"))))
+    });
+    let code =
+        child.wait().ok().and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal)));
+    match written {
+        Err(error) if code == Some(0) => {
+            CommandError::new(format!("n{node}: cannot write the command's output: {error}")).report();
+            WRAPPER_FAILED
+        }
+        _ => code.unwrap_or(WRAPPER_FAILED),
+    }
+}
+
 /// Copies lines from `from` to `to`, and prefixes each with the node's name. Returns the first write error
 /// other than EPIPE.
 fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io::Result<()> {
+    let Some(mut lines) = from.map(BufReader::new) else { return Ok(()) };
     let mut result = Ok(());
-    let mut lines = from.map(BufReader::new);
     let mut line = format!("n{node}: ").into_bytes();
     let prefix_len = line.len();
-    while lines
-        .as_mut()
-        .and_then(|lines| lines.read_until(b'\n', &mut line).ok())
-        .is_some_and(|count| count > 0)
-    {
+    while lines.read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
         if line.last() != Some(&b'\n') {
             line.push(b'\n');
         }
@@ -407,10 +404,8 @@ fn enter_namespaces(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd
     if entry.in_user_namespace {
         let supervisor = process_tree::to_pid(entry.supervisor_pid).ok_or(io::ErrorKind::NotFound)?;
         let supervisor = pidfd_open(supervisor, PidfdFlags::empty())?;
-        move_into_thread_name_spaces(
-            supervisor.as_fd(),
-            ThreadNameSpaceType::USER | ThreadNameSpaceType::MOUNT,
-        )?;
+        let types = ThreadNameSpaceType::USER | ThreadNameSpaceType::MOUNT;
+        move_into_thread_name_spaces(supervisor.as_fd(), types)?;
     }
     namespaces.iter().try_for_each(|namespace| move_into_link_name_space(namespace.as_fd(), None))?;
     Ok(shm)

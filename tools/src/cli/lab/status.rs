@@ -17,6 +17,8 @@ use uo2cb_process::{json_line, print_text};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_sys::error::CommandError;
 
+use crate::cli::status_text::or_dash;
+
 /// Show the state of each node, active network faults and rule violations
 ///
 /// For each node, the table lists the nodes that it sees as up and the nodes that it is connected to. Below
@@ -80,10 +82,9 @@ pub(super) fn query_all<S: Clone + Default + Send + 'static>(
 fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     let mut rows = vec![["node", "state", "pid", "address", "sees as up", "connected to"].map(str::to_owned)];
     for NodeReport { node, status } in &lab.nodes {
-        let pid = node.pid.map_or_else(|| "-".into(), |pid| pid.to_string());
-        let (up, connected) = status
-            .as_ref()
-            .map_or(("-".into(), "-".into()), |of| (format_up_nodes(of), format_connected_peers(of)));
+        let pid = or_dash(node.pid);
+        let up = or_dash(status.as_ref().map(format_up_nodes));
+        let connected = or_dash(status.as_ref().map(format_connected_peers));
         rows.push([node.name.clone(), node.state.to_string(), pid, node.address.clone(), up, connected]);
     }
     let widths: Vec<usize> =
@@ -151,7 +152,7 @@ fn format_up_nodes(status: &NodeStatus) -> String {
 
 fn format_connected_peers(status: &NodeStatus) -> String {
     let name = |peer: &Peer| {
-        let name = peer.name.clone().unwrap_or_else(|| "-".into());
+        let name = or_dash(peer.name.as_ref());
         match peer.phase {
             PeerPhase::Connected => Some(name),
             PeerPhase::Silent => Some(format!("{name} (silent)")),

@@ -105,13 +105,8 @@ pub(crate) struct Up {
     #[arg(long, value_name = "SIZE", requires = "mount", conflicts_with = "disk", value_parser = common_args::bytes)]
     size: Option<u64>,
     /// Extra options for mkfs.ocfs2, separated by spaces, such as '-b 4K -C 64K --fs-features=noinline-data'
-    #[arg(
-        long,
-        value_name = "OPTIONS",
-        requires = "mount",
-        conflicts_with = "disk",
-        allow_hyphen_values = true
-    )]
+    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
+    #[arg(requires = "mount", conflicts_with = "disk")]
     mkfs: Option<String>,
     /// Cluster settings as NAME=VALUE,... (see `uo2cb mount --help`)
     ///
@@ -171,11 +166,9 @@ impl Up {
             return Err(CommandError::at(disk, why));
         }
         if let Some(disk) = self.disk.iter().find(|disk| teardown::would_remove(dir, disk)) {
-            return Err(CommandError::at(
-                disk,
-                "`lab up` would delete this file as a leftover of the previous lab; \
-                 move it out of the lab directory first",
-            ));
+            let why = "`lab up` would delete this file as a leftover of the previous lab; \
+                       move it out of the lab directory first";
+            return Err(CommandError::at(disk, why));
         }
         let owner = self.die_with_parent.then(parent_death::find_owner).transpose()?;
         let input = std::process::Stdio::null();

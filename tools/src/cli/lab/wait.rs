@@ -13,7 +13,7 @@ use uo2cb::core::ocfs2::Uuid;
 use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{Lab, LabNode, LabNodeState, Status};
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::{check_nodes, query_status};
+use uo2cb_lab::client::{find_node, query_status};
 use uo2cb_lab::rpc::unknown_node_message;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
@@ -108,13 +108,10 @@ impl WaitAll {
                     "--on cannot be used with `fenced`, which the lab itself checks",
                 ));
             }
-            Condition::Fenced { node } => check_nodes(&lab, [*node]).map(|()| (None, None))?,
+            Condition::Fenced { node } => find_node(&lab, *node).map(|_| (None, None))?,
         };
         validate_names(names, &lab, &lab_dir)?;
-        let on = self
-            .on
-            .map(|on| on.into_iter().map(|on| find_running_node(&lab, on)).collect::<Result<Vec<_>, _>>());
-        let on = on.transpose()?;
+        let on = self.on.map(|nums| find_running_nodes(&lab, &nums)).transpose()?;
         match self.condition {
             Condition::OnEach(condition) => {
                 wait_on_each(&Wait { condition, how: self.how }, on, &lab, &lab_dir)
@@ -142,7 +139,8 @@ fn wait_on_each(
     let is_explicit = on.is_some();
     // A node never connects to itself, so a condition about a peer is not checked on that peer.
     let is_other = |node: &&LabNode| wait.condition.peer().is_none_or(|peer| !matches_lab_node(node, peer));
-    let nodes = on.unwrap_or_else(|| running(lab).filter(is_other).cloned().collect());
+    let running = lab.nodes.iter().filter(|node| node.state == LabNodeState::Up);
+    let nodes = on.unwrap_or_else(|| running.filter(is_other).cloned().collect());
     if nodes.is_empty() {
         return Err(CommandError::new("there is no running node on which to check the condition"));
     }
@@ -160,19 +158,15 @@ fn wait_on_each(
                 progress.lock().update(&text);
             }
         };
-        let (waited, result) = waiting.clone().wait_on_socket(
-            sockets.control_socket(node.pid.unwrap_or_default()),
-            waiter,
-            report_progress,
-        );
+        let mut wait = waiting.clone();
+        wait.how.which.socket = Some(sockets.control_socket(node.pid.unwrap_or_default()));
+        let (waited, result) = wait.wait_for_result(waiter, report_progress);
         (node, waited, result)
     });
     // An exiting node closes its control socket first, so a failed connection means that the node is down.
     let has_exited = |node: &LabNode| {
-        matches!(
-            Client::connect(&lab_dir.control_socket(node.pid.unwrap_or_default())),
-            Err(Failure::Connection(_))
-        )
+        let socket = lab_dir.control_socket(node.pid.unwrap_or_default());
+        matches!(Client::connect(&socket), Err(Failure::Connection(_)))
     };
     let mut any_succeeded = false;
     let mut failed = Vec::new();
@@ -256,29 +250,23 @@ fn check_agreement(
             LabNodeState::Up => format!("{name} is not responding"),
             state => format!("{name} is {state}"),
         })?;
-        let up = escaped_names::find_by_name(&status.regions, |one| &one.name, region)
-            .into_iter()
-            .flat_map(|region| &region.up);
-        let up: Vec<_> = up.map(|node| node.name.clone()).collect();
+        let found = escaped_names::find_by_name(&status.regions, |one| &one.name, region);
+        let up: Vec<_> = found.iter().flat_map(|region| &region.up).map(|node| node.name.clone()).collect();
         if up != all {
             let up = if up.is_empty() { "no node".into() } else { format_node_ranges(up) };
-            return Err(format!(
-                "{name} sees {up} as up in region {region}; the running nodes are: {}",
-                format_node_ranges(all)
-            ));
+            let all = format_node_ranges(all);
+            return Err(format!("{name} sees {up} as up in region {region}; the running nodes are: {all}"));
         }
     }
     Ok(format!("{} are up in region {region}", format_node_ranges(all)))
 }
 
-fn find_running_node(lab: &Lab, num: u8) -> Result<LabNode, CommandError> {
-    let node = lab.nodes.iter().find(|node| node.num == num);
-    let node =
-        node.ok_or_else(|| CommandError::new(unknown_node_message(&format!("n{num}"), lab.nodes.len())))?;
-    match &node.state {
-        LabNodeState::Up => Ok(node.clone()),
-        state => Err(CommandError::new(format!("cannot query n{num} (state: {state})"))),
-    }
+fn find_running_nodes(lab: &Lab, nums: &[u8]) -> Result<Vec<LabNode>, CommandError> {
+    let find = |&num| match find_node(lab, num)? {
+        node if node.state == LabNodeState::Up => Ok(node.clone()),
+        node => Err(CommandError::new(format!("cannot query n{num} (state: {})", node.state))),
+    };
+    nums.iter().map(find).collect()
 }
 
 fn matches_lab_node(node: &LabNode, wanted: &str) -> bool {
@@ -317,10 +305,6 @@ fn validate_names(
     };
     let regions: Vec<_> = regions.into_iter().collect();
     Err(CommandError::new(format!("unknown region {name}; the lab has: {}", regions.join(", "))))
-}
-
-fn running(lab: &Lab) -> impl Iterator<Item = &LabNode> {
-    lab.nodes.iter().filter(|node| node.state == LabNodeState::Up)
 }
 
 #[cfg(test)]

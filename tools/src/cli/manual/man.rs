@@ -214,16 +214,11 @@ impl ManPage {
             }));
         }
         if !argument.is_hide_default_value_set() {
-            details.extend(
-                argument
-                    .get_default_values()
-                    .iter()
-                    .map(|value| format!("Default: {}", value.to_string_lossy())),
-            );
+            let defaults = argument.get_default_values().iter();
+            details.extend(defaults.map(|value| format!("Default: {}", value.to_string_lossy())));
         }
-        details.extend(
-            argument.get_env().map(|name| format!("Environment variable: {}", name.to_string_lossy())),
-        );
+        let variable = argument.get_env();
+        details.extend(variable.map(|name| format!("Environment variable: {}", name.to_string_lossy())));
         if !details.is_empty() {
             self.roff += ".IP\n";
             self.lines(details);

@@ -28,9 +28,8 @@ pub(super) fn format(page: &str) -> String {
             }
             Block::Table { header, rows } => {
                 for row in rows {
-                    out.extend(
-                        row.first().filter(|first| !first.is_empty()).map(|first| hanging("  ", first)),
-                    );
+                    let first = row.first().filter(|first| !first.is_empty());
+                    out.extend(first.map(|first| hanging("  ", first)));
                     out.extend(labelled_cells(&header, &row).iter().map(|cell| hanging("      ", cell)));
                 }
             }

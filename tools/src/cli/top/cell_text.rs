@@ -104,9 +104,8 @@ pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span<'static>> {
     // Omit the quorum line if all heartbeating nodes are connected.
     let all_connected =
         daemon.status.quorum.as_ref().is_some_and(|quorum| quorum.heartbeating == quorum.connected);
-    for (topic, text) in
-        describe_quorum(&daemon.status).into_iter().filter(|(topic, _)| !all_connected || *topic != QUORUM)
-    {
+    let quorum = describe_quorum(&daemon.status).into_iter();
+    for (topic, text) in quorum.filter(|(topic, _)| !all_connected || *topic != QUORUM) {
         let style = if topic == HOLD { WARNING } else { Style::new() };
         lines.push(Span::styled(format!("{topic} {text}"), style));
     }

@@ -127,11 +127,8 @@ fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, regio
     heads.extend(shown.iter().map(|region| {
         let long = format!("REGION {}", region.name);
         let title = if long.len() < width.into() { &long } else { &region.name };
-        head(
-            title,
-            cell_text::phase(&node.status, region),
-            if region.disk.is_some() { AGE_COLUMNS } else { "STATE" },
-        )
+        let columns = if region.disk.is_some() { AGE_COLUMNS } else { "STATE" };
+        head(title, cell_text::phase(&node.status, region), columns)
     }));
     if shown.is_empty() {
         heads.push(head("", Span::styled("no region yet", DIM), ""));

@@ -61,14 +61,10 @@ pub(super) struct Daemon {
 
 impl Daemon {
     pub(super) fn health(&self, now: Instant) -> Health {
-        let silent = self.status_age(now);
+        let is_overdue = now.saturating_duration_since(self.next_poll) > RESPONSE_TIMEOUT;
         match self.exit {
             Some(ended) => ended,
-            None if now.saturating_duration_since(self.next_poll) > RESPONSE_TIMEOUT
-                || self.error.is_some() =>
-            {
-                Health::Unresponsive(silent)
-            }
+            None if is_overdue || self.error.is_some() => Health::Unresponsive(self.status_age(now)),
             None if !self.answered => Health::New,
             None => Health::Responsive,
         }
@@ -147,17 +143,16 @@ impl Daemons {
             if selected.is_some_and(|selected| !self.nodes.contains_key(&selected)) {
                 self.selected = Some(number);
             }
-            let (status, events) = (Status::default(), Vec::new());
             let daemon = Daemon {
                 mount,
                 pid,
-                status,
+                status: Status::default(),
                 answered: false,
                 error: None,
                 last_response: now,
                 next_poll: now,
                 exit: None,
-                events,
+                events: Vec::new(),
             };
             self.nodes.insert(number, daemon);
             return;

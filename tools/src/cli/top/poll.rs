@@ -68,10 +68,8 @@ fn poll_node(socket: &Path, wanted: &dyn Fn(&Found) -> bool, report: &dyn Fn(Upd
     if !wanted(&found) {
         return;
     }
-    report(Update::Found(
-        found.mounts().next().map(|mount| escape_control_chars(&escape_path(mount)).into_owned()),
-        found.pid(),
-    ));
+    let mount = found.mounts().next().map(|mount| escape_control_chars(&escape_path(mount)).into_owned());
+    report(Update::Found(mount, found.pid()));
     let mut client = found.client();
     loop {
         match watch(client, report) {

@@ -32,6 +32,10 @@ impl Fixture {
         self.apply(node, Update::Found(Some(mount.into()), Some(100 + node as u32)));
     }
 
+    fn status(&mut self, node: usize, status: Value) {
+        self.apply(node, Update::Status(serde_json::from_value(status).unwrap()));
+    }
+
     fn line(&mut self, node: usize, line: Value) {
         self.apply(node, Update::Line(serde_json::from_value(line).unwrap()));
     }
@@ -56,10 +60,6 @@ impl Fixture {
         let node = self.nodes.sorted().into_iter().find(|(id, _)| *id == node);
         node.map(|(_, node)| node.health(self.now))
     }
-}
-
-fn status_update(status: Value) -> Update {
-    Update::Status(serde_json::from_value(status).unwrap())
 }
 
 /// The status of node `local` in a cluster of `count` nodes, in which the nodes in `up` are up in all
@@ -112,23 +112,17 @@ fn a_silent_peer_is_shown_with_its_hold_and_events() {
     response["regions"][0]["holds"] = json!(1);
     response["quorum"]["connected"] = json!([1, 2]);
     response["refusals"] = json!([{"time": "2026-01-02T03:04:06.000Z", "line": "mkdir x: no", "times": 2}]);
-    fixture.apply(1, status_update(response));
-    fixture.apply(2, status_update(status(2, 3, &["R"], &[1, 2])));
+    fixture.status(1, response);
+    fixture.status(2, status(2, 3, &["R"], &[1, 2]));
     let node = json!({"name": "n3", "num": 3});
-    fixture.line(
-        1,
-        json!({"watching": {"up": [{"region": null, "node": node, "since": "2026-01-02T03:04:05.000Z"}]}}),
-    );
-    fixture.line(
-        1,
-        json!({"note": {"time": "2026-01-02T03:04:07.000Z", "about": "connection",
-        "text": "o2net: Connection to node n3 (num 3) at 127.0.0.3:7777 has been silent for 5.1 secs"}}),
-    );
-    fixture.line(
-        1,
-        json!({"event": {"time": "2026-01-02T03:04:08.000Z", "region": null, "node": node, "edge": "down",
-        "cause": "silent", "pid": null}}),
-    );
+    let up = json!([{"region": null, "node": node, "since": "2026-01-02T03:04:05.000Z"}]);
+    fixture.line(1, json!({"watching": {"up": up}}));
+    let note = json!({"time": "2026-01-02T03:04:07.000Z", "about": "connection",
+        "text": "o2net: Connection to node n3 (num 3) at 127.0.0.3:7777 has been silent for 5.1 secs"});
+    fixture.line(1, json!({"note": note}));
+    let event = json!({"time": "2026-01-02T03:04:08.000Z", "region": null, "node": node, "edge": "down",
+        "cause": "silent", "pid": null});
+    fixture.line(1, json!({"event": event}));
     // Ages keep growing between two responses.
     fixture.set_time(1_000);
     fixture.assert_screen(
@@ -167,15 +161,13 @@ fn many_nodes_and_regions_can_be_scrolled() {
     let all: Vec<_> = (1..=16).collect();
     for node in 1..=16 {
         fixture.found(node, &format!("/a/node{node}"));
-        fixture.apply(node, status_update(status(node as u64, 16, &["R1", "R2", "R3", "R4", "R5"], &all)));
+        fixture.status(node, status(node as u64, 16, &["R1", "R2", "R3", "R4", "R5"], &all));
     }
     let screen = fixture.screen(80, 24);
     let names = (2..=16).map(|num| format!(" n{num} ")).collect::<String>();
     assert_eq!(screen[0], format!("Seen by [n1]{names}").trim_end());
-    assert!(
-        screen[2].ends_with("REGION R1           REGION R2")
-            && screen[3].trim_start().starts_with("regions 1-2 of 5")
-    );
+    assert!(screen[2].ends_with("REGION R1           REGION R2"));
+    assert!(screen[3].trim_start().starts_with("regions 1-2 of 5"));
     assert!(screen[5].starts_with("n1 (1)") && screen[20].starts_with("n16 (16)"), "{screen:#?}");
     (fixture.nodes.row, fixture.nodes.region) = (100, 100);
     let screen = fixture.screen(80, 12);
@@ -196,10 +188,10 @@ fn nodes_of_the_user_heartbeat_are_up_or_down() {
     fixture.found(1, "/a/node1");
     let up = json!([{"name": "n1", "num": 1}, {"name": "old", "num": 3, "configured": false}]);
     let nodes = json!([{"name": "n1", "num": 1}, {"name": "n2", "num": 2}, {"name": "n4", "num": null}]);
-    fixture.apply(
+    let regions = json!([{"name": "R", "method": "user", "phase": null, "disk": null, "up": up}]);
+    fixture.status(
         1,
-        status_update(json!({"heartbeat_mode": "user", "cluster": {"name": "c", "nodes": nodes},
-        "regions": [{"name": "R", "method": "user", "phase": null, "disk": null, "up": up}]})),
+        json!({"heartbeat_mode": "user", "cluster": {"name": "c", "nodes": nodes}, "regions": regions}),
     );
     let screen = fixture.screen(80, 12);
     assert_eq!(screen[1], "no local node yet, cluster c, user heartbeat, pid 101, /a/node1");
@@ -221,11 +213,11 @@ fn hung_stopped_dead_and_restarted_daemons_are_marked() {
     for node in 1..=3 {
         fixture.found(node, &format!("/a/node{node}"));
         assert_eq!(fixture.health(node), Some(Health::New));
-        fixture.apply(node, status_update(status(node as u64, 3, &["R"], &[1, 2, 3])));
+        fixture.status(node, status(node as u64, 3, &["R"], &[1, 2, 3]));
         assert_eq!(fixture.health(node), Some(Health::Responsive));
     }
     fixture.set_time(4_000);
-    fixture.apply(1, status_update(status(1, 3, &["R"], &[1, 2, 3])));
+    fixture.status(1, status(1, 3, &["R"], &[1, 2, 3]));
     fixture.apply(3, Update::Exited(Health::Stopped));
     assert_eq!(fixture.health(1), Some(Health::Responsive));
     assert_eq!(fixture.health(2), Some(Health::Unresponsive(Duration::from_secs(4))));
@@ -258,7 +250,7 @@ fn kernel_recoveries_and_membership_mismatches_are_shown() {
     let time = "2026-01-02T03:04:05.000Z";
     let recovery = json!({"name": "n3", "num": 3, "time": time, "took_ms": null});
     response["kernel"] = json!([{"region": "R", "live": live, "mounted": time, "recoveries": [recovery]}]);
-    fixture.apply(1, status_update(response.clone()));
+    fixture.status(1, response.clone());
     let screen = fixture.screen(100, 24);
     assert!(screen[0].contains("[n1!]") && screen[4].ends_with("steady, mounted"), "{screen:#?}");
     let has = |screen: &[String], line: &str| screen.iter().any(|one| one == line);
@@ -267,7 +259,7 @@ fn kernel_recoveries_and_membership_mismatches_are_shown() {
     assert!(has(&screen, waits), "{screen:#?}");
     response["kernel"][0]["recoveries"][0]["took_ms"] = json!(3_100);
     response["kernel"][0]["live"][1]["num"] = json!(3);
-    fixture.apply(1, status_update(response));
+    fixture.status(1, response);
     let screen = fixture.screen(100, 24);
     assert!(screen[0].contains("[n1!]") && !screen.join("").contains("recovery"), "{screen:#?}");
     assert!(has(&screen, "R: live nodes in the kernel: 1 3"), "{screen:#?}");
@@ -278,7 +270,7 @@ fn kernel_recoveries_and_membership_mismatches_are_shown() {
 fn a_node_is_not_unresponsive_during_poll_backoff() {
     let mut fixture = Fixture::new();
     fixture.found(1, "/a/node1");
-    fixture.apply(1, status_update(status(1, 3, &["R"], &[1, 2, 3])));
+    fixture.status(1, status(1, 3, &["R"], &[1, 2, 3]));
     fixture.apply(1, Update::NextPollIn(Duration::from_secs(10)));
     fixture.set_time(12_000);
     assert_eq!(fixture.health(1), Some(Health::Responsive));

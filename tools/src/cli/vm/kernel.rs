@@ -75,17 +75,17 @@ impl Vm {
 /// that directory is searched. Otherwise, a kernel build tree that contains the working directory takes
 /// precedence over the host's kernels and the user's cache.
 pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, CommandError> {
+    let search = |dirs: &[PathBuf], hint: &str| {
+        Kernel::for_machines(dirs, modules).map_err(|error| CommandError::new(format!("{error}; {hint}")))
+    };
     let named = env::var_os(KERNEL_FROM_ENV).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     if let Some(dir) = from.map(Path::to_owned).or(named) {
-        let why = "download one with `uo2cb vm kernel`, then omit --kernel-from and unset UO2CB_KERNEL_FROM";
-        return Kernel::for_machines(&[dir], modules)
-            .map_err(|error| CommandError::new(format!("{error}; {why}")));
+        let hint = "download one with `uo2cb vm kernel`, then omit --kernel-from and unset UO2CB_KERNEL_FROM";
+        return search(&[dir], hint);
     }
     // A developer who runs this inside a kernel build tree wants to boot that kernel.
     if let Some(dir) = env::current_dir().ok().as_deref().and_then(Kernel::built_around) {
-        let why = "to use an installed kernel, pass --kernel-from /";
-        return Kernel::for_machines(&[dir.into()], modules)
-            .map_err(|error| CommandError::new(format!("{error}; {why}")));
+        return search(&[dir.into()], "to use an installed kernel, pass --kernel-from /");
     }
     let mut search_dirs = vec![PathBuf::from("/")];
     if let Ok(cache) = cache_dir() {
@@ -93,8 +93,7 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
         let cached = Some(cached_kernels(&cache)).filter(|cached| !cached.is_empty());
         search_dirs.extend(cached.unwrap_or_else(|| vec![cache.join(KERNELS_DIR)]));
     }
-    Kernel::for_machines(&search_dirs, modules)
-        .map_err(|error| CommandError::new(format!("{error}; download one with: uo2cb vm kernel")))
+    search(&search_dirs, "download one with: uo2cb vm kernel")
 }
 
 fn cache_dir() -> Result<PathBuf, CommandError> {
@@ -142,10 +141,9 @@ fn fetch(kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
     let fetch_with = |apt: &Apt| {
         let resolve = |name| apt.resolve_with_dependencies(name);
         let packages = resolve(METAPACKAGES[0]).or_else(|_: CommandError| resolve(METAPACKAGES[1]))?;
-        let parts: Vec<_> = packages
-            .iter()
-            .filter(|one| PACKAGE_PREFIXES.iter().any(|part| one.name.starts_with(part)))
-            .collect();
+        let is_part =
+            |package: &&Package| PACKAGE_PREFIXES.iter().any(|prefix| package.name.starts_with(prefix));
+        let parts: Vec<_> = packages.iter().filter(is_part).collect();
         let image = parts.iter().find(|one| {
             one.name.starts_with(PACKAGE_PREFIXES[0]) && !METAPACKAGES.contains(&one.name.as_str())
         });

@@ -20,7 +20,7 @@ pub(crate) struct VmOptions {
     /// tree, that kernel is used. Otherwise, uo2cb uses the newest kernel that is installed or was downloaded
     /// by `uo2cb vm kernel`.
     #[arg(long, value_name = "PATH", requires = "vm", value_hint = ValueHint::AnyPath)]
-    pub(crate) kernel_from: Option<PathBuf>,
+    kernel_from: Option<PathBuf>,
     /// Number of CPUs per VM [default: 1]
     #[arg(long, value_name = "N", requires = "vm", value_parser = clap::value_parser!(u8).range(1..))]
     cpus: Option<u8>,

@@ -46,11 +46,8 @@ fn dispatch(arguments: &[OsString]) -> Result<(), String> {
         }
         (Some(_), [target]) => {
             let Options { preserve, into_directory, .. } = options;
-            scp_stream::receive(
-                Path::new(target),
-                ReceiveOptions { preserve, into_directory },
-                stdin().lock(),
-            )
+            let options = ReceiveOptions { preserve, into_directory };
+            scp_stream::receive(Path::new(target), options, stdin().lock())
         }
         (None, [sources @ .., target]) if !sources.is_empty() => {
             options.into_directory |= sources.len() > 1;
@@ -172,15 +169,10 @@ fn escape(path: &[u8], special: &[u8]) -> OsString {
             // In a pattern, a backslash makes the next character literal.
             (byte, is_special) = (bytes.next().unwrap_or(byte), false);
         }
+        let is_safe = byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"/-._".contains(&byte);
         match byte {
             b'\n' => escaped.extend(b"'\n'"),
-            _ if is_special
-                || byte.is_ascii_alphanumeric()
-                || !byte.is_ascii()
-                || b"/-._".contains(&byte) =>
-            {
-                escaped.push(byte)
-            }
+            _ if is_special || is_safe => escaped.push(byte),
             _ => escaped.extend([b'\\', byte]),
         }
     }

@@ -5,10 +5,11 @@ use std::fmt;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCompleter;
-use uo2cb::protocol::{Cluster, Event, Peer, PeerPhase, Region, RegionPhase, Status, Word};
-use uo2cb_sys::escaped_names;
+use uo2cb::protocol::{Cluster, Event, PeerPhase, Region, RegionPhase, Status, Word};
+use uo2cb_sys::escaped_names::{display_name, find_by_name, name_matches};
 
-use crate::cli::{common_args, status_text};
+use crate::cli::common_args;
+use crate::cli::status_text::{describe_connection, describe_region, join_or_none, node_title};
 
 /// A condition of `uo2cb wait`.
 #[derive(Subcommand, Clone, Debug)]
@@ -136,13 +137,13 @@ impl fmt::Display for Condition {
         let (node, region) = self.names();
         f.write_str(first)?;
         let words = [state.as_deref(), node, region].into_iter().flatten();
-        words.map(escaped_names::display_name).try_for_each(|word| write!(f, " {word}"))
+        words.map(display_name).try_for_each(|word| write!(f, " {word}"))
     }
 }
 
 /// Whether `wanted` is this node's name or number.
 pub(crate) fn matches_node(name: &str, num: Option<u8>, wanted: &str) -> bool {
-    escaped_names::name_matches(name, wanted) || num.is_some() && wanted.parse().ok() == num
+    name_matches(name, wanted) || num.is_some() && wanted.parse().ok() == num
 }
 
 impl Condition {
@@ -169,9 +170,9 @@ impl Condition {
         let Self::Event { what, node, region } = self else { return false };
         [event.edge.word(), event.cause.word()].contains(&what.as_str())
             && node.as_ref().is_none_or(|node| matches_node(&event.node.name, Some(event.node.num), node))
-            && region.as_ref().is_none_or(|wanted| {
-                event.region.as_ref().is_some_and(|region| escaped_names::name_matches(region, wanted))
-            })
+            && region
+                .as_ref()
+                .is_none_or(|wanted| event.region.as_ref().is_some_and(|region| name_matches(region, wanted)))
     }
 
     /// Returns a warning if a `down` condition names a nonexistent region, because the name may be
@@ -179,7 +180,7 @@ impl Condition {
     pub(super) fn warning(&self, status: &Status) -> Option<String> {
         let Self::Down(NodeInRegion { node, region: Some(region) }) = self else { return None };
         let unknown = find_region(status, region).err()?;
-        Some(format!("{unknown}, so {} counts as down", escaped_names::display_name(node)))
+        Some(format!("{unknown}, so {} counts as down", display_name(node)))
     }
 
     /// Returns a description of the current state, as `Ok` if the condition is true and as `Err` otherwise.
@@ -187,72 +188,58 @@ impl Condition {
         let cluster = status.cluster.as_ref().ok_or("no cluster is configured")?;
         // Resolves a node's name or number to its name.
         let member = |wanted: &str| {
-            let named = escaped_names::find_by_name(&cluster.nodes, |node| &node.name, wanted);
+            let named = find_by_name(&cluster.nodes, |node| &node.name, wanted);
             let by_number = || cluster.nodes.iter().find(|node| matches_node(&node.name, node.num, wanted));
             let found = named.or_else(by_number);
             let names = cluster.nodes.iter().map(|node| &node.name);
             found.map(|node| node.name.as_str()).ok_or_else(|| does_not_exist("node", wanted, names))
         };
-        let place = |name: &str| find_region(status, name);
         let (holds, description) = match self {
             Self::Up(NodeInRegion { node, region }) | Self::Down(NodeInRegion { node, region }) => {
                 let (node, wanted) = (member(node)?, matches!(self, Self::Up(_)));
-                let found = region.as_deref().map(place);
-                // If the region does not exist, `up` is false. `down` is true, and is handled below.
-                if let Some(Err(none)) = found.clone().filter(|_| wanted) {
-                    return Err(none);
-                }
-                let regions = status.regions.iter().filter(|one| match &found {
-                    Some(found) => found.as_ref().is_ok_and(|found| found.name == one.name),
-                    None => true,
-                });
-                let is_up = regions.flat_map(|region| &region.up).any(|up| up.name == node);
+                let regions = match region.as_deref().map(|name| find_region(status, name)) {
+                    None => &status.regions[..],
+                    Some(Ok(region)) => std::slice::from_ref(region),
+                    // If the region does not exist, `up` is false and `down` is true.
+                    Some(Err(unknown)) if wanted => return Err(unknown),
+                    Some(Err(_)) => &[],
+                };
+                let is_up = regions.iter().flat_map(|region| &region.up).any(|up| up.name == node);
                 let not = if is_up { "" } else { "not " };
-                let name = region.as_deref().map(escaped_names::display_name);
+                let name = region.as_deref().map(display_name);
                 let place = name.map_or_else(String::new, |region| format!(" in region {region}"));
                 (is_up == wanted, format!("{node} is {not}up{place}"))
             }
             Self::Steady { region } => {
-                let region = place(region)?;
+                let region = find_region(status, region)?;
                 let name = &region.name;
                 match &region.phase {
                     None => (true, format!("region {name} exists")),
-                    Some(phase) => {
-                        let description =
-                            format!("region {name} is {}", status_text::describe_region(region));
-                        (*phase == RegionPhase::Steady, description)
-                    }
+                    Some(phase) => (
+                        *phase == RegionPhase::Steady,
+                        format!("region {name} is {}", describe_region(region)),
+                    ),
                 }
             }
             Self::Connected { node } => {
                 let node = member(node)?;
-                let is_match = |peer: &&Peer| peer.name.as_deref() == Some(node);
-                let peer = status.net.peers.iter().find(is_match).ok_or_else(|| {
-                    format!(
-                        "{node} is not a peer (it is down, it is the local node, or no local node is set)"
-                    )
-                })?;
-                (
-                    peer.phase == PeerPhase::Connected,
-                    format!("{node} is {}", status_text::describe_connection(peer)),
-                )
+                let peer = status.net.peers.iter().find(|peer| peer.name.as_deref() == Some(node));
+                let why = "it is down, it is the local node, or no local node is set";
+                let peer = peer.ok_or_else(|| format!("{node} is not a peer ({why})"))?;
+                (peer.phase == PeerPhase::Connected, format!("{node} is {}", describe_connection(peer)))
             }
             Self::Quorum { state } => evaluate_quorum(*state, status, cluster)?,
             Self::Event { node, region, .. } => {
-                let unknown_node = node.as_deref().and_then(|node| member(node).err());
-                let bad_region = region.as_deref().and_then(|region| match place(region) {
-                    Ok(region) => {
-                        region.phase.as_ref().map(|_| "disk heartbeat events have no region; omit it".into())
+                let mut reasons = vec!["no matching event has occurred".to_owned()];
+                reasons.extend(node.as_deref().and_then(|node| member(node).err()));
+                match region.as_deref().map(|name| find_region(status, name)) {
+                    Some(Ok(region)) if region.phase.is_some() => {
+                        reasons.push("disk heartbeat events have no region; omit it".into())
                     }
-                    Err(unknown) => Some(unknown),
-                });
-                let reasons = unknown_node.into_iter().chain(bad_region);
-                (
-                    false,
-                    reasons.fold("no matching event has occurred".into(), |text: String, why| {
-                        text + "; " + &why
-                    }),
-                )
+                    Some(Err(unknown)) => reasons.push(unknown),
+                    _ => {}
+                }
+                (false, reasons.join("; "))
             }
         };
         if holds { Ok(description) } else { Err(description) }
@@ -260,16 +247,12 @@ impl Condition {
 }
 
 fn find_region<'a>(status: &'a Status, name: &str) -> Result<&'a Region, String> {
-    let found = escaped_names::find_by_name(&status.regions, |region| &region.name, name);
+    let found = find_by_name(&status.regions, |region| &region.name, name);
     found.ok_or_else(|| does_not_exist("region", name, status.regions.iter().map(|region| &region.name)))
 }
 
 fn does_not_exist<'a>(kind: &str, name: &str, existing: impl Iterator<Item = &'a String>) -> String {
-    format!(
-        "{kind} {} does not exist ({kind}s: {})",
-        escaped_names::display_name(name),
-        status_text::join_or_none(existing, ", ")
-    )
+    format!("{kind} {} does not exist ({kind}s: {})", display_name(name), join_or_none(existing, ", "))
 }
 
 /// Returns whether quorum is in the `wanted` state, together with a description of the current state.
@@ -288,13 +271,7 @@ fn evaluate_quorum(
     let local = cluster.nodes.iter().find(|node| node.local).and_then(|local| local.num);
     let holds = quorum.holds.iter().filter(|hold| local != Some(hold.num));
     let held: Vec<_> = holds
-        .map(|hold| {
-            format!(
-                "quorum hold on {}: {}",
-                status_text::node_title(hold.name.as_deref(), hold.num),
-                hold.why
-            )
-        })
+        .map(|hold| format!("quorum hold on {}: {}", node_title(hold.name.as_deref(), hold.num), hold.why))
         .collect();
     let description = if held.is_empty() { "no peer has a quorum hold".to_owned() } else { held.join(", ") };
     Ok((held.is_empty() == (wanted == QuorumState::Free), description))

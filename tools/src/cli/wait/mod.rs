@@ -3,7 +3,6 @@
 mod condition;
 
 use std::fmt;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -65,7 +64,7 @@ pub(super) struct WaitOptions {
     #[arg(long, global = true)]
     pub(super) json: bool,
     #[command(flatten)]
-    which: NodeSelector,
+    pub(super) which: NodeSelector,
 }
 
 pub(super) fn progress_message(current: &str, condition: impl fmt::Display, start: Instant) -> String {
@@ -73,7 +72,7 @@ pub(super) fn progress_message(current: &str, condition: impl fmt::Display, star
 }
 
 impl WaitOptions {
-    pub(super) fn timeout_or_default(&self, waiter: &Waiter) -> Duration {
+    fn timeout_or_default(&self, waiter: &Waiter) -> Duration {
         self.timeout.unwrap_or(if waiter.clock().is_some() { FAST_DEFAULT_TIMEOUT } else { DEFAULT_TIMEOUT })
     }
 
@@ -88,13 +87,11 @@ impl WaitOptions {
         condition: impl fmt::Display,
         waiter: &Waiter,
     ) -> CommandError {
-        if self.timeout_or_default(waiter).is_zero() {
+        let timeout = self.timeout_or_default(waiter);
+        if timeout.is_zero() {
             return CommandError::new(current);
         }
-        CommandError::new(format!(
-            "{current} (timed out after {:?} waiting for `{condition}`)",
-            self.timeout_or_default(waiter)
-        ))
+        CommandError::new(format!("{current} (timed out after {timeout:?} waiting for `{condition}`)"))
     }
 }
 
@@ -139,21 +136,10 @@ impl Wait {
         result.map(|warning| warning.iter().for_each(|warning| warn(warning)))
     }
 
-    /// Waits for the condition on the node at `socket`. Meanwhile, calls `on_progress` repeatedly with a
-    /// description of the current state.
-    pub(super) fn wait_on_socket(
-        mut self,
-        socket: PathBuf,
-        waiter: Waiter,
-        on_progress: &mut dyn FnMut(&str),
-    ) -> (Waited, Result<Option<String>, CommandError>) {
-        self.how.which.socket = Some(socket);
-        self.wait_for_result(waiter, on_progress)
-    }
-
     /// Waits for the condition. Returns the outcome in two forms: as the object that `--json` prints, and as
-    /// a `Result` whose `Ok` value is an optional warning.
-    fn wait_for_result(
+    /// a `Result` whose `Ok` value is an optional warning. Meanwhile, calls `on_progress` repeatedly with a
+    /// description of the current state.
+    pub(super) fn wait_for_result(
         &self,
         mut waiter: Waiter,
         on_progress: &mut dyn FnMut(&str),
