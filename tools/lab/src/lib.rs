@@ -7,13 +7,19 @@
 //! - [`Supervisor`] is a background process that is the parent of all nodes and runs the switch between them.
 //! - [`LabDir`] is the lab directory. It identifies the lab and holds its trees, logs, disks and sockets.
 //! - Other processes send the requests in [`rpc`] to the supervisor through [`client`], and stop the lab through [`teardown`].
+//! - `lab run` uses [`node_namespaces`] and [`prefixed_output`]. `lab status` and `lab wait` use [`node_status`] and
+//!   [`conditions`].
 
 pub mod client;
 mod cluster_layout;
+pub mod conditions;
 mod config;
 mod disks;
 pub mod env_vars;
 pub mod etc_files;
+pub mod node_namespaces;
+pub mod node_status;
+pub mod prefixed_output;
 pub mod rpc;
 mod state_dir;
 mod supervisor;

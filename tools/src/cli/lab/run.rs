@@ -2,35 +2,32 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
 use rustix::fs::{CWD, Mode, OFlags, openat, statfs};
-use rustix::process::{PidfdFlags, Signal, pidfd_open, set_parent_process_death_signal};
-use rustix::thread::{ThreadNameSpaceType, move_into_link_name_space, move_into_thread_name_spaces};
+use rustix::process::{Signal, set_parent_process_death_signal};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
+use uo2cb_lab::prefixed_output::wait_for_all;
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
-use uo2cb_lab::{LabDir, env_vars, etc_files};
+use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
 use uo2cb_sandbox::isolation::shared_paths::{self, HostMounts};
-use uo2cb_sandbox::isolation::shm;
 use uo2cb_sandbox::{
     BootIdentity, Device, Environment, Log, Net, Sandbox, TreeSource, not_started, reraise_signal,
 };
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
-use uo2cb_sys::exec_error;
-use uo2cb_sys::{process_tree, which};
+use uo2cb_sys::{exec_error, process_tree, which};
 
 use super::node_args::{NodeList, parse_nodes};
-use super::run_join;
 use crate::cli::common_args::ShareOption;
 use crate::cli::vm::{self, SignalForwarder};
 
@@ -164,11 +161,11 @@ impl Run {
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
         let entered = if self.join {
             HostMounts::open_for_join(&shared).and_then(|mounts| {
-                run_join::enter(&lab_dir, num, daemon)?;
+                node_namespaces::join(&lab_dir, num, daemon)?;
                 mounts.attach().map(|()| None)
             })
         } else {
-            enter_namespaces(&entry, self.plain)
+            node_namespaces::enter(&entry, self.plain)
         };
         let shm = entered
             .map_err(|error| CommandError::new(format!("cannot enter the namespaces of n{num}: {error}")))?;
@@ -332,8 +329,6 @@ impl Run {
     }
 }
 
-/// The exit status if `lab run` itself fails, as with env(1).
-const WRAPPER_FAILED: i32 = 125;
 /// Maximum time for the supervisor to detect that a VM has exited.
 const VM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The `f_type` that statfs(2) reports in a VM for a directory shared with the host (9p).
@@ -342,71 +337,4 @@ const V9FS_MAGIC: i64 = 0x0102_1997;
 /// Parses a list of nodes, or `all`, which yields an empty list.
 fn parse_nodes_or_all(text: &str) -> Result<NodeList, String> {
     if text == "all" { Ok(NodeList::new()) } else { parse_nodes(text) }
-}
-
-/// Forwards the output of one command per node until all commands have exited. Returns the first nonzero exit
-/// status, or 0.
-fn wait_for_all(children: Vec<(u8, Child)>) -> i32 {
-    let codes: Vec<_> = thread::scope(|scope| {
-        let watch = |(node, child)| scope.spawn(move || wait_for_one(node, child));
-        let threads: Vec<_> = children.into_iter().map(watch).collect();
-        threads.into_iter().map(|thread| thread.join().unwrap_or(WRAPPER_FAILED)).collect()
-    });
-    codes.into_iter().find(|code| *code != 0).unwrap_or(0)
-}
-
-fn wait_for_one(node: u8, mut child: Child) -> i32 {
-    let (output, errors) = (child.stdout.take(), child.stderr.take());
-    let written = thread::scope(|scope| {
-        let errors = scope.spawn(|| copy_with_prefix(node, errors, io::stderr()));
-        let output = copy_with_prefix(node, output, io::stdout());
-        output.and(errors.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked"))))
-    });
-    let code =
-        child.wait().ok().and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal)));
-    match written {
-        Err(error) if code == Some(0) => {
-            CommandError::new(format!("n{node}: cannot write the command's output: {error}")).report();
-            WRAPPER_FAILED
-        }
-        _ => code.unwrap_or(WRAPPER_FAILED),
-    }
-}
-
-/// Copies lines from `from` to `to`, and prefixes each with the node's name. Returns the first write error
-/// other than EPIPE.
-fn copy_with_prefix(node: u8, from: Option<impl Read>, mut to: impl Write) -> io::Result<()> {
-    let Some(mut lines) = from.map(BufReader::new) else { return Ok(()) };
-    let mut result = Ok(());
-    let mut line = format!("n{node}: ").into_bytes();
-    let prefix_len = line.len();
-    while lines.read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
-        if line.last() != Some(&b'\n') {
-            line.push(b'\n');
-        }
-        // Keep draining the command's output after a write error, so that the command does not block.
-        match to.write_all(&line) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => result = result.and(Err(error)),
-            _ => {}
-        }
-        line.truncate(prefix_len);
-    }
-    result
-}
-
-/// Enters the namespaces of a node. Returns a mount of the node's /dev/shm, unless `plain` is set.
-fn enter_namespaces(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
-    // Open all namespaces before entering any, because the supervisor may not be visible in /proc afterwards.
-    let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));
-    let namespaces: Vec<_> =
-        [entry.network, entry.ipc].into_iter().flatten().map(open).collect::<io::Result<_>>()?;
-    let shm = entry.shm.filter(|_| !plain).map(|fd| shm::clone_mount(&open(fd)?)).transpose()?;
-    if entry.in_user_namespace {
-        let supervisor = process_tree::to_pid(entry.supervisor_pid).ok_or(io::ErrorKind::NotFound)?;
-        let supervisor = pidfd_open(supervisor, PidfdFlags::empty())?;
-        let types = ThreadNameSpaceType::USER | ThreadNameSpaceType::MOUNT;
-        move_into_thread_name_spaces(supervisor.as_fd(), types)?;
-    }
-    namespaces.iter().try_for_each(|namespace| move_into_link_name_space(namespace.as_fd(), None))?;
-    Ok(shm)
 }

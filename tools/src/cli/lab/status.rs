@@ -5,14 +5,12 @@ use std::fmt::Write;
 use std::path::Path;
 
 use clap::Args;
-use serde::Serialize;
-use uo2cb::control::Client;
-use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{
-    Blind, Broken, Lab, LabNode, LabNodeState, Late, Lost, Peer, PeerPhase, Region, Status as NodeStatus,
+    Blind, Broken, Lab, LabNodeState, Late, Lost, Peer, PeerPhase, Region, Status as NodeStatus,
 };
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
+use uo2cb_lab::node_status::{NodeReport, format_node_ranges, query_all};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_sys::error::CommandError;
@@ -39,14 +37,6 @@ pub(crate) struct Status {
     json: bool,
 }
 
-/// A lab node with the status that it reported, if it responded.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct NodeReport<S> {
-    #[serde(flatten)]
-    pub(super) node: LabNode,
-    pub(super) status: Option<S>,
-}
-
 impl Status {
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
@@ -64,20 +54,6 @@ impl Status {
 
 /// Only the first few violations are shown, because the first one usually causes the others.
 const MAX_SHOWN_VIOLATIONS: usize = 3;
-
-/// Queries all nodes in parallel, so that a paused or hung node does not delay the others.
-pub(super) fn query_all<S: Clone + Default + Send + 'static>(
-    mut lab: Lab,
-    lab_dir: LabDir,
-    query: impl Fn(&mut Client) -> Option<S> + Clone + Send + 'static,
-) -> Lab<NodeReport<S>> {
-    let nodes = parallel_map(std::mem::take(&mut lab.nodes), move |node| {
-        let client = (node.state == LabNodeState::Up)
-            .then(|| Client::connect(&lab_dir.control_socket(node.pid.unwrap_or_default())).ok());
-        NodeReport { status: client.flatten().and_then(|mut client| query(&mut client)), node }
-    });
-    lab.of(nodes)
-}
 
 fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     let mut rows = vec![["node", "state", "pid", "address", "sees as up", "connected to"].map(str::to_owned)];
@@ -160,40 +136,4 @@ fn format_connected_peers(status: &NodeStatus) -> String {
         }
     };
     format_node_ranges(status.net.peers.iter().filter_map(name).collect())
-}
-
-const MIN_RANGE_LEN: usize = 4;
-
-/// Joins node names and collapses consecutive ones into ranges, as in `n1-n7 n9`.
-pub(super) fn format_node_ranges(names: Vec<String>) -> String {
-    let number = |name: &String| name.strip_prefix('n')?.parse::<u8>().ok();
-    let follows = |one: &String, next: &String| {
-        number(one).zip(number(next)).is_some_and(|(one, next)| one.checked_add(1) == Some(next))
-    };
-    let groups = names.chunk_by(follows).map(|group| match group {
-        [first, .., last] if group.len() >= MIN_RANGE_LEN => format!("{first}-{last}"),
-        _ => group.join(" "),
-    });
-    let text = groups.collect::<Vec<_>>().join(" ");
-    if text.is_empty() { "-".into() } else { text }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn consecutive_nodes_collapse_into_ranges() {
-        for (names, text) in [
-            ("", "-"),
-            ("n1 n2 n3", "n1 n2 n3"),
-            ("n1 n2 n3 n4 n6", "n1-n4 n6"),
-            ("n1 n3 n4 n5 n6 (silent) n7", "n1 n3 n4 n5 n6 (silent) n7"),
-            ("a n9 n10 n11 n12 n254 b", "a n9-n12 n254 b"),
-        ] {
-            let items = names.replace(" (", "+(");
-            let items = items.split_whitespace().map(|name| name.replace('+', " "));
-            assert_eq!(format_node_ranges(items.collect()), text);
-        }
-    }
 }
