@@ -20,10 +20,10 @@ fn main() -> Result<(), Error> {
     }
     node.mkdir("cluster/c/heartbeat/R")?;
 
-    let told = Arc::new(Mutex::new(Vec::new()));
-    let heard = Arc::clone(&told);
+    let events = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&events);
     let watch = node.watch(move |event| {
-        heard.lock().unwrap_or_else(PoisonError::into_inner).push(event.text.clone());
+        recorded.lock().unwrap_or_else(PoisonError::into_inner).push(event.text.clone());
     })?;
 
     node.symlink("cluster/c/node/n1", "cluster/c/heartbeat/R/n1")?;
@@ -38,7 +38,7 @@ fn main() -> Result<(), Error> {
         println!("rmdir of R: {refusal}");
     }
     drop(watch);
-    for event in told.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+    for event in events.lock().unwrap_or_else(PoisonError::into_inner).iter() {
         println!("event: {event}");
     }
     Ok(())

@@ -20,21 +20,21 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn measure() {
     let (node, mut peer) = connect_to_node();
-    let mut bare = connect_to_echo_thread();
+    let mut echo = connect_to_echo_thread();
     let mut keepalive = [0; HEADER_BYTES];
     keepalive[..2].copy_from_slice(&KEEPALIVE.to_be_bytes());
-    let (mut ours, mut bares, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut node_times, mut echo_times, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..TRIALS {
-        let (one, other) = (run_trial(&mut peer, &keepalive), run_trial(&mut bare, &keepalive));
-        ours.push(one);
-        bares.push(other);
+        let (one, other) = (run_trial(&mut peer, &keepalive), run_trial(&mut echo, &keepalive));
+        node_times.push(one);
+        echo_times.push(other);
         ratios.push(one / other);
     }
     println!(
         "\nround trip of {HEADER_BYTES} bytes on one machine, median of {TRIALS} turns of {ROUND_TRIPS}:"
     );
-    println!("  an echo by a thread that waits  {:.1} us", median(&mut bares));
-    println!("  a keepalive by a node           {:.1} us", median(&mut ours));
+    println!("  an echo by a thread that waits  {:.1} us", median(&mut echo_times));
+    println!("  a keepalive by a node           {:.1} us", median(&mut node_times));
     println!(
         "  times                           {:.2} ({:.2} to {:.2}), wanted: 1.5 at most",
         median(&mut ratios),

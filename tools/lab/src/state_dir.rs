@@ -306,7 +306,7 @@ impl LabDir {
     }
 
     pub(crate) fn was_created_by_lab(&self) -> bool {
-        matches!(self.read(), Ok(Ok(Description { made: true, .. })))
+        matches!(self.read(), Ok(Ok(Description { created: true, .. })))
     }
 }
 
@@ -314,7 +314,8 @@ impl LabDir {
 #[derive(Deserialize)]
 struct Description {
     /// Whether the lab created the directory itself.
-    made: bool,
+    #[serde(rename = "made")]
+    created: bool,
     /// The original permissions of a directory that the lab did not create.
     mode: Option<u32>,
     /// The entries that the lab has created or may create.

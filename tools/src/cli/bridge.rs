@@ -36,7 +36,7 @@ pub(crate) struct Bridge {
     #[command(subcommand)]
     command: Command,
     #[command(flatten)]
-    which: NodeSelector,
+    selector: NodeSelector,
 }
 
 #[derive(Subcommand)]
@@ -122,9 +122,9 @@ impl Bridge {
         let ms = |time: Duration| time.as_millis() as u64;
         let request = match self.command {
             Command::Corosync { region, fence } => {
-                return uo2cb_bridge::run(self.which.mount_point(), &region, fence);
+                return uo2cb_bridge::run(self.selector.mount_point(), &region, fence);
             }
-            Command::Status { json } => return status(&self.which, json),
+            Command::Status { json } => return status(&self.selector, json),
             Command::Join(RegionRequest { region, timeout }) => {
                 BridgeRequest::Join { region, timeout_ms: ms(timeout) }
             }
@@ -136,7 +136,7 @@ impl Bridge {
         // Warn if the bridge is not in the region. Leaving is idempotent, so a misspelled region name would
         // otherwise succeed silently.
         if let BridgeRequest::Leave { region, .. } = &request {
-            let status = send_request(&self.which, &BridgeRequest::Status)?["status"].take();
+            let status = send_request(&self.selector, &BridgeRequest::Status)?["status"].take();
             let status: protocol::Bridge = serde_json::from_value(status).map_err(protocol_error)?;
             let names = || status.regions.iter().map(|region| region.name.as_str());
             if names().next().is_some() && !names().any(|name| name_matches(name, region)) {
@@ -144,12 +144,12 @@ impl Bridge {
                 warn(&format!("the bridge is not in region {region} (its regions: {names})"));
             }
         }
-        send_request(&self.which, &request).map(drop)
+        send_request(&self.selector, &request).map(drop)
     }
 }
 
-fn send_request(which: &NodeSelector, request: &BridgeRequest) -> Result<Value, CommandError> {
-    let socket = choose(which.mount_point())?.socket.with_extension("bridge");
+fn send_request(selector: &NodeSelector, request: &BridgeRequest) -> Result<Value, CommandError> {
+    let socket = choose(selector.mount_point())?.socket.with_extension("bridge");
     let mut client = Client::connect(&socket).map_err(|failure| match failure {
         Failure::Connection(_) => {
             CommandError::new("no bridge is running on this node; start one with `uo2cb bridge corosync`")
@@ -168,8 +168,8 @@ fn protocol_error(error: serde_json::Error) -> CommandError {
     CommandError::new(format!("cannot communicate with the bridge: {error}"))
 }
 
-fn status(which: &NodeSelector, json: bool) -> Result<(), CommandError> {
-    let status = send_request(which, &BridgeRequest::Status)?["status"].take();
+fn status(selector: &NodeSelector, json: bool) -> Result<(), CommandError> {
+    let status = send_request(selector, &BridgeRequest::Status)?["status"].take();
     // Print the raw JSON, so that fields added by a newer bridge are preserved.
     let text = if json {
         json_line(&status)

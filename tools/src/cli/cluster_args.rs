@@ -257,7 +257,7 @@ impl ClusterSetup {
                 }
                 Ok(disk)
             });
-            found.map_err(|fail| fail.in_region(&region))
+            found.map_err(|error| error.in_region(&region))
         });
         let waiter = waiter.unwrap_or_else(|| Waiter::new(node.clock()));
         start_all(node, &self.cluster.name, &self.regions, found, waiter, is_cancelled)
@@ -331,8 +331,8 @@ fn start_all(
         node.mkdir(&dir).map_err(|error| CommandError::new(error.to_string()).in_region(&region.name))?;
         if let Some(disk) = region.device.as_ref().and_then(|_| disks.next()) {
             let disk = disk?;
-            let begun = start_region(node, &dir, &disk).map_err(|fail| fail.in_region(&region.name))?;
-            starting.push((region, begun, disk.slot_claim));
+            let started = start_region(node, &dir, &disk).map_err(|error| error.in_region(&region.name))?;
+            starting.push((region, started, disk.slot_claim));
         }
     }
     let deadline = waiter.now() + STEADY_TIMEOUT;
@@ -405,8 +405,8 @@ mod tests {
         let uuid = "8F3C0D9A4B7E4C21A6D55E0B9C1F7A32";
         assert_eq!(parse(b"8f3c0d9a-4b7e-4c21-a6d5-5e0b9c1f7a32=v"), Ok(region(uuid, Some("v"))));
         assert_eq!(parse(b"R=\xff").unwrap().device.unwrap().as_os_str().as_bytes(), b"\xff");
-        for wrong in ["", "=", "R=", "=/dev/a", "a/b"] {
-            parse(wrong.as_bytes()).unwrap_err();
+        for invalid in ["", "=", "R=", "=/dev/a", "a/b"] {
+            parse(invalid.as_bytes()).unwrap_err();
         }
     }
 }

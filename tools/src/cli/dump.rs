@@ -41,7 +41,7 @@ pub(crate) struct Dump {
     #[arg(value_hint = ValueHint::AnyPath)]
     device: PathBuf,
     #[command(flatten)]
-    known: SlotArgs,
+    slot_args: SlotArgs,
     /// Take a single sample and do not wait. A single sample cannot distinguish live nodes from silent ones
     #[arg(long, visible_alias = "no-wait")]
     once: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Dump {
 impl Dump {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let device = slot_layout::open(&self.device)?;
-        let area = self.known.hints().find_with_hint(&device);
+        let area = self.slot_args.hints().find_with_hint(&device);
         let area = area.map_err(|error| CommandError::at(&self.device, error))?;
         let clock = DiskWriter::find_clock(&self.device);
         let (start, start_unix) = (fast_clock::now(clock.as_ref()), fast_clock::unix_now(clock.as_ref()));
@@ -63,24 +63,24 @@ impl Dump {
         let mut last = self.sample(&device, &area, now())?;
         let mut first = None;
         // If all nodes have left cleanly, none can be alive, so a second sample is not needed.
-        let may_live = |(_, found): &(usize, Found)| found.good && found.block.generation != 0;
-        if !self.once && last.slots.iter().any(may_live) {
+        let may_be_alive = |(_, found): &(usize, Found)| found.good && found.block.generation != 0;
+        if !self.once && last.slots.iter().any(may_be_alive) {
             Waiter::new(clock.as_ref()).sleep(LIVENESS_WINDOW);
-            let again = self.sample(&device, &area, now())?;
-            first = Some(std::mem::replace(&mut last, again));
+            let second = self.sample(&device, &area, now())?;
+            first = Some(std::mem::replace(&mut last, second));
         }
         let dump = dump(&area, first.as_ref(), &last);
         print_text(&if self.json { json_line(&dump) } else { format_table(&dump) });
         Ok(())
     }
 
-    fn sample(&self, device: &DirectFile, area: &SlotArea, at: Duration) -> Result<Snapshot, CommandError> {
-        Ok(Snapshot { at, slots: area.read_written_slots(device, &self.device)? })
+    fn sample(&self, device: &DirectFile, area: &SlotArea, at: Duration) -> Result<Sample, CommandError> {
+        Ok(Sample { at, slots: area.read_written_slots(device, &self.device)? })
     }
 }
 
 /// One sample of the slots.
-struct Snapshot {
+struct Sample {
     /// The wall-clock time of the sample, since the Unix epoch.
     at: Duration,
     /// The slots that have ever been written, with their numbers.
@@ -88,7 +88,7 @@ struct Snapshot {
 }
 
 /// Builds the report from the samples `first` and `last`. `first` is `None` if only one sample was taken.
-fn dump(area: &SlotArea, first: Option<&Snapshot>, last: &Snapshot) -> protocol::Dump {
+fn dump(area: &SlotArea, first: Option<&Sample>, last: &Sample) -> protocol::Dump {
     let slot = |(num, found): &(usize, Found)| {
         let Block { seq, node, generation, dead_ms } = found.block;
         let state = state(*num, found, first);
@@ -126,7 +126,7 @@ fn dump(area: &SlotArea, first: Option<&Snapshot>, last: &Snapshot) -> protocol:
 }
 
 /// Compares the slot's contents only, so that clock skew cannot affect the result.
-fn state(num: usize, found: &Found, first: Option<&Snapshot>) -> &'static str {
+fn state(num: usize, found: &Found, first: Option<&Sample>) -> &'static str {
     match first {
         _ if !found.good => "bad checksum",
         // The node has shut down cleanly.
@@ -171,9 +171,9 @@ fn format_table(dump: &protocol::Dump) -> String {
     if dump.slots.is_empty() {
         return out + "no slot has been written\n";
     }
-    let apart = LIVENESS_WINDOW.as_secs_f64();
+    let interval = LIVENESS_WINDOW.as_secs_f64();
     if dump.looks > 1 {
-        let _ = writeln!(out, "2 samples, {apart} s apart; a node is alive if its slot changed");
+        let _ = writeln!(out, "2 samples, {interval} s apart; a node is alive if its slot changed");
     } else if dump.slots.iter().any(|slot| slot.state == "written") {
         let _ = writeln!(out, "1 sample; a node whose slot is written may be alive or silent");
     }
@@ -199,8 +199,8 @@ mod tests {
         Found { block: Block { seq, node: 3, generation, dead_ms: 8000 }, cksum: 0, good }
     }
 
-    fn sample(secs: f64, found: Found) -> Snapshot {
-        Snapshot { at: Duration::from_secs_f64(secs), slots: vec![(3, found)] }
+    fn sample(secs: f64, found: Found) -> Sample {
+        Sample { at: Duration::from_secs_f64(secs), slots: vec![(3, found)] }
     }
 
     /// The result for two samples taken at the local times 1000.0 and 1002.5.

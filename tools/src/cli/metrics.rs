@@ -34,17 +34,17 @@ pub(crate) struct Metrics {
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     output: Option<PathBuf>,
     #[command(flatten)]
-    which: NodeSelector,
+    selector: NodeSelector,
 }
 
 impl Metrics {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let mount =
-            self.which.mount_point().map(|dir| std::path::absolute(dir).unwrap_or_else(|_| dir.into()));
+            self.selector.mount_point().map(|dir| std::path::absolute(dir).unwrap_or_else(|_| dir.into()));
         let common = mount.map(|dir| label("mount", &escape_path(&dir)));
-        let status = self.which.connect().and_then(|mut client| Ok(client.state()?));
-        if let Err(fail) = &status {
-            fail.report();
+        let status = self.selector.connect().and_then(|mut client| Ok(client.state()?));
+        if let Err(error) = &status {
+            error.report();
         }
         let text = format_metrics(status.ok().as_ref(), common.as_deref());
         match &self.output {

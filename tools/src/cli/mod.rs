@@ -1,5 +1,5 @@
-//! The command line. Each subcommand has its own module. Shared options are in `args` and `cluster_args`, and
-//! shared text formatting is in `status_text`.
+//! The command line. Each subcommand has its own module. Shared options are in `common_args` and
+//! `cluster_args`, and shared text formatting is in `status_text`.
 
 mod bridge;
 mod cluster_args;
@@ -170,7 +170,7 @@ pub(crate) fn main() -> ExitCode {
     };
     match result.and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fail) => fail.report(),
+        Err(error) => error.report(),
     }
 }
 

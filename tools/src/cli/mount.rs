@@ -69,14 +69,14 @@ pub(crate) struct Mount {
     #[arg(long)]
     allow_other: bool,
     #[command(flatten)]
-    stack: NodeOptions,
+    node_options: NodeOptions,
     /// Allow control socket clients to change the injected disk faults at run time, as `uo2cb lab disk` does
     #[arg(long)]
     changeable_faults: bool,
     /// Consumer timeout: disconnect a consumer (`watch`, `hold`) that takes longer than this to acknowledge
     /// an event. Until then, the ln or rm that caused the event blocks, and later events wait [default: 2s]
-    #[arg(long, value_name = "TIME", env = "UO2CB_PATIENCE", value_parser = parse_consumer_timeout)]
-    patience: Option<Duration>,
+    #[arg(long = "patience", value_name = "TIME", env = "UO2CB_PATIENCE", value_parser = parse_consumer_timeout)]
+    consumer_timeout: Option<Duration>,
     /// Mirror the tree's membership into the running kernel, so that ocfs2 volumes can be mounted. Requires
     /// root, the ocfs2 modules and --fence
     #[arg(long)]
@@ -230,7 +230,7 @@ impl Mount {
     /// Runs the node until it is asked to stop, and then writes the remaining log lines. If lines were lost,
     /// prints a warning to `caller_stderr`, or to this process's standard error if `caller_stderr` is `None`.
     fn finish(&self, node: Node, caller_stderr: Option<File>) {
-        let stall = match (self.stack.trace, self.attached) {
+        let stall = match (self.node_options.trace, self.attached) {
             // Like any command in a pipeline, `uo2cb run --trace` waits until its output has been read.
             (true, true) => Duration::MAX,
             (true, false) => TRACE_STALL_TIMEOUT,
@@ -249,8 +249,8 @@ impl Mount {
 
     /// Validates the options. Returns the initial cluster that they describe, if any.
     fn validate(&self) -> Result<Option<ClusterSetup>, CommandError> {
-        self.stack.check()?;
-        if self.stack.fast.is_some() {
+        self.node_options.check()?;
+        if self.node_options.fast.is_some() {
             let why = self.fence.clone().unwrap_or_default().fast_clock_conflict(self.kernel);
             why.map_or(Ok(()), |why| Err(CommandError::usage(why)))?;
         }
@@ -322,7 +322,7 @@ impl Mount {
 
     /// Without a FILE for `--fast`, the node gets its own clock file next to its control socket.
     fn open_clock(&self, socket: &Path) -> Result<Option<FastClock>, CommandError> {
-        let Some(shared) = &self.stack.fast else { return Ok(None) };
+        let Some(shared) = &self.node_options.fast else { return Ok(None) };
         let file = shared.clone().unwrap_or_else(|| socket.with_extension("clock"));
         if shared.is_none() {
             // Remove a stale clock file, which a fenced node with the same PID may have left behind.
@@ -334,7 +334,7 @@ impl Mount {
     }
 
     fn remove_own_clock(&self, clock: Option<&FastClock>) {
-        if let (Some(None), Some(file)) = (&self.stack.fast, clock.and_then(FastClock::path)) {
+        if let (Some(None), Some(file)) = (&self.node_options.fast, clock.and_then(FastClock::path)) {
             let _ = std::fs::remove_file(file);
         }
     }
@@ -365,7 +365,7 @@ impl Mount {
         let owner = if parent { Some(parent_death::parent()?) } else { parent_death::owner() };
         let shutdown = shutdown.clone();
         match owner.map(|owner| parent_death::watch(owner, move |why| shutdown.stop(why))) {
-            Some(Err(fail)) if self.die_with_parent => Err(fail),
+            Some(Err(error)) if self.die_with_parent => Err(error),
             // Without `--die-with-parent`, it is harmless if the owner process cannot be watched. A lab, for
             // example, stops its nodes itself.
             _ => Ok(()),
@@ -377,15 +377,15 @@ impl Mount {
             .control(socket)
             .mount(&self.dir)
             .allow_other(self.allow_other)
-            .strict(self.stack.strict)
-            .trace(self.stack.trace)
-            .like(self.stack.like)
+            .strict(self.node_options.strict)
+            .trace(self.node_options.trace)
+            .like(self.node_options.like)
             .fence(self.fence.clone().unwrap_or_default())
             .changeable_faults(self.changeable_faults)
             .others(self.others.clone())
             .private(self.private_network, self.attached)
             .kernel(self.kernel);
-        if let Some(timeout) = self.patience {
+        if let Some(timeout) = self.consumer_timeout {
             builder = builder.client_timeout(timeout);
         }
         // Make startup fail if a mount point was replaced after the launching process checked it. `--report`
@@ -393,11 +393,11 @@ impl Mount {
         if let Some(identities) = self.report.as_ref().filter(|identities| !identities.is_empty()) {
             builder = builder.seen(identities.split(',').map(str::to_owned).collect());
         }
-        if let Some(faults) = &self.stack.fault {
+        if let Some(faults) = &self.node_options.fault {
             builder = builder.faults(faults.clone());
         }
-        let mode = self.stack.heartbeat_mode;
-        builder = if self.stack.mainline { builder.mainline() } else { builder.heartbeat_mode(mode) };
+        let mode = self.node_options.heartbeat_mode;
+        builder = if self.node_options.mainline { builder.mainline() } else { builder.heartbeat_mode(mode) };
         for (view, dir) in [(View::Sysfs, &self.sysfs), (View::Debugfs, &self.debugfs)] {
             if let Some(dir) = dir {
                 builder = builder.mount_view(view, dir);
@@ -408,8 +408,8 @@ impl Mount {
 }
 
 pub(super) fn heartbeat_mode(name: &str) -> Result<&'static str, String> {
-    let known = methods().iter().map(|method| method.name()).find(|known| *known == name);
-    known.ok_or_else(|| format!("expected one of: {}", mode_names()))
+    let mode = methods().iter().map(|method| method.name()).find(|mode| *mode == name);
+    mode.ok_or_else(|| format!("expected one of: {}", mode_names()))
 }
 
 fn mode_names() -> String {

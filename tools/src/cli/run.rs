@@ -66,7 +66,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     shared: ShareOption,
     #[command(flatten)]
-    stack: NodeOptions,
+    node_options: NodeOptions,
     /// Write the node's log to FILE, including the messages that programs send to /dev/log
     ///
     /// Without this option, the log is discarded when the command exits, or goes to standard error if --trace
@@ -84,7 +84,7 @@ pub(crate) struct Run {
     #[arg(long, conflicts_with_all = SANDBOX_OPTIONS)]
     vm: bool,
     #[command(flatten)]
-    machines: vm::VmOptions,
+    vm_options: vm::VmOptions,
     /// Attach a file or block device to the VM as /dev/vda; repeat the option for /dev/vdb, ...
     #[arg(long, value_name = "FILE", requires = "vm", value_hint = ValueHint::FilePath)]
     disk: Vec<PathBuf>,
@@ -112,19 +112,22 @@ const SANDBOX_OPTIONS: [&str; 14] = [
 
 impl Run {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        if self.vm && self.stack.fast.is_some() {
+        if self.vm && self.node_options.fast.is_some() {
             return Err(CommandError::usage(
                 "--fast cannot be used with --vm, because a real kernel keeps real time",
             ));
         }
-        let result =
-            if self.vm { vm::run(&self.command, &self.machines, &self.disk) } else { self.run_in_sandbox() };
+        let result = if self.vm {
+            vm::run(&self.command, &self.vm_options, &self.disk)
+        } else {
+            self.run_in_sandbox()
+        };
         result.map_err(CommandError::for_wrapper)
     }
 
     fn run_in_sandbox(mut self) -> Result<(), CommandError> {
         check_log(self.log.as_deref())?;
-        self.stack.check()?;
+        self.node_options.check()?;
         self.setup.local = self.setup.local.take().or_else(|| self.hostname.clone());
         let mut setup = self.setup.resolve(false)?;
         let mut shared_paths = self.shared.resolve()?;
@@ -135,7 +138,7 @@ impl Run {
             *disk = std::fs::canonicalize(&*disk).unwrap_or_else(|_| std::mem::take(disk));
             shared_paths.push(disk.clone());
         }
-        let mut options = self.stack.to_args();
+        let mut options = self.node_options.to_args();
         let clock = self.open_clock(&mut options, &mut shared_paths)?;
         let claims = self.device.iter().map(|device| claim_image(&device.path, clock.as_ref()));
         let _claims = claims.collect::<Result<Vec<_>, _>>()?;
@@ -161,7 +164,7 @@ impl Run {
             local_address,
             shared_paths,
             log: match self.log {
-                None if self.stack.trace => Log::stderr(json),
+                None if self.node_options.trace => Log::stderr(json),
                 path => Log::new(path, json),
             },
             persistent_etc: None,
@@ -177,7 +180,7 @@ impl Run {
         options: &mut Vec<OsString>,
         shared: &mut Vec<PathBuf>,
     ) -> Result<Option<FastClock>, CommandError> {
-        let Some(file) = &self.stack.fast else { return Ok(None) };
+        let Some(file) = &self.node_options.fast else { return Ok(None) };
         options.extend((self.net != Net::Host).then(|| "--private-network".into()));
         let Some(file) = file else {
             if matches!(self.net, Net::OfProcess(_)) {

@@ -51,20 +51,20 @@ pub(crate) struct Start {
     #[arg(value_hint = ValueHint::AnyPath)]
     device: PathBuf,
     #[command(flatten)]
-    known: SlotArgs,
+    slot_args: SlotArgs,
     /// Print the result as one line of JSON, on success and on failure, and do not show progress
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: NodeSelector,
+    selector: NodeSelector,
 }
 
 impl Start {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let start = Instant::now();
-        let result = self.start().map_err(|fail| fail.in_region(&self.region));
+        let result = self.start().map_err(|error| error.in_region(&self.region));
         let elapsed = start.elapsed();
-        let message = result.as_ref().err().map_or("steady", |fail| &fail.message);
+        let message = result.as_ref().err().map_or("steady", |error| &error.message);
         if self.json {
             print_text(&json_line(&make!(Started {
                 after_ms: elapsed.as_millis() as u64,
@@ -81,11 +81,11 @@ impl Start {
     }
 
     fn start(&self) -> Result<(), CommandError> {
-        let found = choose(self.which.mount_point())?;
+        let found = choose(self.selector.mount_point())?;
         let mounts: Vec<PathBuf> = found.mounts().map(Path::to_owned).collect();
         let mut client = found.client();
         let status = client.state()?;
-        let dir = self.directory(&status, &mounts)?;
+        let dir = self.region_dir(&status, &mounts)?;
         let since = fast_clock::unix_now(None).into();
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
@@ -124,12 +124,12 @@ impl Start {
         let dev = dir.join("dev");
         let mut warnings = Vec::new();
         self.wait(&spawn_dev_write(dev.clone(), device)?, &mut node.client, &mut warnings).map_err(|error| {
-            let fail = node.explain(&dev, error);
-            CommandError { message: [vec![fail.message], warnings].concat().join("; "), ..fail }
+            let explained = node.explain(&dev, error);
+            CommandError { message: [vec![explained.message], warnings].concat().join("; "), ..explained }
         })
     }
 
-    fn directory(&self, status: &Status, mounts: &[PathBuf]) -> Result<PathBuf, CommandError> {
+    fn region_dir(&self, status: &Status, mounts: &[PathBuf]) -> Result<PathBuf, CommandError> {
         if self.region.is_empty() || self.region.contains('/') {
             return Err(CommandError::usage("the name must not be empty or contain a slash"));
         }
@@ -158,9 +158,9 @@ impl Start {
     /// open until the region is steady.
     fn area(&self, dir: &Path, status: &Status) -> Result<(SlotArea, Option<File>), CommandError> {
         let device = slot_layout::open(&self.device)?;
-        let area = self.known.hints().or(|file| read_attribute(dir, file)).find_with_hint(&device);
+        let area = self.slot_args.hints().or(|file| read_attribute(dir, file)).find_with_hint(&device);
         let area = area.map_err(|why| CommandError::at(&self.device, why))?;
-        if self.known.start_block.is_none() {
+        if self.slot_args.start_block.is_none() {
             area.check(&device).map_err(|why| CommandError::at(&self.device, why))?;
         }
         let nodes = || status.cluster.iter().flat_map(|cluster| &cluster.nodes);
@@ -253,7 +253,7 @@ impl NodeConnection {
 }
 
 fn advice(rule: &str) -> Option<&'static str> {
-    let known = [
+    let hints = [
         (Refusal::NoLocalNode, "write 1 to this node's `local` attribute, or use `uo2cb mount --local`"),
         (Refusal::BeyondBlocks, "use a lower node number, or increase the region's `blocks`"),
         (Refusal::NotABlockDevice, "regular files are rejected because the node was mounted with --strict"),
@@ -263,5 +263,5 @@ fn advice(rule: &str) -> Option<&'static str> {
             "check that the device is writable and that no other node writes to this node's slot",
         ),
     ];
-    known.into_iter().find(|(refusal, _)| rule == refusal.rule()).map(|(_, advice)| advice)
+    hints.into_iter().find(|(refusal, _)| rule == refusal.rule()).map(|(_, advice)| advice)
 }

@@ -29,12 +29,12 @@ pub(crate) struct Status {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: NodeSelector,
+    selector: NodeSelector,
 }
 
 impl Status {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let mut client = self.which.connect()?;
+        let mut client = self.selector.connect()?;
         // Print the raw JSON, so that the output includes fields that only a newer node sends.
         print_text(&if self.json { json_line(&client.status()?) } else { format_status(&client.state()?) });
         Ok(())
@@ -102,13 +102,13 @@ fn write_lines(out: &mut String, status: &protocol::Status) -> std::fmt::Result 
 }
 
 fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
-    let held = match region.holds {
+    let in_use = match region.holds {
         0 => String::new(),
         1 => ", in use by 1 consumer".into(),
         more => format!(", in use by {more} consumers"),
     };
     let pinned = if region.pins > 0 && region.pins != region.holds { ", pinned" } else { "" };
-    writeln!(out, "region     {} ({}){held}{pinned}", region.name, region.method)?;
+    writeln!(out, "region     {} ({}){in_use}{pinned}", region.name, region.method)?;
     match (&region.disk, &region.phase) {
         (Some(disk), phase) => {
             let path = disk.path.as_ref().map_or_else(String::new, |path| format!(" of {path}"));

@@ -108,9 +108,9 @@ pub(super) fn describe_connection(peer: &Peer) -> String {
         PeerPhase::Handshake => format!("waiting for the handshake since {since}"),
         PeerPhase::Lost => "disconnected".into(),
         phase => {
-            let by = if peer.made == Some(true) { "outbound" } else { "inbound" };
-            let heard = seconds(peer.heard_ms_ago.unwrap_or_default());
-            format!("{phase} ({by}) since {since}, last seen {heard} s ago")
+            let direction = if peer.made == Some(true) { "outbound" } else { "inbound" };
+            let last_seen = seconds(peer.heard_ms_ago.unwrap_or_default());
+            format!("{phase} ({direction}) since {since}, last seen {last_seen} s ago")
         }
     }
 }

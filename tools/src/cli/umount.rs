@@ -41,7 +41,7 @@ pub(crate) struct Umount {
 impl Umount {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let failed = if self.all { stop_all() } else { stop_each(&self.dirs) };
-        let messages: Vec<_> = failed.iter().map(|fail| fail.message.as_str()).collect();
+        let messages: Vec<_> = failed.iter().map(|error| error.message.as_str()).collect();
         let message = messages.join("\nuo2cb: ");
         failed.first().map_or(Ok(()), |first| Err(CommandError { code: first.code, message }))
     }

@@ -31,28 +31,28 @@ const CONSOLE_FILE: &str = "vm.console";
 pub(super) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> Result<(), CommandError> {
     let signals = SignalForwarder::start()?;
     let failed = |why: &dyn std::fmt::Display| CommandError::new(format!("run --vm: {why}"));
-    working_dir().map_err(|fail| failed(&fail.message))?;
+    working_dir().map_err(|error| failed(&error.message))?;
     let disks = disks.iter().map(|disk| ExclusiveDevice::acquire(disk)).collect::<Result<Vec<_>, _>>();
-    let disks = disks.map_err(|fail| failed(&fail.message))?;
-    let (mut config, hardware) = options.resolve(&[]).map_err(|fail| failed(&fail.message))?;
+    let disks = disks.map_err(|error| failed(&error.message))?;
+    let (mut config, hardware) = options.resolve(&[]).map_err(|error| failed(&error.message))?;
     config.disks = disks.iter().map(|disk| disk.path.clone()).collect();
     let activity = format!("booting Linux {}", config.kernel.release());
     let progress = (Progress::show(&activity), BootNotices::start(activity));
-    let machine = Booted::with(config, hardware).and_then(|booted| booted.begin(&Identity::default()));
+    let vm = Booted::with(config, hardware).and_then(|booted| booted.begin(&Identity::default()));
     drop(progress);
     let lost = |error: Error| match error.crash_console() {
         Some(console) => failed(&format!("{error}; {}", save_console(console))),
         None => failed(&error),
     };
-    let machine = machine.map_err(lost)?;
-    let exit = signals.run(machine.agent(), argv, |_| ()).map_err(|error| failed(&error))?;
-    let exit = exit.ok_or_else(|| lost(machine.lost()))?;
+    let vm = vm.map_err(lost)?;
+    let exit = signals.run(vm.agent(), argv, |_| ()).map_err(|error| failed(&error))?;
+    let exit = exit.ok_or_else(|| lost(vm.lost()))?;
     // A kernel can survive an oops, so check for a crash even though the command has finished.
-    machine.signal(Signal::KILL);
-    if let Some(crash) = machine.crash() {
-        return Err(failed(&format!("kernel crashed: {crash}; {}", save_console(&machine.console()))));
+    vm.signal(Signal::KILL);
+    if let Some(crash) = vm.crash() {
+        return Err(failed(&format!("kernel crashed: {crash}; {}", save_console(&vm.console()))));
     }
-    drop(machine);
+    drop(vm);
     exit_like_command(argv, exit)
 }
 
@@ -132,12 +132,12 @@ impl SignalForwarder {
         let Some((exit, written)) = running.finish() else { return Ok(None) };
         drop(raw);
         let Err(error) = written else { return Ok(Some(exit)) };
-        let fail = CommandError::new(format!("cannot write the command's output: {error}")).for_wrapper();
-        fail.report();
+        let error = CommandError::new(format!("cannot write the command's output: {error}")).for_wrapper();
+        error.report();
         // Output was lost, so turn a success into a failure. Replace death by SIGPIPE too, because it only
         // results from the write error: the guest then closes the command's pipe.
         let is_hidden = matches!(exit, Exit::Exited(0) | Exit::Killed(libc::SIGPIPE));
-        Ok(Some(if is_hidden { Exit::Exited(fail.code.into()) } else { exit }))
+        Ok(Some(if is_hidden { Exit::Exited(error.code.into()) } else { exit }))
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Watch {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: NodeSelector,
+    selector: NodeSelector,
 }
 
 /// Keep a region in use, as a mounted file system does
@@ -73,12 +73,12 @@ pub(crate) struct Hold {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: NodeSelector,
+    selector: NodeSelector,
 }
 
 impl Watch {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        stream(&self.which, &Request::Watch, self.json, "")
+        stream(&self.selector, &Request::Watch, self.json, "")
     }
 }
 
@@ -86,15 +86,15 @@ impl Hold {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let request = Request::Hold { region: (&self.region).into(), priority: self.priority };
         let label = format!("hold {}: ", escaped_names::display_name(&self.region));
-        stream(&self.which, &request, self.json, &label).map_err(|fail| {
-            let regions = fail.message.starts_with("no such region").then(|| self.regions()).flatten();
+        stream(&self.selector, &request, self.json, &label).map_err(|error| {
+            let regions = error.message.starts_with("no such region").then(|| self.regions()).flatten();
             let regions = regions.map(|regions| format!("; regions: {regions}")).unwrap_or_default();
-            CommandError { message: format!("{label}{}{regions}", fail.message), ..fail }
+            CommandError { message: format!("{label}{}{regions}", error.message), ..error }
         })
     }
 
     fn regions(&self) -> Option<String> {
-        let regions = self.which.connect().ok()?.state().ok()?.regions;
+        let regions = self.selector.connect().ok()?.state().ok()?.regions;
         Some(join_or_none(regions.iter().map(|region| &region.name), ", "))
     }
 }
@@ -112,7 +112,7 @@ fn stream(
         selector.connect().and_then(|client| print_events(client, request, json, label, &mut reason_code));
     if json {
         print_text(&json_line(&make!(Line {
-            ended: Some(result.as_ref().err().map_or("released", |fail| &fail.message).to_owned()),
+            ended: Some(result.as_ref().err().map_or("released", |error| &error.message).to_owned()),
             // The node's reply to the release request is not printed. Copy its key `released` into this last
             // line, because programs may wait for that key.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
@@ -137,7 +137,7 @@ pub(super) fn exit_when_stdout_closes() -> Result<(), CommandError> {
             std::process::exit(0);
         }
     };
-    spawn("reader", watch)
+    spawn("stdout-hangup", watch)
 }
 
 /// Prints and acknowledges the node's lines. If the node ends the stream with a reason keyword, stores it in

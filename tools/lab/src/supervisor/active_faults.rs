@@ -45,7 +45,7 @@ impl ActiveFault {
     fn scheduled(&self) -> Option<&ScheduledFault> {
         match &self.origin {
             Origin::Manual(_) => None,
-            Origin::Scheduled(planned) => Some(planned),
+            Origin::Scheduled(scheduled) => Some(scheduled),
         }
     }
 

@@ -35,30 +35,30 @@ impl FaultSchedule {
     }
 
     pub(super) fn add(&mut self, now: Instant, faults: Vec<ScheduledFault>) {
-        self.pending.extend(faults.into_iter().map(|planned| (now + planned.at, planned)));
+        self.pending.extend(faults.into_iter().map(|scheduled| (now + scheduled.at, scheduled)));
     }
 
     /// Returns the next step if one is due.
     pub(super) fn next(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
         let is_over =
-            |(end, planned): &(Instant, ScheduledFault)| *end <= now && can_heal(&planned.fault, down);
+            |(end, scheduled): &(Instant, ScheduledFault)| *end <= now && can_heal(&scheduled.fault, down);
         if let Some(at) = self.active.iter().position(is_over) {
-            let ScheduledFault { number, fault, duration: lasts, .. } = self.active.remove(at).1;
+            let ScheduledFault { number, fault, duration, .. } = self.active.remove(at).1;
             for injected in self.injected.iter_mut().filter(|injected| injected.number == number) {
                 injected.healed = true;
             }
             // If the fault kept a node down, reboot that node immediately. After a fault of zero duration,
             // such as a delayed fence, wait for the normal reboot delay instead.
             self.reboot_times
-                .extend(downed_node(&fault).filter(|_| !lasts.is_zero()).map(|node| (node, now)));
+                .extend(downed_node(&fault).filter(|_| !duration.is_zero()).map(|node| (node, now)));
             return Some(Step::Heal(fault));
         }
-        if let Some(at) = self.pending.iter().position(|(begin, _)| *begin <= now) {
-            let planned = self.pending.remove(at).1;
+        if let Some(at) = self.pending.iter().position(|(start, _)| *start <= now) {
+            let scheduled = self.pending.remove(at).1;
             let time = unix_now(None).into();
-            self.injected.push(InjectedFault { number: planned.number, time, healed: false });
-            let fault = planned.fault.clone();
-            self.active.push((now + planned.duration, planned));
+            self.injected.push(InjectedFault { number: scheduled.number, time, healed: false });
+            let fault = scheduled.fault.clone();
+            self.active.push((now + scheduled.duration, scheduled));
             return Some(Step::Inject(fault));
         }
         let delay = self.reboot_delay?;
@@ -75,7 +75,7 @@ impl FaultSchedule {
     /// Returns the time until the next step, or zero if a step is overdue. Steps that are waiting for a node
     /// to exit are ignored, because the exit wakes the supervisor anyway.
     pub(super) fn due(&self, now: Instant, down: &BTreeSet<u8>) -> Option<Duration> {
-        let heals = self.active.iter().filter(|(_, planned)| can_heal(&planned.fault, down));
+        let heals = self.active.iter().filter(|(_, scheduled)| can_heal(&scheduled.fault, down));
         let faults = self.pending.iter().chain(heals).map(|(at, _)| *at);
         let may_boot = |node| self.reboot_delay.is_some() && !self.keeps_down(node);
         let boots = self.reboot_times.iter().filter(|(node, _)| may_boot(**node));
@@ -84,17 +84,17 @@ impl FaultSchedule {
 
     /// All active faults, in the order in which they started.
     pub(super) fn active(&self) -> impl Iterator<Item = &ScheduledFault> {
-        self.active.iter().map(|(_, planned)| planned)
+        self.active.iter().map(|(_, scheduled)| scheduled)
     }
 
     pub(super) fn active_faults(&self) -> impl Iterator<Item = &Fault> {
-        self.active().map(|planned| &planned.fault)
+        self.active().map(|scheduled| &scheduled.fault)
     }
 
     /// Returns the active faults that come from a check's schedule. Other faults, such as delayed fences,
     /// have the number 0 and are left out.
     pub(super) fn scheduled(&self) -> impl Iterator<Item = &ScheduledFault> {
-        self.active().filter(|planned| planned.number > 0)
+        self.active().filter(|scheduled| scheduled.number > 0)
     }
 
     pub(super) fn injected(&self) -> &[InjectedFault] {
@@ -124,13 +124,13 @@ mod tests {
 
     #[test]
     fn an_overdue_step_is_due_at_once_unless_it_is_blocked() {
-        let (mut schedule, begin, second) =
+        let (mut schedule, start, second) =
             (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
-        let at = |seconds| begin + second * seconds;
+        let at = |seconds| start + second * seconds;
         let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
         let kill = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(2) }) });
         let scheduled = ScheduledFault { number: 1, fault: kill.clone(), at: second, duration: second };
-        schedule.add(begin, vec![scheduled]);
+        schedule.add(start, vec![scheduled]);
         assert_eq!(schedule.due(at(2), &up), Some(Duration::ZERO), "the injection");
         assert_eq!(schedule.next(at(2), &up), Some(Step::Inject(kill.clone())));
         assert_eq!(schedule.due(at(4), &up), None, "the supervisor must not spin while the node exits");
@@ -145,18 +145,18 @@ mod tests {
 
     #[test]
     fn a_node_reboots_when_no_fault_keeps_it_down() {
-        let (mut schedule, begin) = (FaultSchedule::default(), Instant::now());
-        let at = |ms| begin + Duration::from_millis(ms);
-        let planned = |number, kind, at, lasts| {
+        let (mut schedule, start) = (FaultSchedule::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let scheduled = |number, kind, at, duration| {
             let fault = make!(Fault { kind, cables: make!(Cables { node: Some(2) }) });
-            let (at, lasts) = (Duration::from_millis(at), Duration::from_millis(lasts));
-            ScheduledFault { number, fault, at, duration: lasts }
+            let (at, duration) = (Duration::from_millis(at), Duration::from_millis(duration));
+            ScheduledFault { number, fault, at, duration }
         };
-        let (kill, stop) = (planned(1, FaultKind::Kill, 10, 100), planned(2, FaultKind::Stop, 50, 200));
+        let (kill, stop) = (scheduled(1, FaultKind::Kill, 10, 100), scheduled(2, FaultKind::Stop, 50, 200));
         let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
-        schedule.add(begin, vec![kill.clone(), stop.clone()]);
-        assert_eq!(schedule.next(begin, &down), None);
-        assert_eq!(schedule.due(begin, &down), Some(Duration::from_millis(10)));
+        schedule.add(start, vec![kill.clone(), stop.clone()]);
+        assert_eq!(schedule.next(start, &down), None);
+        assert_eq!(schedule.due(start, &down), Some(Duration::from_millis(10)));
         schedule.set_reboot_delay(Some(Duration::from_millis(40)));
         assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone())));
         assert_eq!(schedule.next(at(60), &down), Some(Step::Inject(stop.fault.clone())));

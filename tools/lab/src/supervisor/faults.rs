@@ -21,8 +21,8 @@ impl Supervisor {
                 Step::Inject(fault) => self.inject_scheduled(fault),
                 Step::Heal(fault) => self.heal_scheduled(&fault),
                 Step::Boot(node) => {
-                    if let Err(fail) = self.start_node(node) {
-                        self.journal.log_line(&fail.message);
+                    if let Err(error) = self.start_node(node) {
+                        self.journal.log_line(&error.message);
                     }
                 }
             }
@@ -68,12 +68,12 @@ impl Supervisor {
 
     /// Logs the faults that are no longer in effect as healed.
     pub(super) fn log_healed_faults(&mut self) {
-        let (nodes, wires, ports) = (&self.nodes, self.network.link_table(), self.ports());
+        let (nodes, link_table, ports) = (&self.nodes, self.network.link_table(), self.ports());
         let schedule = &self.schedule;
         self.journal.record_healed(|fault, incarnation| {
             let node = nodes.iter().find(|node| Some(node.num) == fault.cables.node);
             let is_in_state = |state| node.is_some_and(|node| node.state == state);
-            let is_affected = |pair| wires.get(&pair).is_some_and(|wire| is_impaired(*wire, fault));
+            let is_affected = |pair| link_table.get(&pair).is_some_and(|wire| is_impaired(*wire, fault));
             match fault.kind {
                 FaultKind::Kill => {
                     !is_in_state(LabNodeState::Up)

@@ -83,27 +83,27 @@ impl Journal {
     /// start entry and heal entry, even if it overlaps another fault on the same network link.
     pub(super) fn record_schedule(&mut self, schedule: &FaultSchedule) {
         let is_active =
-            |(planned, _): &(ScheduledFault, Time)| schedule.scheduled().any(|active| active == planned);
+            |(scheduled, _): &(ScheduledFault, Time)| schedule.scheduled().any(|active| active == scheduled);
         let (active, ended) = std::mem::take(&mut self.scheduled).into_iter().partition(is_active);
         self.scheduled = active;
-        for (planned, started) in ended {
-            let time = if planned.duration.is_zero() { started } else { self.now() };
-            let healed = Some(self.format_fault(&planned.fault));
-            self.write_at(time, FaultLine { healed, ..scheduled_entry(&planned) });
+        for (scheduled, started) in ended {
+            let time = if scheduled.duration.is_zero() { started } else { self.now() };
+            let healed = Some(self.format_fault(&scheduled.fault));
+            self.write_at(time, FaultLine { healed, ..scheduled_entry(&scheduled) });
         }
-        for planned in schedule.scheduled() {
-            if !self.scheduled.iter().any(|(known, _)| known == planned) {
-                let (text, time) = (self.format_fault(&planned.fault), self.now());
+        for scheduled in schedule.scheduled() {
+            if !self.scheduled.iter().any(|(recorded, _)| recorded == scheduled) {
+                let (text, time) = (self.format_fault(&scheduled.fault), self.now());
                 self.log_line(&text);
-                self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(planned) });
-                self.scheduled.push((planned.clone(), time));
+                self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(scheduled) });
+                self.scheduled.push((scheduled.clone(), time));
             }
         }
     }
 
     /// Records a fault, unless [`record_schedule`](Self::record_schedule) has recorded an identical one.
     pub(super) fn record_fault(&mut self, fault: Fault, incarnation: Incarnation) {
-        if !self.scheduled.iter().any(|(planned, _)| planned.fault == fault) {
+        if !self.scheduled.iter().any(|(scheduled, _)| scheduled.fault == fault) {
             self.record_unscheduled_fault(fault, incarnation);
         }
     }
@@ -119,13 +119,13 @@ impl Journal {
         }
     }
 
-    pub(super) fn record_violation(&mut self, broken: Broken) {
-        let text = format!("{}: {}", broken.rule, broken.text);
-        self.log_line(&format!("FAIL  {}: {}", stack_violation(&broken.rule), broken.text));
+    pub(super) fn record_violation(&mut self, violation: Broken) {
+        let text = format!("{}: {}", violation.rule, violation.text);
+        self.log_line(&format!("FAIL  {}: {}", stack_violation(&violation.rule), violation.text));
         // Write the violation as a fault entry followed by a heal entry. A program that does not know the
         // `broken` field then sees a fault that heals immediately.
-        self.write(make!(FaultLine { fault: Some(text.clone()), broken: Some(broken.clone()) }));
-        self.write(make!(FaultLine { healed: Some(text), broken: Some(broken) }));
+        self.write(make!(FaultLine { fault: Some(text.clone()), broken: Some(violation.clone()) }));
+        self.write(make!(FaultLine { healed: Some(text), broken: Some(violation) }));
     }
 
     pub(super) fn record_healed(&mut self, is_active: impl Fn(&Fault, Incarnation) -> bool) {
@@ -149,8 +149,8 @@ impl Journal {
     }
 }
 
-fn scheduled_entry(planned: &ScheduledFault) -> FaultLine {
-    make!(FaultLine { details: Some(planned.fault.clone()), fault_number: Some(planned.number) })
+fn scheduled_entry(scheduled: &ScheduledFault) -> FaultLine {
+    make!(FaultLine { details: Some(scheduled.fault.clone()), fault_number: Some(scheduled.number) })
 }
 
 #[cfg(test)]
@@ -210,13 +210,13 @@ mod tests {
         let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(Cables { node: Some(2) }) });
         let (mut schedule, start, second) =
             (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
-        let planned = |number| ScheduledFault {
+        let scheduled = |number| ScheduledFault {
             number,
             fault: cut.clone(),
             at: second * number as u32,
             duration: second * 2,
         };
-        schedule.add(start, vec![planned(1), planned(2)]);
+        schedule.add(start, vec![scheduled(1), scheduled(2)]);
         for elapsed in 1..=4 {
             assert!(schedule.next(start + second * elapsed, &BTreeSet::new()).is_some());
             journal.record_schedule(&schedule);

@@ -240,14 +240,15 @@ impl Observer {
     fn check_stack_exit(self: &Arc<Self>, node: u8, process: u32) -> Result<(), CommandError> {
         let Some(num) = NodeNum::new(node.into()) else { return Ok(()) };
         let process = self.with_state(|state, _| {
-            let counts = state.checker.is_in(num) && !state.dying.contains(&node);
-            let (_, process) = state.running.get(&node).filter(|(pid, _)| counts && *pid == process)?;
+            let is_live_member = state.checker.is_in(num) && !state.dying.contains(&node);
+            let (_, process) =
+                state.running.get(&node).filter(|(pid, _)| is_live_member && *pid == process)?;
             Some(process.try_clone())
         });
         let Some(process) = process else { return Ok(()) };
         let process = process.map_err(|error| CommandError::new(error.to_string()))?;
         let observer = Arc::clone(self);
-        spawn("ended", move || {
+        spawn("stack-exit", move || {
             // Report the stack's exit only if the node keeps running. A node that goes down loses its stack
             // first, and that is not a violation.
             if !has_exited(&process, EXIT_GRACE_PERIOD) {
@@ -320,8 +321,8 @@ impl Observer {
                 lines.push(line);
             }
             if lines.iter().any(|line| line.what.as_deref() == Some("expelled")) {
-                let late = lines.into_iter().find_map(|line| line.event);
-                return Some(late.map_or_else(|| self.current_time(), |event| event.time));
+                let missed = lines.into_iter().find_map(|line| line.event);
+                return Some(missed.map_or_else(|| self.current_time(), |event| event.time));
             }
             for event in lines.into_iter().filter_map(|line| line.event) {
                 if let Some((region, of)) = parse_link(event.region.as_deref(), &event.node) {

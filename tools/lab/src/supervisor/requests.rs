@@ -98,8 +98,8 @@ impl Supervisor {
                 observer.stack_exited(node, process);
                 LabAnswer::Done("ended".into())
             }),
-            LabRequest::RecordViolation { violation: broken } => {
-                self.journal.record_violation(broken);
+            LabRequest::RecordViolation { violation } => {
+                self.journal.record_violation(violation);
                 Ok(LabAnswer::Done("written".into()))
             }
         };
@@ -125,7 +125,7 @@ impl Supervisor {
         match action {
             NodeAction::Start if !node.is_down() => return Err(format!("n{num} is already running")),
             NodeAction::Start if shutting_down => return Err("the lab is shutting down".into()),
-            NodeAction::Start => self.start_node(num).map_err(|fail| fail.message)?,
+            NodeAction::Start => self.start_node(num).map_err(|error| error.message)?,
             // Fencing must be idempotent, so killing a node that is already down succeeds.
             NodeAction::Kill if node.is_down() => {}
             NodeAction::Kill if after_ms.is_some() => {
@@ -173,10 +173,12 @@ impl Supervisor {
             let done = match (action, &node.state) {
                 (NodeAction::Start, LabNodeState::Starting) => return true,
                 (NodeAction::Start, LabNodeState::Failed) => Err(format!("n{num}: {}", node.reason)),
-                (NodeAction::Start, how) if node.is_down() => Err(format!("n{num} was {how} during startup")),
+                (NodeAction::Start, state) if node.is_down() => {
+                    Err(format!("n{num} was {state} during startup"))
+                }
                 (NodeAction::Kill | NodeAction::Stop, _) if !node.is_down() => return true,
-                (NodeAction::Stop, how) if *how != LabNodeState::Stopped => {
-                    Err(format!("n{num} did not shut down cleanly ({how}): {}", node.reason))
+                (NodeAction::Stop, state) if *state != LabNodeState::Stopped => {
+                    Err(format!("n{num} did not shut down cleanly ({state}): {}", node.reason))
                 }
                 (NodeAction::Pause, _) => Ok("pause".into()),
                 (NodeAction::Resume, _) => Ok("resume".into()),

@@ -225,12 +225,12 @@ impl Supervisor {
     fn check_startup(&self) -> Result<(), CommandError> {
         if let Some(node) = self.nodes.iter().find(|node| node.is_down()) {
             let (num, why) = (node.num, &node.reason);
-            let how = match &node.state {
+            let outcome = match &node.state {
                 LabNodeState::Failed => "failed to start".into(),
-                how => format!("was {how} during startup"),
+                state => format!("was {state} during startup"),
             };
             let log = escape_path(&self.lab_dir.node_path(num, "log"));
-            return Err(CommandError::new(format!("n{num} {how}: {why}; see {log}")));
+            return Err(CommandError::new(format!("n{num} {outcome}: {why}; see {log}")));
         }
         self.check_cancelled()
     }

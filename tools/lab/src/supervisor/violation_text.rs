@@ -25,7 +25,7 @@ pub(super) fn describe_violation(verdict: &Verdict) -> String {
         Violation::FormerLife { came, of, .. } => {
             format!("n{came} joined region {region} with a symlink to n{of} from before n{of} rebooted")
         }
-        Violation::Late(aim, lacks) => {
+        Violation::Late(aim, unmet) => {
             let summary = match aim {
                 Aim::Start => "timed out waiting for all nodes to join".to_owned(),
                 Aim::Rest => "timed out waiting for all nodes to rejoin after the last fault".to_owned(),
@@ -34,14 +34,14 @@ pub(super) fn describe_violation(verdict: &Verdict) -> String {
                     format!("timed out waiting for the survivors to continue without n{node}")
                 }
             };
-            let lack = |lack: &Lack| match lack {
+            let describe = |condition: &Lack| match condition {
                 Lack::Off(node) => format!("n{node} is not running"),
                 Lack::Out(node) => format!("n{node} is not a member of region {region}"),
                 Lack::Missing(on, of) => format!("n{on} has no symlink to n{of}"),
                 Lack::Left(on, of) => format!("n{on} still has a symlink to n{of}"),
             };
-            let lacks: Vec<_> = lacks.iter().take(MAX_LISTED_CONDITIONS).map(lack).collect();
-            format!("{summary} ({})", lacks.join(", "))
+            let unmet: Vec<_> = unmet.iter().take(MAX_LISTED_CONDITIONS).map(describe).collect();
+            format!("{summary} ({})", unmet.join(", "))
         }
         Violation::Ended { on } => {
             format!("the stack on n{on} exited while the node was a member of region {region}")

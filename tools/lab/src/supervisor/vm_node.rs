@@ -276,7 +276,7 @@ fn final_state(
         (Some((state, why)), ..) => (state, why.into()),
         (_, Some(reason), ..) => (LabNodeState::Fenced, reason),
         (.., Ok(Exit::Exited(0))) => (LabNodeState::Stopped, STOPPED_STATUS.into()),
-        (.., Ok(end)) => (LabNodeState::Failed, format!("the daemon in the VM terminated: {end:?}")),
+        (.., Ok(exit)) => (LabNodeState::Failed, format!("the daemon in the VM terminated: {exit:?}")),
         (.., Err(why)) => (LabNodeState::Failed, why),
     };
     StateChange::Down(state, why)
@@ -301,7 +301,7 @@ impl SocketProxy {
                 let _ = forward(client);
             }
         };
-        std::thread::Builder::new().name("door".into()).spawn(accept)?;
+        std::thread::Builder::new().name("socket-proxy".into()).spawn(accept)?;
         Ok(proxy)
     }
 }

@@ -73,7 +73,7 @@ pub(crate) struct Check {
     #[arg(long)]
     vm: bool,
     #[command(flatten)]
-    machines: VmOptions,
+    vm_options: VmOptions,
     /// Maximum number of simultaneous faults
     #[arg(long, value_name = "K", value_parser = clap::value_parser!(u64).range(1..))]
     at_most: Option<u64>,
@@ -229,7 +229,7 @@ impl Check {
                 ignored_rules: self.without,
                 minimize: !self.no_shrink,
                 vm: self.vm,
-                vm_options: self.machines.to_args(),
+                vm_options: self.vm_options.to_args(),
             }),
         };
         (CommonConfig { output, json, junit, keep, jobs, within, boot }, target)

@@ -148,7 +148,7 @@ Examples:
     Delay {
         /// Delay of each packet, with a unit (ms, s)
         #[arg(value_name = "TIME", value_parser = node_args::parse_millis)]
-        by: u64,
+        ms: u64,
         /// Add a random delay of up to TIME to each packet, which also reorders packets
         #[arg(long, value_name = "TIME", value_parser = node_args::parse_millis)]
         jitter: Option<u64>,
@@ -200,7 +200,7 @@ impl Lab {
             Command::Resume(nodes) => nodes.apply(dir, NodeAction::Resume),
             Command::Cut(between) => between.apply(dir, LabRequest::Cut),
             Command::Lose { ppm, between } => between.apply(dir, |cables| LabRequest::Lose { ppm, cables }),
-            Command::Delay { by: ms, jitter: jitter_ms, between } => {
+            Command::Delay { ms, jitter: jitter_ms, between } => {
                 between.apply(dir, |cables| LabRequest::Delay { ms, jitter_ms, cables })
             }
             Command::Heal(between) => between.apply(dir, LabRequest::Heal),

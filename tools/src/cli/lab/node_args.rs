@@ -56,17 +56,17 @@ impl Nodes {
         let progress = Progress::show(&label);
         // The status request has a short timeout, so it also detects a hung supervisor early.
         check_nodes(&query_status(&lab_dir)?, nodes.iter().copied())?;
-        let order = move |node: u8| {
+        let send_action = move |node: u8| {
             uo2cb::fault_point(&format!("request-n{node}"));
             let response = send_request(&lab_dir, LabRequest::Node { request, node, after_ms });
             // Fencing must be idempotent, but the supervisor of uo2cb 0.1.0 refuses to kill a node that is
             // already down. Treat that failure as a success.
             let running_states = [LabNodeState::Starting, LabNodeState::Up, LabNodeState::Paused];
             let has_exited = |found: &LabNode| found.num == node && !running_states.contains(&found.state);
-            let is_off = || query_status(&lab_dir).is_ok_and(|lab| lab.nodes.iter().any(has_exited));
-            response.err().filter(|_| request != NodeAction::Kill || !is_off()).map(|fail| fail.message)
+            let is_down = || query_status(&lab_dir).is_ok_and(|lab| lab.nodes.iter().any(has_exited));
+            response.err().filter(|_| request != NodeAction::Kill || !is_down()).map(|error| error.message)
         };
-        let results = catch_unwind(|| parallel_map(nodes, order)).map_err(|_| {
+        let results = catch_unwind(|| parallel_map(nodes, send_action)).map_err(|_| {
             CommandError::new(format!(
                 "{label}: a thread panicked; check the nodes' states with `uo2cb lab status`"
             ))

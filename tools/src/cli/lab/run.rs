@@ -104,8 +104,8 @@ impl Run {
         // Open the file now, because its path may not exist in the node's mount namespace.
         let failure = self.failure.as_ref().map(File::create).transpose();
         let mut failure = failure.map_err(|error| CommandError::new(error.to_string()))?;
-        self.run_on_node(dir).map_err(CommandError::for_wrapper).inspect_err(|fail| {
-            let _ = failure.as_mut().map(|file| file.write_all(fail.message.as_bytes()));
+        self.run_on_node(dir).map_err(CommandError::for_wrapper).inspect_err(|error| {
+            let _ = failure.as_mut().map(|file| file.write_all(error.message.as_bytes()));
         })
     }
 
@@ -243,9 +243,9 @@ impl Run {
     }
 
     fn run_on_all(self, dir: &Path) -> Result<(), CommandError> {
-        let known = query_status(&LabDir::open(dir)?)?;
-        client::check_nodes(&known, self.nodes.iter().copied())?;
-        let all = || known.nodes.iter().map(|node| node.num).collect();
+        let lab = query_status(&LabDir::open(dir)?)?;
+        client::check_nodes(&lab, self.nodes.iter().copied())?;
+        let all = || lab.nodes.iter().map(|node| node.num).collect();
         let nodes = if self.nodes.is_empty() { all() } else { self.nodes.clone() };
         if self.command.is_empty() {
             return Err(CommandError::usage(
@@ -274,7 +274,7 @@ impl Run {
         lab_dir: &LabDir,
         node: &NodeEntry,
         mut environment: Environment,
-        files: Vec<PathBuf>,
+        shared: Vec<PathBuf>,
         shm: Option<OwnedFd>,
     ) -> Result<(), CommandError> {
         let num = self.node;
@@ -284,7 +284,7 @@ impl Run {
         if !self.join || data.1.is_dir() {
             environment.push(("UO2CB_DATA", data.1.clone().into()));
         }
-        let views = if self.join {
+        let trees = if self.join {
             TreeSource::Joined
         } else {
             TreeSource::Mounted {
@@ -301,14 +301,14 @@ impl Run {
         let etc =
             etc.map_err(|error| CommandError::new(format!("cannot set up /etc for n{num}: {error}")))?;
         Sandbox {
-            trees: views,
+            trees,
             hostname: Some(format!("n{num}")),
             net: if node.network.is_some() { Net::Entered } else { Net::Host },
             boot: BootIdentity::of(node.node_pid.unwrap_or_default(), Some(&lab_dir.mount_point(num))),
             devices: self.device,
             nodes: Vec::new(),
             local_address: None,
-            shared_paths: files,
+            shared_paths: shared,
             log: Log::new(Some(lab_dir.node_path(num, "log")), node.json_log),
             persistent_etc: etc,
             environment,

@@ -100,7 +100,7 @@ pub(crate) struct Up {
     #[arg(long, requires = "vm", conflicts_with = "disks")]
     mount: bool,
     #[command(flatten)]
-    machines: VmOptions,
+    vm_options: VmOptions,
     /// Size of the volume that --mount creates [default: 1G]
     #[arg(long, value_name = "SIZE", requires = "mount", conflicts_with = "disk", value_parser = common_args::bytes)]
     size: Option<u64>,
@@ -196,7 +196,7 @@ impl Up {
     /// Runs as the supervisor process, which [`run`](Self::run) has started with `--report`.
     pub(super) fn supervise(&self, dir: &Path) -> Result<(), CommandError> {
         exit_on_panic();
-        let start = || Supervisor::start(dir, &self.config(), || self.machines.resolve(&MODULES));
+        let start = || Supervisor::start(dir, &self.config(), || self.vm_options.resolve(&MODULES));
         daemonize::run_daemon(start, |ready| ready.node.run())
     }
 

@@ -63,7 +63,7 @@ pub(crate) struct WaitAll {
     #[command(subcommand)]
     condition: Condition,
     #[command(flatten)]
-    how: WaitOptions,
+    options: WaitOptions,
 }
 
 /// A condition of `uo2cb lab wait`.
@@ -99,7 +99,7 @@ impl WaitAll {
         let lab_dir = LabDir::open(dir)?;
         let lab = query_status(&lab_dir)?;
         if lab.net == "machines" && lab.heartbeat_mode == "disk" {
-            self.how.timeout.get_or_insert(VM_DEFAULT_TIMEOUT);
+            self.options.timeout.get_or_insert(VM_DEFAULT_TIMEOUT);
         }
         let names = match &self.condition {
             Condition::OnEach(condition) => condition.names(),
@@ -115,15 +115,15 @@ impl WaitAll {
         let on = self.on.map(|nums| find_running_nodes(&lab, &nums)).transpose()?;
         match self.condition {
             Condition::OnEach(condition) => {
-                wait_on_each(&Wait { condition, how: self.how }, on, &lab, &lab_dir)
+                wait_on_each(&Wait { condition, options: self.options }, on, &lab, &lab_dir)
             }
-            Condition::Agreed { region } => poll(&format!("agreed {region}"), &lab, &self.how, || {
+            Condition::Agreed { region } => poll(&format!("agreed {region}"), &lab, &self.options, || {
                 let lab = query_all(query_status(&lab_dir)?, lab_dir.clone(), |client| client.state().ok());
                 let is_selected =
                     |node: &LabNode| on.as_ref().is_none_or(|on| on.iter().any(|on| on.num == node.num));
                 Ok(check_agreement(&lab, &region, is_selected))
             }),
-            Condition::Fenced { node } => poll(&format!("fenced n{node}"), &lab, &self.how, || {
+            Condition::Fenced { node } => poll(&format!("fenced n{node}"), &lab, &self.options, || {
                 check_fenced(&query_status(&lab_dir)?, node)
             }),
         }
@@ -153,14 +153,14 @@ fn wait_on_each(
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
     let results = parallel_map(nodes, move |(node, waiter)| {
         let report_progress = &mut |current_state: &str| {
-            if !waiting.how.json {
+            if !waiting.options.json {
                 let text =
                     format!("{}: {}", node.name, progress_message(current_state, &waiting.condition, start));
                 progress.lock().update(&text);
             }
         };
         let mut wait = waiting.clone();
-        wait.how.which.socket = Some(sockets.control_socket(node.pid.unwrap_or_default()));
+        wait.options.selector.socket = Some(sockets.control_socket(node.pid.unwrap_or_default()));
         let (waited, result) = wait.wait_for_result(waiter, report_progress);
         (node, waited, result)
     });
@@ -172,7 +172,7 @@ fn wait_on_each(
     let mut any_succeeded = false;
     let mut failed = Vec::new();
     for (node, mut waited, result) in results {
-        if wait.how.json {
+        if wait.options.json {
             waited.node = Some(node.name.clone());
             print_text(&json_line(&waited));
         }
@@ -181,8 +181,8 @@ fn wait_on_each(
                 any_succeeded = true;
                 warning.iter().for_each(|warning| warn(&format!("{}: {warning}", node.name)));
             }
-            Err(fail) if is_explicit || !has_exited(&node) => {
-                failed.push(format!("{}: {}", node.name, fail.message));
+            Err(error) if is_explicit || !has_exited(&node) => {
+                failed.push(format!("{}: {}", node.name, error.message));
             }
             Err(_) => {}
         }
@@ -196,25 +196,27 @@ fn wait_on_each(
 fn poll(
     condition: &str,
     lab: &Lab,
-    how: &WaitOptions,
+    options: &WaitOptions,
     evaluate: impl Fn() -> Result<Evaluation, CommandError>,
 ) -> Result<(), CommandError> {
     let (start, mut progress) = (Instant::now(), Progress::on_terminal());
     let mut waiter = Waiter::new(open_clock(&lab.clock).as_ref());
-    let deadline = how.deadline(&waiter);
+    let deadline = options.deadline(&waiter);
     let result = loop {
         match evaluate() {
             Ok(Ok(text)) => break Ok(Satisfied { text, event: None, warning: None }),
             Ok(Err(current)) if waiter.now() >= deadline => {
-                break Err(how.timeout_error(&current, condition, &waiter));
+                break Err(options.timeout_error(&current, condition, &waiter));
             }
-            Ok(Err(current)) if !how.json => progress.update(&progress_message(&current, condition, start)),
+            Ok(Err(current)) if !options.json => {
+                progress.update(&progress_message(&current, condition, start))
+            }
             Ok(Err(_)) => {}
-            Err(fail) => break Err(fail),
+            Err(error) => break Err(error),
         }
         waiter.pause(POLL_INTERVAL, deadline);
     };
-    if how.json {
+    if options.json {
         print_text(&json_line(&json_result(&waiter, condition, &result)));
     }
     result.map(drop)
@@ -251,8 +253,8 @@ fn validate_names(
     let reports = query_all(lab.clone(), lab_dir.clone(), |client| client.state().ok()).nodes;
     let trees: Vec<_> = reports.into_iter().filter_map(|node| node.status).collect();
     if let Some(name) = node {
-        let mut known = trees.iter().flat_map(|tree| &tree.cluster).flat_map(|cluster| &cluster.nodes);
-        if !known.any(|node| matches_node(&node.name, node.num, name)) {
+        let mut configured = trees.iter().flat_map(|tree| &tree.cluster).flat_map(|cluster| &cluster.nodes);
+        if !configured.any(|node| matches_node(&node.name, node.num, name)) {
             return Err(CommandError::new(unknown_node_message(name, lab.nodes.len())));
         }
     }

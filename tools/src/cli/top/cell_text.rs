@@ -49,7 +49,7 @@ pub(super) fn tab(node: &Daemon, now: Instant) -> Span<'static> {
 fn has_warning(daemon: &Daemon, now: Instant) -> bool {
     daemon.status.regions.iter().any(|region| region.phase == Some(RegionPhase::Silent))
         || daemon.status.net.peers.iter().any(|peer| peer.warning.is_some())
-        || notices(daemon, now).iter().any(|remark| remark.style == WARNING)
+        || notices(daemon, now).iter().any(|notice| notice.style == WARNING)
 }
 
 pub(super) fn header(daemon: &Daemon) -> String {
@@ -191,12 +191,12 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
     };
     let mut mirrored = status.kernel.iter().flatten();
     let mounted = mirrored.any(|mirrored| mirrored.region == region.name && mirrored.mounted.is_some());
-    let held = match region.holds {
+    let usage = match region.holds {
         _ if mounted => ", mounted",
         0 => "",
         _ => ", in use",
     };
-    Span::styled(text + held, style)
+    Span::styled(text + usage, style)
 }
 
 pub(super) fn wrapped(span: &Span<'_>, width: usize) -> Vec<Line<'static>> {

@@ -63,7 +63,7 @@ impl Daemon {
     pub(super) fn health(&self, now: Instant) -> Health {
         let is_overdue = now.saturating_duration_since(self.next_poll) > RESPONSE_TIMEOUT;
         match self.exit {
-            Some(ended) => ended,
+            Some(exit) => exit,
             None if is_overdue || self.error.is_some() => Health::Unresponsive(self.status_age(now)),
             None if !self.answered => Health::New,
             None => Health::Responsive,
@@ -167,7 +167,7 @@ impl Daemons {
             Update::NextPollIn(time) => node.next_poll = now + time,
             Update::Line(line) => node.record_line(&line),
             Update::Unresponsive(why) => node.error = Some(why),
-            Update::Exited(how) => node.exit = Some(how),
+            Update::Exited(exit) => node.exit = Some(exit),
         }
         let exited: Vec<_> =
             self.nodes.iter().filter(|(_, node)| node.exit.is_some()).map(|(id, _)| *id).collect();

@@ -51,7 +51,7 @@ pub(super) fn start(
             thread::sleep(POLL_INTERVAL);
         }
     };
-    spawn("look", scan)?;
+    spawn("scan", scan)?;
     Ok(nodes)
 }
 

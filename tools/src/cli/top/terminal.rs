@@ -35,7 +35,7 @@ pub(super) fn check() -> Result<(), CommandError> {
 pub(super) struct Screen {
     terminal: DefaultTerminal,
     stopped: Arc<AtomicBool>,
-    colours: bool,
+    colors: bool,
 }
 
 impl Screen {
@@ -54,8 +54,8 @@ impl Screen {
             let _ = ratatui::try_restore();
             failed(&error)
         })?;
-        let colours = env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Ok(Self { terminal, stopped, colours })
+        let colors = env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+        Ok(Self { terminal, stopped, colors })
     }
 
     /// Whether a termination signal has been received.
@@ -64,10 +64,10 @@ impl Screen {
     }
 
     pub(super) fn draw(&mut self, draw: impl FnOnce(&mut Frame<'_>)) -> Result<(), CommandError> {
-        let colours = self.colours;
+        let colors = self.colors;
         let draw = |frame: &mut Frame<'_>| {
             draw(frame);
-            if !colours {
+            if !colors {
                 for cell in &mut frame.buffer_mut().content {
                     (cell.fg, cell.bg) = (Color::Reset, Color::Reset);
                 }

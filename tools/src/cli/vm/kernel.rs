@@ -65,7 +65,7 @@ impl Vm {
             return super::scp_replacement::run(arguments);
         }
         let (kernel, dir) = update_cache()
-            .map_err(|fail| CommandError { message: format!("vm kernel: {}", fail.message), ..fail })?;
+            .map_err(|error| CommandError { message: format!("vm kernel: {}", error.message), ..error })?;
         print_text(&format!("Linux {} is available for VMs in {}\n", kernel.release(), escape_path(&dir)));
         Ok(())
     }

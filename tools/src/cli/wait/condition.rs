@@ -207,8 +207,8 @@ impl Condition {
                 let is_up = regions.iter().flat_map(|region| &region.up).any(|up| up.name == node);
                 let not = if is_up { "" } else { "not " };
                 let name = region.as_deref().map(display_name);
-                let place = name.map_or_else(String::new, |region| format!(" in region {region}"));
-                (is_up == wanted, format!("{node} is {not}up{place}"))
+                let in_region = name.map_or_else(String::new, |region| format!(" in region {region}"));
+                (is_up == wanted, format!("{node} is {not}up{in_region}"))
             }
             Self::Steady { region } => {
                 let region = find_region(status, region)?;
@@ -351,7 +351,7 @@ mod tests {
         for line in ["event down", "event silent", "event up n2", "event up n1 S", "up n1 R"] {
             assert!(!condition(line).matches_event(&event), "{line}");
         }
-        let wrong = TestCli::try_parse_from(["wait", "event", "likned"]).map(drop).unwrap_err();
-        assert_eq!(wrong.kind(), ErrorKind::InvalidValue);
+        let error = TestCli::try_parse_from(["wait", "event", "likned"]).map(drop).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidValue);
     }
 }

@@ -51,7 +51,7 @@ pub(crate) struct Wait {
     #[command(subcommand)]
     pub(super) condition: Condition,
     #[command(flatten)]
-    pub(super) how: WaitOptions,
+    pub(super) options: WaitOptions,
 }
 
 #[derive(Args, Clone)]
@@ -64,7 +64,7 @@ pub(super) struct WaitOptions {
     #[arg(long, global = true)]
     pub(super) json: bool,
     #[command(flatten)]
-    pub(super) which: NodeSelector,
+    pub(super) selector: NodeSelector,
 }
 
 pub(super) fn progress_message(current: &str, condition: impl fmt::Display, start: Instant) -> String {
@@ -110,7 +110,7 @@ pub(super) fn json_result(
 ) -> Waited {
     let (text, event) = match result {
         Ok(satisfied) => (satisfied.text.clone(), satisfied.event.clone()),
-        Err(fail) => (fail.message.clone(), None),
+        Err(error) => (error.message.clone(), None),
     };
     make!(Waited {
         after_ms: (waiter.now() - waiter.started()).as_millis() as u64,
@@ -125,12 +125,12 @@ impl Wait {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let (start, mut progress) = (Instant::now(), Progress::on_terminal());
         let (waited, result) = self.wait_for_result(Waiter::new(None), &mut |current| {
-            if !self.how.json {
+            if !self.options.json {
                 progress.update(&progress_message(current, &self.condition, start));
             }
         });
         drop(progress);
-        if self.how.json {
+        if self.options.json {
             print_text(&json_line(&waited));
         }
         result.map(|warning| warning.iter().for_each(|warning| warn(warning)))
@@ -179,13 +179,13 @@ impl Wait {
                     waiter.switch_to(&clock);
                     continue;
                 }
-                let deadline = self.how.deadline(waiter);
+                let deadline = self.options.deadline(waiter);
                 match self.condition.evaluate(&status) {
                     Ok(text) => {
                         return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
                     }
                     Err(current) if waiter.now() >= deadline => {
-                        return Err(self.how.timeout_error(&current, &self.condition, waiter));
+                        return Err(self.options.timeout_error(&current, &self.condition, waiter));
                     }
                     Err(current) => {
                         on_progress(&current);
@@ -202,23 +202,23 @@ impl Wait {
     }
 
     fn connect(&self, waiter: &Waiter, on_progress: &mut dyn FnMut(&str)) -> Result<Watcher, CommandError> {
-        let selector = &self.how.which;
+        let selector = &self.options.selector;
         loop {
-            let fail = match selector.connect() {
+            let error = match selector.connect() {
                 Ok(client) => return Ok(Watcher::new(client)?),
-                Err(fail) => fail,
+                Err(error) => error,
             };
             if selector.socket.is_some() {
-                return Err(fail);
+                return Err(error);
             }
             if selector.mount_point().is_none() && running().len() > 1 {
-                return Err(CommandError::usage(fail.message));
+                return Err(CommandError::usage(error.message));
             }
-            let remaining = self.how.deadline(waiter).saturating_duration_since(waiter.now());
+            let remaining = self.options.deadline(waiter).saturating_duration_since(waiter.now());
             if remaining.is_zero() {
-                return Err(self.how.timeout_error(&fail.message, &self.condition, waiter));
+                return Err(self.options.timeout_error(&error.message, &self.condition, waiter));
             }
-            on_progress(&fail.message);
+            on_progress(&error.message);
             std::thread::sleep(remaining.min(POLL_INTERVAL));
         }
     }
