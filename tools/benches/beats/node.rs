@@ -52,7 +52,7 @@ pub(crate) fn measure_one(paths: &[PathBuf], nodes: usize) {
     let spent = baselines::cpu_time() - before;
     let error = watch.mean_error(0..4);
     let up = node.state().regions.iter().filter(|region| region.up.len() == 1).count();
-    assert_eq!(up, paths.len(), "a node that is up in all its regions");
+    assert_eq!(up, paths.len(), "the node must be up in all regions");
     report(spent, &format!("{:+.4} %", 100.0 * error));
     // A clean shutdown of this many regions is slow and is not part of the measurement.
     std::process::exit(0);

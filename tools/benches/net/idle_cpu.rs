@@ -49,7 +49,7 @@ fn run_trial(connected: bool) -> f64 {
         status.cluster.is_some_and(|cluster| cluster.nodes.iter().filter(|node| node.up).count() == NODES)
             && count == peers + 1
     };
-    uo2cb_test_support::poll::until("all are up and connected", || nodes.iter().all(ready));
+    uo2cb_test_support::poll::until("all nodes are up and connected", || nodes.iter().all(ready));
     let before = cpu_time();
     thread::sleep(IDLE_DURATION);
     let spent = cpu_time() - before;

@@ -81,7 +81,7 @@ mod tests {
             let outcome = check_agreement(&lab(nodes), "R", |_| true);
             assert_eq!(outcome.as_ref().map(String::as_str).map_err(String::as_str), result);
         }
-        assert!(check_agreement(&lab("12 -"), "R", |node| node.num == 1).is_ok(), "only n1 was asked");
+        assert!(check_agreement(&lab("12 -"), "R", |node| node.num == 1).is_ok(), "only n1 is selected");
         assert!(check_agreement(&lab("12 -"), "S", |_| true).is_err());
     }
 }

@@ -160,9 +160,9 @@ mod tests {
         schedule.set_reboot_delay(Some(Duration::from_millis(40)));
         assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone())));
         assert_eq!(schedule.next(at(60), &down), Some(Step::Inject(stop.fault.clone())));
-        assert_eq!(schedule.next(at(110), &up), None, "it has not ended yet");
+        assert_eq!(schedule.next(at(110), &up), None, "the node has not exited yet");
         assert_eq!(schedule.next(at(115), &down), Some(Step::Heal(kill.fault)));
-        assert_eq!(schedule.next(at(200), &down), None, "the other fault lasts");
+        assert_eq!(schedule.next(at(200), &down), None, "the other fault is still active");
         assert_eq!(schedule.due(at(200), &down), Some(Duration::from_millis(60)));
         assert_eq!(schedule.next(at(260), &down), Some(Step::Heal(stop.fault)));
         assert_eq!(schedule.next(at(260), &down), Some(Step::Boot(2)));

@@ -166,11 +166,11 @@ mod tests {
         let address = || reserve(Path::new("/a/lab"), 3).unwrap().address(2);
         let lab = reserve(Path::new("/a/lab"), 3).unwrap();
         let first = lab.address(2);
-        assert_ne!(address(), first, "another lab has them");
+        assert_ne!(address(), first, "another lab has reserved the addresses");
         drop(lab);
         // A child process that another test has just forked holds copies of all sockets until it calls execve(2).
-        until("the same again", || address() == first);
+        until("the first address is chosen again", || address() == first);
         let _other = until_some("the address is free", || TcpListener::bind(first).ok());
-        assert_ne!(address(), first, "somebody listens there");
+        assert_ne!(address(), first, "another socket listens on the address");
     }
 }

@@ -401,11 +401,11 @@ mod tests {
         observer.stack_exited(1, nodes[0].id());
         observer.stack_exited(2, nodes[1].id());
         let violations = || observer.snapshot("R2").violations;
-        uo2cb_test_support::poll::until("one is judged", || !violations().is_empty());
+        uo2cb_test_support::poll::until("a violation is reported", || !violations().is_empty());
         let violations = violations();
         assert!(
             violations.len() == 1 && violations[0].region == "R2",
-            "only the stack of the node that lives on"
+            "only the stack exit on the surviving node is a violation"
         );
         observer.stack_exited(2, 1);
         assert!(observer.snapshot("R2").observation_gaps.is_empty());
