@@ -72,11 +72,11 @@ impl Page<'_> {
         if !self.notices.is_empty() {
             let items: String =
                 self.notices.iter().map(|notice| format!("<li>{}</li>\n", escape_xml(notice))).collect();
-            let _ = write!(out, "<ul class=\"remarks\">\n{items}</ul>\n");
+            let _ = write!(out, "<ul class=\"notices\">\n{items}</ul>\n");
         }
         let _ = write!(
             out,
-            "<div class=\"picture\">\n{}</div>\n<p>{} Hover over a bar or marker for details.</p>\n",
+            "<div class=\"chart\">\n{}</div>\n<p>{} Hover over a bar or marker for details.</p>\n",
             self.svg,
             subject(self.logs).guide()
         );

@@ -166,7 +166,7 @@ fn draw_bars(
     let mut uncertain = Vec::new();
     let mut add_uncertain = |x: f64, end: f64, title: &str| {
         if end - x > MIN_BAR_WIDTH {
-            let (class, title) = (format!("{class} unsaid"), title.to_owned());
+            let (class, title) = (format!("{class} uncertain"), title.to_owned());
             uncertain.push(Shape::Bar { x, y, width: end - x, height, class, title });
         }
     };
@@ -285,7 +285,7 @@ fn draw_marks(log: &History, axis: Axis, y: f64, shapes: &mut Vec<Shape>) {
         let x = (x - label_width / 2.0).clamp(LEFT, RIGHT - label_width);
         if taken.iter().all(|(from, to)| x + label_width + FONT_SIZE < *from || *to + FONT_SIZE < x) {
             taken.push((x, x + label_width));
-            shapes.push(Shape::Text { x, y: y + 12.0, class: "word", text, title: worst.1.text.clone() });
+            shapes.push(Shape::Text { x, y: y + 12.0, class: "caption", text, title: worst.1.text.clone() });
         }
     }
 }
@@ -460,7 +460,7 @@ mod tests {
         log.finish();
         let (shapes, _) = shapes(&[&log], &[], &[], Axis::new(start, start + Duration::from_secs(20)));
         let gaps = shapes.iter().filter_map(|shape| match shape {
-            Shape::Bar { class, title, .. } if class == "runs unsaid" => Some(title.as_str()),
+            Shape::Bar { class, title, .. } if class == "running uncertain" => Some(title.as_str()),
             _ => None,
         });
         assert_eq!(

@@ -24,8 +24,8 @@ pub(super) fn draw_legend(mut y: f64, subject: Subject, shapes: &mut Vec<Shape>)
             items.push((Shape::Mark { x: 9.0, y: 8.0, kind, count: 1, title }, kind.style().2));
         }
     }
-    if has_shape(&|shape| matches!(shape, Shape::Bar { class, .. } if class.ends_with("unsaid"))) {
-        let sample = Shape::bar(0.0, 3.5, SAMPLE_WIDTH, 9.0, "up unsaid");
+    if has_shape(&|shape| matches!(shape, Shape::Bar { class, .. } if class.ends_with("uncertain"))) {
+        let sample = Shape::bar(0.0, 3.5, SAMPLE_WIDTH, 9.0, "up uncertain");
         items.push((sample, "last known state (no later log entries)"));
     }
     for (mut sample, meaning) in items {

@@ -135,12 +135,12 @@ impl MarkKind {
         const DIAMOND: &str = "M0-6.5L6.5 0L0 6.5L-6.5 0z";
         match self {
             Self::Fenced => ("fenced", CIRCLE, "node self-fenced"),
-            Self::QuorumLost => ("goes", DIAMOND, "quorum lost: the node must self-fence"),
-            Self::QuorumKept => ("stays", DIAMOND, "quorum kept"),
-            Self::Fault => ("faulty", "M-5-5h10v10h-10z", "disk faults injected"),
+            Self::QuorumLost => ("quorum-lost", DIAMOND, "quorum lost: the node must self-fence"),
+            Self::QuorumKept => ("quorum-kept", DIAMOND, "quorum kept"),
+            Self::Fault => ("disk-fault", "M-5-5h10v10h-10z", "disk faults injected"),
             Self::Warning => ("warning", CIRCLE, "warning"),
-            Self::Rejected => ("refused", "M0-6L6 5H-6z", "rejected operation"),
-            Self::TreeChanged => ("called", "M-4-4h8v8h-8z", "change to the configfs tree"),
+            Self::Rejected => ("rejected", "M0-6L6 5H-6z", "rejected operation"),
+            Self::TreeChanged => ("tree-changed", "M-4-4h8v8h-8z", "change to the configfs tree"),
         }
     }
 }
@@ -164,7 +164,7 @@ pub(super) fn bar_style(state: RowState, subject: Subject) -> (&'static str, f64
         Subject::Resources => ("node powered on", "resource active"),
     };
     match state {
-        RowState::Running => ("runs", 22.0, 2.0, running),
+        RowState::Running => ("running", 22.0, 2.0, running),
         RowState::Up => ("up", 3.0, 9.0, up),
         RowState::Connected => ("connected", 14.0, 4.0, "connected"),
         RowState::Silent => ("silent", 14.0, 4.0, "connected, but no traffic"),
@@ -172,7 +172,7 @@ pub(super) fn bar_style(state: RowState, subject: Subject) -> (&'static str, f64
         RowState::Late => ("late", 3.0, 9.0, "heartbeat writes failing or hung"),
         RowState::Mounted => ("mounted", 4.0, 5.0, "volume mounted"),
         RowState::Recovering => {
-            ("recovers", 3.0, 7.0, "recovering a dead node (most file system calls block)")
+            ("recovering", 3.0, 7.0, "recovering a dead node (most file system calls block)")
         }
     }
 }
