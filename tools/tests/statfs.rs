@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::{self, JoinHandle};
 
 use crate::common::{PYTHON, TestEnv, has_file, text};
-use uo2cb_sandbox::statfs::{self as behind, Magic, TypedTree};
+use uo2cb_sandbox::statfs::{self, Magic, TypedTree};
 use uo2cb_test_support::create_executable;
 
 /// The output of `stat -f -c %t` for configfs.
@@ -65,9 +65,9 @@ impl Fixture {
 
     /// Starts a command with the filter installed, and a thread that handles its calls.
     fn start(&self, command: &mut Command) -> (Child, JoinHandle<()>) {
-        let handover = behind::on_spawn(command, &[]).unwrap();
+        let handover = statfs::on_spawn(command, &[]).unwrap();
         let child = command.spawn().unwrap();
         let (listener, trees) = (handover.listener().unwrap(), self.trees.clone());
-        (child, thread::spawn(|| behind::serve(listener, trees, Box::new(|_| unreachable!())).unwrap()))
+        (child, thread::spawn(|| statfs::serve(listener, trees, Box::new(|_| unreachable!())).unwrap()))
     }
 }

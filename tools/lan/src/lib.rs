@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_blockio::Waker;
 use uo2cb_sys::fast_clock::{FastClock, now};
-use uo2cb_sys::sched::urgent_thread;
+use uo2cb_sys::sched::make_current_thread_realtime;
 
 use address_table::AddressTable;
 use fast_clock::SwitchClock;
@@ -125,7 +125,7 @@ impl Switch {
         let running = Arc::clone(&shared);
         let run = move || {
             // Nodes on a busy host would mistake a switch that is starved of CPU for a network partition.
-            urgent_thread();
+            make_current_thread_realtime();
             running.run(inspector);
         };
         let thread = std::thread::Builder::new().name("switch".into()).spawn(run)?;

@@ -8,12 +8,12 @@ use crate::escape::strip_errno;
 const REALTIME_PRIORITY: libc::c_int = 1;
 
 /// Gives the calling thread real-time priority, so that it preempts all ordinary threads when it wakes.
-pub fn urgent_thread() {
+pub fn make_current_thread_realtime() {
     let _ = raise(libc::SCHED_RESET_ON_FORK);
 }
 
 /// Gives another thread of this process real-time priority, because urgent work is waiting for it.
-pub fn hurry(thread: libc::pid_t) {
+pub fn make_thread_realtime(thread: libc::pid_t) {
     let _ = set_realtime_priority(thread, libc::SCHED_RESET_ON_FORK);
 }
 

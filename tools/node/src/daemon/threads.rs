@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-use uo2cb_sys::sched::{raise, urgent_thread};
+use uo2cb_sys::sched::{make_current_thread_realtime, raise};
 
 use super::abort::{self, fatal_signals};
 use super::prefault;
@@ -99,7 +99,7 @@ fn init_thread(kind: &ThreadKind) {
         }
         ThreadKind::Urgent => {
             prefault_stack();
-            urgent_thread();
+            make_current_thread_realtime();
         }
     }
 }

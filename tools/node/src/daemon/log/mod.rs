@@ -369,7 +369,7 @@ impl abort::FenceHook for Queues {
             // process exits.
             let writer = queue.state.tid.load(Ordering::Relaxed);
             if writer != 0 {
-                uo2cb_sys::sched::hurry(writer);
+                uo2cb_sys::sched::make_thread_realtime(writer);
             }
             queue.line(Level::Warning, "", why.to_owned(), || daemon_event_details("daemon", "ended"));
         }
