@@ -90,7 +90,7 @@ impl ThreadHandle {
             Err(Errno::INVAL) => {
                 // Fall back to a pidfd of the process. This works only if the thread shares the process's
                 // file descriptor table.
-                let status = read_to_string(format!("/proc/{tid}/status")).map_err(proc_error)?;
+                let status = read_status(&format!("/proc/{tid}"))?;
                 let process = field(&status, "Tgid:").and_then(|numbers| numbers.trim().parse().ok());
                 let process = process.and_then(Pid::from_raw).ok_or(OpenError::Failed(Errno::SRCH))?;
                 let pidfd = Some(pidfd_open(process, PidfdFlags::empty())?);
@@ -110,7 +110,7 @@ impl ThreadHandle {
     /// Returns whether all UIDs of the thread equal the effective UID of this process. Fails if the thread's
     /// file system UID differs from `request_uid`.
     fn is_same_user(&self, request_uid: u32) -> Result<bool, OpenError> {
-        let status = read_to_string(format!("{}/status", self.proc_dir)).map_err(proc_error)?;
+        let status = read_status(&self.proc_dir)?;
         let line = field(&status, "Uid:").unwrap_or_default();
         let uids: Vec<u32> = line.split_whitespace().filter_map(|uid| uid.parse().ok()).collect();
         // The file system UID comes last.
@@ -163,6 +163,12 @@ fn check_shared_fd_table(one: Pid, other: Pid) -> Result<(), Errno> {
 
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name))
+}
+
+/// The file contains the thread's name, which need not be valid UTF-8.
+fn read_status(proc_dir: &str) -> Result<String, OpenError> {
+    let status = std::fs::read(format!("{proc_dir}/status")).map_err(proc_error)?;
+    Ok(String::from_utf8_lossy(&status).into_owned())
 }
 
 fn proc_error(error: std::io::Error) -> OpenError {

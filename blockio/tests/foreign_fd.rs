@@ -169,6 +169,16 @@ fn setuid_caller_counts_as_another_user() {
 }
 
 #[test]
+fn caller_name_need_not_be_utf8() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, file) = file_disk(&dir, "disk", 1 << 16);
+    rustix::thread::set_name(c"gr\xc3").unwrap();
+    let thread = rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs();
+    let caller = Holder { thread, uid: rustix::process::geteuid().as_raw() };
+    assert_eq!(DirectFile::open_descriptor(caller, file.as_raw_fd(), false).unwrap().info().name, "disk");
+}
+
+#[test]
 fn thread_with_unshared_fd_table() {
     let dir = tempfile::tempdir().unwrap();
     let (_, file) = file_disk(&dir, "disk", 1 << 16);

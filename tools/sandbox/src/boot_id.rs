@@ -24,7 +24,7 @@ impl BootIdentity {
     /// Derives the boot ID and boot time from the node's `process`. For a lab node, `tree` is the mount point
     /// of its configfs tree. That path is unique to the node, so the DMI product UUID is derived from it.
     pub fn of(process: u32, tree: Option<&Path>) -> Self {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
+        let stat = uo2cb_sys::procfs::read_text(format!("/proc/{process}/stat")).unwrap_or_default();
         // `starttime` is field 22. Count from the end of field 2, the process name, which may contain spaces.
         let ticks = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(19)?.parse().ok());
         let ticks: u64 = ticks.unwrap_or_default();

@@ -2,13 +2,19 @@
 
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, fstatfs, openat};
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid, test_kill_process};
+
+/// Reads a file in /proc and replaces invalid UTF-8. Process names and paths may contain any bytes, and the kernel
+/// cuts a long name even in the middle of a character.
+pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
+}
 
 /// Returns the value of the field `name` in a file such as /proc/PID/status.
 #[must_use]
@@ -25,13 +31,13 @@ pub fn set(text: &str, name: &str) -> Option<u64> {
 /// Returns whether a process or thread has this effective capability in its own user namespace. `process` is
 /// a PID, a thread ID or "self".
 pub fn is_capable(process: impl Display, capability: u32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let status = read_text(format!("/proc/{process}/status")).unwrap_or_default();
     set(&status, "CapEff").is_some_and(|caps| caps >> capability & 1 == 1)
 }
 
 /// Returns the state letter and the parent PID of a process or thread, given its directory in /proc.
 pub fn state_and_parent(dir: impl AsRef<Path>) -> Option<(char, i32)> {
-    let stat = fs::read_to_string(dir.as_ref().join("stat")).ok()?;
+    let stat = read_text(dir.as_ref().join("stat")).ok()?;
     // These fields follow the command name, which may itself contain parentheses.
     let mut fields = stat.rsplit(')').next()?.split_whitespace();
     Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
@@ -83,4 +89,16 @@ pub fn read(proc: impl AsFd, path: &str) -> rustix::io::Result<Vec<u8>> {
         .read_to_end(&mut text)
         .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn process_name_need_not_be_utf8() {
+        rustix::thread::set_name(c"gr\xc3").unwrap();
+        let parent = rustix::process::getppid().map_or(0, |pid| pid.as_raw_nonzero().get());
+        assert_eq!(state_and_parent("/proc/thread-self"), Some(('R', parent)));
+    }
 }

@@ -2,13 +2,12 @@
 //! such a call, but FUSE defers the signal until the reply arrives. A thread therefore polls the callers'
 //! pending signals in /proc and cancels their calls.
 
-use std::fs;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use uo2cb_core::RequestId;
-use uo2cb_sys::procfs::{field, is_gone, proc_is_own, set};
+use uo2cb_sys::procfs::{field, is_gone, proc_is_own, read_text, set};
 
 use super::failpoint;
 
@@ -140,9 +139,7 @@ impl Caller {
         if !PROC_IS_OWN.get_or_init(proc_is_own) {
             return None;
         }
-        let status =
-            fs::read(format!("/proc/{}/status", self.thread)).ok().filter(|status| !status.is_empty());
-        status.map(|status| String::from_utf8_lossy(&status).into_owned())
+        read_text(format!("/proc/{}/status", self.thread)).ok().filter(|status| !status.is_empty())
     }
 }
 

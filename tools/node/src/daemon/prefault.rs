@@ -1,11 +1,10 @@
 //! Prefaults and locks memory, because a page fault under the monitor's lock would delay every heartbeat.
 
-use std::fs;
 
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use uo2cb_sys::escape::strip_errno;
-use uo2cb_sys::procfs::field;
+use uo2cb_sys::procfs::{field, read_text};
 
 /// Bytes that the heap keeps in reserve, and by which it grows.
 const HEAP_RESERVE_BYTES: libc::c_int = 1 << 20;
@@ -69,7 +68,7 @@ fn is_exempt() -> bool {
 
 /// Reads in all mapped files (the program and its libraries), and locks them in memory.
 fn lock_mapped_files() {
-    let maps = fs::read_to_string("/proc/self/maps").unwrap_or_default();
+    let maps = read_text("/proc/self/maps").unwrap_or_default();
     for line in maps.lines() {
         let mut fields = line.split_ascii_whitespace();
         let (Some(range), Some(permissions), Some(path)) = (fields.next(), fields.next(), fields.nth(3))
@@ -90,7 +89,7 @@ fn lock_mapped_files() {
 
 /// Bytes of address space in use.
 fn address_space_size() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let status = read_text("/proc/self/status").ok()?;
     let kib: u64 = field(&status, "VmSize")?.strip_suffix(" kB")?.parse().ok()?;
     Some(kib.saturating_mul(1024))
 }

@@ -1,7 +1,6 @@
 //! Receives and answers seccomp user notifications, and accesses the memory of the calling process.
 
 use std::ffi::c_void;
-use std::fs;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use rustix::io::Errno;
 use rustix::ioctl::{IntegerSetter, Opcode, Updater, ioctl, opcode};
 use rustix::param::page_size;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
-use uo2cb_sys::procfs::field;
+use uo2cb_sys::procfs::{field, read_text};
 
 use crate::isolation::syscall_errno::{errno, last_errno};
 
@@ -78,7 +77,7 @@ impl Call {
 
     /// Duplicates a file descriptor of the caller. Requires Linux 5.6.
     pub(crate) fn copy_descriptor(&self, descriptor: i32) -> Result<OwnedFd, Errno> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.thread)).map_err(errno)?;
+        let status = read_text(format!("/proc/{}/status", self.thread)).map_err(errno)?;
         let process =
             field(&status, "Tgid").and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(Errno::SRCH)?;
         pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, descriptor, PidfdGetfdFlags::empty())
