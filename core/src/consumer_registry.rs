@@ -48,22 +48,15 @@ impl Consumers {
         effects: &mut Effects,
         now: Now,
     ) -> Result<Vec<Up>, Refusal> {
-        let Subscribe { consumer, edge, priority, patience, each_region, .. } = *subscribe;
+        let Subscribe { consumer, edge, priority, patience: ack_timeout, each_region, .. } = *subscribe;
         let region = match subscribe.region {
             Some(name) => Some(self.hold(consumer, name, tree, machines, effects, now)?),
             None => None,
         };
         let all = if each_region { Scope::EachRegion } else { Scope::Everything };
         let scope = region.map_or(all, Scope::Region);
-        let from = self.delivery.next_number();
-        self.delivery.register(Callback {
-            consumer,
-            scope,
-            edge,
-            priority,
-            ack_timeout: patience,
-            first_event: from,
-        });
+        let first_event = self.delivery.next_number();
+        self.delivery.register(Callback { consumer, scope, edge, priority, ack_timeout, first_event });
         Ok(machines.heartbeat.layer.initial_node_map(region))
     }
 
@@ -79,8 +72,7 @@ impl Consumers {
         now: Now,
     ) -> Result<ItemId, Refusal> {
         let region = machines.heartbeat.layer.by_name(name).ok_or(Refusal::NoSuchRegion)?.id;
-        let cluster = machines.nodes.cluster();
-        let local = cluster.and_then(|cluster| cluster.local()).ok_or(Refusal::NoLocalNode)?.id;
+        let local = machines.nodes.local_node().ok_or(Refusal::NoLocalNode)?.id;
         // The region is pinned only briefly here, to check that it can be pinned. The heartbeat method takes
         // the lasting region pins below.
         tree.depend(region)?;

@@ -5,8 +5,7 @@ use core::time::Duration;
 
 use crate::address::Address;
 use crate::error::{Errno, Refusal};
-use crate::fence::FenceMethod;
-use crate::fence::FenceReason;
+use crate::fence::{FenceMethod, FenceReason};
 use crate::ids::{Caller, ConsumerId, ItemId, RequestId, View};
 use crate::log_record::{Note, Topic};
 use crate::messages::disk_io::{Access, DiskRequest, DiskResult};

@@ -3,7 +3,7 @@
 use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
+use core::fmt::{self, Write};
 
 /// Escapes untrusted bytes for a single log line. Control characters, backslashes and invalid UTF-8 are
 /// escaped, and other text is unchanged.
@@ -13,7 +13,7 @@ pub fn escape_bytes(bytes: &[u8]) -> String {
     line
 }
 
-pub(crate) fn write_escaped(out: &mut impl fmt::Write, bytes: &[u8]) -> fmt::Result {
+pub(crate) fn write_escaped(out: &mut impl Write, bytes: &[u8]) -> fmt::Result {
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
             if c.is_control() || c == '\\' {
@@ -70,16 +70,14 @@ fn decode_escape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
 /// Escapes the characters that are invisible or that change how other characters are displayed, in the form
 /// `\u{202e}`. Newlines and tabs are unchanged.
 pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
-    escape_invisible(text, |out, ch| {
-        let _ = fmt::Write::write_fmt(out, format_args!("{}", ch.escape_unicode()));
-    })
+    escape_invisible(text, |out, ch| out.extend(ch.escape_unicode()))
 }
 
 /// Like [`escape_control_chars`], but with JSON escapes, so that the text parses to the same JSON value.
 pub fn escape_control_chars_json(text: &str) -> Cow<'_, str> {
     escape_invisible(text, |out, ch| {
         for unit in ch.encode_utf16(&mut [0; 2]) {
-            let _ = fmt::Write::write_fmt(out, format_args!("\\u{unit:04x}"));
+            let _ = write!(out, "\\u{unit:04x}");
         }
     })
 }

@@ -47,6 +47,8 @@ pub(crate) fn error_context(
     };
     let cluster = machines.nodes.cluster();
     let node = machines.nodes.node(item);
+    let disk = machines.heartbeat.get::<Disk>();
+    let region = |id| machines.heartbeat.layer.by_id(id);
     match refusal {
         Refusal::NameExists => Some(match items.child(item, value)? {
             Object::Dir(_) => "it is a directory".into(),
@@ -57,18 +59,14 @@ pub(crate) fn error_context(
             Some(format!("got {} bytes", value.len()))
         }
         Refusal::NothingMadeHere | Refusal::NoLinksHere => {
-            let method = machines.heartbeat.layer.by_id(item).map(|region| region.method);
-            let mode_suffix =
-                method.map_or_else(String::new, |method| format!(" in {method} heartbeat mode"));
-            let description = format!("it is a {}{mode_suffix}", items.kind(item)?.name);
-            let suggest_user_mode = refusal == Refusal::NoLinksHere
-                && method.is_some()
-                && machines.heartbeat.get::<User>().is_some();
-            Some(if suggest_user_mode {
-                description + "; symlinks require --heartbeat-mode user"
-            } else {
-                description
-            })
+            let mut description = format!("it is a {}", items.kind(item)?.name);
+            if let Some(region) = region(item) {
+                description += &format!(" in {} heartbeat mode", region.method);
+                if refusal == Refusal::NoLinksHere && machines.heartbeat.get::<User>().is_some() {
+                    description += "; symlinks require --heartbeat-mode user";
+                }
+            }
+            Some(description)
         }
         Refusal::Depended => dependents(item, machines, consumers),
         Refusal::LinkedTo => Some(path(items, items.links_to(item)?)),
@@ -90,20 +88,19 @@ pub(crate) fn error_context(
             Some(format!("assigned to {}", cluster?.node_by_address(address)?.name))
         }
         Refusal::KeyTaken => {
-            let other = machines.heartbeat.get::<Disk>()?.find_key_collision(&Name::new(value).ok()?)?;
-            Some(machines.heartbeat.layer.by_id(other)?.name.to_string())
+            let other = disk?.find_key_collision(&Name::new(value).ok()?)?;
+            Some(region(other)?.name.to_string())
         }
         Refusal::NumberSet => Some(node?.num?.to_string()),
         Refusal::AddressSet => Some(node?.address?.to_string()),
         Refusal::PortSet => Some(node?.port?.to_string()),
         Refusal::NumberNeedsAddress | Refusal::LocalNeedsAll => {
             let Node { address, port, num, .. } = node?;
-            let wanted = [
+            Some(list_missing([
                 ("ipv4_address", address.is_none()),
                 ("ipv4_port", port.is_none()),
                 ("num", num.is_none() && refusal == Refusal::LocalNeedsAll),
-            ];
-            Some(format!("missing {}", join_flagged_names(wanted)))
+            ]))
         }
         Refusal::OtherLocal => Some(cluster?.local().or(cluster?.starting())?.name.to_string()),
         Refusal::IdleNotAboveKeepalive => {
@@ -113,46 +110,35 @@ pub(crate) fn error_context(
         Refusal::UnknownMode => {
             Some(format!("expected one of {}", machines.heartbeat.available().collect::<Vec<_>>().join(", ")))
         }
-        Refusal::RegionStarted => {
-            let disk = machines.heartbeat.get::<Disk>()?;
-            match (disk.phase(item)?, disk.device(item)) {
-                (DiskPhase::Stopping, _) => Some("it is still writing its final heartbeat".into()),
-                (_, Some(device)) => Some(format!("running on {device}")),
-                (_, None) => Some("its device is being opened".into()),
-            }
-        }
+        Refusal::RegionStarted => match (disk?.phase(item)?, disk?.device(item)) {
+            (DiskPhase::Stopping, _) => Some("it is still writing its final heartbeat".into()),
+            (_, Some(device)) => Some(format!("running on {device}")),
+            (_, None) => Some("its device is being opened".into()),
+        },
         Refusal::RegionIncomplete => {
-            let Extent { block_bytes, start_block, blocks } =
-                machines.heartbeat.get::<Disk>()?.extent(item)?;
-            let wanted = [
+            let Extent { block_bytes, start_block, blocks } = disk?.extent(item)?;
+            Some(list_missing([
                 ("block_bytes", block_bytes == 0),
                 ("start_block", start_block == 0),
                 ("blocks", blocks == 0),
-            ];
-            Some(format!("missing {}", join_flagged_names(wanted)))
+            ]))
         }
         Refusal::BeyondBlocks => {
-            let Extent { blocks, .. } = machines.heartbeat.get::<Disk>()?.extent(item)?;
-            Some(format!(
-                "its number is {}, but the slots are 0 to {}",
-                cluster?.local()?.num?,
-                blocks.checked_sub(1)?
-            ))
+            let last_slot = disk?.extent(item)?.blocks.checked_sub(1)?;
+            Some(format!("its number is {}, but the slots are 0 to {last_slot}", cluster?.local()?.num?))
         }
         Refusal::WrongBlockSize(device) => {
-            let Extent { block_bytes, .. } = machines.heartbeat.get::<Disk>()?.extent(item)?;
+            let Extent { block_bytes, .. } = disk?.extent(item)?;
             Some(format!("the sector size is {device}, block_bytes is {block_bytes}"))
         }
         Refusal::SlotsTaken(other) => {
-            let name = &machines.heartbeat.layer.by_id(other)?.name;
-            Some(match machines.heartbeat.get::<Disk>()?.device(other) {
+            let name = &region(other)?.name;
+            Some(match disk?.device(other) {
                 Some(device) => format!("{name} on {device}"),
                 None => name.to_string(),
             })
         }
-        Refusal::OtherVolume(uuid) => {
-            Some(format!("the UUID is {uuid}, not {}", machines.heartbeat.layer.by_id(item)?.name))
-        }
+        Refusal::OtherVolume(uuid) => Some(format!("the UUID is {uuid}, not {}", region(item)?.name)),
         Refusal::TargetMissing => {
             target.filter(|target| items.dropping(*target)).map(|_| "it is being removed".into())
         }
@@ -168,9 +154,7 @@ pub(crate) fn error_context(
         }
         // The error must come from opening the device. That is the only system call that an operation on a
         // region needs.
-        Refusal::System(_) if machines.heartbeat.layer.by_id(item).is_some() => {
-            Some("cannot open the device".into())
-        }
+        Refusal::System(_) if region(item).is_some() => Some("cannot open the device".into()),
         _ => None,
     }
 }
@@ -181,17 +165,14 @@ fn path(items: &Items, item: ItemId) -> String {
 
 /// Describes why a region or a node is pinned.
 fn dependents(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> Option<String> {
-    let local = machines.nodes.node(item).is_some();
-    let local_node = machines.nodes.cluster().and_then(Cluster::local);
-    if local
-        && local_node.is_some_and(|local_node| local_node.id != item)
-        && consumers.item_holders(item) == 0
-    {
+    let is_node = machines.nodes.node(item).is_some();
+    let holders = consumers.item_holders(item);
+    if is_node && holders == 0 && machines.nodes.local_node().is_some_and(|local| local.id != item) {
         return Some("o2net has a connection to this node".into());
     }
     let disk = machines.heartbeat.get::<Disk>();
     let mut reasons = Vec::new();
-    if local {
+    if is_node {
         let regions = machines.heartbeat.layer.regions();
         let mut beating = regions.filter(|region| disk.is_some_and(|disk| disk.device(region.id).is_some()));
         if let Some(one) = beating.next() {
@@ -201,10 +182,10 @@ fn dependents(item: ItemId, machines: &StateMachines, consumers: &Consumers) -> 
             });
         }
     }
-    match consumers.item_holders(item) {
+    match holders {
         0 if reasons.is_empty() => reasons.push("pinned by global heartbeat".into()),
         0 => {}
-        holders => reasons.push(held_by(holders)),
+        _ => reasons.push(held_by(holders)),
     }
     Some(reasons.join(", "))
 }
@@ -222,11 +203,11 @@ fn relative_path(items: &Items, dir: ItemId, entry: ItemId) -> String {
     crate::escape::escape_bytes(rest.strip_prefix(b"/").unwrap_or(rest))
 }
 
-fn join_flagged_names(wanted: [(&str, bool); 3]) -> String {
-    let names: Vec<_> = wanted.into_iter().filter_map(|(name, named)| named.then_some(name)).collect();
+fn list_missing(attributes: [(&str, bool); 3]) -> String {
+    let names: Vec<_> = attributes.iter().filter_map(|&(name, missing)| missing.then_some(name)).collect();
     match &names[..] {
-        [first, middle, last] => format!("{first}, {middle} and {last}"),
-        few => few.join(" and "),
+        [first, middle, last] => format!("missing {first}, {middle} and {last}"),
+        few => format!("missing {}", few.join(" and ")),
     }
 }
 

@@ -53,11 +53,8 @@ impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WriteTimeout { region, device, silent } => {
-                write!(
-                    f,
-                    "heartbeat write timeout on region {region} ({device}) after {} milliseconds",
-                    silent.as_millis()
-                )
+                let ms = silent.as_millis();
+                write!(f, "heartbeat write timeout on region {region} ({device}) after {ms} milliseconds")
             }
             Self::Network { what } => write!(f, "o2net failed: {what}"),
             Self::Quorum(decision) => decision.fmt(f),

@@ -253,13 +253,9 @@ impl fmt::Display for Note {
                 }
                 write!(f, " uid {}{}", caller.uid, view_suffix(*view))
             }
-            Self::Ignored { path, value, rule, caller } => {
+            Self::Ignored { path, value, rule, caller: Caller { pid, uid, .. } } => {
                 let (path, value) = (escape_bytes(path), quoted(value));
-                write!(
-                    f,
-                    "store {path} {value}: ignored as in the kernel ({rule}), from pid {} uid {}",
-                    caller.pid, caller.uid
-                )
+                write!(f, "store {path} {value}: ignored as in the kernel ({rule}), from pid {pid} uid {uid}")
             }
             Self::NotSubscribed { region: Some(region), refusal } => {
                 write!(f, "cannot hold region {}: {refusal}", quoted(region))
@@ -280,12 +276,8 @@ impl fmt::Display for Note {
             Self::Fence(reason) => {
                 write!(f, "*** ocfs2 is very sorry to be fencing this system: {reason} ***")
             }
-            Self::Expelled(consumer, event) => {
-                write!(
-                    f,
-                    "o2hb: consumer {} disconnected: timed out on event {} ({event})",
-                    consumer.0, event.number
-                )
+            Self::Expelled(ConsumerId(id), event) => {
+                write!(f, "o2hb: consumer {id} disconnected: timed out on event {} ({event})", event.number)
             }
             Self::LeftOut { count, within, last } => {
                 let within = within.as_secs();

@@ -32,7 +32,7 @@ files! {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mask {
+enum Mask {
     Allow,
     /// Messages are not logged, even if another setting such as `Config::log_watched` enables them.
     Deny,

@@ -390,16 +390,11 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
             return Err(broken("outside the volume"));
         }
         let offset = block << self.bits;
-        if bytes == 0 || offset % (1 << self.cluster_bits) != 0 {
+        let (block_size, cluster_size) = (1 << self.bits, 1 << self.cluster_bits);
+        if bytes == 0 || offset % u64::from(cluster_size) != 0 {
             return Err(broken("empty or not aligned to a cluster boundary"));
         }
-        Ok(Area {
-            offset,
-            bytes,
-            block_size: 1 << self.bits,
-            cluster_size: 1 << self.cluster_bits,
-            uuid: self.uuid,
-        })
+        Ok(Area { offset, bytes, block_size, cluster_size, uuid: self.uuid })
     }
 }
 

@@ -77,16 +77,15 @@ impl StateMachines {
         }
     }
 
-    pub(crate) fn with_net<T>(
+    pub(crate) fn with_net(
         &mut self,
         now: Instant,
         effects: &mut Effects,
-        f: impl FnOnce(&mut Net, net::NetContext<'_>) -> T,
-    ) -> T {
+        f: impl FnOnce(&mut Net, net::NetContext<'_>),
+    ) {
         let timing = self.timing();
-        let result = f(&mut self.net, net::NetContext { now, nodes: &self.nodes, timing, effects });
+        f(&mut self.net, net::NetContext { now, nodes: &self.nodes, timing, effects });
         self.nodes.set_connected_peers(self.net.sockets());
-        result
     }
 
     pub(crate) fn notify_quorum(

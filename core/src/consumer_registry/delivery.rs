@@ -217,11 +217,8 @@ impl Delivery {
     /// Whether the next callback may run concurrently with the running consumers.
     fn next_may_run_concurrently(&self) -> bool {
         let Some(next) = self.remaining.front() else { return false };
-        next.ack_timeout.is_some()
-            && self
-                .running
-                .iter()
-                .all(|running| running.deadline.is_some() && running.priority == next.priority)
+        let may_overlap = |running: &Running| running.deadline.is_some() && running.priority == next.priority;
+        next.ack_timeout.is_some() && self.running.iter().all(may_overlap)
     }
 
     /// The acknowledgement is ignored unless event `number` is at the head of the queue.

@@ -15,7 +15,7 @@ use crate::time::Instant;
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeat {
     methods: Vec<Box<dyn Method>>,
-    active: Option<usize>,
+    active: usize,
     pub(crate) layer: Layer,
 }
 
@@ -23,7 +23,6 @@ impl Heartbeat {
     /// The first method to be registered becomes active.
     pub(crate) fn register(&mut self, method: Box<dyn Method>) {
         self.methods.push(method);
-        self.active = self.active.or(Some(0));
     }
 
     pub(crate) fn available(&self) -> impl Iterator<Item = &'static str> + '_ {
@@ -31,7 +30,7 @@ impl Heartbeat {
     }
 
     pub(crate) fn active(&self) -> Option<&dyn Method> {
-        Some(self.methods.get(self.active?)?.as_ref())
+        Some(self.methods.get(self.active)?.as_ref())
     }
 
     pub(crate) fn active_name(&self) -> Option<&'static str> {
@@ -64,8 +63,7 @@ impl Heartbeat {
     }
 
     pub(crate) fn each(&mut self, mut call: impl FnMut(&mut dyn Method, &mut Layer)) {
-        let Self { methods, layer, .. } = self;
-        methods.iter_mut().for_each(|method| call(method.as_mut(), layer));
+        self.methods.iter_mut().for_each(|method| call(method.as_mut(), &mut self.layer));
     }
 
     pub(crate) fn get<M: Method + 'static>(&self) -> Option<&M> {
@@ -73,9 +71,8 @@ impl Heartbeat {
     }
 
     pub(crate) fn get_mut<M: Method + 'static>(&mut self) -> Option<(&mut M, &mut Layer)> {
-        let Self { methods, layer, .. } = self;
-        let method = methods.iter_mut().find_map(|method| method.as_mut().as_any_mut().downcast_mut())?;
-        Some((method, layer))
+        let method = self.methods.iter_mut().find_map(|method| method.as_mut().as_any_mut().downcast_mut());
+        Some((method?, &mut self.layer))
     }
 
     /// Handles a write to `heartbeat_mode`.
@@ -84,7 +81,7 @@ impl Heartbeat {
             return Err(Refusal::ModeInUse);
         }
         let index = self.position(chomp(value)).ok_or(Refusal::UnknownMode)?;
-        self.active = Some(index);
+        self.active = index;
         Ok(self.methods[index].name())
     }
 

@@ -7,7 +7,7 @@
 pub mod disk;
 mod method_registry;
 mod method_trait;
-pub(crate) mod region_membership;
+mod region_membership;
 pub mod synthetic;
 #[cfg(test)]
 mod tests;

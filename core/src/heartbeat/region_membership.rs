@@ -44,8 +44,7 @@ impl Region {
     /// The nodes that are up in the region, sorted by number, each with its name and the wall-clock time when
     /// it joined.
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (NodeName, Duration)> {
-        let members = self.up.members.iter();
-        members.map(|member| (member.node.clone(), member.since))
+        self.up.members.iter().map(|member| (member.node.clone(), member.since))
     }
 
     fn to_region_name(&self) -> RegionName {
@@ -150,10 +149,9 @@ impl Layer {
     /// already up elsewhere then joins `region` without an event. So for these methods, the result lists the
     /// nodes that are up in any of their regions.
     pub(crate) fn initial_node_map(&self, region: Option<ItemId>) -> Vec<Up> {
-        let wanted = || self.regions().filter(|of| region.is_none_or(|region| region == of.id));
         let (mut up, mut whole) = (Vec::new(), false);
         let entry = |region, member: &UpNode| Up { region, node: member.node.clone(), since: member.since };
-        for of in wanted() {
+        for of in self.regions().filter(|of| region.is_none_or(|region| region == of.id)) {
             match of.telling {
                 Telling::Regions => {
                     up.extend(of.up.members.iter().map(|member| entry(Some(of.id), member)));

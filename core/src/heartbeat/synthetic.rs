@@ -76,11 +76,8 @@ impl SyntheticHeartbeat {
             synthetic.seq = synthetic.seq.max(block.seq);
             let live = kernel.live.contains(node);
             if block.generation != 0 {
-                let phase = Phase::Beating {
-                    generation: block.generation,
-                    beats_left: live.then_some(MIN_KERNEL_BEATS_BEFORE_LEAVE),
-                };
-                synthetic.slots.insert(node, phase);
+                let beats_left = live.then_some(MIN_KERNEL_BEATS_BEFORE_LEAVE);
+                synthetic.slots.insert(node, Phase::Beating { generation: block.generation, beats_left });
             } else if live {
                 synthetic.slots.insert(node, Phase::Leaving);
             }
@@ -91,9 +88,8 @@ impl SyntheticHeartbeat {
     /// The peers that have a synthetic heartbeat. Directly after [`resume`](Self::resume), these are the
     /// nodes that were up in the tree before the restart.
     pub fn beating(&self) -> NodeSet {
-        let beats =
-            |(node, phase): (&NodeNum, &Phase)| matches!(phase, Phase::Beating { .. }).then_some(*node);
-        self.slots.iter().filter_map(beats).collect()
+        let beating = self.slots.iter().filter(|(_, phase)| matches!(phase, Phase::Beating { .. }));
+        beating.map(|(node, _)| *node).collect()
     }
 
     /// Takes the kernel's state and the nodes that are up in the tree, and returns the blocks to write. The
@@ -112,10 +108,9 @@ impl SyntheticHeartbeat {
         self.slots.retain(|node, phase| {
             let live = kernel.live.contains(*node);
             let Phase::Beating { generation, beats_left } = phase else { return live };
-            *beats_left = live.then(|| {
-                beats_left
-                    .map_or(MIN_KERNEL_BEATS_BEFORE_LEAVE, |beats_left| beats_left.saturating_sub(beats))
-            });
+            let remaining =
+                beats_left.map_or(MIN_KERNEL_BEATS_BEFORE_LEAVE, |count| count.saturating_sub(beats));
+            *beats_left = live.then_some(remaining);
             let last = !up.contains(*node) && *beats_left == Some(0);
             let generation = if last { 0 } else { *generation };
             blocks.push(Block { seq, node: node.get(), generation, dead_ms: DEAD_MS });

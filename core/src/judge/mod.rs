@@ -242,29 +242,30 @@ impl Incarnations {
 impl Checker {
     /// Processes the next event. Link events from a node that is not running are ignored.
     pub fn handle(&mut self, now: Instant, event: Event) {
-        let violations = match event {
+        let verdict = |region: &Name, breach| Verdict { at: now, region: region.clone(), breach };
+        match event {
             Event::Started(node) => {
                 self.node_down(node);
                 let incarnation = self.incarnations.0.entry(node).or_default();
                 *incarnation = (incarnation.0 + 1, true);
-                return self.handle_timeout(now);
             }
-            Event::Ended(node) => {
-                self.node_down(node);
-                return self.handle_timeout(now);
-            }
+            Event::Ended(node) => self.node_down(node),
             Event::StackEnded(on) => {
-                let is_in = |(_, region): &(&Name, &Region)| region.is_member(on);
-                let regions = self.regions.iter().filter(is_in).map(|(name, _)| name.clone());
-                regions.map(|region| (region, Violation::Ended { on })).collect()
+                for (name, _) in self.regions.iter().filter(|(_, region)| region.is_member(on)) {
+                    self.verdicts.push_back(verdict(name, Violation::Ended { on }));
+                }
             }
             Event::Linked(link) if self.incarnations.is_running(link.on) => {
                 let region = self.regions.entry(link.region.clone()).or_default();
-                with_region(&link.region, region.link(link.on, link.of, &self.incarnations))
+                for violation in region.link(link.on, link.of, &self.incarnations) {
+                    self.verdicts.push_back(verdict(&link.region, violation));
+                }
             }
             Event::Unlinked(link) if self.incarnations.is_running(link.on) => {
                 let region = self.regions.entry(link.region.clone()).or_default();
-                with_region(&link.region, region.unlink(link.on, link.of, &self.incarnations))
+                for violation in region.unlink(link.on, link.of, &self.incarnations) {
+                    self.verdicts.push_back(verdict(&link.region, violation));
+                }
             }
             Event::Found(node, links) if self.incarnations.is_running(node) => {
                 for (name, _) in &links {
@@ -274,15 +275,9 @@ impl Checker {
                     let all = links.iter().filter(|(of, _)| of == name).map(|(_, node)| *node);
                     region.replace_links(node, all, &self.incarnations);
                 }
-                Vec::new()
             }
             Event::Linked(_) | Event::Unlinked(_) | Event::Found(..) => return,
-        };
-        self.verdicts.extend(violations.into_iter().map(|(region, violation)| Verdict {
-            at: now,
-            region,
-            breach: violation,
-        }));
+        }
         self.handle_timeout(now);
     }
 
@@ -336,11 +331,9 @@ impl Checker {
 
     /// Checks whether the pending goal has been reached or has missed its deadline.
     pub fn handle_timeout(&mut self, now: Instant) {
-        let Some(PendingGoal { goal: aim, region, deadline: until, reached }) = &mut self.expected else {
-            return;
-        };
+        let Some(PendingGoal { goal, region, deadline, reached }) = &mut self.expected else { return };
         let unmet =
-            self.regions.entry(region.clone()).or_default().unmet_conditions(*aim, &self.incarnations);
+            self.regions.entry(region.clone()).or_default().unmet_conditions(*goal, &self.incarnations);
         if unmet.is_empty() {
             let since = *reached.get_or_insert(now);
             if now >= since.after(GOAL_SETTLE_TIME) {
@@ -349,9 +342,9 @@ impl Checker {
             return;
         }
         *reached = None;
-        if now >= *until {
-            let (region, violation) = (region.clone(), Violation::Late(*aim, unmet));
-            self.verdicts.push_back(Verdict { at: now, region, breach: violation });
+        if now >= *deadline {
+            let breach = Violation::Late(*goal, unmet);
+            self.verdicts.push_back(Verdict { at: now, region: region.clone(), breach });
             self.expected = None;
         }
     }
@@ -361,10 +354,6 @@ impl Checker {
     pub fn poll_verdict(&mut self) -> Option<Verdict> {
         self.verdicts.pop_front()
     }
-}
-
-fn with_region(region: &Name, violations: Vec<Violation>) -> Vec<(Name, Violation)> {
-    violations.into_iter().map(|violation| (region.clone(), violation)).collect()
 }
 
 // Aliases for the names used up to version 0.3.0.

@@ -191,10 +191,9 @@ impl Checker {
                 self.booted = true;
                 self.reset_node(node);
                 self.off.remove(node);
-                if self.fenced.contains(node) {
+                if self.fenced.remove(node) {
                     self.rebooted.insert(node);
                 }
-                self.fenced.remove(node);
             }
             Event::Off(node, by) => {
                 self.reset_node(node);
@@ -382,9 +381,8 @@ impl Checker {
                 violations.push(Violation::Minority { by, of });
             }
         }
-        let dead = self.fencing_race.take();
-        let all_dead = dead.is_some();
-        violations.extend(dead.map(Violation::AllDead));
+        let all_dead = self.all_nodes_were_off();
+        violations.extend(self.fencing_race.take().map(Violation::AllDead));
         if !fault.returns && self.goes_on() {
             violations.push(Violation::Loop(self.fences.clone()));
         }
@@ -394,12 +392,9 @@ impl Checker {
                 no_failover.entry((*promoted, since.is_none())).or_default().push(*service);
             }
         }
-        let no_failover = no_failover.into_iter();
-        violations.extend(no_failover.map(|((promoted, back), services)| Violation::Nobody {
-            services,
-            promoted,
-            back,
-        }));
+        for ((promoted, back), services) in no_failover {
+            violations.push(Violation::Nobody { services, promoted, back });
+        }
         // A fault that precedes the first boot may keep the services from starting until it is healed.
         let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
         if !never.is_empty() && (!is_first || self.healed) {

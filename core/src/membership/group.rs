@@ -160,10 +160,9 @@ impl Group {
             }
             Input::Ring { ring, nodes, whole } => {
                 let last = self.last_ring.replace(ring);
-                let views =
-                    self.members.iter().filter_map(|(member, view)| Some((*member, view.as_ref()?.ring)));
-                let along = views
-                    .filter(|(member, ring)| Some(*ring) == last || self.never_separated.contains(member));
+                let along = self.views().filter(|(member, view)| {
+                    Some(view.ring) == last || self.never_separated.contains(member)
+                });
                 self.never_separated = along.map(|(member, _)| member).collect();
                 self.ring = Some(ring);
                 self.ring_has_all_nodes = whole;
@@ -555,19 +554,21 @@ impl Group {
         });
     }
 
+    fn views(&self) -> impl Iterator<Item = (Member, &View)> {
+        self.members.iter().filter_map(|(member, view)| Some((*member, view.as_ref()?)))
+    }
+
     fn member_incarnations(&self) -> impl Iterator<Item = (Member, Incarnation)> {
-        let views = self.members.iter().filter_map(|(member, view)| Some((*member, view.as_ref()?)));
-        views.map(|(member, view)| (member, Incarnation { node: member.node, number: view.number }))
+        self.views().map(|(member, view)| (member, Incarnation { node: member.node, number: view.number }))
     }
 
     fn views_of_up(&self) -> impl Iterator<Item = &View> {
-        let views = self.members.iter().filter_map(|(member, view)| Some((member.node, view.as_ref()?)));
         // A node that was partitioned may still report itself as up after the others have evicted it.
-        let up = |node, view: &View| {
-            let incarnation = Incarnation { node, number: view.number };
+        let up = self.views().filter(|(member, view)| {
+            let incarnation = Incarnation { node: member.node, number: view.number };
             view.link_state(incarnation) == Some(Seen::Up) && !self.dead.contains(&incarnation)
-        };
-        views.filter(move |(node, view)| up(*node, view)).map(|(_, view)| view)
+        });
+        up.map(|(_, view)| view)
     }
 
     fn link_others(&mut self) {
@@ -626,12 +627,8 @@ impl Group {
         };
         // Truncate both lists, because the other members ignore a view with more than `MAX_INCARNATIONS`
         // entries in a list.
-        let links = self
-            .links
-            .values()
-            .map(|link| (link.incarnation, link_status(link)))
-            .take(MAX_INCARNATIONS)
-            .collect();
+        let links = self.links.values().take(MAX_INCARNATIONS);
+        let links = links.map(|link| (link.incarnation, link_status(link))).collect();
         let dead = self.dead.iter().copied().take(MAX_INCARNATIONS).collect();
         let view = View { ring, number: self.incarnation.number, fence: self.fence, links, dead };
         self.view_dirty = false;
@@ -730,10 +727,8 @@ impl Group {
     pub fn waits_for(&self) -> BTreeSet<u32> {
         let others = self.members.iter().filter(|(member, _)| **member != self.own);
         let silent = others.filter(|(_, view)| !view.as_ref().is_some_and(|view| self.is_up_in(view)));
-        let fenced = self
-            .member_incarnations()
-            .map(|(_, incarnation)| incarnation)
-            .filter(|incarnation| self.fenced.contains_key(incarnation));
+        let incarnations = self.member_incarnations().map(|(_, incarnation)| incarnation);
+        let fenced = incarnations.filter(|incarnation| self.fenced.contains_key(incarnation));
         let dead = self.unfenced().chain(self.unfenced_elsewhere()).chain(fenced);
         silent.map(|(member, _)| member.node).chain(dead.map(|incarnation| incarnation.node)).collect()
     }
@@ -771,9 +766,8 @@ impl Group {
     /// await a fence, returns those, each with `true`. Otherwise returns the node's linked incarnation, with
     /// `false`.
     fn fence_targets(&self, node: u32) -> Vec<(Incarnation, bool)> {
-        let unfenced =
-            self.unfenced().chain(self.unfenced_elsewhere()).filter(|incarnation| incarnation.node == node);
-        let unfenced: BTreeSet<_> = unfenced.collect();
+        let unfenced = self.unfenced().chain(self.unfenced_elsewhere());
+        let unfenced: BTreeSet<_> = unfenced.filter(|incarnation| incarnation.node == node).collect();
         if unfenced.is_empty() {
             return self.links.get(&node).map(|link| (link.incarnation, false)).into_iter().collect();
         }

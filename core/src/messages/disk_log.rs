@@ -201,11 +201,8 @@ impl DiskNote {
             Self::QuorumDevice => write!(f, "Region {region} ({device}) is now a quorum device"),
             Self::Unstable => write!(f, "Unable to stabilize heartbeat on region {region} ({device})"),
             Self::WriteTimeout(silent) => {
-                write!(
-                    f,
-                    "Heartbeat write timeout to device {device} after {} milliseconds",
-                    silent.as_millis()
-                )
+                let ms = silent.as_millis();
+                write!(f, "Heartbeat write timeout to device {device} after {ms} milliseconds")
             }
             Self::HalfSilent { silent, timeout, fences } => write!(
                 f,

@@ -86,11 +86,8 @@ impl fmt::Display for NetNote {
             Self::Mismatch(node, mismatch) => write!(f, "{node} {mismatch}"),
             Self::Broken(node, error) => write!(f, "Connection to {node} closed: {error}"),
             Self::HalfIdle(node, silent) => {
-                write!(
-                    f,
-                    "Connection to {node} has been silent for {} secs (half of the idle timeout)",
-                    Seconds(*silent)
-                )
+                let secs = Seconds(*silent);
+                write!(f, "Connection to {node} has been silent for {secs} secs (half of the idle timeout)")
             }
             Self::Idle(node, silent) => {
                 write!(f, "Connection to {node} has been idle for {} secs.", Seconds(*silent))

@@ -266,7 +266,7 @@ struct Header {
     kind: Kind,
     ticket: Ticket,
     system: u32,
-    status: u32,
+    status: i32,
 }
 
 impl Header {
@@ -297,7 +297,7 @@ impl Header {
             kind: Kind { message: short(4), key: long(16) },
             ticket: Ticket { number: long(20), pad: short(6) },
             system: long(8),
-            status: long(12),
+            status: i32::from_be_bytes(field(bytes, 12)),
         }
     }
 }
@@ -307,20 +307,14 @@ impl<'a> Message<'a> {
     /// too long.
     pub fn header(&self) -> Option<[u8; HEADER_BYTES]> {
         let header = match *self {
+            Self::Request { payload, .. } if payload.len() > PAYLOAD_MAX => return None,
             Self::Request { kind, ticket, payload } => {
                 let length = u16::try_from(payload.len()).ok()?;
-                if payload.len() > PAYLOAD_MAX {
-                    return None;
-                }
                 Header { length, kind, ticket, ..Header::bare(REQUEST) }
             }
-            Self::Status { kind, ticket, system, status } => Header {
-                kind,
-                ticket,
-                system: system.number(),
-                status: u32::from_be_bytes(status.to_be_bytes()),
-                ..Header::bare(STATUS)
-            },
+            Self::Status { kind, ticket, system, status } => {
+                Header { kind, ticket, system: system.number(), status, ..Header::bare(STATUS) }
+            }
             Self::KeepaliveRequest => Header::bare(KEEPALIVE_REQUEST),
             Self::KeepaliveAnswer => Header::bare(KEEPALIVE_ANSWER),
         };
@@ -357,10 +351,7 @@ impl<'a> Message<'a> {
         let Header { kind, ticket, system, status, .. } = header;
         let message = match header.magic {
             REQUEST => Self::Request { kind, ticket, payload },
-            STATUS => {
-                let status = i32::from_be_bytes(status.to_be_bytes());
-                Self::Status { kind, ticket, system: system.into(), status }
-            }
+            STATUS => Self::Status { kind, ticket, system: system.into(), status },
             KEEPALIVE_REQUEST => Self::KeepaliveRequest,
             _ => Self::KeepaliveAnswer,
         };

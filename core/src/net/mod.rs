@@ -200,9 +200,8 @@ impl Net {
         result: Result<i32, SystemStatus>,
         mut cx: NetContext<'_>,
     ) {
-        if let Some(peer) =
-            self.peers.get(&request.from).filter(|peer| peer.has_connection(request.connection))
-        {
+        let peer = self.peers.get(&request.from);
+        if let Some(peer) = peer.filter(|peer| peer.has_connection(request.connection)) {
             peer.answer(request.kind, request.ticket, result, &mut cx);
         }
     }
@@ -221,7 +220,7 @@ impl Net {
     }
 
     pub(crate) fn connected(&self) -> NodeSet {
-        self.peers.values().filter(|peer| peer.established()).map(Peer::num).collect()
+        self.peers.iter().filter(|(_, peer)| peer.established()).map(|(num, _)| *num).collect()
     }
 
     /// The peers are sorted by node number.

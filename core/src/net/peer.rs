@@ -109,7 +109,7 @@ pub struct PeerStatus {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ConnectionPhase {
+enum ConnectionPhase {
     Connecting,
     Handshake,
     Established,
@@ -117,25 +117,25 @@ pub(super) enum ConnectionPhase {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct PeerConnection {
-    pub(super) id: ConnectionId,
+    id: ConnectionId,
     /// The node at the other end. Its directory is pinned while the connection exists.
-    pub(super) node: Endpoint,
-    pub(super) phase: ConnectionPhase,
+    node: Endpoint,
+    phase: ConnectionPhase,
     /// The ephemeral source port. It is this node's port for an outbound connection, and the peer's port for
     /// an inbound one.
-    pub(super) port: u16,
+    port: u16,
     /// Received bytes that do not yet form a complete handshake or message.
-    pub(super) inbox: Vec<u8>,
+    inbox: Vec<u8>,
     /// The time at which the connection entered `phase`.
-    pub(super) since: Instant,
+    since: Instant,
     /// The time at which the idle timer was last restarted. It restarts at every message and at every idle
     /// timeout.
-    pub(super) idle_since: Instant,
-    pub(super) last_received: Instant,
+    idle_since: Instant,
+    last_received: Instant,
 }
 
 impl PeerConnection {
-    pub(super) fn outbound(id: ConnectionId, node: Endpoint, now: Instant) -> Self {
+    fn outbound(id: ConnectionId, node: Endpoint, now: Instant) -> Self {
         let (phase, inbox) = (ConnectionPhase::Connecting, Vec::new());
         Self { id, node, phase, port: 0, inbox, since: now, idle_since: now, last_received: now }
     }
@@ -144,7 +144,7 @@ impl PeerConnection {
         Self { phase: ConnectionPhase::Handshake, port, ..Self::outbound(id, node, now) }
     }
 
-    pub(super) fn enter(&mut self, phase: ConnectionPhase, now: Instant) {
+    fn enter(&mut self, phase: ConnectionPhase, now: Instant) {
         (self.phase, self.since) = (phase, now);
     }
 }
@@ -181,10 +181,6 @@ impl Peer {
             requests: Requests::default(),
             counters: Counters::default(),
         }
-    }
-
-    pub(super) fn num(&self) -> NodeNum {
-        self.num
     }
 
     pub(super) fn has_socket(&self) -> bool {
@@ -479,18 +475,22 @@ impl Peer {
         if self.take_expired(PeerTimer::Keepalive, cx) {
             self.transmit(net_wire::Message::KeepaliveRequest, cx);
         }
-        if self.timers.get(PeerTimer::HalfIdle).is_some_and(|due| due.after(STALL_THRESHOLD) < cx.now) {
+        if self.missed_by_stall(PeerTimer::HalfIdle, cx) {
             // This process was stalled, and messages that the peer sent in the meantime are still unread.
             self.timers.set(PeerTimer::HalfIdle, Some(cx.now.after(STALL_THRESHOLD)));
         }
         if self.take_expired(PeerTimer::HalfIdle, cx) && !self.silent {
-            self.log_silence(NetNote::HalfIdle, |link| link.last_received, cx);
+            if let Some(link) = &self.link {
+                cx.note(NetNote::HalfIdle(link.node.clone(), cx.now.since(link.last_received)));
+            }
         }
         if self.postpone_after_stall(cx) {
             return;
         }
         if self.take_expired(PeerTimer::Idle, cx) {
-            self.log_silence(NetNote::Idle, |link| link.idle_since, cx);
+            if let Some(link) = &self.link {
+                cx.note(NetNote::Idle(link.node.clone(), cx.now.since(link.idle_since)));
+            }
             self.silent = true;
             self.report_error(cx);
             self.restart_idle(cx);
@@ -501,15 +501,8 @@ impl Peer {
         }
     }
 
-    fn log_silence(
-        &self,
-        note: fn(Endpoint, Duration) -> NetNote,
-        since: fn(&PeerConnection) -> Instant,
-        cx: &mut NetContext<'_>,
-    ) {
-        if let Some(link) = &self.link {
-            cx.note(note(link.node.clone(), cx.now.since(since(link))));
-        }
+    fn missed_by_stall(&self, timer: PeerTimer, cx: &NetContext<'_>) -> bool {
+        self.timers.get(timer).is_some_and(|due| due.after(STALL_THRESHOLD) < cx.now)
     }
 
     fn take_expired(&mut self, timer: PeerTimer, cx: &NetContext<'_>) -> bool {
@@ -523,11 +516,8 @@ impl Peer {
     /// Postpones the idle and quorum timers if they fire so late that this process must have stalled. Returns
     /// true if they were postponed.
     fn postpone_after_stall(&mut self, cx: &NetContext<'_>) -> bool {
-        let late = |peer: &Self, timer| {
-            peer.timers.get(timer).is_some_and(|due| due.after(STALL_THRESHOLD) < cx.now)
-        };
         let timers = [PeerTimer::Idle, PeerTimer::StillUp];
-        if self.timers_postponed || !timers.into_iter().any(|timer| late(self, timer)) {
+        if self.timers_postponed || !timers.into_iter().any(|timer| self.missed_by_stall(timer, cx)) {
             return false;
         }
         self.timers_postponed = true;

@@ -84,12 +84,13 @@ impl NodeManager {
     }
 
     pub(crate) fn show_node(&self, item: ItemId, file: NodeFile, out: &mut Vec<u8>) -> Result<(), Refusal> {
-        let node = self.node(item).ok_or(Refusal::Gone)?;
+        let cluster = self.cluster.as_ref().ok_or(Refusal::Gone)?;
+        let node = cluster.nodes.get(&item).ok_or(Refusal::Gone)?;
         match file {
             NodeFile::Num => line(out, node.num.map_or(0, NodeNum::get)),
             NodeFile::Port => line(out, node.port.unwrap_or(0)),
             NodeFile::Address => line(out, node.address.unwrap_or(Address([0; 4]))),
-            NodeFile::Local => line(out, u8::from(self.is_local(item))),
+            NodeFile::Local => line(out, u8::from(cluster.local == Some(item))),
         }
         Ok(())
     }
@@ -111,11 +112,10 @@ impl NodeManager {
                 effects.push(Effect::NodeNumbered(num));
             }
             NodeFile::Port => {
-                let port = match kstrtox::unsigned(data, kernel.overflow)? {
-                    0 => return Err(Refusal::PortZero),
-                    port => {
-                        u16::try_from(port).ok().filter(|port| *port < u16::MAX).ok_or(Refusal::PortRange)?
-                    }
+                let port = match u16::try_from(kstrtox::unsigned(data, kernel.overflow)?) {
+                    Ok(0) => return Err(Refusal::PortZero),
+                    Ok(u16::MAX) | Err(_) => return Err(Refusal::PortRange),
+                    Ok(port) => port,
                 };
                 set_once(&mut node_mut(cluster, item)?.port, port, Refusal::PortSet)?;
             }
@@ -146,10 +146,6 @@ impl NodeManager {
         }
         cluster.local = Some(item);
         cluster.nodes.get(&item)
-    }
-
-    fn is_local(&self, item: ItemId) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.local == Some(item))
     }
 }
 
@@ -213,9 +209,10 @@ fn set_once<T>(field: &mut Option<T>, value: T, taken: Refusal) -> Result<(), Re
 }
 
 fn milliseconds(data: &[u8], overflow: Overflow) -> Result<u32, Refusal> {
-    match kstrtox::unsigned(data, overflow)? {
-        0 => Err(Refusal::TimeoutZero),
-        value => u32::try_from(value).ok().filter(|value| *value < u32::MAX).ok_or(Refusal::TimeoutRange),
+    match u32::try_from(kstrtox::unsigned(data, overflow)?) {
+        Ok(0) => Err(Refusal::TimeoutZero),
+        Ok(u32::MAX) | Err(_) => Err(Refusal::TimeoutRange),
+        Ok(value) => Ok(value),
     }
 }
 

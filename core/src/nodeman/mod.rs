@@ -160,6 +160,10 @@ impl NodeManager {
         self.cluster.as_ref()
     }
 
+    pub(crate) fn local_node(&self) -> Option<&Node> {
+        self.cluster.as_ref()?.local()
+    }
+
     /// The node whose configfs directory is `item`.
     pub fn node(&self, item: ItemId) -> Option<&Node> {
         self.cluster.as_ref()?.nodes.get(&item)

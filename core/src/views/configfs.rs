@@ -10,7 +10,7 @@ use crate::error::Refusal;
 use crate::heartbeat::{NodeName, REGION_NAME_MAX};
 use crate::ids::{ItemId, View};
 use crate::log_record::Note;
-use crate::nodeman::{ClusterFile, NodeFile};
+use crate::nodeman::{ClusterFile, Node, NodeFile};
 use crate::time::Now;
 use crate::tree::{Attribute, Context, Kind, Made, Object, Owner, Stored, Subsystem, Tree, files, kinds};
 
@@ -177,11 +177,9 @@ impl Subsystem for StackSubsystem<'_> {
     }
 
     fn drop_link(&mut self, cx: &Context<'_>, source: ItemId, target: ItemId) {
-        let node = self.machines.nodes.node(target);
-        let node = node.and_then(|node| Some(NodeName { num: node.num?, name: node.name.clone() }));
-        if let (Some((method, at)), Some(node)) =
-            (self.machines.region_method(source, cx.call, self.effects), node)
-        {
+        let Some(Node { num: Some(num), name, .. }) = self.machines.nodes.node(target) else { return };
+        let node = NodeName { num: *num, name: name.clone() };
+        if let Some((method, at)) = self.machines.region_method(source, cx.call, self.effects) {
             method.drop_link(at, source, node);
         }
     }

@@ -82,10 +82,12 @@ pub(super) struct RunningRegion {
 
 impl RunningRegion {
     pub(super) fn new(
-        (id, name): (ItemId, Name),
+        id: ItemId,
+        name: Name,
         extent: Extent,
         info: DiskInfo,
-        (local, own): (ItemId, NodeNum),
+        local: ItemId,
+        own: NodeNum,
     ) -> Self {
         let blocks = extent.blocks as usize;
         Self {
@@ -413,15 +415,9 @@ impl RunningRegion {
                 }
                 cx.joined(self.id, num)
             }
-            SlotVerdict::Left(left) => cx.left(
-                self.id,
-                num,
-                match left {
-                    Left::Silent => Cause::Silent,
-                    Left::Restarted => Cause::Restarted,
-                    Left::Clean => Cause::Stopped,
-                },
-            ),
+            SlotVerdict::Left(Left::Silent) => cx.left(self.id, num, Cause::Silent),
+            SlotVerdict::Left(Left::Restarted) => cx.left(self.id, num, Cause::Restarted),
+            SlotVerdict::Left(Left::Clean) => cx.left(self.id, num, Cause::Stopped),
         }
     }
 

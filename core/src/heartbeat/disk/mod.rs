@@ -120,7 +120,7 @@ impl Disk {
     }
 
     pub(crate) fn count(&self, id: ItemId) -> Option<BeatCount> {
-        Some(self.regions.get(&id)?.count())
+        Some(self.regions.get(&id)?.running()?.diagnostics.count)
     }
 
     pub(crate) fn extent(&self, id: ItemId) -> Option<Extent> {
@@ -144,8 +144,8 @@ impl Disk {
     /// The time since the region's last successful heartbeat. It is zero if there has been none, and for
     /// regions of other methods.
     pub(crate) fn elapsed(&self, region: ItemId, now: Instant) -> Duration {
-        let good = self.regions.get(&region).and_then(|region| region.running()?.last_good);
-        good.map(|good| now.since(good)).unwrap_or_default()
+        let run = self.regions.get(&region).and_then(DiskRegion::running);
+        run.map(|run| run.time_since_last_good(now)).unwrap_or_default()
     }
 
     /// In global mode, whether the region is pinned for consumers. Returns `None` in local mode, where each
@@ -211,7 +211,7 @@ impl Disk {
         if stopping || !matches!(region.phase, Stage::Idle) {
             return Err(Refusal::RegionStarted);
         }
-        let local = cx.nodes.cluster().and_then(|cluster| cluster.local()).ok_or(Refusal::NoLocalNode)?;
+        let local = cx.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
         let descriptor = attributes::descriptor(data, cx.nodes.kernel())?;
         let extent = region.extent;
         if !extent.complete() {
@@ -220,8 +220,8 @@ impl Disk {
         if local.num.is_none_or(|num| u32::from(num.get()) >= extent.blocks) {
             return Err(Refusal::BeyondBlocks);
         }
-        region.phase = Stage::Opening { request: Some(cx.call.request) };
         let Call { request, caller, .. } = cx.call;
+        region.phase = Stage::Opening { request: Some(request) };
         let region = cx.layer.by_id(id).ok_or(Refusal::Gone)?.name.clone();
         let open = OpenRequest { request, caller, descriptor, region, extent };
         cx.effects.act(Action::Disk(id, DiskRequest::Open(open)));

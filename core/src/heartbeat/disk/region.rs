@@ -6,7 +6,7 @@ use alloc::string::String;
 use super::context::{DiskContext, DiskTimer, SharedState};
 use super::cycle::{Progress, RunningRegion};
 use super::slot_liveness;
-use super::status::{BeatCount, DiskPhase, DiskStatus};
+use super::status::{DiskPhase, DiskStatus};
 use super::timeout_negotiation::{HangStep, NEGO_APPROVE_MSG, NEGO_TIMEOUT_MSG};
 use crate::effect::{Effect, Effects};
 use crate::entry_name::Name;
@@ -113,10 +113,10 @@ impl DiskRegion {
         info: DiskInfo,
         cx: &mut DiskContext<'_>,
     ) -> Result<(), Refusal> {
-        let local = cx.nodes.cluster().and_then(|cluster| cluster.local());
-        let local = local.and_then(|local| Some((local.id, local.num?))).ok_or(Refusal::NoLocalNode)?;
+        let local = cx.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
+        let own = local.num.ok_or(Refusal::NoLocalNode)?;
         let Extent { block_bytes, blocks, .. } = self.extent;
-        if u32::from(local.1.get()) >= blocks {
+        if u32::from(own.get()) >= blocks {
             return Err(Refusal::BeyondBlocks);
         }
         if !info.takes(block_bytes) {
@@ -126,7 +126,7 @@ impl DiskRegion {
         }
         let op = cx.next_op();
         cx.disk(self.id, DiskRequest::Slots(op, Access::Read { first: 0, count: blocks }));
-        let run = Box::new(RunningRegion::new((self.id, self.name.clone()), self.extent, info, local));
+        let run = Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, own));
         self.phase = Stage::Populating { request, op, run };
         Ok(())
     }
@@ -153,9 +153,8 @@ impl DiskRegion {
     fn populate(&mut self, result: Result<&[u8], Errno>, only_region: bool, cx: &mut DiskContext<'_>) {
         let Stage::Populating { request, mut run, .. } = core::mem::take(&mut self.phase) else { return };
         let length = self.extent.blocks as usize * self.extent.block_bytes as usize;
-        let local = cx.nodes.cluster().and_then(|cluster| cluster.local());
         let refusal = match result.and_then(|bytes| bytes.get(..length).ok_or(Errno::EIO)) {
-            _ if local.is_none_or(|local| local.id != run.local) => Refusal::NoLocalNode,
+            _ if cx.nodes.local_node().is_none_or(|local| local.id != run.local) => Refusal::NoLocalNode,
             Ok(bytes) => {
                 let steady = if only_region && cx.common.global() {
                     STEADY_ITERATIONS_SINGLE_GLOBAL
@@ -422,10 +421,6 @@ impl DiskRegion {
             Stage::Running(run) if run.steady() => DiskPhase::Steady,
             Stage::Running(_) => DiskPhase::Starting,
         }
-    }
-
-    pub(super) fn count(&self) -> BeatCount {
-        self.running().map(|run| run.diagnostics.count).unwrap_or_default()
     }
 
     pub(super) fn status(&self, common: &SharedState) -> Option<DiskStatus> {

@@ -178,7 +178,7 @@ pub struct OwnSlot {
     pub beats: u32,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Diagnostics {
     /// The raw data from which `findings()` builds its result. Here `dead_ms` still includes nodes that have
     /// died, and `strangers` covers only the current window of `UNCONFIGURED_WINDOW_CYCLES` cycles.
@@ -194,14 +194,7 @@ pub(super) struct Diagnostics {
 impl Diagnostics {
     /// Preallocates for all slots, so that a heartbeat cycle does not allocate.
     pub(super) fn new(blocks: usize) -> Self {
-        let (found, count) = (Findings::default(), BeatCount::default());
-        Self {
-            findings: found,
-            count,
-            previous_window: NodeSet::EMPTY,
-            cycles_in_window: 0,
-            seqs: alloc::vec![0; blocks],
-        }
+        Self { seqs: alloc::vec![0; blocks], ..Self::default() }
     }
 
     /// `period` is the time since the previous successful heartbeat.
@@ -227,11 +220,8 @@ impl Diagnostics {
     }
 
     pub(super) fn record_unconfigured_writer(&mut self, num: NodeNum, slot: &[u8]) {
-        let (Some(last_seq), Some((block, _))) =
-            (self.seqs.get_mut(usize::from(num.get())), Block::fields(slot))
-        else {
-            return;
-        };
+        let Some(last_seq) = self.seqs.get_mut(usize::from(num.get())) else { return };
+        let Some((block, _)) = Block::fields(slot) else { return };
         if block.seq != *last_seq && block.generation != 0 && Block::decode(slot).good {
             *last_seq = block.seq;
             self.findings.strangers.insert(num);

@@ -21,19 +21,14 @@ files! {
 }
 
 pub(super) fn show(machines: &StateMachines, file: File, out: &mut Vec<u8>) {
+    let with_socket = machines.net.status().filter(|peer| peer.made.is_some());
     match file {
         File::ConnectedNodes => line(out, machines.net.connected()),
-        File::Stats => machines.net.status().filter(has_socket).for_each(|peer| stats(&peer, out)),
-        File::SockContainers => {
-            machines.net.status().filter(has_socket).for_each(|peer| container(machines, &peer, out));
-        }
+        File::Stats => with_socket.for_each(|peer| stats(&peer, out)),
+        File::SockContainers => with_socket.for_each(|peer| container(machines, &peer, out)),
         // The kernel lists the threads that are blocked in a send. uo2cb never blocks in a send.
         File::SendTracking => {}
     }
-}
-
-fn has_socket(peer: &PeerStatus) -> bool {
-    peer.made.is_some()
 }
 
 /// Formats a line of `stats`: format version, node, requests sent, three send times, requests handled, and
@@ -44,13 +39,12 @@ fn stats(peer: &PeerStatus, out: &mut Vec<u8>) {
 }
 
 fn container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
-    let cluster = machines.nodes.cluster();
-    let own = cluster.and_then(|cluster| cluster.local()).and_then(Node::endpoint);
+    let own = machines.nodes.local_node().and_then(Node::endpoint);
     let node = machines.nodes.node_by_num(peer.num).and_then(Node::endpoint);
     let (Some(own), Some(node), Some(made)) = (own, node, peer.made) else { return };
     let chosen = peer.port.unwrap_or_default();
     let (local_port, remote_port) = if made { (chosen, node.port) } else { (own.port, chosen) };
-    let usecs = |at: Option<Instant>| at.map_or(0, |at: Instant| at.since_start().as_micros());
+    let usecs = |at: Option<Instant>| at.map_or(0, |at| at.since_start().as_micros());
     let (heard, last) = (usecs(peer.heard), peer.counters.last);
     let good = matches!(peer.phase, PeerPhase::Connected | PeerPhase::Silent);
     let handled = usecs(last.map(|last| last.at));
