@@ -45,20 +45,22 @@ impl Corosync {
     pub(crate) fn start(&mut self, node: u32) {
         self.seq += 4;
         let ring = Ring { node, seq: self.seq };
-        let with = BTreeSet::from([node]);
         let state = State {
             running: true,
             frozen: false,
-            side: 0,
+            side: self.nodes.get(&node).map_or(0, |before| before.side),
             ring,
-            ring_nodes: with,
+            ring_nodes: BTreeSet::from([node]),
             own: None,
             silent_member: None,
             reported: BTreeSet::new(),
             last_delivery: 0,
         };
-        let before = self.nodes.insert(node, state);
-        self.nodes.get_mut(&node).unwrap().side = before.map_or(0, |before| before.side);
+        self.nodes.insert(node, state);
+    }
+
+    pub(crate) fn state_mut(&mut self, node: u32) -> &mut State {
+        self.nodes.get_mut(&node).unwrap()
     }
 
     pub(crate) fn runs(&self, node: u32) -> bool {
@@ -75,14 +77,14 @@ impl Corosync {
     /// The nodes that could be in a ring with `node`.
     fn reachable(&self, node: u32) -> BTreeSet<u32> {
         let side = self.nodes[&node].side;
-        let reached = |(_, state): &(&u32, &State)| state.running && !state.frozen && state.side == side;
-        self.nodes.iter().filter(reached).map(|(node, _)| *node).collect()
+        let reached = |other: &u32| self.runs(*other) && self.nodes[other].side == side;
+        self.nodes.keys().copied().filter(reached).collect()
     }
 
     /// Whether this node's ring can currently deliver messages.
     pub(crate) fn can_deliver(&self, node: u32) -> bool {
         let with = &self.nodes[&node].ring_nodes;
-        let whole = || with.iter().all(|other| self.nodes[other].ring == self.nodes[&node].ring);
+        let whole = || with.iter().all(|other| self.same_ring(*other, node));
         self.runs(node) && self.reachable(node).is_superset(with) && whole()
     }
 
@@ -110,7 +112,7 @@ impl Sim {
         let slow = self.rng.chance(5);
         let delay = self.rng.below(if slow { 100 * MS } else { MS });
         let now = self.now;
-        let state = self.engine.nodes.get_mut(&node).unwrap();
+        let state = self.engine.state_mut(node);
         state.last_delivery = state.last_delivery.max(now + delay);
         let (after, own) = (state.last_delivery - now, state.own);
         if let Some((_, incarnation)) = own {
@@ -122,7 +124,7 @@ impl Sim {
         if left.is_empty() && joined.is_empty() {
             return;
         }
-        let reported = &mut self.engine.nodes.get_mut(&node).unwrap().reported;
+        let reported = &mut self.engine.state_mut(node).reported;
         reported.retain(|member| !left.iter().any(|(gone, _)| gone == member));
         reported.extend(joined.iter().map(|(member, _)| *member));
         let members = reported.iter().copied().collect();
@@ -130,7 +132,7 @@ impl Sim {
     }
 
     pub(crate) fn join(&mut self, incarnation: Incarnation, member: Member) {
-        let state = self.engine.nodes.get_mut(&incarnation.node).unwrap();
+        let state = self.engine.state_mut(incarnation.node);
         state.own = Some((member, incarnation));
         state.last_delivery = self.now;
         let (ring, with) = (state.ring, state.ring_nodes.clone());
@@ -152,7 +154,7 @@ impl Sim {
         let with = self.engine.nodes[&incarnation.node].ring_nodes.clone();
         let known = with.iter().flat_map(|node| self.engine.nodes[node].reported.clone());
         let known = known.filter(|known| *known != member).collect();
-        self.engine.nodes.get_mut(&incarnation.node).unwrap().reported = known;
+        self.engine.state_mut(incarnation.node).reported = known;
         for node in with {
             if !self.engine.nodes[&node].reported.contains(&member) {
                 self.notify_members(node, Vec::new(), vec![(member, false)]);
@@ -170,7 +172,7 @@ impl Sim {
             return self.schedule(20 * MS, Event::Gone(incarnation, how));
         }
         let with = state.ring_nodes.clone();
-        let state = self.engine.nodes.get_mut(&incarnation.node).unwrap();
+        let state = self.engine.state_mut(incarnation.node);
         (state.own, state.reported) = (None, BTreeSet::new());
         for node in with {
             if self.engine.nodes[&node].reported.contains(&member) {
@@ -188,18 +190,17 @@ impl Sim {
             };
         }
         let silent = Member { node: node + SILENT_MEMBER_OFFSET, pid: 1 };
-        let state = self.engine.nodes.get_mut(&node).unwrap();
+        let state = self.engine.state_mut(node);
         if state.silent_member.is_some() == joins {
             return;
         }
         state.silent_member = Some(silent).filter(|_| joins);
         for other in state.ring_nodes.clone() {
-            let (left, joined) = if joins {
-                (vec![], vec![(silent, false)])
+            if joins {
+                self.notify_members(other, Vec::new(), vec![(silent, false)]);
             } else {
-                (vec![(silent, Departure::Left)], vec![])
-            };
-            self.notify_members(other, left, joined);
+                self.notify_members(other, vec![(silent, Departure::Left)], Vec::new());
+            }
         }
     }
 
@@ -226,8 +227,7 @@ impl Sim {
         while let Some(first) = rest.first().copied() {
             let part = self.engine.reachable(first);
             rest.retain(|node| !part.contains(node));
-            let ring = self.engine.nodes[&first].ring;
-            let same = part.iter().all(|node| self.engine.nodes[node].ring == ring);
+            let same = part.iter().all(|node| self.engine.same_ring(*node, first));
             if same && self.engine.nodes[&first].ring_nodes == part {
                 continue;
             }
@@ -251,7 +251,7 @@ impl Sim {
         self.log(|| format!("ring {ring:?} of {nodes:?}, stays: {stays}"));
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
         for node in nodes {
-            let state = self.engine.nodes.get_mut(node).unwrap();
+            let state = self.engine.state_mut(*node);
             (state.ring, state.ring_nodes) = (ring, nodes.clone());
             // Do not report a member as leaving or joining if it already shared this node's previous ring.
             let stays_with = |member: &Member| before.get(&Corosync::host(*member)) == before.get(node);

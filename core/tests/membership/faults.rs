@@ -99,11 +99,11 @@ impl Sim {
                 SEC
             }
             Fault::FreezeEngine(node) => {
-                self.engine.nodes.get_mut(&node).unwrap().frozen = true;
+                self.engine.state_mut(node).frozen = true;
                 TOKEN_TIMEOUT
             }
             Fault::ThawEngine(node) => {
-                self.engine.nodes.get_mut(&node).unwrap().frozen = false;
+                self.engine.state_mut(node).frozen = false;
                 5 * MS
             }
             Fault::KillBridge(node) => return self.kill_bridge(node),
@@ -119,12 +119,7 @@ impl Sim {
                 }
                 return;
             }
-            Fault::Leave(node) => {
-                let incarnation = self.nodes[&node].bridge.as_ref().map(|bridge| bridge.incarnation);
-                return incarnation
-                    .into_iter()
-                    .for_each(|incarnation| self.schedule(0, Event::Input(incarnation, Input::Leave)));
-            }
+            Fault::Leave(node) => return self.schedule_input(0, node, Input::Leave),
             Fault::PowerOff(node) => {
                 self.power_off(node);
                 TOKEN_TIMEOUT
@@ -138,8 +133,7 @@ impl Sim {
                 let incarnations =
                     self.nodes.values().filter_map(|state| Some(state.bridge.as_ref()?.incarnation));
                 for incarnation in incarnations.collect::<Vec<_>>() {
-                    let after = self.rng.below(MAX_CONFIRM_DELAY);
-                    self.schedule(after, Event::Input(incarnation, Input::Fenced(node)));
+                    self.schedule_within(MAX_CONFIRM_DELAY, Event::Input(incarnation, Input::Fenced(node)));
                 }
                 TOKEN_TIMEOUT
             }
@@ -151,10 +145,9 @@ impl Sim {
                     bridge.group.unfenced().map(move |incarnation| (incarnation, by))
                 });
                 if self.fence == Fence::Confirm {
-                    let pending: Vec<_> = unfenced.collect();
-                    pending
-                        .into_iter()
-                        .for_each(|(incarnation, by)| self.power_off_and_confirm(incarnation, by));
+                    for (incarnation, by) in unfenced.collect::<Vec<_>>() {
+                        self.power_off_and_confirm(incarnation, by);
+                    }
                 }
                 return;
             }
@@ -163,7 +156,7 @@ impl Sim {
                 self.schedule(10 * SEC, Event::Fault(Fault::ReconfirmFences));
                 for node in self.engine.nodes.keys().copied().collect::<Vec<_>>() {
                     self.power_on(node);
-                    let state = self.engine.nodes.get_mut(&node).unwrap();
+                    let state = self.engine.state_mut(node);
                     (state.side, state.frozen) = (0, false);
                 }
                 SEC
@@ -189,10 +182,15 @@ impl Sim {
     }
 
     fn kill_engine(&mut self, node: u32) {
-        let state = self.engine.nodes.get_mut(&node).unwrap();
+        let state = self.engine.state_mut(node);
         (state.running, state.frozen) = (false, false);
-        if let Some(incarnation) = self.nodes[&node].bridge.as_ref().map(|bridge| bridge.incarnation) {
-            self.schedule(16 * MS, Event::Input(incarnation, Input::GiveUp(Reason::EngineLost)));
+        self.schedule_input(16 * MS, node, Input::GiveUp(Reason::EngineLost));
+    }
+
+    /// Schedules an input for the node's current bridge, if it has one.
+    fn schedule_input(&mut self, after: Us, node: u32, input: Input) {
+        if let Some(bridge) = &self.nodes[&node].bridge {
+            self.schedule(after, Event::Input(bridge.incarnation, input));
         }
     }
 
@@ -208,8 +206,7 @@ impl Sim {
             self.engine.start(node);
         }
         if !std::mem::replace(&mut self.nodes.get_mut(&node).unwrap().powered, true) {
-            let after = self.rng.below(3 * SEC);
-            self.schedule(after, Event::Start(node));
+            self.schedule_within(3 * SEC, Event::Start(node));
         }
     }
 
@@ -228,7 +225,6 @@ impl Sim {
             self.schedule(after, Event::Fault(Fault::PowerOn(node)));
         }
         debug_assert_eq!(self.fence, Fence::Confirm);
-        let after = self.rng.below(500 * MS);
-        self.schedule(after, Event::Confirm(incarnation, by));
+        self.schedule_within(500 * MS, Event::Confirm(incarnation, by));
     }
 }

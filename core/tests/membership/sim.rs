@@ -99,7 +99,7 @@ impl Sim {
         let mut rng = Rng::new(seed);
         let count = 3 + rng.below(3) as u32;
         let fence = if rng.chance(50) { Fence::Confirm } else { Fence::Wait(Duration::from_secs(10)) };
-        let refused = if rng.chance(10) { 25 } else { 1 };
+        let link_failure_percent = if rng.chance(10) { 25 } else { 1 };
         let nodes = (1..=count).map(|node| (node, Node { powered: true, healthy: true, ..Node::default() }));
         let mut sim = Self {
             now: 0,
@@ -110,7 +110,7 @@ impl Sim {
             nodes: nodes.collect(),
             engine: Corosync::new(count),
             fence,
-            link_failure_percent: refused,
+            link_failure_percent,
             last_incarnation: 0,
             was_up: BTreeSet::new(),
             evicted: BTreeSet::new(),
@@ -121,8 +121,7 @@ impl Sim {
         };
         sim.schedule(0, Event::Form);
         for node in 1..=count {
-            let after = sim.rng.below(2 * SEC);
-            sim.schedule(after, Event::Start(node));
+            sim.schedule_within(2 * SEC, Event::Start(node));
         }
         sim.schedule_faults();
         sim
@@ -131,6 +130,12 @@ impl Sim {
     pub(crate) fn schedule(&mut self, after: Us, event: Event) {
         self.events += 1;
         self.queue.insert((self.now + after, self.events), event);
+    }
+
+    /// Schedules an event after a random delay below `limit`.
+    pub(crate) fn schedule_within(&mut self, limit: Us, event: Event) {
+        let after = self.rng.below(limit);
+        self.schedule(after, event);
     }
 
     pub(crate) fn log(&mut self, line: impl FnOnce() -> String) {
@@ -186,22 +191,16 @@ impl Sim {
     }
 
     pub(crate) fn bridge(&mut self, incarnation: Incarnation) -> Option<&mut Bridge> {
-        self.nodes
-            .get_mut(&incarnation.node)?
-            .bridge
-            .as_mut()
-            .filter(|bridge| bridge.incarnation == incarnation)
+        let node = self.nodes.get_mut(&incarnation.node)?;
+        node.bridge.as_mut().filter(|bridge| bridge.incarnation == incarnation)
     }
 
     fn start(&mut self, node: u32) {
         let number = self.last_incarnation + 1;
         let (fence, now) = (self.fence, self.now);
-        let engine = self.engine.is_free(node);
-        let Some(state) = self.nodes.get_mut(&node).filter(|node| node.powered) else { return };
-        if state.bridge.is_some() || !engine || state.tree.contains_key(&node) {
-            return self.schedule(SEC, Event::Start(node));
-        }
-        if fence == Fence::Confirm && self.fence_missing(node) {
+        let Some(state) = self.nodes.get(&node).filter(|node| node.powered) else { return };
+        let blocked = state.bridge.is_some() || !self.engine.is_free(node) || state.tree.contains_key(&node);
+        if blocked || fence == Fence::Confirm && self.fence_missing(node) {
             return self.schedule(SEC, Event::Start(node));
         }
         let state = self.nodes.get_mut(&node).unwrap();
@@ -242,22 +241,20 @@ impl Sim {
         let Some(bridge) = self.bridge(incarnation) else { return };
         if bridge.frozen > now {
             // Requeue the event with its original sequence number, so that it stays ahead of later events.
-            let (then, event) = (
-                bridge.frozen,
-                input.map_or(Event::Timeout(incarnation), |input| Event::Input(incarnation, input)),
-            );
-            self.queue.insert((then, self.event), event);
+            let thaw_time = bridge.frozen;
+            let event = input.map_or(Event::Timeout(incarnation), |input| Event::Input(incarnation, input));
+            self.queue.insert((thaw_time, self.event), event);
             return;
         }
         match input {
             Some(input) => bridge.group.handle(instant(now), input),
             None => bridge.group.handle_timeout(instant(now)),
         }
-        let mut actions: Vec<_> = std::iter::from_fn(|| bridge.group.poll_action()).collect();
+        let actions: Vec<_> = std::iter::from_fn(|| bridge.group.poll_action()).collect();
         let timeout = bridge.group.poll_timeout().map(us);
         bridge.last_report = (now, bridge.group.good_until().map(us));
         self.log(|| format!("{line} -> {actions:?}"));
-        for action in actions.drain(..) {
+        for action in actions {
             self.perform(incarnation, action);
         }
         if timeout.is_some_and(|timeout| timeout <= now) {
@@ -275,13 +272,11 @@ impl Sim {
         match action {
             Action::Send(message) => {
                 self.bridge(incarnation).unwrap().outbox.push_back(message);
-                let after = self.rng.below(2 * MS);
-                self.schedule(after, Event::Send(incarnation));
+                self.schedule_within(2 * MS, Event::Send(incarnation));
             }
             Action::Link(_) | Action::Unlink(_) => {
                 self.bridge(incarnation).unwrap().link_ops.push_back(action);
-                let after = self.rng.below(5 * MS);
-                self.schedule(after, Event::Tree(incarnation));
+                self.schedule_within(5 * MS, Event::Tree(incarnation));
             }
             Action::Depart(how) => {
                 self.departed(incarnation, how);
@@ -292,8 +287,7 @@ impl Sim {
                 if healthy {
                     self.violation = Some(format!("healthy n{} has given up", incarnation.node));
                 }
-                let after = self.rng.below(3 * SEC);
-                self.schedule(after, Event::Start(incarnation.node));
+                self.schedule_within(3 * SEC, Event::Start(incarnation.node));
             }
             Action::Note(Note::Died(node)) => {
                 if self.nodes[&node].healthy && self.nodes[&incarnation.node].healthy {
@@ -302,8 +296,7 @@ impl Sim {
                 let bridge = self.nodes[&incarnation.node].bridge.as_ref().unwrap();
                 let dead = bridge.group.unfenced().find(|dead| dead.node == node);
                 if let (Fence::Confirm, Some(dead)) = (self.fence, dead) {
-                    let after = self.rng.below(4 * SEC);
-                    self.schedule(after, Event::Fence(dead, incarnation.node));
+                    self.schedule_within(4 * SEC, Event::Fence(dead, incarnation.node));
                 }
             }
             Action::Note(Note::Fenced(node)) => {
@@ -364,9 +357,8 @@ impl Sim {
         let active: Vec<_> =
             self.nodes.iter().filter_map(|(node, state)| state.tree.get(node)).copied().collect();
         for one in &active {
-            if let Some(other) =
-                active.iter().find(|other| self.nodes[&one.node].tree.get(&other.node) != Some(other))
-            {
+            let tree = &self.nodes[&one.node].tree;
+            if let Some(other) = active.iter().find(|other| tree.get(&other.node) != Some(other)) {
                 self.violation = Some(format!(
                     "{one:?} and {other:?} keep running, and the first has not linked the other"
                 ));
@@ -377,24 +369,16 @@ impl Sim {
     /// Models the watchdog, which kills a hung bridge and removes the symlink of the bridge's node.
     fn watch(&mut self, incarnation: Incarnation) {
         let now = self.now;
-        let due = self.bridge(incarnation).map(|bridge| {
-            let end = bridge.last_report.0 + WATCHDOG_TIMEOUT;
-            if bridge.frozen > now {
-                bridge
-                    .last_report
-                    .1
-                    .map_or(end, |good| end.min(good.max(bridge.last_report.0 + MIN_REPORT_TIMEOUT)))
-            } else {
-                now + SEC
-            }
-        });
-        match due {
-            Some(due) if due > now => self.schedule((due - now).min(100 * MS), Event::Watch(incarnation)),
-            Some(_) => {
-                self.log(|| format!("n{}: its bridge hangs", incarnation.node));
-                self.kill_bridge(incarnation.node);
-            }
-            None => {}
+        let Some(bridge) = self.bridge(incarnation) else { return };
+        let (reported, lease_end) = bridge.last_report;
+        let end = reported + WATCHDOG_TIMEOUT;
+        let deadline = lease_end.map_or(end, |lease_end| lease_end.clamp(reported + MIN_REPORT_TIMEOUT, end));
+        let due = if bridge.frozen > now { deadline } else { now + SEC };
+        if due > now {
+            self.schedule((due - now).min(100 * MS), Event::Watch(incarnation));
+        } else {
+            self.log(|| format!("n{}: its bridge hangs", incarnation.node));
+            self.kill_bridge(incarnation.node);
         }
     }
 
@@ -407,12 +391,11 @@ impl Sim {
         if let Some(bridge) = state.bridge.take() {
             self.departed(bridge.incarnation, Departure::Died);
         }
-        let after = self.rng.below(3 * SEC);
-        self.schedule(after, Event::Start(node));
+        self.schedule_within(3 * SEC, Event::Start(node));
     }
 }
 
-pub(crate) fn instant(us: Us) -> Instant {
+fn instant(us: Us) -> Instant {
     Instant::at(Duration::from_micros(us))
 }
 

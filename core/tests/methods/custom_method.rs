@@ -2,7 +2,7 @@
 //! that registers it.
 
 use uo2cb_core::heartbeat::{Cause, Context, Method, NodeName, Telling};
-use uo2cb_core::tree::{Kind, Stored};
+use uo2cb_core::tree::Kind;
 use uo2cb_core::{ItemId, Name, NodeNum, Refusal};
 
 static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };
@@ -33,14 +33,6 @@ impl Method for Third {
     }
 
     fn drop_region(&mut self, _: Context<'_>, _: ItemId) {}
-
-    fn show(&self, _: Option<ItemId>, _: usize, _: &mut Vec<u8>) -> Result<(), Refusal> {
-        Err(Refusal::Gone)
-    }
-
-    fn store(&mut self, _: Context<'_>, _: Option<ItemId>, _: usize, _: &[u8]) -> Result<Stored, Refusal> {
-        Err(Refusal::Gone)
-    }
 
     fn allow_link(
         &mut self,
