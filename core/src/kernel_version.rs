@@ -176,21 +176,9 @@ mod tests {
         for text in ["6.1", "6.1.176", "6.19", "7.0", "7.3.4"] {
             assert_eq!(text.parse::<Release>().unwrap().to_string(), text);
         }
-        for text in [
-            "",
-            "7",
-            "6.0",
-            "6.20",
-            "7.4",
-            "8.0",
-            "5.10",
-            "6.1.",
-            "6.1.0-59-amd64",
-            "6.1.1.1",
-            "+6.1",
-            " 6.1",
-            "6.1.65535",
-        ] {
+        let unknown = ["6.0", "6.20", "7.4", "8.0", "5.10", "6.1.65535"];
+        let malformed = ["", "7", "6.1.", "6.1.0-59-amd64", "6.1.1.1", "+6.1", " 6.1"];
+        for text in unknown.into_iter().chain(malformed) {
             assert_eq!(text.parse::<Release>(), Err(UnknownRelease), "{text}");
         }
         assert_eq!(

@@ -7,12 +7,28 @@ use core::time::Duration;
 use crate::heartbeat::{Edge, Event, mainline_methods, methods};
 use crate::tree::{Answer, Forbidden, Object, Op, SetAttr};
 use crate::{
-    Action, Caller, Config, ConsumerId, Engine, Errno, Input, Instant, ItemId, Note, Now, Refusal, Reply,
-    RequestId, Subscribe, View,
+    Action, Caller, Config, ConsumerId, Engine, Errno, Input, Instant, ItemId, Name, NodeNum, Note, Now,
+    Refusal, Reply, RequestId, Subscribe, View,
 };
 
 pub(crate) const CALLER: Caller = Caller { pid: 7, uid: 8, gid: 9 };
 pub(crate) const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
+
+pub(crate) fn node(num: u8) -> NodeNum {
+    NodeNum::new(num.into()).unwrap()
+}
+
+pub(crate) fn name(text: &str) -> Name {
+    Name::new(text.as_bytes()).unwrap()
+}
+
+pub(crate) fn at_ms(ms: u64) -> Instant {
+    Instant::at(Duration::from_millis(ms))
+}
+
+pub(crate) fn at_secs(secs: u64) -> Instant {
+    Instant::at(Duration::from_secs(secs))
+}
 
 pub(crate) struct Harness {
     pub(crate) engine: Engine,
@@ -38,6 +54,13 @@ impl Harness {
             log: Vec::new(),
             next: 0,
         }
+    }
+
+    /// Sets up the disk heartbeat and an empty cluster c.
+    pub(crate) fn disk() -> Self {
+        let mut harness = Self::new();
+        harness.mkdir("cluster/c").unwrap();
+        harness
     }
 
     /// Sets up the user heartbeat, cluster c with nodes n0 (local) to n3, and region R.
@@ -68,17 +91,15 @@ impl Harness {
     }
 
     fn drain(&mut self) {
-        while let Some(action) = self.engine.poll_action() {
-            self.log.push(action);
-        }
+        self.log.extend(core::iter::from_fn(|| self.engine.poll_action()));
     }
 
-    pub(crate) fn request(&mut self) -> RequestId {
+    fn request(&mut self) -> RequestId {
         self.next += 1;
         RequestId(self.next)
     }
 
-    pub(crate) fn submit(&mut self, view: View, op: Op<'_>) -> RequestId {
+    fn submit(&mut self, view: View, op: Op<'_>) -> RequestId {
         let request = self.request();
         self.input(Input::Tree { request, caller: CALLER, view, op });
         request
@@ -125,6 +146,11 @@ impl Harness {
         }
     }
 
+    pub(crate) fn attribute(&self, view: View, path: &str) -> (ItemId, u8) {
+        let Some(Object::Attribute(item, attribute)) = self.find(view, path) else { panic!("{path}") };
+        (item, attribute)
+    }
+
     fn split<'a>(&self, path: &'a str) -> (ItemId, &'a [u8]) {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
         (self.dir(dir), name.as_bytes())
@@ -146,14 +172,12 @@ impl Harness {
     }
 
     pub(crate) fn submit_write(&mut self, path: &str, text: &str) -> RequestId {
-        let Some(Object::Attribute(item, attribute)) = self.find(View::Config, path) else {
-            panic!("{path}")
-        };
+        let (item, attribute) = self.attribute(View::Config, path);
         self.submit(View::Config, Op::Store { item, attribute, data: text.as_bytes() })
     }
 
     pub(crate) fn write_in(&mut self, view: View, path: &str, text: &str) -> Result<usize, Refusal> {
-        let Some(Object::Attribute(item, attribute)) = self.find(view, path) else { panic!("{path}") };
+        let (item, attribute) = self.attribute(view, path);
         match self.tree(view, Op::Store { item, attribute, data: text.as_bytes() })? {
             Answer::Stored(length) => Ok(length),
             other => panic!("{other:?}"),
@@ -211,14 +235,9 @@ impl Harness {
         self.done(request).expect("an immediate reply")
     }
 
-    pub(crate) fn submit_unlink(&mut self, path: &str) -> RequestId {
-        let (dir, name) = self.split(path);
-        self.submit(View::Config, Op::Unlink { dir, name })
-    }
-
     pub(crate) fn unlink(&mut self, path: &str) -> Result<(), Refusal> {
-        let request = self.submit_unlink(path);
-        self.done(request).expect("an immediate reply")
+        let (dir, name) = self.split(path);
+        self.tree(View::Config, Op::Unlink { dir, name }).map(|_| ())
     }
 
     /// Creates node n`num` in cluster c, and sets all its attributes except `local`.
@@ -251,14 +270,14 @@ impl Harness {
     /// Returns the numbers of the nodes that are up.
     pub(crate) fn subscribe(&mut self, registration: Registration) -> Result<Vec<u8>, Refusal> {
         let request = self.request();
-        let Registration { consumer, region, edge, priority, timeout_ms } = registration;
+        let Registration { consumer, region, timeout_ms } = registration;
         self.input(Input::Subscribe(Subscribe {
             request,
             consumer: ConsumerId(consumer),
             region: region.map(str::as_bytes),
-            edge,
+            edge: None,
             each_region: false,
-            priority,
+            priority: 0,
             patience: timeout_ms.map(Duration::from_millis),
         }));
         match self.answer(request).expect("an immediate reply")? {
@@ -277,31 +296,29 @@ impl Harness {
 
     /// All deliveries so far, as (consumer, event).
     pub(crate) fn deliveries(&self) -> Vec<(u64, Event)> {
-        self.log
-            .iter()
-            .filter_map(|action| match action {
-                Action::Deliver { consumer, event } => Some((consumer.0, event.clone())),
-                _ => None,
-            })
-            .collect()
+        let deliveries = self.log.iter().filter_map(|action| match action {
+            Action::Deliver { consumer, event } => Some((consumer.0, event.clone())),
+            _ => None,
+        });
+        deliveries.collect()
     }
 
     /// All deliveries so far, as (consumer, direction, node number).
     pub(crate) fn delivery_summary(&self) -> Vec<(u64, Edge, u8)> {
-        self.deliveries()
-            .into_iter()
-            .map(|(consumer, event)| (consumer, event.edge, event.node.num.get()))
-            .collect()
+        let deliveries = self.deliveries().into_iter();
+        deliveries.map(|(consumer, event)| (consumer, event.edge, event.node.num.get())).collect()
     }
 
     pub(crate) fn log_records(&self) -> Vec<&Note> {
-        self.log
-            .iter()
-            .filter_map(|action| match action {
-                Action::Note(note) => Some(note),
-                _ => None,
-            })
-            .collect()
+        let records = self.log.iter().filter_map(|action| match action {
+            Action::Note(note) => Some(note),
+            _ => None,
+        });
+        records.collect()
+    }
+
+    pub(crate) fn log_lines(&self) -> Vec<String> {
+        self.log_records().into_iter().map(ToString::to_string).collect()
     }
 
     pub(crate) fn logged(&self, wanted: &Action) -> usize {
@@ -318,17 +335,11 @@ pub(crate) fn up(harness: &mut Harness, node: &str, region: &str) -> RequestId {
     harness.submit_link(&alloc::format!("cluster/c/node/{node}"), &link)
 }
 
-pub(crate) fn down(harness: &mut Harness, node: &str, region: &str) -> RequestId {
-    harness.submit_unlink(&alloc::format!("cluster/c/heartbeat/{region}/{node}"))
-}
-
 /// `timeout_ms` is the consumer's acknowledgement timeout.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Registration {
     pub(crate) consumer: u64,
     pub(crate) region: Option<&'static str>,
-    pub(crate) edge: Option<Edge>,
-    pub(crate) priority: i32,
     pub(crate) timeout_ms: Option<u64>,
 }
 

@@ -47,32 +47,27 @@ impl<const N: usize> Timers<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use core::time::Duration;
-
-    fn at(secs: u64) -> Instant {
-        Instant::at(Duration::from_secs(secs))
-    }
+    use crate::testing::at_secs;
 
     #[test]
     fn next_returns_the_earliest_timer() {
         let mut timers = Timers::<3>::default();
         assert_eq!(timers.next(), None);
-        timers.set(0usize, Some(at(9)));
-        timers.set(2usize, Some(at(5)));
-        assert_eq!(timers.next(), Some(at(5)));
-        assert!(
-            timers.expired(2usize, at(5)) && !timers.expired(2usize, at(4)) && !timers.expired(1usize, at(9))
-        );
+        timers.set(0usize, Some(at_secs(9)));
+        timers.set(2usize, Some(at_secs(5)));
+        assert_eq!(timers.next(), Some(at_secs(5)));
+        assert!(timers.expired(2usize, at_secs(5)));
+        assert!(!timers.expired(2usize, at_secs(4)) && !timers.expired(1usize, at_secs(9)));
         timers.set(2usize, None);
-        assert_eq!(timers.next(), Some(at(9)));
-        timers.bring_forward(0usize, at(10));
-        assert_eq!(timers.get(0usize), Some(at(9)));
-        timers.bring_forward(0usize, at(8));
-        assert_eq!(timers.get(0usize), Some(at(8)));
+        assert_eq!(timers.next(), Some(at_secs(9)));
+        timers.bring_forward(0usize, at_secs(10));
+        assert_eq!(timers.get(0usize), Some(at_secs(9)));
+        timers.bring_forward(0usize, at_secs(8));
+        assert_eq!(timers.get(0usize), Some(at_secs(8)));
         timers.stop();
         assert_eq!(timers.next(), None);
         // There is no fourth timer.
-        timers.set(3usize, Some(at(1)));
+        timers.set(3usize, Some(at_secs(1)));
         assert_eq!((timers.get(3usize), timers.next()), (None, None));
     }
 }

@@ -1,40 +1,30 @@
 //! Tests of per-region event delivery and of consumer log records. `tests/model` checks which consumers
 //! receive an event, in which order, and which calls wait for the delivery.
 
-use alloc::string::ToString;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Callback, Delivery, Scope, Step};
 use crate::heartbeat::Edge::Up;
 use crate::heartbeat::{Cause, NodeEdge, NodeName, RegionName, Telling};
-use crate::ids::{ConsumerId, NodeNum};
-use crate::testing::{Harness, Registration, down, up};
+use crate::ids::ConsumerId;
+use crate::testing::{Harness, Registration, name, node, up};
 use crate::time::Instant;
-use crate::{ItemId, Name, Refusal, View};
+use crate::{ItemId, Refusal, View};
 
 #[test]
 fn event_without_region_reaches_all_consumers() {
     let mut delivery = Delivery::default();
     let region = ItemId(9);
     let register = |delivery: &mut Delivery, consumer, scope, priority| {
-        let from = delivery.next_number();
-        delivery.register(Callback {
-            consumer,
-            scope,
-            edge: None,
-            priority,
-            ack_timeout: None,
-            first_event: from,
-        });
+        let first_event = delivery.next_number();
+        delivery.register(Callback { consumer, scope, edge: None, priority, ack_timeout: None, first_event });
     };
     register(&mut delivery, ConsumerId(1), Scope::Region(region), 0);
     register(&mut delivery, ConsumerId(2), Scope::Everything, 0);
-    let node = NodeName { num: NodeNum::new(3).unwrap(), name: Name::new(b"n3").unwrap() };
     let edge = |whole| NodeEdge {
         edge: Up,
-        node: node.clone(),
-        region: RegionName { id: ItemId(8), name: Name::new(b"R").unwrap() },
+        node: NodeName { num: node(3), name: name("n3") },
+        region: RegionName { id: ItemId(8), name: name("R") },
         whole,
         telling: Telling::Nodes,
         cause: Cause::Beats,
@@ -67,9 +57,8 @@ fn failed_subscription_is_logged() {
     assert_eq!(harness.subscribe(Registration::of(1, "none")), Err(Refusal::NoSuchRegion));
     harness.write("cluster/c/node/n0/local", "0").unwrap();
     assert_eq!(harness.subscribe(Registration::of(1, "R")), Err(Refusal::NoLocalNode));
-    let notes: Vec<_> = harness.log_records().iter().map(ToString::to_string).collect();
     let lines = ["\"none\": no such region (ENOENT)", "\"R\": no local node is configured (EINVAL)"];
-    assert_eq!(notes, lines.map(|line| alloc::format!("cannot hold region {line}")));
+    assert_eq!(harness.log_lines(), lines.map(|line| alloc::format!("cannot hold region {line}")));
 }
 
 /// The driver extends the deadline of a consumer that it knows to be starved of CPU.
@@ -97,7 +86,6 @@ fn events_are_logged_only_if_logmask_allows() {
     up(&mut harness, "n1", "R");
     assert!(harness.log_records().is_empty());
     harness.write_in(View::Sysfs, "fs/o2cb/logmask/HEARTBEAT", "allow").unwrap();
-    down(&mut harness, "n1", "R");
-    let notes: Vec<_> = harness.log_records().iter().map(ToString::to_string).collect();
-    assert_eq!(notes, ["o2hb: node n1 (1) down in region R, unlinked by pid 7"]);
+    harness.unlink("cluster/c/heartbeat/R/n1").unwrap();
+    assert_eq!(harness.log_lines(), ["o2hb: node n1 (1) down in region R, unlinked by pid 7"]);
 }

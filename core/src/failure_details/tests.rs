@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 
 use crate::driver_interface::Input;
 use crate::heartbeat::disk::{DiskInfo, DiskResult};
-use crate::ids::RequestId;
 use crate::net::NetEvent;
 use crate::nodeman::Address;
 use crate::testing::{Harness, Registration};
@@ -45,12 +44,17 @@ fn assert_calls_log(harness: &mut Harness, lines: &[&str]) {
     }
 }
 
+/// Sets up the disk heartbeat with node n and region R, and sets none of their attributes.
+fn unconfigured() -> Harness {
+    let mut harness = Harness::disk();
+    harness.mkdir("cluster/c/node/n").unwrap();
+    harness.mkdir(R).unwrap();
+    harness
+}
+
 #[test]
 fn message_states_range_and_syntax() {
-    let mut harness = Harness::new();
-    for dir in ["cluster/c", "cluster/c/node/n", "cluster/c/heartbeat/R"] {
-        harness.mkdir(dir).unwrap();
-    }
+    let mut harness = unconfigured();
     for line in [
         "node/n/ipv4_port \"0\": ipv4_port must be between 1 and 65534 (EINVAL)",
         "node/n/ipv4_port \"65535\": ipv4_port must be between 1 and 65534 (ERANGE)",
@@ -114,10 +118,7 @@ fn message_names_the_conflicting_item() {
 /// This message is the only hint for a user who forgot to select the user heartbeat.
 #[test]
 fn symlink_in_disk_region_suggests_user_mode() {
-    let mut harness = Harness::new();
-    for dir in ["cluster/c", "cluster/c/node/n", "cluster/c/heartbeat/R"] {
-        harness.mkdir(dir).unwrap();
-    }
+    let mut harness = unconfigured();
     let line = "symlink cluster/c/heartbeat/R/n \"cluster/c/node/n\": cannot create symlinks in this directory: \
                 it is a region in disk heartbeat mode; symlinks require --heartbeat-mode user (EPERM)";
     assert_calls_log(&mut harness, &[line]);
@@ -188,8 +189,7 @@ fn bind_failure_names_address_and_port() {
         (Errno::EACCES, "binding port 7777 on 10.0.0.1 requires privileges (EACCES)"),
         (Errno::ENOMEM, "cannot bind port 7777 on 10.0.0.1 (ENOMEM)"),
     ] {
-        let mut harness = Harness::new();
-        harness.mkdir("cluster/c").unwrap();
+        let mut harness = Harness::disk();
         harness.node(1);
         let request = harness.submit_local("n1", "1\n");
         harness.listening(request, Err(errno));
@@ -200,9 +200,7 @@ fn bind_failure_names_address_and_port() {
 #[test]
 fn message_names_the_removed_item() {
     let mut harness = Harness::user();
-    let Some(Object::Attribute(node, num)) = harness.find(View::Config, "cluster/c/node/n3/num") else {
-        panic!()
-    };
+    let (node, num) = harness.attribute(View::Config, "cluster/c/node/n3/num");
     let group = harness.dir("cluster/c/heartbeat");
     harness.rmdir("cluster/c/node/n3").unwrap();
     let open = Op::Open { item: node, attribute: num, read: true, write: true };
@@ -233,8 +231,7 @@ fn message_names_the_removed_item() {
 
 #[test]
 fn ignored_writes_are_logged() {
-    let mut harness = Harness::new();
-    harness.mkdir("cluster/c").unwrap();
+    let mut harness = Harness::disk();
     let line = |file: &str, value: &str, rule: &str| {
         format!("store cluster/c/heartbeat/{file} \"{value}\": ignored as in the kernel ({rule})")
     };
@@ -253,8 +250,7 @@ const R: &str = "cluster/c/heartbeat/R";
 /// Sets up the disk heartbeat with local node n5 and region R. `numbers` has the values for `block_bytes`,
 /// `start_block` and `blocks`; `None` leaves an attribute unset.
 fn disk(numbers: [Option<&str>; 3]) -> Harness {
-    let mut harness = Harness::new();
-    harness.mkdir("cluster/c").unwrap();
+    let mut harness = Harness::disk();
     harness.node(5);
     harness.local("n5");
     harness.mkdir(R).unwrap();
@@ -268,11 +264,10 @@ fn disk(numbers: [Option<&str>; 3]) -> Harness {
 }
 
 /// Writes to the region's attribute `dev`, and answers the engine's request to open the device with `result`.
-fn opened(harness: &mut Harness, result: Result<DiskInfo, Refusal>) -> RequestId {
-    let request = harness.submit_write(&format!("{R}/dev"), "3");
+fn opened(harness: &mut Harness, result: Result<DiskInfo, Refusal>) {
+    harness.submit_write(&format!("{R}/dev"), "3");
     let disk = harness.dir(R);
     harness.input(Input::Disk(disk, DiskResult::Opened(result)));
-    request
 }
 
 fn info(sector_bytes: u32) -> DiskInfo {
@@ -288,10 +283,8 @@ fn message_names_missing_region_attributes() {
         ([None, Some("1"), None], "block_bytes and blocks"),
         ([Some("512"), Some("0"), Some("8")], "start_block"),
     ] {
-        assert_calls_log(
-            &mut disk(numbers),
-            &[&format!("store {R}/dev \"3\": {rule}: missing {missing} (EINVAL)")],
-        );
+        let line = format!("store {R}/dev \"3\": {rule}: missing {missing} (EINVAL)");
+        assert_calls_log(&mut disk(numbers), &[&line]);
     }
 }
 
@@ -332,10 +325,8 @@ fn second_write_to_dev_reports_region_phase() {
     // Clearing the local node stops the region.
     harness.write("cluster/c/node/n5/local", "0").unwrap();
     assert_eq!(harness.done(dev).unwrap().unwrap_err().errno(), Errno::EIO);
-    assert_logged(
-        &mut harness,
-        &format!("store {R}/dev \"3\": heartbeat stopped before the region became steady (EIO)"),
-    );
+    let line = format!("store {R}/dev \"3\": heartbeat stopped before the region became steady (EIO)");
+    assert_logged(&mut harness, &line);
 }
 
 #[test]

@@ -225,10 +225,7 @@ impl Layer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn name(text: &str) -> Name {
-        Name::new(text.as_bytes()).unwrap()
-    }
+    use crate::testing::name;
 
     #[test]
     fn first_join_and_last_leave_change_overall_state() {

@@ -139,14 +139,10 @@ pub use SyntheticHeartbeat as Played;
 mod tests {
     use super::super::disk::{Slot, SlotVerdict};
     use super::*;
-    use crate::testing::Rng;
+    use crate::testing::{Rng, node as num};
 
     const OWN: u8 = 1;
     const NODES: u8 = 4;
-
-    fn num(node: u8) -> NodeNum {
-        NodeNum::new(node.into()).unwrap()
-    }
 
     /// A model of a kernel, its disk, the tree and the daemon between them. Each advances in small steps that
     /// can interleave in any order.

@@ -2,14 +2,12 @@
 //! second implementation.
 
 use super::disk::{DiskRequest, DiskResult, Extent, OpenRequest};
-use crate::entry_name::Name;
-use crate::testing::{CALLER, Harness, REGION};
+use crate::testing::{CALLER, Harness, REGION, name};
 use crate::{Action, Errno, Input, Refusal, View};
 
 #[test]
 fn global_mode_numbers_32_regions_and_takes_the_lowest_free() {
-    let mut harness = Harness::new();
-    harness.mkdir("cluster/c").unwrap();
+    let mut harness = Harness::disk();
     harness.write("cluster/c/heartbeat/mode", "global").unwrap();
     for num in 0..32 {
         harness.mkdir(&alloc::format!("cluster/c/heartbeat/G{num}")).unwrap();
@@ -24,8 +22,7 @@ fn global_mode_numbers_32_regions_and_takes_the_lowest_free() {
 
 #[test]
 fn local_mode_gives_every_region_number_0() {
-    let mut harness = Harness::new();
-    harness.mkdir("cluster/c").unwrap();
+    let mut harness = Harness::disk();
     for num in 0..40 {
         harness.mkdir(&alloc::format!("cluster/c/heartbeat/{num}")).unwrap();
     }
@@ -34,8 +31,7 @@ fn local_mode_gives_every_region_number_0() {
 
 #[test]
 fn dev_store_checks_local_node_then_descriptor_then_extent() {
-    let mut harness = Harness::new();
-    harness.mkdir("cluster/c").unwrap();
+    let mut harness = Harness::disk();
     harness.node(0);
     harness.mkdir(REGION).unwrap();
     let dev = "cluster/c/heartbeat/R/dev";
@@ -50,11 +46,8 @@ fn dev_store_checks_local_node_then_descriptor_then_extent() {
     let request = harness.submit_write(dev, "3\n");
     let disk = harness.dir(REGION);
     let extent = Extent { block_bytes: 512, start_block: 1, blocks: 255 };
-    let region = Name::new(b"R").unwrap();
-    let open = Action::Disk(
-        disk,
-        DiskRequest::Open(OpenRequest { request, caller: CALLER, descriptor: 3, region, extent }),
-    );
+    let open = OpenRequest { request, caller: CALLER, descriptor: 3, region: name("R"), extent };
+    let open = Action::Disk(disk, DiskRequest::Open(open));
     assert_eq!((harness.logged(&open), harness.answer(request)), (1, None));
     harness.input(Input::Disk(disk, DiskResult::Opened(Err(Refusal::NotABlockDevice))));
     assert_eq!(harness.done(request), Some(Err(Refusal::NotABlockDevice)));

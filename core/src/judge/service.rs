@@ -413,26 +413,20 @@ pub use self::{Checker as Judge, Violation as Breach};
 
 #[cfg(test)]
 mod tests {
-    extern crate std;
-
     use alloc::vec;
 
     use super::*;
-
-    fn node(num: u64) -> NodeNum {
-        NodeNum::new(num).unwrap()
-    }
+    use crate::testing::{at_secs, node};
 
     const DATA: Instance = Instance { service: 0, number: 0 };
+    const SINGLETON: Service = Service { most: 1, promoted: 0, expected: true };
 
     /// Returns the violations for these events, which occur one second apart. The run ends 60 s after the
     /// last event.
     fn violations(nodes: usize, events: &[Event]) -> Vec<Violation> {
-        let once = Service { most: 1, promoted: 0, expected: true };
-        let mut checker = Checker::new(vec![once], nodes);
-        let at = |second: usize| Instant::at(Duration::from_secs(second as u64));
-        events.iter().enumerate().for_each(|(second, event)| checker.handle(at(second), *event));
-        checker.end(at(events.len() + 59), true)
+        let mut checker = Checker::new(vec![SINGLETON], nodes);
+        (0..).zip(events).for_each(|(second, event)| checker.handle(at_secs(second), *event));
+        checker.end(at_secs(events.len() as u64 + 59), true)
     }
 
     #[test]
@@ -448,7 +442,7 @@ mod tests {
             services: vec![0],
             promoted: false,
             on,
-            since: Instant::at(Duration::from_secs(since)),
+            since: at_secs(since),
             time: Duration::from_secs(seconds),
         };
         assert_eq!(violations(2, &[up, fault, over, off, Event::Healed]), [split_brain(2, 1)]);
@@ -534,22 +528,21 @@ mod tests {
 
     #[test]
     fn split_brain_is_reported_before_a_service_that_never_started() {
-        let mut checker = Checker::new(vec![Service { most: 1, promoted: 0, expected: true }; 2], 2);
+        let mut checker = Checker::new(vec![SINGLETON; 2], 2);
         [1, 2].into_iter().for_each(|on| checker.handle(Instant::default(), Event::Active(node(on), DATA)));
-        let all = checker.end(Instant::at(Duration::from_secs(1)), true);
+        let all = checker.end(at_secs(1), true);
         assert!(matches!(&all[..], [Violation::Twice { .. }, Violation::Start(_)]), "{all:?}");
     }
 
     #[test]
     fn failed_service_is_unavailable_but_still_active() {
-        let at = |second| Instant::at(Duration::from_secs(second));
         let after_failure = |event| {
-            let mut checker = Checker::new(vec![Service { most: 1, promoted: 0, expected: true }], 2);
-            checker.handle(at(0), Event::Active(node(1), DATA));
-            checker.handle(at(1), Event::Fault(Fault::default()));
-            checker.set_available(at(2), node(1), 0, false);
-            checker.handle(at(3), event);
-            checker.end(at(4), true)
+            let mut checker = Checker::new(vec![SINGLETON], 2);
+            checker.handle(at_secs(0), Event::Active(node(1), DATA));
+            checker.handle(at_secs(1), Event::Fault(Fault::default()));
+            checker.set_available(at_secs(2), node(1), 0, false);
+            checker.handle(at_secs(3), event);
+            checker.end(at_secs(4), true)
         };
         assert!(matches!(after_failure(Event::Healed)[..], [Violation::Nobody { back: false, .. }]));
         assert!(matches!(after_failure(Event::Active(node(2), DATA))[..], [Violation::Twice { .. }]));

@@ -1,31 +1,18 @@
 //! Compares the checker with a naive reference implementation of the rules in docs/writing-a-stack.md, on
 //! random histories.
 
-extern crate std;
-
-use alloc::vec;
-use std::collections::BTreeSet;
-use std::format;
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::{format, vec};
 
 use uo2cb_test_support::rng::Rng;
 use uo2cb_test_support::shrink::shrink;
 
 use super::*;
+use crate::testing::{at_ms, name, node};
 
-fn at(ms: u64) -> Instant {
-    Instant::at(Duration::from_millis(ms))
-}
-
-fn node(num: u64) -> NodeNum {
-    NodeNum::new(num).unwrap()
-}
-
-fn region(name: &str) -> Name {
-    Name::new(name.as_bytes()).unwrap()
-}
-
-fn link(on: u64, of: u64) -> Link {
-    Link { on: node(on), of: node(of), region: region("R") }
+fn link(on: u8, of: u8) -> Link {
+    Link { on: node(on), of: node(of), region: name("R") }
 }
 
 /// The reference implementation. It follows the documented rules literally, and rescans the whole history for
@@ -35,10 +22,8 @@ struct Reference<'a>(&'a [Event]);
 impl Reference<'_> {
     /// The index of the event that started the node's current incarnation.
     fn start(&self, node: NodeNum) -> Option<usize> {
-        let last = self
-            .0
-            .iter()
-            .rposition(|event| matches!(event, Event::Started(one) | Event::Ended(one) if *one == node))?;
+        let starts_or_ends = |event: &Event| [Event::Started(node), Event::Ended(node)].contains(event);
+        let last = self.0.iter().rposition(starts_or_ends)?;
         matches!(self.0[last], Event::Started(_)).then_some(last)
     }
 
@@ -92,7 +77,7 @@ impl Reference<'_> {
                 }
             }
             Event::StackEnded(on) => {
-                let regions = ["R", "S"].map(region).into_iter().filter(|region| self.is_in(*on, region));
+                let regions = ["R", "S"].map(name).into_iter().filter(|region| self.is_in(*on, region));
                 violations.extend(regions.map(|region| (region, Violation::Ended { on: *on })));
             }
             _ => {}
@@ -101,7 +86,7 @@ impl Reference<'_> {
     }
 }
 
-const NODES: u64 = 3;
+const NODES: u8 = 3;
 
 /// Generates arbitrary events in arbitrary order. This includes impossible sequences, because a driver can
 /// have bugs too.
@@ -109,9 +94,9 @@ fn history(seed: u64) -> Vec<Event> {
     let mut rng = Rng::new(seed);
     let mut events = vec![];
     for _ in 0..60 {
-        let one = node(1 + rng.below(NODES));
-        let of = if rng.chance(40) { one } else { node(1 + rng.below(NODES)) };
-        let link = Link { on: one, of, region: region(if rng.chance(85) { "R" } else { "S" }) };
+        let one = node(1 + rng.below(NODES.into()) as u8);
+        let of = if rng.chance(40) { one } else { node(1 + rng.below(NODES.into()) as u8) };
+        let link = Link { on: one, of, region: name(if rng.chance(85) { "R" } else { "S" }) };
         events.push(match rng.below(20) {
             0..3 => Event::Started(one),
             3 => Event::Ended(one),
@@ -123,26 +108,22 @@ fn history(seed: u64) -> Vec<Event> {
     events
 }
 
-fn sorted(violations: impl IntoIterator<Item = (Name, Violation)>) -> BTreeSet<std::string::String> {
+fn sorted(violations: impl IntoIterator<Item = (Name, Violation)>) -> BTreeSet<String> {
     violations.into_iter().map(|violations| format!("{violations:?}")).collect()
 }
 
-fn run_checker(history: &[Event]) -> Vec<BTreeSet<std::string::String>> {
+fn run_checker(history: &[Event]) -> Vec<BTreeSet<String>> {
     let mut checker = Checker::default();
     let per_event = history.iter().map(|event| {
-        checker.handle(at(0), event.clone());
+        checker.handle(at_ms(0), event.clone());
         let verdicts = core::iter::from_fn(|| checker.poll_verdict());
         sorted(verdicts.map(|verdict| (verdict.region, verdict.breach)))
     });
     per_event.collect()
 }
 
-fn run_reference(history: &[Event]) -> Vec<BTreeSet<std::string::String>> {
-    history
-        .iter()
-        .enumerate()
-        .map(|(at, event)| sorted(Reference(&history[..at]).violations(event)))
-        .collect()
+fn run_reference(history: &[Event]) -> Vec<BTreeSet<String>> {
+    (0..history.len()).map(|at| sorted(Reference(&history[..at]).violations(&history[at]))).collect()
 }
 
 #[test]
@@ -166,7 +147,7 @@ fn two_members() -> Checker {
         Event::Linked(link(1, 1)),
         Event::Linked(link(2, 2)),
     ] {
-        checker.handle(at(0), event);
+        checker.handle(at_ms(0), event);
     }
     assert_eq!(checker.poll_verdict(), None);
     checker
@@ -176,15 +157,15 @@ fn two_members() -> Checker {
 fn goal_is_reached_only_after_the_settle_time() {
     let mut checker = two_members();
     let second = Duration::from_secs(1);
-    checker.expect(at(100), Aim::Start, region("R"), second);
-    assert_eq!(checker.poll_timeout(), Some(at(600)));
-    checker.handle(at(200), Event::Unlinked(link(2, 2)));
-    assert_eq!(checker.poll_timeout(), Some(at(1_100)));
+    checker.expect(at_ms(100), Aim::Start, name("R"), second);
+    assert_eq!(checker.poll_timeout(), Some(at_ms(600)));
+    checker.handle(at_ms(200), Event::Unlinked(link(2, 2)));
+    assert_eq!(checker.poll_timeout(), Some(at_ms(1_100)));
     // The conditions are met just before the deadline, but must still hold for the settle time.
-    checker.handle(at(1_099), Event::Linked(link(2, 2)));
-    checker.handle_timeout(at(1_100));
+    checker.handle(at_ms(1_099), Event::Linked(link(2, 2)));
+    checker.handle_timeout(at_ms(1_100));
     assert!(checker.expects());
-    checker.handle_timeout(at(1_599));
+    checker.handle_timeout(at_ms(1_599));
     assert!(!checker.expects() && checker.poll_timeout().is_none());
     assert_eq!(checker.poll_verdict(), None);
 }
@@ -193,11 +174,11 @@ fn goal_is_reached_only_after_the_settle_time() {
 fn missed_goal_lists_unmet_conditions() {
     let late = |goal, events: &[Event], unmet: &[Lack]| {
         let mut checker = two_members();
-        checker.expect(at(0), goal, region("R"), Duration::from_secs(1));
-        events.iter().for_each(|event| checker.handle(at(1), event.clone()));
-        checker.handle_timeout(at(999));
+        checker.expect(at_ms(0), goal, name("R"), Duration::from_secs(1));
+        events.iter().for_each(|event| checker.handle(at_ms(1), event.clone()));
+        checker.handle_timeout(at_ms(999));
         assert!(checker.expects());
-        checker.handle_timeout(at(1_000));
+        checker.handle_timeout(at_ms(1_000));
         let violation = Violation::Late(goal, unmet.into());
         assert!(!violation.nodes().is_empty());
         assert_eq!(checker.poll_verdict().map(|verdict| verdict.breach), Some(violation));
@@ -217,9 +198,9 @@ fn missed_goal_lists_unmet_conditions() {
 #[test]
 fn single_survivor_satisfies_the_goal() {
     let mut checker = two_members();
-    checker.handle(at(0), Event::Ended(node(1)));
-    checker.expect(at(0), Aim::Survivors(node(1)), region("R"), Duration::from_secs(1));
-    checker.handle_timeout(at(500));
+    checker.handle(at_ms(0), Event::Ended(node(1)));
+    checker.expect(at_ms(0), Aim::Survivors(node(1)), name("R"), Duration::from_secs(1));
+    checker.handle_timeout(at_ms(500));
     assert!(!checker.expects());
     assert_eq!(checker.poll_verdict(), None);
 }
@@ -227,30 +208,30 @@ fn single_survivor_satisfies_the_goal() {
 #[test]
 fn cpu_starvation_extends_the_deadline() {
     let mut checker = two_members();
-    checker.handle(at(0), Event::Unlinked(link(2, 2)));
-    checker.expect(at(0), Aim::Rest, region("R"), Duration::from_secs(1));
+    checker.handle(at_ms(0), Event::Unlinked(link(2, 2)));
+    checker.expect(at_ms(0), Aim::Rest, name("R"), Duration::from_secs(1));
     checker.delay(Duration::from_secs(4));
-    checker.handle_timeout(at(4_999));
+    checker.handle_timeout(at_ms(4_999));
     assert!(checker.expects() && checker.poll_verdict().is_none());
-    checker.handle(at(4_999), Event::Linked(link(2, 2)));
-    checker.handle_timeout(at(5_499));
-    assert_eq!((checker.expects(), checker.reached()), (false, Some(at(4_999))));
+    checker.handle(at_ms(4_999), Event::Linked(link(2, 2)));
+    checker.handle_timeout(at_ms(5_499));
+    assert_eq!((checker.expects(), checker.reached()), (false, Some(at_ms(4_999))));
     assert_eq!(checker.poll_verdict(), None);
 }
 
 #[test]
 fn observation_gap_causes_no_violation() {
     let mut checker = two_members();
-    checker.handle(at(0), Event::Ended(node(2)));
-    checker.handle(at(0), Event::Started(node(2)));
+    checker.handle(at_ms(0), Event::Ended(node(2)));
+    checker.handle(at_ms(0), Event::Started(node(2)));
     // During the gap, node 1 recreated its link for node 2, and node 2 joined.
-    let all = |nodes: &[u64]| nodes.iter().map(|of| (region("R"), node(*of))).collect();
-    checker.handle(at(1), Event::Found(node(1), all(&[1, 2])));
-    checker.handle(at(1), Event::Found(node(2), all(&[1, 2])));
-    assert_eq!((checker.poll_verdict(), checker.members(&region("R")).len()), (None, 2));
-    checker.handle(at(2), Event::Unlinked(link(1, 2)));
+    let all = |nodes: &[u8]| nodes.iter().map(|of| (name("R"), node(*of))).collect();
+    checker.handle(at_ms(1), Event::Found(node(1), all(&[1, 2])));
+    checker.handle(at_ms(1), Event::Found(node(2), all(&[1, 2])));
+    assert_eq!((checker.poll_verdict(), checker.members(&name("R")).len()), (None, 2));
+    checker.handle(at_ms(2), Event::Unlinked(link(1, 2)));
     let verdict = checker.poll_verdict().unwrap();
     assert_eq!((verdict.breach.rule(), verdict.breach.by()), (Rule::Alive, Some(node(1))));
-    checker.handle(at(3), Event::Found(node(2), all(&[])));
+    checker.handle(at_ms(3), Event::Found(node(2), all(&[])));
     assert!(checker.is_in(node(1)) && !checker.is_in(node(2)));
 }

@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::*;
-use crate::time::Instant;
+use crate::testing::at_ms;
 
 const R1: Ring = Ring { node: 1, seq: 4 };
 const R2: Ring = Ring { node: 1, seq: 8 };
 const R3: Ring = Ring { node: 1, seq: 12 };
+const WAIT: Fence = Fence::Wait(Duration::from_secs(10));
 
 fn member(node: u32) -> Member {
     Member { node, pid: 1 }
@@ -21,20 +22,16 @@ fn incarnation(node: u32) -> Incarnation {
     Incarnation { node, number: u64::from(node) * 10 }
 }
 
-fn at(ms: u64) -> Instant {
-    Instant::at(Duration::from_millis(ms))
-}
-
 /// Passes in an input, then completes link requests and loops back the node's own messages as a driver would.
 /// Returns all actions except sends.
 fn feed(group: &mut Group, now: u64, input: Input) -> Vec<Action> {
     let mut actions = Vec::new();
-    group.handle(at(now), input);
+    group.handle(at_ms(now), input);
     while let Some(action) = group.poll_action() {
         match &action {
-            Action::Link(one) => group.handle(at(now), Input::Linked(*one)),
-            Action::Unlink(1) => group.handle(at(now), Input::Unlinked { used: false }),
-            Action::Send(message) => group.handle(at(now), Input::Message(member(1), message.clone())),
+            Action::Link(one) => group.handle(at_ms(now), Input::Linked(*one)),
+            Action::Unlink(1) => group.handle(at_ms(now), Input::Unlinked { used: false }),
+            Action::Send(message) => group.handle(at_ms(now), Input::Message(member(1), message.clone())),
             Action::Unlink(_) | Action::Depart(_) | Action::Note(_) => {}
         }
         if !matches!(action, Action::Send(_)) {
@@ -47,20 +44,13 @@ fn feed(group: &mut Group, now: u64, input: Input) -> Vec<Action> {
 fn view(node: u32, ring: Ring, up: &[u32], dead: &[u32]) -> Input {
     let links = up.iter().map(|node| (incarnation(*node), Seen::Up)).collect();
     let dead = dead.iter().map(|node| incarnation(*node)).collect();
-    let fence = Fence::Confirm;
-    Input::Message(
-        member(node),
-        Message::View(View { ring, number: incarnation(node).number, fence, links, dead }),
-    )
+    let view = View { ring, number: incarnation(node).number, fence: Fence::Confirm, links, dead };
+    Input::Message(member(node), Message::View(view))
 }
 
 fn with_fence(fence: Fence, input: Input) -> Input {
-    match input {
-        Input::Message(member, Message::View(view)) => {
-            Input::Message(member, Message::View(View { fence, ..view }))
-        }
-        other => other,
-    }
+    let Input::Message(from, Message::View(view)) = input else { unreachable!() };
+    Input::Message(from, Message::View(View { fence, ..view }))
 }
 
 /// Adds a link for `node` in the state `Seen::Unfenced` to a view message.
@@ -75,13 +65,13 @@ fn unfenced(input: Input, node: u32) -> Input {
 fn run(group: &mut Group, from: u64, end: u64) -> Option<u64> {
     let mut linked = None;
     for now in (from..end).step_by(250) {
-        group.handle_timeout(at(now));
+        group.handle_timeout(at_ms(now));
         while let Some(action) = group.poll_action() {
             match action {
-                Action::Send(message) => group.handle(at(now), Input::Message(member(1), message)),
+                Action::Send(message) => group.handle(at_ms(now), Input::Message(member(1), message)),
                 Action::Link(one) => {
                     linked = linked.or(Some(now).filter(|_| one == incarnation(1)));
-                    group.handle(at(now), Input::Linked(one));
+                    group.handle(at_ms(now), Input::Linked(one));
                 }
                 _ => {}
             }
@@ -96,6 +86,10 @@ fn members(nodes: &[u32], left: &[(u32, Departure)], joined: &[(u32, bool)]) -> 
         left: left.iter().map(|(node, how)| (member(*node), *how)).collect(),
         joined: joined.iter().map(|(node, ring)| (member(*node), *ring)).collect(),
     }
+}
+
+fn death(node: u32, survivors: &[u32]) -> Input {
+    members(survivors, &[(node, Departure::Died)], &[])
 }
 
 fn ring(ring: Ring, nodes: &[u32]) -> Input {
@@ -121,7 +115,7 @@ fn merge_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], back: u32)
 /// Returns the group of node 1 just after it has joined. `nodes` lists the ring's nodes, and `there` lists
 /// the group's members.
 fn newcomer(fence: Fence, nodes: &[u32], there: &[u32]) -> Group {
-    let mut group = Group::new(member(1), incarnation(1).number, fence, at(0));
+    let mut group = Group::new(member(1), incarnation(1).number, fence, at_ms(0));
     form_ring(&mut group, 0, R1, nodes);
     feed(&mut group, 0, members(there, &[], &[(1, false)]));
     group
@@ -132,10 +126,8 @@ fn newcomer(fence: Fence, nodes: &[u32], there: &[u32]) -> Group {
 fn joining(fence: Fence) -> Group {
     let mut group = newcomer(fence, &[1, 2, 3], &[1, 2, 3]);
     feed(&mut group, 0, with_fence(fence, view(2, R1, &[2, 3], &[])));
-    assert_eq!(
-        feed(&mut group, 0, with_fence(fence, view(3, R1, &[2, 3], &[]))),
-        [Action::Link(incarnation(2)), Action::Link(incarnation(3))]
-    );
+    let actions = feed(&mut group, 0, with_fence(fence, view(3, R1, &[2, 3], &[])));
+    assert_eq!(actions, [Action::Link(incarnation(2)), Action::Link(incarnation(3))]);
     feed(&mut group, 0, with_fence(fence, view(2, R1, &[1, 2, 3], &[])));
     assert_eq!(group.phase(), Phase::Joining);
     group
@@ -143,10 +135,8 @@ fn joining(fence: Fence) -> Group {
 
 fn three_up(fence: Fence) -> Group {
     let mut group = joining(fence);
-    assert_eq!(
-        feed(&mut group, 0, with_fence(fence, view(3, R1, &[1, 2, 3], &[]))),
-        [Action::Link(incarnation(1))]
-    );
+    let actions = feed(&mut group, 0, with_fence(fence, view(3, R1, &[1, 2, 3], &[])));
+    assert_eq!(actions, [Action::Link(incarnation(1))]);
     assert_eq!(group.phase(), Phase::Up);
     group
 }
@@ -156,16 +146,16 @@ fn three_up(fence: Fence) -> Group {
 #[test]
 fn node_partitioned_while_waiting_does_not_link_itself() {
     for partitioned in [false, true] {
-        let mut group = newcomer(Fence::Wait(Duration::from_secs(10)), &[1, 2], &[1, 2]);
+        let mut group = newcomer(WAIT, &[1, 2], &[1, 2]);
         // Node 2 has linked node 1, but not yet itself.
-        feed(&mut group, 0, with_fence(Fence::Wait(Duration::from_secs(10)), view(2, R1, &[1], &[])));
+        feed(&mut group, 0, with_fence(WAIT, view(2, R1, &[1], &[])));
         let mut linked = None;
         for now in (0..30_000).step_by(250) {
-            group.handle_timeout(at(now));
+            group.handle_timeout(at_ms(now));
             while let Some(action) = group.poll_action() {
                 match action {
                     Action::Send(message) if !partitioned || now < 5000 => {
-                        group.handle(at(now), Input::Message(member(1), message));
+                        group.handle(at_ms(now), Input::Message(member(1), message));
                     }
                     Action::Link(_) => linked = linked.or(Some(now)),
                     _ => {}
@@ -179,12 +169,11 @@ fn node_partitioned_while_waiting_does_not_link_itself() {
 
 #[test]
 fn a_second_process_of_the_node_is_refused() {
-    let mut group = Group::new(Member { node: 1, pid: 2 }, 7, Fence::Confirm, at(0));
-    let both = vec![member(1), Member { node: 1, pid: 2 }];
-    group.handle(
-        at(0),
-        Input::Members { members: both.clone(), left: vec![], joined: vec![(both[1], false)] },
-    );
+    let second = Member { node: 1, pid: 2 };
+    let mut group = Group::new(second, 7, Fence::Confirm, at_ms(0));
+    let joins =
+        Input::Members { members: vec![member(1), second], left: vec![], joined: vec![(second, false)] };
+    group.handle(at_ms(0), joins);
     assert_eq!(group.phase(), Phase::Ended(Some(Reason::Twice(1))));
 }
 
@@ -210,14 +199,14 @@ fn messages_round_trip() {
 
 #[test]
 fn joining_node_must_use_the_groups_fence_policy() {
-    let mut group = Group::new(member(1), incarnation(1).number, Fence::Wait(Duration::from_secs(10)), at(0));
+    let mut group = Group::new(member(1), incarnation(1).number, WAIT, at_ms(0));
     feed(&mut group, 0, members(&[1, 2], &[], &[(1, false)]));
     let why = Reason::OtherFence(2, Fence::Confirm);
     let end = [Action::Note(Note::GivenUp(why)), Action::Depart(Departure::Left)];
     assert_eq!(feed(&mut group, 0, view(2, R1, &[2], &[])), end);
     // A node that is up does not give up because of a node that joins.
     let mut group = three_up(Fence::Confirm);
-    feed(&mut group, 1, with_fence(Fence::Wait(Duration::from_secs(10)), view(2, R1, &[1, 2, 3], &[])));
+    feed(&mut group, 1, with_fence(WAIT, view(2, R1, &[1, 2, 3], &[])));
     assert_eq!(group.phase(), Phase::Up);
 }
 
@@ -227,7 +216,7 @@ fn joining_node_must_use_the_groups_fence_policy() {
 #[test]
 fn silent_process_from_the_same_ring_is_harmless() {
     for (node, stays) in [(false, true), (true, false)] {
-        let mut group = three_up(Fence::Wait(Duration::from_secs(10)));
+        let mut group = three_up(WAIT);
         feed(&mut group, 1, members(&[1, 2, 3, 4], &[], &[(4, node)]));
         feed(&mut group, 1, ring(R1, &[1, 2, 3, 4]));
         run(&mut group, 250, 30_000);
@@ -266,8 +255,8 @@ fn newcomer_with_other_fence_policy_does_not_affect_members() {
 #[test]
 fn leaving_while_region_is_in_use_counts_as_death() {
     let mut group = three_up(Fence::Confirm);
-    group.handle(at(1), Input::Leave);
+    group.handle(at_ms(1), Input::Leave);
     while group.poll_action().is_some() {}
-    group.handle(at(1), Input::Unlinked { used: true });
+    group.handle(at_ms(1), Input::Unlinked { used: true });
     assert_eq!(group.poll_action(), Some(Action::Depart(Departure::Died)));
 }

@@ -102,13 +102,11 @@ mod tests {
         assert_eq!(requests.register_and_encode(KIND, &[0; super::super::wire::PAYLOAD_MAX + 1], USER), None);
         assert_eq!(requests.len(), 0);
         for _ in 0..MAX_PENDING_REQUESTS {
-            assert!(
-                requests.register_and_encode(KIND, &[], USER).is_some() && requests.enqueue(KIND, &[], USER)
-            );
+            assert!(requests.register_and_encode(KIND, &[], USER).is_some());
+            assert!(requests.enqueue(KIND, &[], USER));
         }
-        assert!(
-            requests.register_and_encode(KIND, &[], USER).is_none() && !requests.enqueue(KIND, &[], USER)
-        );
+        assert!(requests.register_and_encode(KIND, &[], USER).is_none());
+        assert!(!requests.enqueue(KIND, &[], USER));
         let mut effects = Effects::default();
         requests.fail(NodeNum::new(1).unwrap(), &mut effects);
         assert_eq!((requests.len(), effects.take().len()), (0, 2 * MAX_PENDING_REQUESTS));

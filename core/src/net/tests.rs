@@ -15,19 +15,16 @@ use crate::effect::Effect;
 use crate::ids::ItemId;
 use crate::messages::net_wire::{HANDSHAKE_BYTES, Message as Wire};
 use crate::nodeman::NodeFile;
+use crate::testing::{at_ms, name, node};
 
 /// `heartbeat` and `quorum_delay` follow from a dead threshold of 7.
-pub(super) const TIMING: Timing = Timing {
+const TIMING: Timing = Timing {
     idle: Duration::from_millis(5000),
     keepalive: Duration::from_millis(1000),
     reconnect: Duration::from_millis(1000),
     heartbeat: Duration::from_secs(12),
     quorum_delay: Some(Duration::from_secs(18)),
 };
-
-fn node(num: u8) -> NodeNum {
-    NodeNum::new(num.into()).unwrap()
-}
 
 /// One listening node in a cluster of n1 to n5, at 10.9.0.1 to 10.9.0.5.
 struct Fixture {
@@ -42,7 +39,6 @@ struct Fixture {
 impl Fixture {
     fn new(own: u8) -> Self {
         let mut nodes = NodeManager::default();
-        let name = |text: &str| crate::Name::new(text.as_bytes()).unwrap();
         nodes.make_cluster(ItemId(100), &name("c")).unwrap();
         let call = Call::internal(crate::Now::default());
         for num in 1..=5 {
@@ -64,11 +60,10 @@ impl Fixture {
 
     fn with_net(&mut self, tell: impl FnOnce(&mut Net, NetContext<'_>)) {
         let mut effects = Effects::default();
-        let now = Instant::at(Duration::from_millis(self.now));
+        let now = at_ms(self.now);
         let cx = NetContext { now, nodes: &self.nodes, timing: self.timing, effects: &mut effects };
         tell(&mut self.net, cx);
-        let now = self.now;
-        self.effects.extend(effects.take().into_iter().map(|effect| (now, effect)));
+        self.effects.extend(effects.take().into_iter().map(|effect| (self.now, effect)));
     }
 
     fn up(&mut self, num: u8) {
@@ -99,9 +94,22 @@ impl Fixture {
     }
 
     fn message(&mut self, connection: ConnectionId, message: Wire<'_>) {
-        let mut bytes = Vec::from(message.header().unwrap());
-        bytes.extend_from_slice(message.payload());
-        self.receive(connection, &bytes);
+        self.receive(connection, &[&message.header().unwrap(), message.payload()].concat());
+    }
+
+    /// Accepts a connection and receives the peer's handshake.
+    fn establish_inbound(&mut self, id: u64, from: u8) -> ConnectionId {
+        let connection = self.accept(id, from);
+        self.receive_handshake(connection);
+        connection
+    }
+
+    /// Completes the last connection attempt and receives the peer's handshake.
+    fn establish_outbound(&mut self) -> ConnectionId {
+        let connection = self.attempt();
+        self.event(NetEvent::Connected { connection, port: 1 });
+        self.receive_handshake(connection);
+        connection
     }
 
     /// Returns a fixture with an established inbound connection from node `other`, which has the higher
@@ -109,8 +117,7 @@ impl Fixture {
     fn connected(own: u8, other: u8) -> (Self, ConnectionId) {
         let mut fixture = Self::new(own);
         fixture.up(other);
-        let connection = fixture.accept(1, other);
-        fixture.receive_handshake(connection);
+        let connection = fixture.establish_inbound(1, other);
         assert_eq!(fixture.net.connected().iter().collect::<Vec<_>>(), [node(other)]);
         fixture.effects.clear();
         (fixture, connection)
@@ -121,17 +128,13 @@ impl Fixture {
         let mut fixture = Self::new(2);
         fixture.up(1);
         fixture.wait(0);
-        let connection = fixture.attempt();
-        fixture.event(NetEvent::Connected { connection, port: 1 });
-        fixture.receive_handshake(connection);
+        let connection = fixture.establish_outbound();
         (fixture, connection)
     }
 
     fn wait(&mut self, ms: u64) {
         let end = self.now + ms;
-        while let Some(due) =
-            self.net.next_timeout().filter(|due| due.since_start().as_millis() <= end.into())
-        {
+        while let Some(due) = self.net.next_timeout().filter(|due| *due <= at_ms(end)) {
             self.now = self.now.max(u64::try_from(due.since_start().as_millis()).unwrap());
             self.with_net(|net, cx| net.timeout(cx));
         }

@@ -5,14 +5,13 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::ClusterFile;
-use crate::testing::Harness;
+use crate::testing::{Harness, name};
 use crate::{Action, Errno, Note, Refusal, View};
 
 #[test]
 fn with_a_peer_connected_idle_and_keepalive_keep_their_values() {
     let mut manager = super::NodeManager { connected_peers: 1, ..super::NodeManager::default() };
-    let name = crate::Name::new(b"c").unwrap();
-    manager.make_cluster(crate::ItemId(1), &name).unwrap();
+    manager.make_cluster(crate::ItemId(1), &name("c")).unwrap();
     let mut effects = super::Effects::default();
     for (file, what) in
         [(ClusterFile::IdleTimeout, "idle timeout"), (ClusterFile::KeepaliveDelay, "keepalive delay")]
@@ -41,10 +40,7 @@ fn fence_method_is_logged_only_when_it_changes() {
     harness.write("cluster/c/fence_method", "reset\n").unwrap();
     assert!(harness.log_records().is_empty());
     harness.write("cluster/c/fence_method", "panic\n").unwrap();
-    assert_eq!(
-        harness.log_records().iter().map(ToString::to_string).collect::<Vec<_>>(),
-        ["ocfs2: Changing fence method to panic"]
-    );
+    assert_eq!(harness.log_lines(), ["ocfs2: Changing fence method to panic"]);
 }
 
 #[test]
@@ -79,11 +75,8 @@ fn status_lists_configured_nodes() {
     let harness = Harness::user();
     let cluster = harness.engine.status().cluster.unwrap();
     assert_eq!(cluster.name.as_bytes(), b"c");
-    let nodes: Vec<_> = cluster
-        .nodes
-        .iter()
-        .map(|node| (node.name.to_string(), node.num.unwrap().get(), node.local))
-        .collect();
+    let nodes = cluster.nodes.iter().map(|node| (node.name.to_string(), node.num.unwrap().get(), node.local));
+    let nodes: Vec<_> = nodes.collect();
     assert_eq!(nodes[0], ("n0".to_string(), 0, true));
     assert_eq!(nodes[3], ("n3".to_string(), 3, false));
 }

@@ -2,8 +2,6 @@
 //! blocks as rows of `offset bytes` in hexadecimal.
 #![allow(clippy::unwrap_used)]
 
-extern crate std;
-
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -137,11 +135,8 @@ fn superblock_reports_cluster_information() {
     let users = |changes: &[(u64, &[u8])]| patched_superblock(changes).unwrap().users;
     assert_eq!(users(&[(0xe0, &[0x50])]), Users::AnyCluster);
     assert_eq!(users(&[(0xe0, &[2])]), Users::Nobody);
-    let cluster = |stack: &str, name: &str, global| Users::Cluster {
-        stack: stack.to_string(),
-        name: name.to_string(),
-        global,
-    };
+    let cluster =
+        |stack: &str, name: &str, global| Users::Cluster { stack: stack.into(), name: name.into(), global };
     let named: &[(u64, &[u8])] = &[(0xe0, &[0x50, 0xf7]), (0x160, b"o2cb"), (0x168, b"webshop")];
     assert_eq!(users(named), cluster("o2cb", "webshop", false));
     assert_eq!(
@@ -253,10 +248,8 @@ fn random_damage_neither_panics_nor_loops() {
             if let Ok(Superblock { users: Users::Cluster { stack, name, .. }, .. }) =
                 superblock(|at, into| image.read(at, into))
             {
-                assert!(
-                    !name.is_empty()
-                        && (stack != "o2cb" || name.bytes().all(|byte| byte.is_ascii_alphanumeric()))
-                );
+                assert!(!name.is_empty());
+                assert!(stack != "o2cb" || name.bytes().all(|byte| byte.is_ascii_alphanumeric()));
             }
             let (result, reads) = image.find();
             assert!(reads <= MAX_DIRECTORY_BLOCKS + 6);

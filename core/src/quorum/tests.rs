@@ -8,14 +8,10 @@ use core::time::Duration;
 use super::*;
 use crate::effect::{Effect, Effects};
 use crate::log_record::Note;
-use crate::time::Instant;
+use crate::testing::{at_secs, node};
 
-fn node(num: u8) -> NodeNum {
-    NodeNum::new(num.into()).unwrap()
-}
-
-fn decide_after(quorum: &mut Quorum, change: impl FnOnce(&mut Quorum)) -> Option<Decision> {
-    change(quorum);
+fn decide_after(quorum: &mut Quorum, change: fn(&mut Quorum, NodeNum), num: u8) -> Option<Decision> {
+    change(quorum, node(num));
     quorum.decide()
 }
 
@@ -23,10 +19,10 @@ fn decide_after(quorum: &mut Quorum, change: impl FnOnce(&mut Quorum)) -> Option
 /// and connected.
 fn healthy_cluster(own: u8, count: u8) -> Quorum {
     let mut quorum = Quorum::new(node(own));
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.connection_up(node(own))), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::connection_up, own), None);
     for num in 1..=count {
-        assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_up(node(num))), None);
-        assert_eq!(decide_after(&mut quorum, |quorum| quorum.connection_up(node(num))), None);
+        assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_up, num), None);
+        assert_eq!(decide_after(&mut quorum, Quorum::connection_up, num), None);
     }
     assert!(quorum.held.is_empty() && !quorum.pending);
     quorum
@@ -40,10 +36,8 @@ fn partition(groups: &[&[u8]]) -> Vec<(u8, Decision)> {
         let mut quorum = healthy_cluster(own, count);
         let lost: Vec<u8> = (1..=count).filter(|num| !group.contains(num)).collect();
         lost.iter().for_each(|num| quorum.connection_error(node(*num)));
-        let decisions: Vec<_> = lost
-            .iter()
-            .filter_map(|num| decide_after(&mut quorum, |quorum| quorum.still_up(node(*num))))
-            .collect();
+        let decisions: Vec<_> =
+            lost.iter().filter_map(|num| decide_after(&mut quorum, Quorum::still_up, *num)).collect();
         assert!(decisions.len() == 1 && !quorum.pending, "one decision: {decisions:?}");
         (own, decisions[0])
     };
@@ -108,7 +102,7 @@ fn log_messages_match_the_kernel() {
 fn down_event_clears_the_hold() {
     let mut quorum = healthy_cluster(2, 2);
     quorum.connection_error(node(1));
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_down(node(1))), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_down, 1), None);
     assert!(quorum.held.is_empty());
     assert!(!quorum.connected.contains(node(1)));
 }
@@ -117,13 +111,13 @@ fn down_event_clears_the_hold() {
 #[test]
 fn a_standing_hold_blocks_every_decision() {
     let mut quorum = healthy_cluster(2, 3);
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_up(node(4))), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_up, 4), None);
     quorum.connection_error(node(1));
     quorum.connection_error(node(3));
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.still_up(node(1))), None);
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.still_up(node(3))), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::still_up, 1), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::still_up, 3), None);
     assert!(quorum.pending && quorum.held.iter().eq([node(4)]));
-    let decision = decide_after(&mut quorum, |quorum| quorum.heartbeat_down(node(4))).unwrap();
+    let decision = decide_after(&mut quorum, Quorum::heartbeat_down, 4).unwrap();
     assert_eq!(decision.verdict, Verdict::FewerThanNeeded { needed: 2 });
     assert_eq!((decision.heartbeating, decision.connected), (3, 1));
 }
@@ -133,11 +127,11 @@ fn a_standing_hold_blocks_every_decision() {
 #[test]
 fn connected_and_not_yet_up_is_held() {
     let mut quorum = Quorum::new(node(0));
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.connection_up(node(0))), None);
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.connection_up(node(9))), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::connection_up, 0), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::connection_up, 9), None);
     assert_eq!(quorum.held.iter().collect::<Vec<_>>(), [node(0), node(9)]);
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_up(node(0))), None);
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_up(node(9))), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_up, 0), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_up, 9), None);
     assert!(quorum.held.is_empty());
 }
 
@@ -151,7 +145,7 @@ fn simultaneous_deaths_are_all_applied_before_the_decision() {
         quorum.connection_error(node(1));
         quorum.heartbeat_up(node(1));
         quorum.connection_error(node(cut));
-        assert_eq!(decide_after(&mut quorum, |quorum| quorum.still_up(node(cut))), None);
+        assert_eq!(decide_after(&mut quorum, Quorum::still_up, cut), None);
         quorum
     };
     // The decision must not depend on the order of the down events.
@@ -196,35 +190,31 @@ fn last_heartbeating_node_is_not_fenced() {
     let mut quorum = healthy_cluster(2, 3);
     for num in [1, 3] {
         quorum.connection_error(node(num));
-        assert_eq!(decide_after(&mut quorum, |quorum| quorum.heartbeat_down(node(num))), None);
+        assert_eq!(decide_after(&mut quorum, Quorum::heartbeat_down, num), None);
     }
     // Only the clearing of a hold triggers a decision. No node is on hold when this decision is requested, so
     // it stays pending until a new hold has been set and cleared.
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.still_up(node(3))), None);
-    assert_eq!(decide_after(&mut quorum, |quorum| quorum.connection_up(node(3))), None);
-    let decision = decide_after(&mut quorum, |quorum| quorum.heartbeat_up(node(3))).unwrap();
+    assert_eq!(decide_after(&mut quorum, Quorum::still_up, 3), None);
+    assert_eq!(decide_after(&mut quorum, Quorum::connection_up, 3), None);
+    let decision = decide_after(&mut quorum, Quorum::heartbeat_up, 3).unwrap();
     assert_eq!((decision.verdict, decision.heartbeating), (Verdict::Stay, 2));
 }
 
 /// A peer whose port is firewalled stays on hold indefinitely.
 #[test]
 fn long_hold_is_logged_once() {
-    let (second, mut effects) = (|second| Instant::at(Duration::from_secs(second)), Effects::default());
-    let mut listener = Listener::default();
-    let mut warnings = |listener: &mut Listener, at: u64| {
-        listener.timeout(second(at), &mut effects);
-        let notes = effects.take();
-        let long =
-            |effect: &&Effect| matches!(effect, Effect::Note(Note::Quorum(QuorumNote::HeldTooLong { .. })));
-        let count = notes.iter().filter(long).count();
-        effects.restore(notes);
-        count
-    };
-    listener.start(node(1), second(0), Duration::from_secs(50), &mut Effects::default());
+    let (mut listener, warn_after) = (Listener::default(), Duration::from_secs(50));
+    listener.start(node(1), at_secs(0), warn_after, &mut Effects::default());
     for num in [1, 2] {
-        let warn_after = Duration::from_secs(50);
-        listener.change(node(num), NodeChange::Up, second(1), warn_after, &mut Effects::default());
+        listener.change(node(num), NodeChange::Up, at_secs(1), warn_after, &mut Effects::default());
     }
-    assert_eq!(listener.next_timeout(), Some(second(51)));
-    assert_eq!([50, 51, 60, 600].map(|at| warnings(&mut listener, at)), [0, 1, 0, 0]);
+    assert_eq!(listener.next_timeout(), Some(at_secs(51)));
+    let is_warning =
+        |effect: &Effect| matches!(effect, Effect::Note(Note::Quorum(QuorumNote::HeldTooLong { .. })));
+    let warnings = [50, 51, 60, 600].map(|secs| {
+        let mut effects = Effects::default();
+        listener.timeout(at_secs(secs), &mut effects);
+        effects.take().into_iter().filter(is_warning).count()
+    });
+    assert_eq!(warnings, [0, 1, 0, 0]);
 }

@@ -4,15 +4,11 @@ use alloc::vec::Vec;
 use super::*;
 use crate::net::{Endpoint, NetEvent};
 use crate::nodeman::Address;
-use crate::testing::Harness;
+use crate::testing::{Harness, at_ms, name, node};
 use crate::{ConnectionId, Input};
 
 fn unknown_node_record(port: u16) -> Note {
     Note::Net(NetNote::Stranger(Stranger::Unknown { from: Address([10, 9, 0, 99]), port }))
-}
-
-fn at(ms: u64) -> Instant {
-    Instant::at(Duration::from_millis(ms))
 }
 
 /// Submits one message at each time in `lines`, in milliseconds, and runs the limiter until `end`. Returns
@@ -20,14 +16,14 @@ fn at(ms: u64) -> Instant {
 fn run(lines: impl IntoIterator<Item = u64>, end: u64) -> (Vec<(u64, String)>, RateLimiter) {
     let (mut limiter, mut logged) = (RateLimiter::default(), Vec::new());
     let due = |limiter: &mut RateLimiter, now: u64, logged: &mut Vec<(u64, String)>| {
-        while let Some(next) = limiter.next_timeout().filter(|next| *next <= at(now)) {
+        while let Some(next) = limiter.next_timeout().filter(|next| *next <= at_ms(now)) {
             let ms = u64::try_from(next.since_start().as_millis()).unwrap();
             logged.extend(limiter.take_due(next).into_iter().map(|note| (ms, note.to_string())));
         }
     };
     for (port, ms) in lines.into_iter().enumerate() {
         due(&mut limiter, ms, &mut logged);
-        let passed = limiter.filter(at(ms), unknown_node_record(u16::try_from(port).unwrap()));
+        let passed = limiter.filter(at_ms(ms), unknown_node_record(u16::try_from(port).unwrap()));
         logged.extend(passed.map(|note| (ms, note.to_string())));
     }
     due(&mut limiter, end, &mut logged);
@@ -71,26 +67,23 @@ fn logging_resumes_after_a_flood() {
 #[test]
 fn counters_are_per_node_and_cause_and_expire() {
     let lost = |num: u8| {
-        let name = Name::new(b"n").unwrap();
-        let (num, address) = (NodeNum::new(num.into()).unwrap(), Address([10, 9, 0, num]));
+        let (name, num, address) = (name("n"), node(num), Address([10, 9, 0, num]));
         Note::Net(NetNote::NotConnected(Endpoint { id: crate::ItemId(1), name, num, address, port: 7777 }))
     };
-    let silent = Note::Net(NetNote::NotEstablished(NodeNum::new(3).unwrap(), WINDOW));
+    let silent = Note::Net(NetNote::NotEstablished(node(3), WINDOW));
     let mut limiter = RateLimiter::default();
     for _ in 0..100 {
-        assert!(limiter.filter(at(0), silent.clone()).is_some(), "others cannot hurry it");
+        assert!(limiter.filter(at_ms(0), silent.clone()).is_some(), "others cannot hurry it");
     }
     for _ in 0..20 {
-        assert!(limiter.filter(at(0), unknown_node_record(1)).is_some());
-        assert!(limiter.filter(at(0), lost(1)).is_some() && limiter.filter(at(0), lost(2)).is_some());
+        assert!(limiter.filter(at_ms(0), unknown_node_record(1)).is_some());
+        assert!(limiter.filter(at_ms(0), lost(1)).is_some() && limiter.filter(at_ms(0), lost(2)).is_some());
     }
-    assert!(
-        limiter.filter(at(9_999), lost(2)).is_none()
-            && limiter.filter(at(9_999), unknown_node_record(2)).is_none()
-    );
-    assert_eq!((limiter.counts.len(), limiter.take_due(at(9_999)).len()), (3, 0));
-    assert_eq!((limiter.take_due(at(10_000)).len(), limiter.next_timeout()), (2, None));
-    assert!(limiter.filter(at(20_000), lost(9)).is_some());
+    assert!(limiter.filter(at_ms(9_999), lost(2)).is_none());
+    assert!(limiter.filter(at_ms(9_999), unknown_node_record(2)).is_none());
+    assert_eq!((limiter.counts.len(), limiter.take_due(at_ms(9_999)).len()), (3, 0));
+    assert_eq!((limiter.take_due(at_ms(10_000)).len(), limiter.next_timeout()), (2, None));
+    assert!(limiter.filter(at_ms(20_000), lost(9)).is_some());
     assert_eq!(limiter.counts.len(), 1);
 }
 
@@ -117,15 +110,15 @@ fn engine_logs_summary_on_its_timer() {
 #[test]
 fn negotiation_by_many_nodes_in_many_regions_is_not_limited() {
     let ask = |from: u8, region: u8, said: u8| {
-        let (region, from) = (Name::new(&[b'a' + region]).unwrap(), NodeNum::new(from.into()).unwrap());
+        let (region, from) = (Name::new(&[b'a' + region]).unwrap(), node(from));
         Note::Disk { region, device: "vda".into(), note: DiskNote::TimeAsked { said, from } }
     };
     let mut limiter = RateLimiter::default();
     for node in 0..255 {
-        assert!((0..32).all(|region| limiter.filter(at(0), ask(node, region, node)).is_some()));
+        assert!((0..32).all(|region| limiter.filter(at_ms(0), ask(node, region, node)).is_some()));
     }
     // Requests are counted by their sender. A node cannot evade the limit by varying the node number in the
     // payload.
-    let logged = (0..200).filter(|node| limiter.filter(at(1), ask(3, 0, *node)).is_some()).count();
+    let logged = (0..200).filter(|node| limiter.filter(at_ms(1), ask(3, 0, *node)).is_some()).count();
     assert_eq!(logged, 19);
 }

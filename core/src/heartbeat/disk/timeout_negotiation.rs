@@ -113,28 +113,22 @@ impl Negotiation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{at_secs, name, node};
 
     const TIMEOUT: Duration = Duration::from_secs(60);
-
-    fn at(secs: u64) -> Instant {
-        Instant::at(Duration::from_secs(secs))
-    }
-
-    fn node(num: u64) -> NodeNum {
-        NodeNum::new(num).unwrap()
-    }
 
     #[test]
     fn key_matches_the_kernel() {
         // The expected key was captured from a real kernel, for a region named R1 in local mode.
-        assert_eq!(key(0, &Name::new(b"R1").unwrap()), 0x4cd7_1b4e);
-        assert_ne!(key(1, &Name::new(b"R1").unwrap()), 0x4cd7_1b4e);
+        assert_eq!(key(0, &name("R1")), 0x4cd7_1b4e);
+        assert_ne!(key(1, &name("R1")), 0x4cd7_1b4e);
     }
 
     #[test]
     fn the_master_is_asked_again_only_after_its_answer() {
         let (mut negotiation, live) = (Negotiation::default(), [2, 3].into_iter().map(node).collect());
-        let step = |negotiation: &mut Negotiation| negotiation.on_hung_write(at(30), node(3), &live, TIMEOUT);
+        let step =
+            |negotiation: &mut Negotiation| negotiation.on_hung_write(at_secs(30), node(3), &live, TIMEOUT);
         let hung = DiskNote::Hung { node: node(3), half: TIMEOUT / 2, master: Some(node(2)) };
         assert_eq!(step(&mut negotiation), (Some(hung.clone()), HangStep::Ask(node(2))));
         assert_eq!(step(&mut negotiation), (Some(hung.clone()), HangStep::Wait));
@@ -146,20 +140,20 @@ mod tests {
     fn master_approves_when_every_live_node_has_asked() {
         let (mut negotiation, live) = (Negotiation::default(), [2, 3, 5].into_iter().map(node).collect());
         let step = |negotiation: &mut Negotiation, secs| {
-            negotiation.on_hung_write(at(secs), node(2), &live, TIMEOUT)
+            negotiation.on_hung_write(at_secs(secs), node(2), &live, TIMEOUT)
         };
         negotiation.asked_by(node(5));
         let hung = DiskNote::Hung { node: node(2), half: TIMEOUT / 2, master: None };
         assert_eq!(step(&mut negotiation, 30), (Some(hung.clone()), HangStep::Wait));
-        assert_eq!(negotiation.next_timeout(), Some(at(31)));
+        assert_eq!(negotiation.next_timeout(), Some(at_secs(31)));
         assert_eq!(step(&mut negotiation, 31), (None, HangStep::Wait));
         negotiation.asked_by(node(3));
         assert_eq!(step(&mut negotiation, 32), (None, HangStep::Approve));
         // After the write timeout is restarted, every node has to ask again.
-        negotiation.restart(at(32), at(32), at(92));
+        negotiation.restart(at_secs(32), at_secs(32), at_secs(92));
         assert_eq!(step(&mut negotiation, 62), (Some(hung), HangStep::Wait));
         assert_eq!(
-            negotiation.on_hung_write(at(62), node(2), &NodeSet::EMPTY, TIMEOUT),
+            negotiation.on_hung_write(at_secs(62), node(2), &NodeSet::EMPTY, TIMEOUT),
             (None, HangStep::Wait)
         );
     }

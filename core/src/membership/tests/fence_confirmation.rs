@@ -9,14 +9,14 @@ fn a_fence_may_come_before_the_death() {
     let mut group = three_up(Fence::Confirm);
     assert_eq!(feed(&mut group, 1, Input::Fenced(3)), []);
     let gone = [Action::Note(Note::Died(3)), Action::Note(Note::Fenced(3)), Action::Unlink(3)];
-    assert_eq!(feed(&mut group, 2000, members(&[1, 2], &[(3, Departure::Died)], &[])), gone);
+    assert_eq!(feed(&mut group, 2000, death(3, &[1, 2])), gone);
 }
 
 /// The fence agents on all nodes report the same fence, and some of the reports arrive late.
 #[test]
 fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
     let mut group = three_up(Fence::Confirm);
-    feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Died)], &[]));
+    feed(&mut group, 1, death(3, &[1, 2]));
     feed(&mut group, 2, Input::Fenced(3));
     feed(&mut group, 3, members(&[1, 2, 3], &[], &[(3, false)]));
     let peer_view = View { ring: R1, number: 31, fence: Fence::Confirm, links: vec![], dead: vec![] };
@@ -29,7 +29,7 @@ fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
     feed(&mut group, 4, Input::Message(member(2), Message::View(peer_view)));
     feed(&mut group, 4, Input::Fenced(3));
     assert!(!group.takes_fence_of(3));
-    let died = feed(&mut group, 5, members(&[1, 2], &[(3, Departure::Died)], &[]));
+    let died = feed(&mut group, 5, death(3, &[1, 2]));
     assert_eq!(died, [Action::Note(Note::Died(3))]);
     assert!(group.takes_fence_of(3));
 }
@@ -40,7 +40,7 @@ fn confirmation_is_forwarded_to_waiting_members() {
     let mut group = joining(Fence::Confirm);
     feed(&mut group, 1, unfenced(view(2, R1, &[1, 2], &[4]), 4));
     assert_eq!(group.waits_for(), [3, 4].into());
-    group.handle(at(2), Input::Fenced(4));
+    group.handle(at_ms(2), Input::Fenced(4));
     assert_eq!(group.poll_action(), Some(Action::Send(Message::Fenced(incarnation(4), true))));
 }
 
@@ -49,15 +49,12 @@ fn confirmation_is_forwarded_to_waiting_members() {
 #[test]
 fn retry_of_own_link_waits_for_fences() {
     let mut group = joining(Fence::Confirm);
-    group.handle(at(0), view(3, R1, &[1, 2, 3], &[]));
+    group.handle(at_ms(0), view(3, R1, &[1, 2, 3], &[]));
     assert_eq!(group.poll_action(), Some(Action::Link(incarnation(1))));
-    group.handle(at(0), Input::Refused(incarnation(1)));
-    assert_eq!(
-        feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Died)], &[])),
-        [Action::Note(Note::Died(3))]
-    );
-    assert_eq!(group.poll_timeout(), Some(at(1000)));
-    group.handle_timeout(at(1000));
+    group.handle(at_ms(0), Input::Refused(incarnation(1)));
+    assert_eq!(feed(&mut group, 1, death(3, &[1, 2])), [Action::Note(Note::Died(3))]);
+    assert_eq!(group.poll_timeout(), Some(at_ms(1000)));
+    group.handle_timeout(at_ms(1000));
     assert_eq!((group.poll_action(), group.poll_timeout()), (None, None));
     let fenced = [Action::Note(Note::Fenced(3)), Action::Unlink(3), Action::Link(incarnation(1))];
     assert_eq!(feed(&mut group, 2000, Input::Fenced(3)), fenced);
@@ -67,10 +64,10 @@ fn retry_of_own_link_waits_for_fences() {
 #[test]
 fn confirmation_is_resent_in_a_new_ring() {
     let mut group = three_up(Fence::Confirm);
-    feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Died)], &[]));
+    feed(&mut group, 1, death(3, &[1, 2]));
     feed(&mut group, 1, Input::Fenced(3));
     feed(&mut group, 2, ring(R2, &[1, 2]));
-    group.handle(at(2), Input::Quorum(R2, true));
+    group.handle(at_ms(2), Input::Quorum(R2, true));
     let actions: Vec<_> = core::iter::from_fn(|| group.poll_action()).collect();
     assert!(actions.contains(&Action::Send(Message::Fenced(incarnation(3), true))), "{actions:?}");
 }
@@ -80,15 +77,13 @@ fn confirmation_is_resent_in_a_new_ring() {
 #[test]
 fn resent_confirmation_keeps_its_original_time() {
     let mut group = three_up(Fence::Confirm);
-    feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Died)], &[]));
+    feed(&mut group, 1, death(3, &[1, 2]));
     feed(&mut group, 2, Input::Fenced(3));
     let new = Incarnation { node: 3, number: 31 };
     let view_from = |node, number, ring| {
         let links = vec![(incarnation(1), Seen::Up), (incarnation(2), Seen::Up), (new, Seen::Up)];
-        Input::Message(
-            member(node),
-            Message::View(View { ring, number, fence: Fence::Confirm, links, dead: vec![] }),
-        )
+        let view = View { ring, number, fence: Fence::Confirm, links, dead: vec![] };
+        Input::Message(member(node), Message::View(view))
     };
     feed(&mut group, 20_000, members(&[1, 2, 3], &[], &[(3, false)]));
     for (now, seq) in [(20_000, 4), (50_000, 8), (100_000, 12), (150_000, 16)] {
@@ -106,8 +101,8 @@ fn resent_confirmation_keeps_its_original_time() {
 #[test]
 fn confirmation_applies_without_message_delivery() {
     let mut group = three_up(Fence::Confirm);
-    feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Died)], &[]));
-    group.handle(at(2), Input::Fenced(3));
+    feed(&mut group, 1, death(3, &[1, 2]));
+    group.handle(at_ms(2), Input::Fenced(3));
     while group.poll_action().is_some() {}
     assert_eq!((group.unfenced().count(), group.unfenced_elsewhere().count()), (0, 0));
 }

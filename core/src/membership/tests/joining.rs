@@ -9,7 +9,7 @@ use super::*;
 fn joining_node_waits_for_death_not_yet_reported() {
     let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 2, 3]);
     feed(&mut group, 0, view(2, R1, &[1, 2, 3], &[]));
-    let died = feed(&mut group, 1, members(&[1, 2], &[(3, Departure::Died)], &[]));
+    let died = feed(&mut group, 1, death(3, &[1, 2]));
     assert_eq!((died, group.waits_for()), (vec![Action::Link(incarnation(2))], [3].into()));
     // Node 2 has noticed the death, and then learns of the fence.
     assert_eq!(feed(&mut group, 2, unfenced(view(2, R1, &[1, 2], &[3]), 3)), []);
@@ -26,22 +26,21 @@ fn fenced_node_is_not_linked_while_still_in_the_group() {
     assert_eq!(feed(&mut group, 1, view(2, R1, &[1, 2, 3], &[])), [Action::Link(incarnation(2))]);
     assert_eq!((group.phase(), group.waits_for()), (Phase::Joining, [3].into()));
     // The fence was for an earlier incarnation. The current one proves that it is alive by sending its view.
-    let mut alive = group;
     let both = [Action::Note(Note::Alive(3)), Action::Link(incarnation(3)), Action::Link(incarnation(1))];
-    assert_eq!(feed(&mut alive, 2, view(3, R1, &[1, 2, 3], &[])), both);
+    assert_eq!(feed(&mut group, 2, view(3, R1, &[1, 2, 3], &[])), both);
 }
 
 #[test]
 fn failed_link_is_not_retried_after_the_fence() {
     let mut group = joining(Fence::Confirm);
-    group.handle(at(0), Input::Refused(incarnation(3)));
+    group.handle(at_ms(0), Input::Refused(incarnation(3)));
     feed(&mut group, 0, view(3, R1, &[1, 2, 3], &[]));
     feed(&mut group, 0, Input::Fenced(3));
     let due = group.poll_timeout().unwrap();
     group.handle_timeout(due);
     assert_eq!(group.poll_action(), None);
     assert!(group.poll_timeout() > Some(due));
-    let missed = feed(&mut group, 1500, members(&[1, 2], &[(3, Departure::Died)], &[]));
+    let missed = feed(&mut group, 1500, death(3, &[1, 2]));
     assert_eq!(
         missed,
         [Action::Note(Note::Died(3)), Action::Note(Note::Fenced(3)), Action::Link(incarnation(1))]
@@ -51,30 +50,28 @@ fn failed_link_is_not_retried_after_the_fence() {
 /// A joining node has no link of its own yet, so it has no deadline for giving up.
 #[test]
 fn lease_applies_only_once_linked() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    assert_eq!(joining(fence).good_until(), None);
-    assert!(three_up(fence).good_until().is_some());
+    assert_eq!(joining(WAIT).good_until(), None);
+    assert!(three_up(WAIT).good_until().is_some());
 }
 
 /// Node 3 joined first and is hung, so node 1 cannot tell whether node 3 is up. When node 3 dies, node 1 must
 /// wait for the full `Fence::Wait` time.
 #[test]
 fn silent_member_is_assumed_to_have_been_up() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    let mut group = newcomer(fence, &[1, 2, 3], &[1, 3]);
+    let mut group = newcomer(WAIT, &[1, 2, 3], &[1, 3]);
     assert_eq!(run(&mut group, 0, 3500), None);
-    assert_eq!(feed(&mut group, 3500, members(&[1], &[(3, Departure::Died)], &[])), []);
+    assert_eq!(feed(&mut group, 3500, death(3, &[1])), []);
     assert!(run(&mut group, 3500, 30_000).is_some_and(|up| up >= 13_500));
 }
 
 /// A process that repeatedly joins and dies was never up, so its deaths must not delay node 1.
 #[test]
 fn members_that_die_while_joining_are_not_waited_for() {
-    let mut group = newcomer(Fence::Wait(Duration::from_secs(10)), &[1, 3], &[1]);
+    let mut group = newcomer(WAIT, &[1, 3], &[1]);
     for time in (0..20_000).step_by(5000) {
         run(&mut group, time, time + 5000);
         feed(&mut group, time + 5000, members(&[1, 3], &[], &[(3, false)]));
-        feed(&mut group, time + 5000, members(&[1], &[(3, Departure::Died)], &[]));
+        feed(&mut group, time + 5000, death(3, &[1]));
     }
     assert_eq!(group.phase(), Phase::Up);
 }
@@ -101,12 +98,9 @@ fn member_that_was_up_is_waited_for_even_if_never_linked() {
 /// still be writing.
 #[test]
 fn member_up_before_an_outage_gets_time_to_give_up() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    let mut group = newcomer(fence, &[1, 2, 3], &[1, 3]);
-    assert_eq!(
-        feed(&mut group, 0, with_fence(fence, view(3, R1, &[3], &[]))),
-        [Action::Link(incarnation(3))]
-    );
+    let mut group = newcomer(WAIT, &[1, 2, 3], &[1, 3]);
+    let actions = feed(&mut group, 0, with_fence(WAIT, view(3, R1, &[3], &[])));
+    assert_eq!(actions, [Action::Link(incarnation(3))]);
     feed(&mut group, 2200, members(&[1], &[(3, Departure::NodeDown)], &[]));
     feed(&mut group, 2200, ring(R2, &[1]));
     assert_eq!(feed(&mut group, 2200, Input::Quorum(R2, false)), [Action::Unlink(3)]);
@@ -117,8 +111,7 @@ fn member_up_before_an_outage_gets_time_to_give_up() {
 /// Other nodes may have only just given up the region, and may still be writing.
 #[test]
 fn node_rejoining_after_an_outage_waits() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    let mut group = Group::new(member(1), incarnation(1).number, fence, at(4000)).after_giving_up();
+    let mut group = Group::new(member(1), incarnation(1).number, WAIT, at_ms(4000)).after_giving_up();
     form_ring(&mut group, 4000, R1, &[1, 2, 3]);
     feed(&mut group, 4000, members(&[1], &[], &[(1, false)]));
 

@@ -13,8 +13,10 @@ impl TwoNodeCluster {
         let (group, mut messages) = (&mut self.0[own as usize - 1], Vec::new());
         while let Some(action) = group.poll_action() {
             match action {
-                Action::Link(one) => group.handle(at(1), Input::Linked(one)),
-                Action::Unlink(node) if node == own => group.handle(at(1), Input::Unlinked { used: false }),
+                Action::Link(one) => group.handle(at_ms(1), Input::Linked(one)),
+                Action::Unlink(node) if node == own => {
+                    group.handle(at_ms(1), Input::Unlinked { used: false })
+                }
                 Action::Send(message) => messages.push((member(own), message)),
                 _ => {}
             }
@@ -26,9 +28,9 @@ impl TwoNodeCluster {
     fn settle(&mut self, mut messages: Messages) {
         while !messages.is_empty() {
             for (from, message) in core::mem::take(&mut messages) {
-                self.0
-                    .iter_mut()
-                    .for_each(|group| group.handle(at(1), Input::Message(from, message.clone())));
+                for group in &mut self.0 {
+                    group.handle(at_ms(1), Input::Message(from, message.clone()));
+                }
                 messages.extend([1, 2].into_iter().flat_map(|own| self.act(own)));
             }
         }
@@ -41,10 +43,10 @@ impl TwoNodeCluster {
 fn first_view_delivered_wins_after_two_node_partition() {
     for late in [false, true] {
         let mut two = TwoNodeCluster([1, 2].map(|own| {
-            let mut group = Group::new(member(own), incarnation(own).number, Fence::Confirm, at(0));
-            group.handle(at(0), Input::Ring { ring: R1, nodes: vec![1, 2], whole: true });
-            group.handle(at(0), Input::Quorum(R1, true));
-            group.handle(at(0), members(&[1, 2], &[], &[(own, false)]));
+            let mut group = Group::new(member(own), incarnation(own).number, Fence::Confirm, at_ms(0));
+            group.handle(at_ms(0), Input::Ring { ring: R1, nodes: vec![1, 2], whole: true });
+            group.handle(at_ms(0), Input::Quorum(R1, true));
+            group.handle(at_ms(0), members(&[1, 2], &[], &[(own, false)]));
             group
         }));
         let messages = [two.act(1), two.act(2)].concat();
@@ -52,15 +54,15 @@ fn first_view_delivered_wins_after_two_node_partition() {
         assert_eq!(two.0.each_ref().map(Group::phase), [Phase::Up; 2]);
         for (group, (own, other)) in two.0.iter_mut().zip([(1, 2), (2, 1)]) {
             let alone = Ring { node: own, seq: 8 };
-            group.handle(at(2), members(&[own], &[(other, Departure::NodeDown)], &[]));
-            group.handle(at(2), Input::Ring { ring: alone, nodes: vec![own], whole: false });
-            group.handle(at(2), Input::Quorum(alone, true));
+            group.handle(at_ms(2), members(&[own], &[(other, Departure::NodeDown)], &[]));
+            group.handle(at_ms(2), Input::Ring { ring: alone, nodes: vec![own], whole: false });
+            group.handle(at_ms(2), Input::Quorum(alone, true));
         }
         let (late_one, other) = (two.act(1), two.act(2));
         for (group, other) in two.0.iter_mut().zip([2, 1]) {
-            group.handle(at(3), members(&[1, 2], &[], &[(other, true)]));
-            group.handle(at(3), Input::Ring { ring: R3, nodes: vec![1, 2], whole: true });
-            group.handle(at(3), Input::Quorum(R3, true));
+            group.handle(at_ms(3), members(&[1, 2], &[], &[(other, true)]));
+            group.handle(at_ms(3), Input::Ring { ring: R3, nodes: vec![1, 2], whole: true });
+            group.handle(at_ms(3), Input::Quorum(R3, true));
         }
         let (first, second) = ([late_one, two.act(1)].concat(), [other, two.act(2)].concat());
         two.settle(if late { [second, first].concat() } else { [first, second].concat() });
@@ -75,23 +77,22 @@ fn first_view_delivered_wins_after_two_node_partition() {
 /// bridge considers the cluster engine lost, which affects all regions of this node.
 #[test]
 fn silent_member_is_distinguished_from_silent_engine() {
-    let mut group = three_up(Fence::Wait(Duration::from_secs(10)));
+    let mut group = three_up(WAIT);
     feed(&mut group, 1, members(&[1, 2], &[(3, Departure::NodeDown)], &[]));
     merge_node(&mut group, 1, R2, &[1, 2, 3], 3);
-    feed(&mut group, 1, with_fence(Fence::Wait(Duration::from_secs(10)), view(2, R2, &[1, 2, 3], &[])));
-    group.handle_timeout(at(10_001));
+    feed(&mut group, 1, with_fence(WAIT, view(2, R2, &[1, 2, 3], &[])));
+    group.handle_timeout(at_ms(10_001));
     assert_eq!(group.phase(), Phase::Ending(Some(Reason::Unheard)));
 }
 
 /// A hung member that has stayed in every ring cannot have evicted the others.
 #[test]
 fn silent_member_that_never_left_the_ring_is_harmless() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    let mut group = three_up(fence);
+    let mut group = three_up(WAIT);
     for seq in [8, 12] {
         let next = Ring { node: 1, seq };
         form_ring(&mut group, 1000, next, &[1, 2, 3]);
-        feed(&mut group, 1000, with_fence(fence, view(2, next, &[1, 2, 3], &[])));
+        feed(&mut group, 1000, with_fence(WAIT, view(2, next, &[1, 2, 3], &[])));
     }
     run(&mut group, 1000, 60_000);
     assert_eq!(group.phase(), Phase::Up);
@@ -107,7 +108,7 @@ fn stale_view_does_not_confirm_a_fence() {
     feed(&mut group, 2, members(&[1, 2, 4], &[], &[(4, false)]));
     feed(&mut group, 2, view(4, R2, &[1, 2, 4], &[]));
     feed(&mut group, 2, view(2, R2, &[1, 2, 4], &[3]));
-    feed(&mut group, 3, members(&[1, 2], &[(4, Departure::Died)], &[]));
+    feed(&mut group, 3, death(4, &[1, 2]));
     assert_eq!(group.waits_for(), [4].into());
     merge_node(&mut group, 4, R3, &[1, 2, 3], 3);
     feed(&mut group, 4, unfenced(view(2, R3, &[1, 2], &[3, 4]), 4));
@@ -119,10 +120,9 @@ fn stale_view_does_not_confirm_a_fence() {
 /// pause, node 3 may have been up in a ring with node 2.
 #[test]
 fn wait_for_dead_node_restarts_after_a_pause() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    let mut group = three_up(fence);
+    let mut group = three_up(WAIT);
     drop_node(&mut group, 1000, R2, &[1, 2], 3);
-    let view_of_2 = |ring| with_fence(fence, unfenced(view(2, ring, &[1, 2], &[3]), 3));
+    let view_of_2 = |ring| with_fence(WAIT, unfenced(view(2, ring, &[1, 2], &[3]), 3));
     feed(&mut group, 1000, view_of_2(R2));
     feed(&mut group, 9000, members(&[1], &[(2, Departure::NodeDown)], &[]));
     merge_node(&mut group, 9000, R3, &[1, 2], 2);
@@ -137,15 +137,14 @@ fn wait_for_dead_node_restarts_after_a_pause() {
 /// already gone. Its old incarnation must not be linked again.
 #[test]
 fn returning_dead_incarnation_is_not_linked() {
-    let fence = Fence::Wait(Duration::from_secs(10));
-    let mut group = three_up(fence);
+    let mut group = three_up(WAIT);
     drop_node(&mut group, 1, R2, &[1, 2], 3);
-    feed(&mut group, 1, with_fence(fence, view(2, R2, &[1, 2], &[3])));
+    feed(&mut group, 1, with_fence(WAIT, view(2, R2, &[1, 2], &[3])));
     run(&mut group, 250, 15_000);
     assert_eq!(group.links().collect::<Vec<_>>(), [(1, false), (2, false)]);
     merge_node(&mut group, 15_000, R3, &[1, 2, 3], 3);
-    feed(&mut group, 15_000, with_fence(fence, view(2, R3, &[1, 2], &[3])));
-    group.handle(at(15_000), with_fence(fence, view(3, R3, &[1, 2, 3], &[])));
+    feed(&mut group, 15_000, with_fence(WAIT, view(2, R3, &[1, 2], &[3])));
+    group.handle(at_ms(15_000), with_fence(WAIT, view(3, R3, &[1, 2, 3], &[])));
     let asked: Vec<_> = core::iter::from_fn(|| group.poll_action()).collect();
     assert!(!asked.contains(&Action::Link(incarnation(3))), "{asked:?}");
 }

@@ -11,12 +11,6 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect()
 }
 
-fn sent(message: &Message<'_>) -> Vec<u8> {
-    let mut sent = message.header().unwrap().to_vec();
-    sent.extend_from_slice(message.payload());
-    sent
-}
-
 #[test]
 fn kernel_handshake_round_trips() {
     let captured = bytes("000000000000000b000000000000000100002ee000001388000003e8000003e8");
@@ -50,7 +44,7 @@ fn kernel_messages_round_trip() {
     ] {
         let captured = bytes(hex);
         assert_eq!(Message::decode(&captured), Ok(Some((message, captured.len()))), "{hex}");
-        assert_eq!(sent(&message), captured, "{hex}");
+        assert_eq!([&message.header().unwrap(), message.payload()].concat(), captured, "{hex}");
         // Every truncation must decode as incomplete, and trailing bytes must not change the message's
         // length.
         for end in 0..captured.len() {

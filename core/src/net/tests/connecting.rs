@@ -15,12 +15,8 @@ fn the_higher_node_connects_when_it_sees_the_lower_one() {
     net.up(5);
     net.wait(0);
     let connection = ConnectionId::Made(1);
-    let connect = NetRequest::Connect {
-        connection,
-        from: Address([10, 9, 0, 2]),
-        to: Address([10, 9, 0, 1]),
-        port: 7777,
-    };
+    let (from, to) = (Address([10, 9, 0, 2]), Address([10, 9, 0, 1]));
+    let connect = NetRequest::Connect { connection, from, to, port: 7777 };
     let asked: Vec<_> = net.effects.iter().filter(|(_, effect)| matches!(effect, Effect::Do(_))).collect();
     assert_eq!(asked, [&(9000, Effect::Do(Action::Net(connect)))]);
     assert_eq!(net.pins(), [(1, 1)]);
@@ -151,8 +147,7 @@ fn user_mode_node_rejects_disk_mode_peer() {
     let mut net = Fixture::new(1);
     net.timing = Timing { heartbeat: Duration::ZERO, quorum_delay: None, ..TIMING };
     net.up(2);
-    let connection = net.accept(1, 2);
-    net.receive_handshake(connection);
+    net.establish_inbound(1, 2);
     let line = "o2net: node n2 (num 2) at 10.9.0.2:7777 uses a heartbeat timeout of 12000 ms, but we use 0 ms \
                 locally. Disconnecting.";
     assert_eq!(net.log_lines(), [line]);
@@ -181,13 +176,8 @@ fn lost_connection_is_retried_after_the_expiry_timer() {
         net.effects.clear();
         net.event(NetEvent::Closed(connection, closing));
         let peer = "node n1 (num 1) at 10.9.0.1:7777";
-        assert_eq!(
-            net.log_lines(),
-            [
-                format!("o2net: Connection to {peer} shutdown, state {state}"),
-                format!("o2net: No longer connected to {peer}")
-            ]
-        );
+        let shutdown = format!("o2net: Connection to {peer} shutdown, state {state}");
+        assert_eq!(net.log_lines(), [shutdown, format!("o2net: No longer connected to {peer}")]);
         assert_eq!(net.edges(), [(700, 1, ConnectionEdge::Error)]);
         net.wait(30_000);
         // The reconnect delay ends at 1000 ms, but a lost connection is retried only when the expiry timer
@@ -201,8 +191,7 @@ fn lost_connection_is_retried_after_the_expiry_timer() {
 fn lower_node_accepts_a_reconnect_immediately() {
     let (mut net, connection) = Fixture::connected(1, 2);
     net.event(NetEvent::Closed(connection, REFUSED));
-    let again = net.accept(2, 2);
-    net.receive_handshake(again);
+    net.establish_inbound(2, 2);
     assert_eq!(net.net.connected().len(), 1);
     let edges: Vec<_> = net.edges().into_iter().map(|(_, _, edge)| edge).collect();
     assert_eq!(edges, [ConnectionEdge::Error, ConnectionEdge::Up]);
@@ -221,8 +210,7 @@ fn a_node_that_is_down_is_closed_and_forgotten() {
     assert!(net.effects.is_empty());
     // When the node is up again, it can connect immediately.
     net.up(2);
-    let again = net.accept(2, 2);
-    net.receive_handshake(again);
+    net.establish_inbound(2, 2);
     assert_eq!(net.net.connected().len(), 1);
 }
 

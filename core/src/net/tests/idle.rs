@@ -147,9 +147,7 @@ fn new_connection_does_not_inherit_the_idle_state() {
     net.wait(5000);
     net.event(NetEvent::Closed(connection, Closing::Ended));
     net.wait(1000);
-    let connection = net.attempt();
-    net.event(NetEvent::Connected { connection, port: 1 });
-    net.receive_handshake(connection);
+    let connection = net.establish_outbound();
     net.effects.clear();
     net.message(connection, Wire::KeepaliveAnswer);
     assert_eq!(net.edges(), []);

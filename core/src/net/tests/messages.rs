@@ -65,10 +65,8 @@ fn a_request_without_a_handler_is_answered_as_by_the_kernel() {
     assert_eq!(net.sent(connection), b"\xfa\x56\0\0\x01\xfe\x12\x34\0\0\0\x01\0\0\0\0flar\0\0\0\x09");
     for (length, system) in [(0, None), (1, None), (2, Some(2)), (PAYLOAD_MAX, Some(2))] {
         net.effects.clear();
-        net.message(
-            connection,
-            Wire::Request { kind: KIND, ticket: 1.into(), payload: &[0; PAYLOAD_MAX][..length] },
-        );
+        let payload = &[0; PAYLOAD_MAX][..length];
+        net.message(connection, Wire::Request { kind: KIND, ticket: 1.into(), payload });
         let sent = net.sent(connection);
         assert_eq!(sent.get(8..12).map(|bytes| bytes[3]), system, "{length}");
         assert_eq!(net.requests().len(), usize::from(system.is_none()));
@@ -106,8 +104,7 @@ fn a_request_waits_for_a_connection_that_is_being_made() {
     net.up(2);
     net.send(2, b"x");
     assert!(net.answers().is_empty());
-    let connection = net.accept(1, 2);
-    net.receive_handshake(connection);
+    let connection = net.establish_inbound(1, 2);
     assert_eq!(net.sent(connection)[HANDSHAKE_BYTES + 24..], *b"x");
     net.message(connection, status(0, SystemStatus::Ok, 0));
     assert_eq!(net.answers(), [Ok(0)]);
@@ -187,13 +184,8 @@ fn malformed_header_closes_the_connection() {
         net.receive(connection, &header[23..]);
         assert_eq!(net.closed(), [(0, connection)]);
         let peer = "node n2 (num 2) at 10.9.0.2:7777";
-        assert_eq!(
-            net.log_lines(),
-            [
-                format!("o2net: Connection to {peer} closed: {why}"),
-                format!("o2net: No longer connected to {peer}")
-            ]
-        );
+        let closed = format!("o2net: Connection to {peer} closed: {why}");
+        assert_eq!(net.log_lines(), [closed, format!("o2net: No longer connected to {peer}")]);
         assert_eq!(net.edges().len(), 1);
     }
 }

@@ -67,8 +67,7 @@ fn clock_set_back_is_logged_once_per_occurrence() {
 
 #[test]
 fn slightly_slow_clock_is_not_logged() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.harness.wall = |mono| WALL_CLOCK_START + mono - Duration::from_secs(9);
     sim.wait(20_000);
     assert!(sim.log_lines("clock").is_empty());

@@ -6,9 +6,7 @@ use crate::heartbeat::{Cause, Edge};
 /// A zeroed slot contains node number 0, but must not be reported as written by node 0.
 #[test]
 fn zeroed_own_slot_is_not_blamed_on_another_node() {
-    let mut sim = Sim::local("n3", &[0, 3]);
-    sim.region('R');
-    sim.steady('R');
+    let mut sim = Sim::started_with_nodes("n3", &[0, 3]);
     sim.wait(2000);
     sim.put(3, Block::default());
     sim.wait(2000);
@@ -111,9 +109,7 @@ fn node_number_in_peer_slot_is_ignored() {
 
 #[test]
 fn unconfigured_node_is_ignored_unless_still_live() {
-    let mut sim = Sim::local("n0", &[0, 2, 3]);
-    sim.region('R');
-    sim.steady('R');
+    let mut sim = Sim::started_with_nodes("n0", &[0, 2, 3]);
     sim.peer_heartbeats('R', 1, 3, 1..5);
     assert_eq!(sim.debug("livenodes"), "0 \n");
     sim.peer_heartbeats('R', 2, 3, 1..4);
@@ -132,9 +128,7 @@ fn unconfigured_node_is_ignored_unless_still_live() {
 
 #[test]
 fn only_slots_from_the_lowest_to_the_highest_node_are_read() {
-    let mut sim = Sim::local("n3", &[3, 5]);
-    sim.region('R');
-    sim.steady('R');
+    let sim = Sim::started_with_nodes("n3", &[3, 5]);
     assert_eq!(sim.reads[0], ('R', 0, 8));
     assert!(sim.reads[1..].iter().all(|read| *read == ('R', 3, 3)));
     assert!(sim.writes.iter().all(|write| *write == ('R', 3)));
@@ -142,9 +136,7 @@ fn only_slots_from_the_lowest_to_the_highest_node_are_read() {
 
 #[test]
 fn slots_beyond_the_region_are_never_touched() {
-    let mut sim = Sim::local("n0", &[0, 7, 8, 200]);
-    sim.region('R');
-    sim.steady('R');
+    let sim = Sim::started_with_nodes("n0", &[0, 7, 8, 200]);
     assert!(sim.reads.iter().all(|read| *read == ('R', 0, 8)));
     assert!(sim.writes.iter().all(|write| *write == ('R', 0)));
     assert_eq!(sim.log_lines("Nodes numbered 8 or higher have no slot in region R (vda)").len(), 1);

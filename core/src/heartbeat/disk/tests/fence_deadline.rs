@@ -6,7 +6,7 @@ use crate::FenceMethod;
 
 /// The milliseconds until this node self-fences, and until peers declare it dead.
 fn remaining_ms(sim: &Sim) -> Option<[u128; 2]> {
-    let Beats::Good(good) = sim.harness.engine.beats() else { return None };
+    let Beats::Good(good) = sim.beats() else { return None };
     let now = Instant::at(sim.harness.mono);
     Some([good.until, good.dead].map(|at| at.since(now).as_millis()))
 }
@@ -15,23 +15,23 @@ fn assert_fenced_at_deadline(sim: &mut Sim, case: &str) {
     let [until, _] = remaining_ms(sim).unwrap();
     sim.wait(until as u64 - 1);
     assert_eq!(sim.fences(), 0, "{case}");
-    assert!(matches!(sim.harness.engine.beats(), Beats::Good(_)), "{case}");
+    assert!(matches!(sim.beats(), Beats::Good(_)), "{case}");
     sim.wait(1);
-    assert_eq!((sim.fences(), sim.harness.engine.beats()), (1, Beats::Fenced), "{case}");
+    assert_eq!((sim.fences(), sim.beats()), (1, Beats::Fenced), "{case}");
     sim.wait(100_000);
-    assert_eq!(sim.harness.engine.beats(), Beats::Fenced, "{case}");
+    assert_eq!(sim.beats(), Beats::Fenced, "{case}");
 }
 
 #[test]
 fn no_deadline_before_first_region_is_steady() {
     let mut sim = Sim::new();
-    assert_eq!(sim.harness.engine.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), Beats::Unwatched);
     let request = sim.start();
     while sim.harness.done(request).is_none() {
-        assert_eq!(sim.harness.engine.beats(), Beats::Unwatched);
+        assert_eq!(sim.beats(), Beats::Unwatched);
         sim.wait(100);
     }
-    let Beats::Good(good) = sim.harness.engine.beats() else { panic!() };
+    let Beats::Good(good) = sim.beats() else { panic!() };
     assert_eq!((good.timeout, good.dead.since(good.until)), (Duration::from_secs(60), PERIOD));
     // A start that fails changes nothing.
     sim.region('S');
@@ -43,8 +43,7 @@ fn no_deadline_before_first_region_is_steady() {
 
 #[test]
 fn each_successful_heartbeat_advances_the_deadline() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     for _ in 0..5 {
         sim.wait(2000);
         assert_eq!(remaining_ms(&sim), Some([60_000, 62_000]));
@@ -75,7 +74,7 @@ fn oldest_heartbeat_sets_deadline_until_its_region_is_removed() {
     sim.wait(100_000);
     assert_eq!(sim.fences(), 0);
     sim.remove('R');
-    assert_eq!(sim.harness.engine.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), Beats::Unwatched);
     sim.region('T');
     sim.steady('T');
     assert!(remaining_ms(&sim).is_some());
@@ -83,21 +82,16 @@ fn oldest_heartbeat_sets_deadline_until_its_region_is_removed() {
 
 #[test]
 fn no_deadline_without_local_node_or_after_shutdown() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.harness.write("cluster/c/node/n0/local", "0").unwrap();
     sim.serve();
-    assert_eq!(sim.harness.engine.beats(), Beats::Unwatched);
-    let mut sim = Sim::new();
-    sim.steady('R');
+    assert_eq!(sim.beats(), Beats::Unwatched);
+    let mut sim = Sim::started();
     sim.harness.input(Input::Shutdown);
     // If the final block is never written, peers will declare this node dead.
     assert!(remaining_ms(&sim).is_some());
     sim.serve();
-    assert_eq!(
-        (sim.harness.engine.beats(), sim.harness.log.last()),
-        (Beats::Unwatched, Some(&Action::Stopped))
-    );
+    assert_eq!((sim.beats(), sim.harness.log.last()), (Beats::Unwatched, Some(&Action::Stopped)));
 }
 
 /// The disk of region R hangs while R is being removed. Peers do not declare this node dead as long as region
@@ -105,8 +99,7 @@ fn no_deadline_without_local_node_or_after_shutdown() {
 #[test]
 fn stopping_region_sets_deadline_only_if_none_is_steady() {
     for shut_down in [false, true] {
-        let mut sim = Sim::new();
-        sim.steady('R');
+        let mut sim = Sim::started();
         sim.region('S');
         sim.steady('S');
         sim.fault.insert('R', Fault::Hang);
@@ -124,7 +117,7 @@ fn stopping_region_sets_deadline_only_if_none_is_steady() {
         } else {
             sim.remove('S');
         }
-        assert_eq!(sim.harness.engine.beats(), Beats::Unwatched, "{shut_down}");
+        assert_eq!(sim.beats(), Beats::Unwatched, "{shut_down}");
     }
 }
 
@@ -191,11 +184,11 @@ fn no_deadline_when_only_failed_regions_remain() {
     sim.remove('B');
     assert!(remaining_ms(&sim).unwrap()[0] > 57_000, "E still beats");
     sim.remove('E');
-    assert_eq!(sim.harness.engine.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), Beats::Unwatched);
     sim.wait(100_000);
     assert_eq!(sim.fences(), 0);
     sim.remove('A');
-    assert_eq!(sim.harness.engine.beats(), Beats::Unwatched);
+    assert_eq!(sim.beats(), Beats::Unwatched);
 }
 
 #[test]

@@ -40,8 +40,7 @@ fn a_region_that_never_started_stops_without_a_device() {
 
 #[test]
 fn local_mode_keeps_no_sets_and_logs_nothing() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.wait(4000);
     assert_eq!(sets(&mut sim), ["\n", "\n", "\n", "0 \n"]);
     sim.remove('R');

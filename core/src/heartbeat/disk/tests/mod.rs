@@ -9,7 +9,7 @@ use crate::driver_interface::{Action, Input};
 use crate::error::Errno;
 use crate::fence::Beats;
 use crate::ids::{NodeNum, RequestId, View};
-use crate::testing::{Harness, Registration};
+use crate::testing::{Harness, REGION, Registration};
 
 mod clock;
 mod cycle;
@@ -59,7 +59,6 @@ fn block(node: u8, seq: u64, generation: u64) -> Block {
 /// only if the slot is not empty.
 const OLD_BLOCK: Block = Block { seq: 5, node: 0, generation: 9, dead_ms: 62_000 };
 const BLOCK_BYTES: usize = 512;
-const REGION: &str = "cluster/c/heartbeat/R";
 const BLOCKS: usize = 8;
 
 impl Sim {
@@ -72,6 +71,18 @@ impl Sim {
         let mut sim = Self::local("n0", &[0, 1, 2, 3]);
         sim.harness.write("cluster/c/heartbeat/dead_threshold", &dead_threshold.to_string()).unwrap();
         sim.region('R');
+        sim
+    }
+
+    /// Returns a simulation in which region R has just become steady.
+    fn started() -> Self {
+        Self::started_with_nodes("n0", &[0, 1, 2, 3])
+    }
+
+    fn started_with_nodes(local: &str, nodes: &[u8]) -> Self {
+        let mut sim = Self::local(local, nodes);
+        sim.region('R');
+        sim.steady('R');
         sim
     }
 
@@ -92,8 +103,7 @@ impl Sim {
     }
 
     fn local(local: &str, nodes: &[u8]) -> Self {
-        let mut harness = Harness::new();
-        harness.mkdir("cluster/c").unwrap();
+        let mut harness = Harness::disk();
         nodes.iter().for_each(|num| harness.node(*num));
         harness.local(local);
         let info = DiskInfo {
@@ -270,13 +280,12 @@ impl Sim {
             let timer = self.harness.engine.poll_timeout().map(Instant::since_start);
             let late = self.in_flight.iter().map(|(at, _)| *at).min();
             let Some(next) = timer.into_iter().chain(late).min().filter(|next| *next <= end) else { break };
+            self.harness.mono = self.harness.mono.max(next);
             if late.is_some_and(|late| late <= next) {
                 let at = self.in_flight.iter().position(|(at, _)| *at == next).unwrap();
                 let (_, action) = self.in_flight.remove(at);
-                self.harness.mono = self.harness.mono.max(next);
                 self.complete_io(&action);
             } else {
-                self.harness.mono = self.harness.mono.max(next);
                 self.harness.wait(0);
             }
             self.serve();
@@ -313,6 +322,10 @@ impl Sim {
         self.harness.read_in(View::Debugfs, &alloc::format!("o2hb/{file}"))
     }
 
+    fn beats(&self) -> Beats {
+        self.harness.engine.beats()
+    }
+
     fn fences(&self) -> usize {
         self.harness.log.iter().filter(|action| matches!(action, Action::Fence { .. })).count()
     }
@@ -322,7 +335,6 @@ impl Sim {
     }
 
     fn log_lines(&self, text: &str) -> Vec<String> {
-        let lines = self.harness.log_records().into_iter().map(ToString::to_string);
-        lines.filter(|line| line.contains(text)).collect()
+        self.harness.log_lines().into_iter().filter(|line| line.contains(text)).collect()
     }
 }

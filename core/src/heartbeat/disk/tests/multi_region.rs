@@ -48,8 +48,7 @@ fn node_map_and_events_cover_all_regions() {
 /// A live node stays in the map after its directory is removed, because its down event is still to come.
 #[test]
 fn node_map_includes_live_unconfigured_node() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.peer_heartbeats('R', 2, 3, 1..4);
     sim.harness.rmdir("cluster/c/node/n2").unwrap();
     assert_eq!(sim.harness.subscribe(Registration::of(1, "R")).unwrap(), [0, 2]);

@@ -19,8 +19,7 @@ fn recreate(sim: &mut Sim, region: char, pause: u64) {
 /// Returns a simulation in which region R is steady and last heartbeated 700 ms ago. `region` is configured
 /// but not started.
 fn with_second_region(region: char) -> Sim {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.region(region);
     sim.wait(700);
     sim
@@ -37,8 +36,7 @@ fn start_time_of_first_region() {
 #[test]
 fn start_time_of_recreated_region() {
     for pause in [0, 300, 700, 1300, 1999, 2000, 2700, 60_000] {
-        let mut sim = Sim::new();
-        sim.steady('R');
+        let mut sim = Sim::started();
         for _ in 0..3 {
             recreate(&mut sim, 'R', pause);
             assert_eq!(sim.steady('R'), 6000, "{pause}");

@@ -41,10 +41,8 @@ fn short_or_unreadable_device_fails_immediately() {
         let request = sim.start();
         assert_eq!(sim.harness.done(request), Some(Err(Refusal::Unreadable)));
         assert_eq!(Refusal::Unreadable.errno(), Errno::EIO);
-        assert_eq!(
-            (sim.closed(), sim.log_lines("Cannot read the slots of region R (vda): EIO").len()),
-            (1, 1)
-        );
+        let logged = sim.log_lines("Cannot read the slots of region R (vda): EIO");
+        assert_eq!((sim.closed(), logged.len()), (1, 1));
         // The failed start leaves the region unchanged, so it can be configured and started again.
         sim.harness.write(&alloc::format!("{REGION}/blocks"), "8").unwrap();
         sim.disks.insert('R', alloc::vec![0; BLOCKS * BLOCK_BYTES]);
@@ -69,10 +67,8 @@ fn block_size_must_match_sector_size_or_be_a_multiple_for_files() {
         let request = sim.start();
         assert_eq!(sim.harness.done(request), result, "{sector_bytes} {regular_file}");
         let refused = usize::from(result.is_some());
-        assert_eq!(
-            (sim.closed(), sim.log_lines("blocksize 512 incorrect for device").len()),
-            (refused, refused)
-        );
+        let logged = sim.log_lines("blocksize 512 incorrect for device");
+        assert_eq!((sim.closed(), logged.len()), (refused, refused));
     }
 }
 

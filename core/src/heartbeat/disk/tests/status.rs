@@ -1,9 +1,8 @@
 //! Tests of the status reported for disk regions.
 
 use super::*;
-use crate::ids::{NodeNum, NodeSet};
+use crate::ids::NodeSet;
 use crate::status::RegionStatus;
-use crate::time::Instant;
 
 impl Sim {
     fn region_status(&self) -> RegionStatus {
@@ -67,8 +66,7 @@ fn status_reports_each_phase() {
 
 #[test]
 fn status_reports_stopping_phase_at_shutdown() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.fault.insert('R', Fault::Hang);
     sim.harness.input(Input::Shutdown);
     assert_eq!(sim.phase(), DiskPhase::Stopping);
@@ -114,8 +112,7 @@ fn status_reports_start_that_cannot_succeed() {
 
 #[test]
 fn status_reports_overdue_heartbeat() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     for _ in 0..40 {
         sim.wait(100);
         assert_eq!(sim.silent_ms(), None);
@@ -137,8 +134,7 @@ fn status_reports_overdue_heartbeat() {
 
 #[test]
 fn heartbeat_counters_track_failures_and_lateness() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     let before = sim.beat_count();
     assert_eq!((before.failed, before.late), (0, Duration::ZERO));
     sim.fault.insert('R', Fault::Write);
@@ -157,8 +153,7 @@ fn heartbeat_counters_track_failures_and_lateness() {
 /// write.
 #[test]
 fn own_slot_mismatch_is_logged_with_both_values() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     let other_node: fn(Block) -> Block = |own| Block { node: 5, seq: 1, ..own };
     for (beats, (change, own, line, meaning)) in (1..).zip([
         (other_node, Own::OtherNode, "Another node is heartbeating", "another node"),
@@ -196,8 +191,7 @@ fn own_slot_mismatch_is_logged_with_both_values() {
 
 #[test]
 fn live_unconfigured_node_is_listed_and_marked() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.peer_heartbeats('R', 2, 7, 100..104);
     let up = |sim: &Sim| {
         let region = sim.region_status();
@@ -245,9 +239,7 @@ fn unconfigured_writer_is_detected_within_the_read_range() {
 /// As in the kernel, a node's heartbeats count towards joining only once the node is configured.
 #[test]
 fn samples_of_unconfigured_node_do_not_count_towards_joining() {
-    let mut sim = Sim::local("n0", &[0, 5]);
-    sim.region('R');
-    sim.steady('R');
+    let mut sim = Sim::started_with_nodes("n0", &[0, 5]);
     sim.peer_heartbeats('R', 2, 7, 100..110);
     sim.harness.node(2);
     // Node 2 has stopped writing. Its block differs from the baseline, which counts as one change, but
@@ -260,8 +252,7 @@ fn samples_of_unconfigured_node_do_not_count_towards_joining() {
 
 #[test]
 fn peers_with_another_dead_threshold_are_named() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     let mut put = |node: u8, seq, dead_ms| {
         sim.put(usize::from(node), Block { seq, node, generation: 7, dead_ms });
         if node == 2 {
@@ -282,8 +273,7 @@ fn peers_with_another_dead_threshold_are_named() {
 /// The dead time is the dead threshold in milliseconds (62 s here).
 #[test]
 fn heartbeat_age_reaches_dead_time_when_node_is_declared_dead() {
-    let mut sim = Sim::new();
-    sim.steady('R');
+    let mut sim = Sim::started();
     sim.peer_heartbeats('R', 2, 7, 100..110);
     let ages = |sim: &Sim| {
         let now = sim.harness.now().mono;

@@ -110,8 +110,7 @@ fn stopping_region_is_closed_after_method_change() {
     let rmdir = sim.begin_remove('R');
     assert_eq!((sim.harness.answer(rmdir), sim.closed()), (None, 0));
     // The region is no longer in the tree, so the cluster can be removed and another method chosen.
-    sim.harness.rmdir("cluster/c/node/n0").unwrap();
-    (1..4).for_each(|num| sim.harness.rmdir(&alloc::format!("cluster/c/node/n{num}")).unwrap());
+    (0..4).for_each(|num| sim.harness.rmdir(&alloc::format!("cluster/c/node/n{num}")).unwrap());
     sim.harness.rmdir("cluster/c").unwrap();
     sim.harness.write("cluster/heartbeat_mode", "user").unwrap();
     sim.wait(1000);
