@@ -79,8 +79,8 @@ impl Consumers {
         let pinned = tree.depend(local);
         tree.undepend(region);
         pinned?;
-        let method = machines.region_method(region, Call::internal(now), effects).map(|(method, at)| {
-            method.hold(at, region);
+        let method = machines.region_method(region, Call::internal(now), effects).map(|(method, cx)| {
+            method.hold(cx, region);
             method.name()
         });
         self.pins.insert(consumer, Pin { region, method: method.unwrap_or_default(), local });
@@ -104,8 +104,8 @@ impl Consumers {
                     held.remove();
                 }
             }
-            if let Some((method, at)) = machines.method_by_name(method, Call::internal(now), effects) {
-                method.release(at, region);
+            if let Some((method, cx)) = machines.method_by_name(method, Call::internal(now), effects) {
+                method.release(cx, region);
             }
         }
     }

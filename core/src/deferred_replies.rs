@@ -36,7 +36,7 @@ impl Pending {
     }
 
     pub(crate) fn cancel_removal(&mut self, request: RequestId) -> Option<(ItemId, Caller)> {
-        let item = *self.removals.iter().find(|(_, (asked, _))| *asked == request)?.0;
+        let item = *self.removals.iter().find(|(_, (pending, _))| *pending == request)?.0;
         self.removals.remove(&item).map(|(_, caller)| (item, caller))
     }
 

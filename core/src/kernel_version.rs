@@ -81,7 +81,7 @@ impl Release {
     }
 
     pub(crate) fn behavior(self) -> KernelBehavior {
-        HISTORY.iter().rev().find(|(since, _)| *since <= self).map_or(V6_1, |(_, traits)| *traits)
+        HISTORY.iter().rev().find(|(since, _)| *since <= self).map_or(V6_1, |(_, behavior)| *behavior)
     }
 }
 
@@ -126,8 +126,8 @@ impl FromStr for Release {
 
     fn from_str(text: &str) -> Result<Self, UnknownRelease> {
         let number = |digits: &str| {
-            let plain = digits.bytes().all(|byte| byte.is_ascii_digit());
-            digits.parse::<u16>().ok().filter(|number| plain && *number < u16::MAX)
+            let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
+            digits.parse::<u16>().ok().filter(|number| all_digits && *number < u16::MAX)
         };
         let mut parts = text.split('.').map(number);
         let release = match (parts.next(), parts.next(), parts.next(), parts.next()) {

@@ -174,8 +174,8 @@ impl Note {
             Self::Net(NetNote::Stranger(Stranger::NotHeartbeating { .. })) => (Subject::Conn, Warning, None),
             Self::Net(NetNote::Stranger(_)) => (Subject::Notice, Warning, None),
             Self::Net(note) => {
-                let good = matches!(note, NetNote::Connected(..) | NetNote::Accepted(..));
-                (Subject::Notice, if good { Info } else { Warning }, Some(Topic::Connection))
+                let connected = matches!(note, NetNote::Connected(..) | NetNote::Accepted(..));
+                (Subject::Notice, if connected { Info } else { Warning }, Some(Topic::Connection))
             }
             Self::Quorum(note) => match note {
                 QuorumNote::Decided(decision) if decision.fences() => {

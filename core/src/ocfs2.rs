@@ -236,8 +236,8 @@ pub fn superblock<E>(
         Users::OneMachine
     } else if has(feature::STACK) {
         let (stack, name) = (text(0x160, 4), text(0x168, 16));
-        let is_plain = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_alphanumeric);
-        if !is_plain(stack) || name.is_empty() || (stack == b"o2cb" && !is_plain(name)) {
+        let is_alphanumeric = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_alphanumeric);
+        if !is_alphanumeric(stack) || name.is_empty() || (stack == b"o2cb" && !is_alphanumeric(name)) {
             let what = "invalid cluster stack or cluster name";
             return Err(AreaError::Broken { part: Part::Superblock, block: SUPERBLOCK_BLOCK, what });
         }
@@ -252,7 +252,7 @@ pub fn superblock<E>(
     Ok(Superblock {
         uuid: Uuid(volume.uuid),
         label: escape_bytes(text(0x110, 64)),
-        bytes: volume.blocks << volume.bits,
+        bytes: volume.blocks << volume.block_bits,
         node_slots: u16_at(&block, 0x100).unwrap_or(0),
         users,
         unfinished: has(feature::UNFINISHED),
@@ -268,11 +268,11 @@ pub fn volume_uuid<E>(read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>) -> R
     Volume::find(read, &mut [0; MAX_BLOCK_SIZE]).map(|volume| Uuid(volume.uuid))
 }
 
-/// A device, and the fields of its superblock. `bits` and `cluster_bits` are the base-2 logarithms of the
+/// A device, and the fields of its superblock. `block_bits` and `cluster_bits` are the base-2 logarithms of the
 /// block size and the cluster size.
 struct Volume<R> {
     read: R,
-    bits: u32,
+    block_bits: u32,
     cluster_bits: u32,
     /// The size of the volume, in blocks.
     blocks: u64,
@@ -286,19 +286,20 @@ struct Inode<'a>(&'a [u8]);
 impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
     /// Probes for the superblock, and leaves it in the buffer `block`.
     fn find(mut read: R, block: &mut [u8; MAX_BLOCK_SIZE]) -> Result<Self, AreaError<E>> {
-        for bits in BLOCK_BITS {
-            let bytes = &mut block[..1 << bits];
-            let whole = read(SUPERBLOCK_BLOCK << bits, bytes).map_err(AreaError::Read)? == bytes.len();
+        for block_bits in BLOCK_BITS {
+            let bytes = &mut block[..1 << block_bits];
+            let complete =
+                read(SUPERBLOCK_BLOCK << block_bits, bytes).map_err(AreaError::Read)? == bytes.len();
             // Skip a superblock whose recorded block size differs from the size being probed. Such a
             // superblock is left over from an earlier mkfs.
-            if whole && bytes.starts_with(b"OCFSV2\0\0") && u32_at(bytes, 0xf8) == Some(bits) {
-                return Self::new(read, bytes, bits);
+            if complete && bytes.starts_with(b"OCFSV2\0\0") && u32_at(bytes, 0xf8) == Some(block_bits) {
+                return Self::new(read, bytes, block_bits);
             }
         }
         Err(AreaError::NotOcfs2)
     }
 
-    fn new(read: R, bytes: &[u8], bits: u32) -> Result<Self, AreaError<E>> {
+    fn new(read: R, bytes: &[u8], block_bits: u32) -> Result<Self, AreaError<E>> {
         let broken = |what| AreaError::Broken { part: Part::Superblock, block: SUPERBLOCK_BLOCK, what };
         let cluster_bits = u32_at(bytes, 0xfc).unwrap_or(0);
         if !CLUSTER_BITS.contains(&cluster_bits) {
@@ -307,9 +308,9 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         let clusters = u32_at(bytes, 0x14).unwrap_or(0);
         Ok(Self {
             read,
-            bits,
+            block_bits,
             cluster_bits,
-            blocks: u64::from(clusters) << (cluster_bits - bits),
+            blocks: u64::from(clusters) << (cluster_bits - block_bits),
             directory: u64_at(bytes, 0xf0).unwrap_or(0),
             uuid: array_at(bytes, 0x150).unwrap_or_default(),
         })
@@ -325,9 +326,9 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         if block <= SUPERBLOCK_BLOCK || block >= self.blocks {
             return Err(broken("outside the volume"));
         }
-        let bytes = &mut into[..1 << self.bits];
+        let bytes = &mut into[..1 << self.block_bits];
         // The shift does not overflow: there are fewer than 2^32 clusters, of 2^20 bytes at most.
-        match (self.read)(block << self.bits, bytes).map_err(AreaError::Read)? {
+        match (self.read)(block << self.block_bits, bytes).map_err(AreaError::Read)? {
             count if count == bytes.len() => Ok(bytes),
             _ => Err(broken("beyond the end of the device")),
         }
@@ -357,20 +358,20 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
         let at = self.directory;
         if inode.is_inline() {
             let data = inode.data().ok_or_else(|| broken(at, "inline data longer than the block"))?;
-            return search(data).map_err(|what| broken(at, what));
+            return find_heartbeat_entry(data).map_err(|what| broken(at, what));
         }
-        let mut left = inode.bytes() >> self.bits;
-        let mut blocks_left = MAX_DIRECTORY_BLOCKS;
+        let mut blocks_left = inode.bytes() >> self.block_bits;
+        let mut reads_left = MAX_DIRECTORY_BLOCKS;
         let mut buffer = [0; MAX_BLOCK_SIZE];
         for (_, clusters, first) in inode.extents().map_err(|what| broken(at, what))? {
-            let count = u64::from(clusters) << (self.cluster_bits - self.bits);
+            let count = u64::from(clusters) << (self.cluster_bits - self.block_bits);
             for block in (0..count).map_while(|block| first.checked_add(block)) {
-                if left == 0 || blocks_left == 0 {
+                if blocks_left == 0 || reads_left == 0 {
                     return Ok(None);
                 }
-                (left, blocks_left) = (left - 1, blocks_left - 1);
+                (blocks_left, reads_left) = (blocks_left - 1, reads_left - 1);
                 let bytes = self.block(&mut buffer, Part::Directory, block)?;
-                if let Some(found) = search(bytes).map_err(|what| broken(block, what))? {
+                if let Some(found) = find_heartbeat_entry(bytes).map_err(|what| broken(block, what))? {
                     return Ok(Some(found));
                 }
             }
@@ -385,12 +386,12 @@ impl<E, R: FnMut(u64, &mut [u8]) -> Result<usize, E>> Volume<R> {
             return Err(broken("does not start with an extent"));
         };
         let bytes = inode.bytes().min(u64::from(clusters) << self.cluster_bits);
-        let end = block.checked_add(bytes.div_ceil(1 << self.bits));
+        let end = block.checked_add(bytes.div_ceil(1 << self.block_bits));
         if block <= SUPERBLOCK_BLOCK || end.is_none_or(|end| end > self.blocks) {
             return Err(broken("outside the volume"));
         }
-        let offset = block << self.bits;
-        let (block_size, cluster_size) = (1 << self.bits, 1 << self.cluster_bits);
+        let offset = block << self.block_bits;
+        let (block_size, cluster_size) = (1 << self.block_bits, 1 << self.cluster_bits);
         if bytes == 0 || offset % u64::from(cluster_size) != 0 {
             return Err(broken("empty or not aligned to a cluster boundary"));
         }
@@ -408,8 +409,8 @@ impl<'a> Inode<'a> {
     }
 
     fn data(self) -> Option<&'a [u8]> {
-        let room = usize::from(u16_at(self.0, 0xc0)?);
-        self.0.get(INLINE_DATA_OFFSET..INLINE_DATA_OFFSET.checked_add(room)?)
+        let capacity = usize::from(u16_at(self.0, 0xc0)?);
+        self.0.get(INLINE_DATA_OFFSET..INLINE_DATA_OFFSET.checked_add(capacity)?)
     }
 
     /// The extents of the file: first cluster in the file, number of clusters, first block on the volume.
@@ -427,7 +428,7 @@ impl<'a> Inode<'a> {
 }
 
 /// Returns the block of the `heartbeat` inode, if it is among the directory entries in `bytes`.
-fn search(mut bytes: &[u8]) -> Result<Option<u64>, &'static str> {
+fn find_heartbeat_entry(mut bytes: &[u8]) -> Result<Option<u64>, &'static str> {
     // The loop terminates because each entry is at least `DIR_ENTRY_HEADER_LEN` bytes long.
     while !bytes.is_empty() {
         let length = usize::from(u16_at(bytes, 8).ok_or("truncated directory entry")?);

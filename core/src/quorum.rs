@@ -7,7 +7,7 @@
 mod stack_adapter;
 
 pub use self::stack_adapter::{Hold, QuorumStatus};
-pub(crate) use self::stack_adapter::{Listener, NodeChange};
+pub(crate) use self::stack_adapter::{NodeChange, QuorumAdapter};
 use crate::ids::{NodeNum, NodeSet};
 pub use crate::messages::quorum_decision::{Decision, Held, QuorumNote, Verdict};
 
@@ -69,8 +69,8 @@ impl Quorum {
         self.drop_hold(node);
     }
 
-    fn hold_unless(&mut self, node: NodeNum, known: bool) {
-        if known {
+    fn hold_unless(&mut self, node: NodeNum, unambiguous: bool) {
+        if unambiguous {
             self.drop_hold(node);
         } else {
             self.held.insert(node);

@@ -11,14 +11,14 @@ use crate::log_record::Note;
 use crate::logmask::LogMask;
 use crate::net::{self, Net, Timing};
 use crate::nodeman::NodeManager;
-use crate::quorum::{self, NodeChange};
+use crate::quorum::{NodeChange, QuorumAdapter};
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(crate) struct StateMachines {
     pub(crate) nodes: NodeManager,
     pub(crate) heartbeat: Heartbeat,
-    pub(crate) quorum: quorum::Listener,
+    pub(crate) quorum: QuorumAdapter,
     pub(crate) net: Net,
     pub(crate) logmask: LogMask,
 }

@@ -41,8 +41,8 @@ impl Queued {
     fn is_for(&self, scope: Scope) -> bool {
         match (scope, self.reporting) {
             (Scope::EachRegion, _) => true,
-            (Scope::Region(mine), Some(Telling::Regions)) => {
-                self.event.region.as_ref().is_some_and(|region| region.id == mine)
+            (Scope::Region(held), Some(Telling::Regions)) => {
+                self.event.region.as_ref().is_some_and(|region| region.id == held)
             }
             (Scope::Everything | Scope::Region(_), reporting) => reporting.is_some(),
         }

@@ -57,7 +57,7 @@ fn logmask_suppresses_log_records() {
     assert_eq!(harness.log_records().len(), 1);
 }
 
-fn bench_for_release(release: &str) -> Harness {
+fn harness_for_release(release: &str) -> Harness {
     Harness::with(&Config { like: release.parse().unwrap(), ..Config::default() })
 }
 
@@ -81,7 +81,7 @@ fn number_parsing_depends_on_kernel_version() {
         (idle, "18446744073709551616", [invalid, invalid, invalid, invalid, range]),
     ] {
         for (release, wanted) in releases.into_iter().zip(answers) {
-            let mut harness = bench_for_release(release);
+            let mut harness = harness_for_release(release);
             harness.mkdir("cluster/c").unwrap();
             if path == blocks {
                 harness.mkdir("cluster/c/heartbeat/R").unwrap();
@@ -97,7 +97,7 @@ fn readdir_order_depends_on_kernel_version() {
     for (release, wanted) in
         [("6.12", "two one mode dead_threshold"), ("6.13", "mode dead_threshold one two")]
     {
-        let mut harness = bench_for_release(release);
+        let mut harness = harness_for_release(release);
         for path in ["cluster/c", "cluster/c/heartbeat/one", "cluster/c/heartbeat/two"] {
             harness.mkdir(path).unwrap();
         }
@@ -121,7 +121,7 @@ fn readdir_order_depends_on_kernel_version() {
 #[test]
 fn setting_local_again_depends_on_kernel_version() {
     for (release, again) in [("6.1.190", false), ("6.1.191", true), ("7.1", false), ("7.2", true)] {
-        let mut harness = bench_for_release(release);
+        let mut harness = harness_for_release(release);
         harness.mkdir("cluster/c").unwrap();
         (0..2).for_each(|num| harness.node(num));
         harness.local("n0");

@@ -143,26 +143,26 @@ impl Layer {
         self.fill_node_map(region).contains(node)
     }
 
-    /// The nodes to report as up to a new consumer of `region`, or of all regions if `region` is `None`.
+    /// The nodes to report as up to a new consumer of `held`, or of all regions if `held` is `None`.
     ///
     /// Some methods, such as `disk`, send an up event only when a node joins its first region. A node that is
-    /// already up elsewhere then joins `region` without an event. So for these methods, the result lists the
+    /// already up elsewhere then joins `held` without an event. So for these methods, the result lists the
     /// nodes that are up in any of their regions.
-    pub(crate) fn initial_node_map(&self, region: Option<ItemId>) -> Vec<Up> {
-        let (mut up, mut whole) = (Vec::new(), false);
+    pub(crate) fn initial_node_map(&self, held: Option<ItemId>) -> Vec<Up> {
+        let (mut up, mut reports_nodes) = (Vec::new(), false);
         let entry = |region, member: &UpNode| Up { region, node: member.node.clone(), since: member.since };
-        for of in self.regions().filter(|of| region.is_none_or(|region| region == of.id)) {
-            match of.telling {
+        for region in self.regions().filter(|region| held.is_none_or(|held| held == region.id)) {
+            match region.telling {
                 Telling::Regions => {
-                    up.extend(of.up.members.iter().map(|member| entry(Some(of.id), member)));
+                    up.extend(region.up.members.iter().map(|member| entry(Some(region.id), member)));
                 }
-                Telling::Nodes => whole = true,
+                Telling::Nodes => reports_nodes = true,
             }
         }
-        if whole {
+        if reports_nodes {
             let mut nodes = NodeSet::default();
-            let node_level = self.regions().filter(|of| of.telling == Telling::Nodes);
-            node_level.for_each(|of| nodes.extend(&of.up.nodes));
+            let node_level = self.regions().filter(|region| region.telling == Telling::Nodes);
+            node_level.for_each(|region| nodes.extend(&region.up.nodes));
             let live = self.live.members.iter().filter(|member| nodes.contains(member.node.num));
             up.extend(live.map(|member| entry(None, member)));
         }

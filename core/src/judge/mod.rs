@@ -235,7 +235,7 @@ impl Incarnations {
     }
 
     fn is_running(&self, node: NodeNum) -> bool {
-        self.0.get(&node).is_some_and(|(_, runs)| *runs)
+        self.0.get(&node).is_some_and(|(_, running)| *running)
     }
 }
 
@@ -282,8 +282,8 @@ impl Checker {
     }
 
     fn node_down(&mut self, node: NodeNum) {
-        if let Some((_, runs)) = self.incarnations.0.get_mut(&node) {
-            *runs = false;
+        if let Some((_, running)) = self.incarnations.0.get_mut(&node) {
+            *running = false;
         }
         self.regions.values_mut().for_each(|region| region.forget(node));
     }

@@ -51,8 +51,8 @@ impl Region {
         let current = incarnations.of(of);
         // A link that predates its target's last boot is a violation only if the target was a member before
         // that boot. A node that was never a member has left nothing to recover.
-        let was_in = self.first_joined.get(&of).is_some_and(|first| *first < current);
-        (*linked_incarnation < current && was_in).then_some(Violation::FormerLife { came, by, of })
+        let was_member = self.first_joined.get(&of).is_some_and(|first| *first < current);
+        (*linked_incarnation < current && was_member).then_some(Violation::FormerLife { came, by, of })
     }
 
     pub(super) fn unlink(&mut self, on: NodeNum, of: NodeNum, incarnations: &Incarnations) -> Vec<Violation> {

@@ -316,8 +316,8 @@ impl Checker {
             if !available[usize::from(promoted)] {
                 since.get_or_insert(self.now);
             } else if let Some(since) = since.take() {
-                let away = self.downtime.entry(service).or_default();
-                *away = (*away).max(self.now.since(since));
+                let longest = self.downtime.entry(service).or_default();
+                *longest = (*longest).max(self.now.since(since));
             }
         }
     }
@@ -359,7 +359,7 @@ impl Checker {
     pub fn end(mut self, now: Instant, stable: bool) -> Vec<Violation> {
         self.advance_to(now);
         let mut violations = Vec::new();
-        let (fault, is_first) = self.fault.unwrap_or_default();
+        let (fault, before_first_boot) = self.fault.unwrap_or_default();
         // Report services that overlapped on the same nodes as one violation.
         let mut groups = Vec::<(bool, NodeSet, Vec<usize>, Instant, Duration)>::new();
         for ((service, promoted), (on, since, time)) in core::mem::take(&mut self.split_brain) {
@@ -397,7 +397,7 @@ impl Checker {
         }
         // A fault that precedes the first boot may keep the services from starting until it is healed.
         let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
-        if !never.is_empty() && (!is_first || self.healed) {
+        if !never.is_empty() && (!before_first_boot || self.healed) {
             violations.push(Violation::Start(never));
         }
         if !stable {

@@ -28,31 +28,31 @@ impl Reference<'_> {
     }
 
     /// The index of the event that created the link, if the link currently exists.
-    fn made(&self, link: &Link) -> Option<usize> {
+    fn created_at(&self, link: &Link) -> Option<usize> {
         let start = self.start(link.on)?;
-        let mut made = None;
+        let mut created_at = None;
         for (at, event) in self.0.iter().enumerate().skip(start) {
             match event {
-                Event::Linked(one) if one == link => made = made.or(Some(at)),
-                Event::Unlinked(one) if one == link => made = None,
+                Event::Linked(one) if one == link => created_at = created_at.or(Some(at)),
+                Event::Unlinked(one) if one == link => created_at = None,
                 _ => {}
             }
         }
-        made
+        created_at
     }
 
-    fn is_in(&self, node: NodeNum, region: &Name) -> bool {
-        self.made(&Link { on: node, of: node, region: region.clone() }).is_some()
+    fn is_member(&self, node: NodeNum, region: &Name) -> bool {
+        self.created_at(&Link { on: node, of: node, region: region.clone() }).is_some()
     }
 
     /// Whether the node was a member before its current incarnation.
-    fn was_in(&self, node: NodeNum, region: &Name) -> bool {
+    fn was_member(&self, node: NodeNum, region: &Name) -> bool {
         let start = self.start(node).unwrap_or(self.0.len());
-        (0..start).any(|at| Reference(&self.0[..at + 1]).is_in(node, region))
+        (0..start).any(|at| Reference(&self.0[..at + 1]).is_member(node, region))
     }
 
     fn is_for_current_incarnation(&self, link: &Link) -> bool {
-        self.made(link) > self.start(link.of) && self.start(link.of).is_some()
+        self.created_at(link) > self.start(link.of) && self.start(link.of).is_some()
     }
 
     fn violations(&self, event: &Event) -> Vec<(Name, Violation)> {
@@ -60,24 +60,27 @@ impl Reference<'_> {
         match event {
             Event::Unlinked(gone) if gone.on != gone.of => {
                 let Link { on, of, region } = gone;
-                if self.is_in(*on, region) && self.is_in(*of, region) && self.is_for_current_incarnation(gone)
+                if self.is_member(*on, region)
+                    && self.is_member(*of, region)
+                    && self.is_for_current_incarnation(gone)
                 {
                     violations.push((region.clone(), Violation::Alive { by: *on, of: *of }));
                 }
             }
             Event::Linked(Link { on, of, region }) if self.start(*on).is_some() && on == of => {
-                let others = (1..=NODES).map(node).filter(|other| other != on && self.is_in(*other, region));
+                let others =
+                    (1..=NODES).map(node).filter(|other| other != on && self.is_member(*other, region));
                 for (by, of) in others.flat_map(|other| [(other, *on), (*on, other)]) {
                     let link = Link { on: by, of, region: region.clone() };
-                    if self.made(&link).is_none() {
+                    if self.created_at(&link).is_none() {
                         violations.push((region.clone(), Violation::Unknown { came: *on, by, of }));
-                    } else if !self.is_for_current_incarnation(&link) && self.was_in(of, region) {
+                    } else if !self.is_for_current_incarnation(&link) && self.was_member(of, region) {
                         violations.push((region.clone(), Violation::FormerLife { came: *on, by, of }));
                     }
                 }
             }
             Event::StackEnded(on) => {
-                let regions = ["R", "S"].map(name).into_iter().filter(|region| self.is_in(*on, region));
+                let regions = ["R", "S"].map(name).into_iter().filter(|region| self.is_member(*on, region));
                 violations.extend(regions.map(|region| (region, Violation::Ended { on: *on })));
             }
             _ => {}

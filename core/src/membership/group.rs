@@ -85,9 +85,9 @@ struct Link {
     pid: u32,
     state: LinkState,
     /// The time since which the link's node has been considered dead.
-    dead: Option<Instant>,
+    dead_since: Option<Instant>,
     /// Whether the node left cleanly, so that the link can be removed immediately.
-    left: bool,
+    left_cleanly: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -160,10 +160,10 @@ impl Group {
             }
             Input::Ring { ring, nodes, whole } => {
                 let last = self.last_ring.replace(ring);
-                let along = self.views().filter(|(member, view)| {
+                let same_ring = self.views().filter(|(member, view)| {
                     Some(view.ring) == last || self.never_separated.contains(member)
                 });
-                self.never_separated = along.map(|(member, _)| member).collect();
+                self.never_separated = same_ring.map(|(member, _)| member).collect();
                 self.ring = Some(ring);
                 self.ring_has_all_nodes = whole;
                 self.nodes = nodes.into_iter().collect();
@@ -212,7 +212,8 @@ impl Group {
         joined: &[(Member, bool)],
     ) {
         // The ring changes when a node joins it or drops out of it. The new ring's id is not yet known.
-        if left.iter().any(|(_, how)| *how == Departure::NodeDown) || joined.iter().any(|(_, node)| *node) {
+        if left.iter().any(|(_, how)| *how == Departure::NodeDown) || joined.iter().any(|(_, merged)| *merged)
+        {
             self.ring = None;
         }
         let down = left.iter().filter(|(_, how)| *how == Departure::NodeDown);
@@ -222,7 +223,7 @@ impl Group {
             if let (Some(link), Departure::Left) = (link, how) {
                 // Treat the departure as clean only if no member, including this node, has already declared
                 // the leaving member dead.
-                link.left |= link.dead.is_none() && !self.dead.contains(&link.incarnation);
+                link.left_cleanly |= link.dead_since.is_none() && !self.dead.contains(&link.incarnation);
             }
         }
         let mut views = core::mem::take(&mut self.members);
@@ -231,7 +232,7 @@ impl Group {
         self.never_separated.retain(|member| views.contains_key(member));
         self.members = members.into_iter().map(|member| (member, views.remove(&member).flatten())).collect();
         self.view_dirty |= !joined.is_empty();
-        self.newcomers.extend(joined.iter().filter(|(_, node)| !node).map(|(member, _)| *member));
+        self.newcomers.extend(joined.iter().filter(|(_, merged)| !merged).map(|(member, _)| *member));
         self.newcomers.retain(|member| {
             let gone = left.iter().any(|(gone, _)| gone == member) || joined.contains(&(*member, true));
             *member != self.own && !gone
@@ -254,7 +255,7 @@ impl Group {
                 let mut earlier = self.members.values().flatten().filter(|other| other.ring == view.ring);
                 // Ignore the deaths listed in a view from an earlier ring. Its sender will send a new view in
                 // the current ring.
-                let counts =
+                let may_evict =
                     self.ring == Some(view.ring) && !earlier.any(|other| other.dead.contains(&sender));
                 if !self.members.contains_key(&from) {
                     return;
@@ -266,7 +267,7 @@ impl Group {
                 {
                     return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
                 }
-                for incarnation in view.dead.iter().filter(|_| counts) {
+                for incarnation in view.dead.iter().filter(|_| may_evict) {
                     if *incarnation == self.incarnation {
                         return self.begin_departure(Some(Reason::Evicted(from.node)));
                     }
@@ -296,9 +297,9 @@ impl Group {
                 self.view_dirty |= incarnation == self.incarnation;
             }
             Message::Echo(number) => {
-                let counts = self.is_surely_not_evicted();
+                let renews = self.is_surely_not_evicted();
                 let lease = self.lease.as_mut().filter(|_| from == self.own);
-                lease.into_iter().for_each(|lease| lease.returned(number, counts));
+                lease.into_iter().for_each(|lease| lease.returned(number, renews));
             }
         }
     }
@@ -362,11 +363,11 @@ impl Group {
             Phase::Ending(_) => return self.send_view(),
             Phase::Ended(_) => return,
         }
-        if self.lease.is_some_and(|lease| now >= lease.end()) && self.links.contains_key(&self.own.node) {
+        if self.lease.is_some_and(|lease| now >= lease.expiry()) && self.links.contains_key(&self.own.node) {
             // The lease has expired, so give up. The reason is `Unheard` if a member's missing view kept the
             // lease from being renewed. Otherwise it is `Silent`, which blames the cluster engine.
-            let waits = self.lease.is_some_and(|lease| lease.next_echo().is_none());
-            let engine_silent = waits || self.is_surely_not_evicted() || self.ring().is_none();
+            let echo_in_flight = self.lease.is_some_and(|lease| lease.next_echo().is_none());
+            let engine_silent = echo_in_flight || self.is_surely_not_evicted() || self.ring().is_none();
             return self.begin_departure(Some(if engine_silent { Reason::Silent } else { Reason::Unheard }));
         }
         self.fenced.retain(|_, at| now < at.after(FENCE_RETENTION_TIME));
@@ -415,13 +416,14 @@ impl Group {
         // Without quorum, the only deadline is the expiry of the lease.
         let quorate = self.ring().is_some_and(|(_, quorate)| quorate);
         let echo = self.lease.and_then(|lease| lease.next_echo()).filter(|_| self.is_surely_not_evicted());
-        let end = self.lease.map(|lease| lease.end()).filter(|_| self.links.contains_key(&self.own.node));
-        let retry = self.links.values().filter(|link| link.dead.is_none());
+        let expiry =
+            self.lease.map(|lease| lease.expiry()).filter(|_| self.links.contains_key(&self.own.node));
+        let retry = self.links.values().filter(|link| link.dead_since.is_none());
         let retry = retry.filter_map(|link| match link.state {
             LinkState::Failed(retry) if quorate => Some(retry),
             LinkState::Requested | LinkState::Created | LinkState::Failed(_) => None,
         });
-        retry.chain(echo).chain(end).min()
+        retry.chain(echo).chain(expiry).min()
     }
 
     /// Whether the ring is quorate and every member has sent its view in it.
@@ -444,11 +446,13 @@ impl Group {
         self.all_established_current(|member| self.never_separated.contains(member))
     }
 
-    fn all_established_current(&self, counts: impl Fn(&Member) -> bool) -> bool {
+    fn all_established_current(&self, is_exempt: impl Fn(&Member) -> bool) -> bool {
         let Some((ring, true)) = self.ring() else { return false };
-        let mut old = self.members.iter().filter(|(member, _)| !self.newcomers.contains(member));
+        let mut established = self.members.iter().filter(|(member, _)| !self.newcomers.contains(member));
         self.members.contains_key(&self.own)
-            && old.all(|(member, view)| view.as_ref().is_some_and(|view| view.ring == ring || counts(member)))
+            && established.all(|(member, view)| {
+                view.as_ref().is_some_and(|view| view.ring == ring || is_exempt(member))
+            })
     }
 
     fn is_up_in(&self, view: &View) -> bool {
@@ -459,15 +463,18 @@ impl Group {
     /// supposedly dead incarnation may have been up until now, in a separate ring with those nodes. So it
     /// needs the full time to give up.
     fn restart_waits_after_merge(&mut self, now: Instant) {
-        let missed = core::mem::take(&mut self.dropped_nodes);
-        if missed.iter().any(|node| self.nodes.contains(node)) {
-            self.links.values_mut().filter_map(|link| link.dead.as_mut()).for_each(|since| *since = now);
+        let dropped = core::mem::take(&mut self.dropped_nodes);
+        if dropped.iter().any(|node| self.nodes.contains(node)) {
+            self.links
+                .values_mut()
+                .filter_map(|link| link.dead_since.as_mut())
+                .for_each(|since| *since = now);
             self.awaiting_fence.values_mut().for_each(|since| *since = now);
         }
     }
 
     fn detect_deaths(&mut self, now: Instant) {
-        for link in self.links.values_mut().filter(|link| link.dead.is_none() && !link.left) {
+        for link in self.links.values_mut().filter(|link| link.dead_since.is_none() && !link.left_cleanly) {
             let member = Member { node: link.incarnation.node, pid: link.pid };
             let is_alive = match self.members.get(&member) {
                 None => false,
@@ -478,7 +485,7 @@ impl Group {
             // A death that another member has reported also counts, because that member may have noticed it
             // first.
             if !is_alive || self.dead.contains(&link.incarnation) {
-                link.dead = Some(now);
+                link.dead_since = Some(now);
                 self.dead.insert(link.incarnation);
                 self.view_dirty = true;
                 self.actions.push_back(Action::Note(Note::Died(link.incarnation.node)));
@@ -493,7 +500,7 @@ impl Group {
             if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
         // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
         // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
-        let lease_start = self.lease.map(|lease| lease.since());
+        let lease_start = self.lease.map(|lease| lease.renewed_at());
         let (fence, fenced, actions) = (self.fence, &self.fenced, &mut self.actions);
         let before = self.links.len();
         let is_fenced = |incarnation: Incarnation, since: Instant| {
@@ -509,14 +516,14 @@ impl Group {
                 || !is_fenced(*incarnation, *since)
         });
         self.links.retain(|node, link| {
-            let over = link.dead.is_some_and(|since| is_fenced(link.incarnation, since));
-            if over {
+            let is_gone = link.dead_since.is_some_and(|since| is_fenced(link.incarnation, since));
+            if is_gone {
                 actions.push_back(Action::Note(Note::Fenced(*node)));
             }
-            if (over || link.left) && !matches!(link.state, LinkState::Failed(_)) {
+            if (is_gone || link.left_cleanly) && !matches!(link.state, LinkState::Failed(_)) {
                 actions.push_back(Action::Unlink(*node));
             }
-            !over && !link.left
+            !is_gone && !link.left_cleanly
         });
         self.view_dirty |= self.links.len() < before;
     }
@@ -525,13 +532,13 @@ impl Group {
         // If the creation of this node's own link failed, drop the link instead of retrying it. A member may
         // have died in the meantime, so `link_self` must check its conditions again.
         let own = self.links.get(&self.own.node).map(|link| link.state);
-        if matches!(own, Some(LinkState::Failed(again)) if now >= again) {
+        if matches!(own, Some(LinkState::Failed(retry_at)) if now >= retry_at) {
             self.links.remove(&self.own.node);
         }
         // An incarnation that died before its link was created needs no link, because no local consumer knows
         // of it.
-        for link in self.links.values_mut().filter(|link| link.dead.is_none()) {
-            if !matches!(link.state, LinkState::Failed(again) if now >= again) {
+        for link in self.links.values_mut().filter(|link| link.dead_since.is_none()) {
+            if !matches!(link.state, LinkState::Failed(retry_at) if now >= retry_at) {
                 continue;
             }
             if self.fenced.contains_key(&link.incarnation) {
@@ -590,7 +597,7 @@ impl Group {
             !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
         // Do not link this node on an expired lease. `decide` checks the lease only once this node has its
         // own link.
-        let lease_expired = self.lease.is_some_and(|lease| now >= lease.end());
+        let lease_expired = self.lease.is_some_and(|lease| now >= lease.expiry());
         if self.phase != Phase::Joining || waits || lease_expired || self.unknown_nodes_may_be_up() {
             return;
         }
@@ -607,20 +614,26 @@ impl Group {
         };
         (!self.ring_has_all_nodes || self.may_have_unknown_members)
             && self.views_of_up().next().is_none()
-            && lease.since() < since.after(time)
+            && lease.renewed_at() < since.after(time)
     }
 
     /// Requests a link for the incarnation, unless its node already has one, even for an earlier incarnation.
     fn link(&mut self, incarnation: Incarnation, pid: u32) {
         if let Entry::Vacant(entry) = self.links.entry(incarnation.node) {
-            entry.insert(Link { incarnation, pid, state: LinkState::Requested, dead: None, left: false });
+            entry.insert(Link {
+                incarnation,
+                pid,
+                state: LinkState::Requested,
+                dead_since: None,
+                left_cleanly: false,
+            });
             self.actions.push_back(Action::Link(incarnation));
         }
     }
 
     fn send_view(&mut self) {
         let (Some((ring, _)), true) = (self.ring(), self.view_dirty) else { return };
-        let link_status = |link: &Link| match (link.dead, link.state) {
+        let link_status = |link: &Link| match (link.dead_since, link.state) {
             (Some(_), _) => Seen::Unfenced,
             (None, LinkState::Created) => Seen::Up,
             (None, LinkState::Requested | LinkState::Failed(_)) => Seen::Asked,
@@ -704,18 +717,18 @@ impl Group {
     /// time. Returns `None` with `Fence::Confirm`, which has no lease, or if this node has not linked itself.
     pub fn good_until(&self) -> Option<Instant> {
         let linked = self.links.contains_key(&self.own.node) || matches!(self.phase, Phase::Ending(_));
-        self.lease.filter(|_| linked).map(|lease| lease.end())
+        self.lease.filter(|_| linked).map(|lease| lease.expiry())
     }
 
     /// The nodes that have a link, and whether each of them is dead and not fenced.
     pub fn links(&self) -> impl Iterator<Item = (u32, bool)> {
-        let made = self.links.iter().filter(|(_, link)| link.state == LinkState::Created);
-        made.map(|(node, link)| (*node, link.dead.is_some()))
+        let created = self.links.iter().filter(|(_, link)| link.state == LinkState::Created);
+        created.map(|(node, link)| (*node, link.dead_since.is_some()))
     }
 
     /// The linked incarnations that are dead and whose fence is not yet confirmed.
     pub fn unfenced(&self) -> impl Iterator<Item = Incarnation> {
-        self.links.values().filter(|link| link.dead.is_some()).map(|link| link.incarnation)
+        self.links.values().filter(|link| link.dead_since.is_some()).map(|link| link.incarnation)
     }
 
     /// The nodes that this node is waiting for before it links itself:
@@ -726,11 +739,11 @@ impl Group {
     ///   alive.
     pub fn waits_for(&self) -> BTreeSet<u32> {
         let others = self.members.iter().filter(|(member, _)| **member != self.own);
-        let silent = others.filter(|(_, view)| !view.as_ref().is_some_and(|view| self.is_up_in(view)));
+        let not_linked_by = others.filter(|(_, view)| !view.as_ref().is_some_and(|view| self.is_up_in(view)));
         let incarnations = self.member_incarnations().map(|(_, incarnation)| incarnation);
         let fenced = incarnations.filter(|incarnation| self.fenced.contains_key(incarnation));
         let dead = self.unfenced().chain(self.unfenced_elsewhere()).chain(fenced);
-        silent.map(|(member, _)| member.node).chain(dead.map(|incarnation| incarnation.node)).collect()
+        not_linked_by.map(|(member, _)| member.node).chain(dead.map(|incarnation| incarnation.node)).collect()
     }
 
     /// The incarnations that other members report as dead and unfenced.

@@ -26,7 +26,7 @@ impl Fence {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     length: Duration,
-    since: Instant,
+    renewed_at: Instant,
     echo: Echo,
 }
 
@@ -40,7 +40,7 @@ struct Echo {
 
 impl Lease {
     pub(super) fn new(length: Duration, now: Instant) -> Self {
-        Self { length, since: now, echo: Echo { number: 0, sent: now, returned: true } }
+        Self { length, renewed_at: now, echo: Echo { number: 0, sent: now, returned: true } }
     }
 
     pub(super) fn send(&mut self, now: Instant) -> Option<Message> {
@@ -52,13 +52,13 @@ impl Lease {
         Some(Message::Echo(self.echo.number))
     }
 
-    /// Records that an echo returned. The echo renews the lease only if `counts` is true, which means that no
+    /// Records that an echo returned. The echo renews the lease only if `renews` is true, which means that no
     /// other node can have evicted this node.
-    pub(super) fn returned(&mut self, number: u64, counts: bool) {
+    pub(super) fn returned(&mut self, number: u64, renews: bool) {
         if number == self.echo.number {
             self.echo.returned = true;
-            if counts {
-                self.since = self.echo.sent;
+            if renews {
+                self.renewed_at = self.echo.sent;
             }
         }
     }
@@ -66,15 +66,15 @@ impl Lease {
     /// The time at which to send the next echo, or `None` while one is in flight. The interval runs from the
     /// last renewal, so an echo that did not renew the lease is repeated immediately.
     pub(super) fn next_echo(&self) -> Option<Instant> {
-        self.echo.returned.then(|| self.since.after(self.length / ECHOES_PER_LEASE))
+        self.echo.returned.then(|| self.renewed_at.after(self.length / ECHOES_PER_LEASE))
     }
 
     /// The last moment at which this node was certainly in the group.
-    pub(super) fn since(&self) -> Instant {
-        self.since
+    pub(super) fn renewed_at(&self) -> Instant {
+        self.renewed_at
     }
 
-    pub(super) fn end(&self) -> Instant {
-        self.since.after(self.length)
+    pub(super) fn expiry(&self) -> Instant {
+        self.renewed_at.after(self.length)
     }
 }

@@ -112,12 +112,12 @@ fn merge_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], back: u32)
     form_ring(group, now, next, nodes);
 }
 
-/// Returns the group of node 1 just after it has joined. `nodes` lists the ring's nodes, and `there` lists
+/// Returns the group of node 1 just after it has joined. `nodes` lists the ring's nodes, and `present` lists
 /// the group's members.
-fn newcomer(fence: Fence, nodes: &[u32], there: &[u32]) -> Group {
+fn newcomer(fence: Fence, nodes: &[u32], present: &[u32]) -> Group {
     let mut group = Group::new(member(1), incarnation(1).number, fence, at_ms(0));
     form_ring(&mut group, 0, R1, nodes);
-    feed(&mut group, 0, members(there, &[], &[(1, false)]));
+    feed(&mut group, 0, members(present, &[], &[(1, false)]));
     group
 }
 

@@ -166,14 +166,19 @@ impl DiskNote {
             }
             Self::BeatFailed(errno) => write!(f, "Heartbeat on region {region} ({device}) failed: {errno}"),
             Self::OwnSlot { own, expected, found } => {
-                let words = match own {
+                let text = match own {
                     // A zeroed slot has node number 0, but that does not mean that node 0 wrote it.
                     Own::OtherNode if *found == Block::default() => "Heartbeat generation mismatch on device",
                     Own::OtherNode => "Another node is heartbeating on device",
                     Own::Generation => "Heartbeat generation mismatch on device",
                     Own::Seq | Own::First | Own::Good => "Heartbeat sequence mismatch on device",
                 };
-                write!(f, "{words} ({device}): expected({}), ondisk({})", Triple(expected), Triple(found))
+                write!(
+                    f,
+                    "{text} ({device}): expected({}), ondisk({})",
+                    BlockSummary(expected),
+                    BlockSummary(found)
+                )
             }
             Self::BadChecksum { node, found: Found { block, cksum, .. } } => write!(
                 f,
@@ -235,9 +240,9 @@ impl DiskNote {
 }
 
 /// Formats a block's node, generation and sequence number as the kernel does.
-struct Triple<'a>(&'a Block);
+struct BlockSummary<'a>(&'a Block);
 
-impl fmt::Display for Triple<'_> {
+impl fmt::Display for BlockSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Block { seq, node, generation, .. } = self.0;
         write!(f, "{node}:{generation:#x}, {seq:#x}")

@@ -153,7 +153,7 @@ impl PeerConnection {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Peer {
     num: NodeNum,
-    link: Option<PeerConnection>,
+    connection: Option<PeerConnection>,
     /// Set when an established connection is lost or a handshake is rejected. The next connection attempt
     /// then waits for [`PeerTimer::Expiry`], unless `silent` is set.
     failed: bool,
@@ -172,7 +172,7 @@ impl Peer {
     pub(super) fn new(num: NodeNum) -> Self {
         Self {
             num,
-            link: None,
+            connection: None,
             failed: false,
             silent: false,
             timers_postponed: false,
@@ -184,20 +184,20 @@ impl Peer {
     }
 
     pub(super) fn has_socket(&self) -> bool {
-        self.link.is_some()
+        self.connection.is_some()
     }
 
-    pub(super) fn has_connection(&self, connection: ConnectionId) -> bool {
-        self.link.as_ref().is_some_and(|link| link.id == connection)
+    pub(super) fn has_connection(&self, id: ConnectionId) -> bool {
+        self.connection.as_ref().is_some_and(|connection| connection.id == id)
     }
 
     /// Whether the handshake succeeded and the connection still exists. It may be idle.
     pub(super) fn established(&self) -> bool {
-        self.established_link().is_some()
+        self.established_connection().is_some()
     }
 
-    fn established_link(&self) -> Option<&PeerConnection> {
-        self.link.as_ref().filter(|link| link.phase == ConnectionPhase::Established)
+    fn established_connection(&self) -> Option<&PeerConnection> {
+        self.connection.as_ref().filter(|connection| connection.phase == ConnectionPhase::Established)
     }
 
     fn arm_if_stopped(&mut self, timer: PeerTimer, due: Instant) {
@@ -212,7 +212,7 @@ impl Peer {
 
     pub(super) fn heartbeat_up(&mut self, cx: &mut NetContext<'_>) {
         self.last_attempt = None;
-        if self.link.is_none() {
+        if self.connection.is_none() {
             self.failed = false;
             self.retry(cx);
         }
@@ -220,7 +220,7 @@ impl Peer {
 
     /// Closes the connection, fails all requests and stops the timers. Call this before the peer is dropped.
     pub(super) fn disconnect(&mut self, cx: &mut NetContext<'_>) {
-        self.drop_link(true, cx);
+        self.drop_connection(true, cx);
         self.requests.fail(self.num, cx.effects);
         self.timers.stop();
     }
@@ -247,9 +247,9 @@ impl Peer {
         cx: &mut NetContext<'_>,
     ) -> bool {
         self.timers.set(PeerTimer::Connect, None);
-        let given_up = self.failed && !self.silent;
+        let waits_for_expiry = self.failed && !self.silent;
         let Some(own) = own else { return false };
-        if own.num <= self.num || self.link.is_some() || given_up {
+        if own.num <= self.num || self.connection.is_some() || waits_for_expiry {
             return false;
         }
         let Some(node) = cx.nodes.node_by_num(self.num).and_then(Node::endpoint) else { return false };
@@ -261,39 +261,46 @@ impl Peer {
     }
 
     /// Clears `failed`, so that new requests wait for the handshake instead of failing.
-    fn attach(&mut self, link: PeerConnection, cx: &mut NetContext<'_>) {
-        cx.effects.push(Effect::Pin(link.node.id));
-        (self.link, self.failed) = (Some(link), false);
+    fn attach(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
+        cx.effects.push(Effect::Pin(connection.node.id));
+        (self.connection, self.failed) = (Some(connection), false);
         self.arm_if_stopped(PeerTimer::Expiry, cx.now.after(cx.timing.idle));
     }
 
-    pub(super) fn accepted(&mut self, link: PeerConnection, cx: &mut NetContext<'_>) {
+    pub(super) fn accepted(&mut self, connection: PeerConnection, cx: &mut NetContext<'_>) {
         self.silent = false;
-        self.attach(link, cx);
+        self.attach(connection, cx);
         self.send_handshake(cx);
     }
 
     pub(super) fn connected(&mut self, port: u16, cx: &mut NetContext<'_>) {
-        let Some(link) = self.link.as_mut().filter(|link| link.phase == ConnectionPhase::Connecting) else {
+        let Some(connection) =
+            self.connection.as_mut().filter(|connection| connection.phase == ConnectionPhase::Connecting)
+        else {
             return;
         };
-        link.port = port;
-        link.enter(ConnectionPhase::Handshake, cx.now);
+        connection.port = port;
+        connection.enter(ConnectionPhase::Handshake, cx.now);
         self.send_handshake(cx);
     }
 
     fn send_handshake(&mut self, cx: &mut NetContext<'_>) {
-        if let Some(link) = &self.link {
-            let (connection, bytes) = (link.id, cx.timing.handshake().encode().into());
-            cx.act(NetRequest::Send { connection, bytes });
+        if let Some(connection) = &self.connection {
+            let bytes = cx.timing.handshake().encode().into();
+            cx.act(NetRequest::Send { connection: connection.id, bytes });
         }
     }
 
     pub(super) fn received(&mut self, bytes: &[u8], handlers: &Handlers, cx: &mut NetContext<'_>) {
-        let Some(link) = &mut self.link else { return };
-        let (id, mut inbox, mut at) = (link.id, core::mem::take(&mut link.inbox), 0);
+        let Some(connection) = &mut self.connection else { return };
+        let (id, mut inbox, mut at) = (connection.id, core::mem::take(&mut connection.inbox), 0);
         inbox.extend_from_slice(bytes);
-        while let Some(phase) = self.link.as_ref().filter(|link| link.id == id).map(|link| link.phase) {
+        while let Some(phase) = self
+            .connection
+            .as_ref()
+            .filter(|connection| connection.id == id)
+            .map(|connection| connection.phase)
+        {
             let rest = inbox.get(at..).unwrap_or_default();
             match phase {
                 ConnectionPhase::Connecting => break,
@@ -312,28 +319,28 @@ impl Peer {
                 },
             }
         }
-        if let Some(link) = self.link.as_mut().filter(|link| link.id == id) {
+        if let Some(connection) = self.connection.as_mut().filter(|connection| connection.id == id) {
             inbox.drain(..at);
-            link.inbox = inbox;
+            connection.inbox = inbox;
         }
     }
 
     /// `o2net_check_handshake` in the kernel.
     fn on_handshake(&mut self, theirs: &Handshake, cx: &mut NetContext<'_>) {
-        let Some(link) = &mut self.link else { return };
+        let Some(connection) = &mut self.connection else { return };
         if let Err(mismatch) = cx.timing.handshake().check(theirs) {
-            let node = link.node.clone();
+            let node = connection.node.clone();
             cx.note(NetNote::Mismatch(node, mismatch));
-            self.drop_link(true, cx);
+            self.drop_connection(true, cx);
             self.failed = true;
             if cx.timing.quorum_delay.is_some() {
                 self.requests.fail_waiting(self.num, cx.effects);
             }
             return self.retry(cx);
         }
-        link.enter(ConnectionPhase::Established, cx.now);
-        link.last_received = cx.now;
-        let (id, node, port) = (link.id, link.node.clone(), link.port);
+        connection.enter(ConnectionPhase::Established, cx.now);
+        connection.last_received = cx.now;
+        let (id, node, port) = (connection.id, connection.node.clone(), connection.port);
         (self.failed, self.silent, self.timers_postponed) = (false, false, false);
         self.timers.set(PeerTimer::Expiry, None);
         // As in the kernel, do not cancel a running quorum delay. When the delay expires, this peer has a
@@ -389,31 +396,31 @@ impl Peer {
             self.notify_quorum(ConnectionEdge::Up, cx);
         }
         self.timers_postponed = false;
-        if let Some(link) = &mut self.link {
-            link.last_received = cx.now;
+        if let Some(connection) = &mut self.connection {
+            connection.last_received = cx.now;
         }
         self.restart_idle(cx);
     }
 
     fn restart_idle(&mut self, cx: &NetContext<'_>) {
-        let Some(link) = &mut self.link else { return };
-        link.idle_since = cx.now;
+        let Some(connection) = &mut self.connection else { return };
+        connection.idle_since = cx.now;
         self.timers.set(PeerTimer::Keepalive, Some(cx.now.after(cx.timing.keepalive)));
         self.timers.set(PeerTimer::HalfIdle, Some(cx.now.after(cx.timing.silence_warning_delay())));
         self.timers.set(PeerTimer::Idle, Some(cx.now.after(cx.timing.idle)));
     }
 
     fn on_protocol_error(&mut self, error: ProtocolError, cx: &mut NetContext<'_>) {
-        if let Some(link) = &self.link {
-            cx.note(NetNote::Broken(link.node.clone(), error));
+        if let Some(connection) = &self.connection {
+            cx.note(NetNote::Broken(connection.node.clone(), error));
         }
         self.drop_and_retry(true, cx);
     }
 
     /// Handles the driver's report that the connection was closed or could not be established.
     pub(super) fn closed(&mut self, closing: Closing, cx: &mut NetContext<'_>) {
-        if let Some(link) = &self.link {
-            cx.note(NetNote::Closed(link.node.clone(), closing));
+        if let Some(connection) = &self.connection {
+            cx.note(NetNote::Closed(connection.node.clone(), closing));
         }
         self.drop_and_retry(false, cx);
     }
@@ -421,7 +428,7 @@ impl Peer {
     fn drop_and_retry(&mut self, close: bool, cx: &mut NetContext<'_>) {
         // Fail the outstanding requests only if quorum is enabled. Without quorum, the peer counts as alive
         // until userspace declares it down, so keep waiting for its replies.
-        if self.drop_link(close, cx) && cx.timing.quorum_delay.is_some() {
+        if self.drop_connection(close, cx) && cx.timing.quorum_delay.is_some() {
             self.requests.fail(self.num, cx.effects);
         }
         self.retry(cx);
@@ -429,22 +436,22 @@ impl Peer {
 
     /// Drops the connection, and returns true if it had been established. Pass `close` as true if the driver
     /// still has the socket open.
-    fn drop_link(&mut self, close: bool, cx: &mut NetContext<'_>) -> bool {
-        let Some(link) = self.link.take() else { return false };
+    fn drop_connection(&mut self, close: bool, cx: &mut NetContext<'_>) -> bool {
+        let Some(connection) = self.connection.take() else { return false };
         for timer in [PeerTimer::Keepalive, PeerTimer::HalfIdle, PeerTimer::Idle] {
             self.timers.set(timer, None);
         }
         if close {
-            cx.act(NetRequest::Close(link.id));
+            cx.act(NetRequest::Close(connection.id));
         }
-        cx.effects.push(Effect::Unpin(link.node.id));
-        let good = link.phase == ConnectionPhase::Established;
-        if good {
+        cx.effects.push(Effect::Unpin(connection.node.id));
+        let established = connection.phase == ConnectionPhase::Established;
+        if established {
             self.failed = true;
             self.report_error(cx);
-            cx.note(NetNote::NotConnected(link.node));
+            cx.note(NetNote::NotConnected(connection.node));
         }
-        good
+        established
     }
 
     /// Notifies quorum of the connection error and starts the quorum delay. If no message arrives before the
@@ -465,7 +472,7 @@ impl Peer {
     pub(super) fn timeout(&mut self, cx: &mut NetContext<'_>) {
         if self.take_expired(PeerTimer::Expiry, cx) && !self.established() {
             cx.note(NetNote::NotEstablished(self.num, cx.timing.idle));
-            self.drop_link(true, cx);
+            self.drop_connection(true, cx);
             self.failed = false;
             if cx.timing.quorum_delay.is_some() {
                 self.requests.fail_waiting(self.num, cx.effects);
@@ -480,16 +487,16 @@ impl Peer {
             self.timers.set(PeerTimer::HalfIdle, Some(cx.now.after(STALL_THRESHOLD)));
         }
         if self.take_expired(PeerTimer::HalfIdle, cx) && !self.silent {
-            if let Some(link) = &self.link {
-                cx.note(NetNote::HalfIdle(link.node.clone(), cx.now.since(link.last_received)));
+            if let Some(connection) = &self.connection {
+                cx.note(NetNote::HalfIdle(connection.node.clone(), cx.now.since(connection.last_received)));
             }
         }
         if self.postpone_after_stall(cx) {
             return;
         }
         if self.take_expired(PeerTimer::Idle, cx) {
-            if let Some(link) = &self.link {
-                cx.note(NetNote::Idle(link.node.clone(), cx.now.since(link.idle_since)));
+            if let Some(connection) = &self.connection {
+                cx.note(NetNote::Idle(connection.node.clone(), cx.now.since(connection.idle_since)));
             }
             self.silent = true;
             self.report_error(cx);
@@ -531,7 +538,7 @@ impl Peer {
 
     /// Sends a request, or queues it until there is a connection.
     pub(super) fn send(&mut self, kind: Kind, payload: &[u8], user: User, cx: &mut NetContext<'_>) {
-        let error = match self.established_link().map(|link| link.id) {
+        let error = match self.established_connection().map(|connection| connection.id) {
             Some(connection) => match self.requests.register_and_encode(kind, payload, user) {
                 Some(bytes) => {
                     self.counters.sent += 1;
@@ -561,32 +568,32 @@ impl Peer {
     }
 
     fn transmit(&self, message: net_wire::Message<'_>, cx: &mut NetContext<'_>) {
-        if let Some((link, header)) = self.established_link().zip(message.header()) {
-            cx.act(NetRequest::Send { connection: link.id, bytes: header.into() });
+        if let Some((connection, header)) = self.established_connection().zip(message.header()) {
+            cx.act(NetRequest::Send { connection: connection.id, bytes: header.into() });
         }
     }
 
     pub(super) fn status(&self) -> PeerStatus {
-        let phase = match &self.link {
+        let phase = match &self.connection {
             None if self.failed => PeerPhase::Lost,
             None => PeerPhase::None,
-            Some(link) => match link.phase {
+            Some(connection) => match connection.phase {
                 ConnectionPhase::Connecting => PeerPhase::Connecting,
                 ConnectionPhase::Handshake => PeerPhase::Handshake,
                 ConnectionPhase::Established if self.silent => PeerPhase::Silent,
                 ConnectionPhase::Established => PeerPhase::Connected,
             },
         };
-        let (link, good) = (self.link.as_ref(), self.established_link());
+        let (connection, established) = (self.connection.as_ref(), self.established_connection());
         PeerStatus {
             num: self.num,
             phase,
-            made: link.map(|link| matches!(link.id, ConnectionId::Made(_))),
-            since: link.map(|link| link.since),
-            heard: good.map(|link| link.last_received),
-            idle_since: good.map(|link| link.idle_since),
-            port: link.map(|link| link.port),
-            inbox: link.map_or(0, |link| link.inbox.len()),
+            made: connection.map(|connection| matches!(connection.id, ConnectionId::Made(_))),
+            since: connection.map(|connection| connection.since),
+            heard: established.map(|connection| connection.last_received),
+            idle_since: established.map(|connection| connection.idle_since),
+            port: connection.map(|connection| connection.port),
+            inbox: connection.map_or(0, |connection| connection.inbox.len()),
             still_up: self.timers.get(PeerTimer::StillUp).filter(|_| self.silent || !self.established()),
             requests: self.requests.len(),
             counters: self.counters,

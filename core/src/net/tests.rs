@@ -58,11 +58,11 @@ impl Fixture {
         fixture
     }
 
-    fn with_net(&mut self, tell: impl FnOnce(&mut Net, NetContext<'_>)) {
+    fn with_net(&mut self, call: impl FnOnce(&mut Net, NetContext<'_>)) {
         let mut effects = Effects::default();
         let now = at_ms(self.now);
         let cx = NetContext { now, nodes: &self.nodes, timing: self.timing, effects: &mut effects };
-        tell(&mut self.net, cx);
+        call(&mut self.net, cx);
         self.effects.extend(effects.take().into_iter().map(|effect| (self.now, effect)));
     }
 

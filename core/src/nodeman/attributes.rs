@@ -140,7 +140,7 @@ impl NodeManager {
     /// `local` was cleared in the meantime.
     pub(crate) fn listening(&mut self, request: RequestId, bound: bool) -> Option<&Node> {
         let cluster = self.cluster.as_mut()?;
-        let (item, _) = cluster.starting.take_if(|(_, asked)| *asked == request)?;
+        let (item, _) = cluster.starting.take_if(|(_, pending)| *pending == request)?;
         if !bound {
             return None;
         }

@@ -33,7 +33,7 @@ pub struct Hold {
 
 /// The quorum state, which is active while this node is listening and its heartbeat method uses quorum.
 #[derive(Debug, Default)]
-pub(crate) struct Listener {
+pub(crate) struct QuorumAdapter {
     quorum: Option<Quorum>,
     /// The current holds, each with the time at which to warn that it has lasted too long. The time is `None`
     /// if the warning has been logged, or if the hold is on the local node.
@@ -41,7 +41,7 @@ pub(crate) struct Listener {
     decided: Option<(Instant, Decision)>,
 }
 
-impl Listener {
+impl QuorumAdapter {
     /// Activates quorum when this node starts listening (`o2net_start_listening`).
     pub(crate) fn start(&mut self, own: NodeNum, now: Instant, warn_after: Duration, effects: &mut Effects) {
         *self = Self { quorum: Some(Quorum::new(own)), ..Self::default() };
@@ -82,8 +82,8 @@ impl Listener {
         let (own, total) = (node == quorum.own, quorum.held.len());
         let note = match (held, quorum.held.contains(node)) {
             (false, true) => {
-                let report = (!own).then(|| now.after(warn_after));
-                self.holds.insert(node, (Hold { node, since: now, why }, report));
+                let warn_at = (!own).then(|| now.after(warn_after));
+                self.holds.insert(node, (Hold { node, since: now, why }, warn_at));
                 if own {
                     QuorumNote::Moved("o2quo_set_hold", node, total)
                 } else {
@@ -120,8 +120,8 @@ impl Listener {
     /// Logs the holds that have lasted too long.
     pub(crate) fn timeout(&mut self, now: Instant, effects: &mut Effects) {
         let pending = self.quorum.is_some_and(|quorum| quorum.pending);
-        for (Hold { node, since, why }, report) in self.holds.values_mut() {
-            if report.take_if(|report| *report <= now).is_some() {
+        for (Hold { node, since, why }, warn_at) in self.holds.values_mut() {
+            if warn_at.take_if(|warn_at| *warn_at <= now).is_some() {
                 let (node, held, why) = (*node, now.since(*since), *why);
                 effects.note(Note::Quorum(QuorumNote::HeldTooLong { node, held, why, pending }));
             }
@@ -129,7 +129,7 @@ impl Listener {
     }
 
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        self.holds.values().filter_map(|(_, report)| *report).min()
+        self.holds.values().filter_map(|(_, warn_at)| *warn_at).min()
     }
 
     /// Returns `None` while quorum is inactive.

@@ -58,8 +58,8 @@ fn at_most_one_of_three_partitions_survives() {
 #[test]
 fn exactly_one_side_survives_any_two_way_partition() {
     for count in 2..=9u8 {
-        for cut in 1..(1u32 << count) - 1 {
-            let (here, there): (Vec<u8>, Vec<u8>) = (1..=count).partition(|num| cut >> (num - 1) & 1 == 1);
+        for sides in 1..(1u32 << count) - 1 {
+            let (here, there): (Vec<u8>, Vec<u8>) = (1..=count).partition(|num| sides >> (num - 1) & 1 == 1);
             let gone = fenced(&[&here, &there]);
             let wanted = match here.len().cmp(&there.len()) {
                 core::cmp::Ordering::Less => &here,
@@ -139,13 +139,13 @@ fn connected_and_not_yet_up_is_held() {
 /// node 1 blocks the decision, because it heartbeats but is not connected.
 #[test]
 fn simultaneous_deaths_are_all_applied_before_the_decision() {
-    let waiting = |own, count: u8, cut| {
+    let waiting = |own, count: u8, lost| {
         let mut quorum = healthy_cluster(own, count);
         quorum.heartbeat_down(node(1));
         quorum.connection_error(node(1));
         quorum.heartbeat_up(node(1));
-        quorum.connection_error(node(cut));
-        assert_eq!(decide_after(&mut quorum, Quorum::still_up, cut), None);
+        quorum.connection_error(node(lost));
+        assert_eq!(decide_after(&mut quorum, Quorum::still_up, lost), None);
         quorum
     };
     // The decision must not depend on the order of the down events.
@@ -203,17 +203,17 @@ fn last_heartbeating_node_is_not_fenced() {
 /// A peer whose port is firewalled stays on hold indefinitely.
 #[test]
 fn long_hold_is_logged_once() {
-    let (mut listener, warn_after) = (Listener::default(), Duration::from_secs(50));
-    listener.start(node(1), at_secs(0), warn_after, &mut Effects::default());
+    let (mut adapter, warn_after) = (QuorumAdapter::default(), Duration::from_secs(50));
+    adapter.start(node(1), at_secs(0), warn_after, &mut Effects::default());
     for num in [1, 2] {
-        listener.change(node(num), NodeChange::Up, at_secs(1), warn_after, &mut Effects::default());
+        adapter.change(node(num), NodeChange::Up, at_secs(1), warn_after, &mut Effects::default());
     }
-    assert_eq!(listener.next_timeout(), Some(at_secs(51)));
+    assert_eq!(adapter.next_timeout(), Some(at_secs(51)));
     let is_warning =
         |effect: &Effect| matches!(effect, Effect::Note(Note::Quorum(QuorumNote::HeldTooLong { .. })));
     let warnings = [50, 51, 60, 600].map(|secs| {
         let mut effects = Effects::default();
-        listener.timeout(at_secs(secs), &mut effects);
+        adapter.timeout(at_secs(secs), &mut effects);
         effects.take().into_iter().filter(is_warning).count()
     });
     assert_eq!(warnings, [0, 1, 0, 0]);

@@ -61,7 +61,7 @@ impl Dir {
         kind: &'static Kind,
         attributes: &'static [Attribute],
         default: bool,
-        born: Stamp,
+        created: Stamp,
     ) -> Self {
         Self {
             kind,
@@ -70,7 +70,7 @@ impl Dir {
             by_name: HashMap::default(),
             by_age: IdList::default(),
             subdirs: 0,
-            created: born,
+            created,
             attribute_meta: BTreeMap::new(),
             dependents: 0,
             linked_by: IdList::default(),
@@ -247,10 +247,10 @@ impl Items {
         let (mut newest, mut count) = (None, 0);
         for group in self.groups(item) {
             let Ok(dir) = self.dir(group) else { continue };
-            let own = dir.by_age.len() - self.default_groups(group).count();
-            if own > 0 {
+            let user_created = dir.by_age.len() - self.default_groups(group).count();
+            if user_created > 0 {
                 newest = newest.or(dir.by_age.last());
-                count += own;
+                count += user_created;
             }
         }
         Some((newest?, count))

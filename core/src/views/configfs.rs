@@ -72,8 +72,8 @@ impl Subsystem for StackSubsystem<'_> {
         if name.as_bytes().len() > REGION_NAME_MAX {
             return Err(Refusal::RegionNameTooLong);
         }
-        let (method, at) = self.machines.active_method(cx.call, self.effects)?;
-        method.make_region(at, id, name)?;
+        let (method, method_cx) = self.machines.active_method(cx.call, self.effects)?;
+        method.make_region(method_cx, id, name)?;
         let region = method.region();
         self.machines.heartbeat.region_made(id, name);
         self.effects.push(Effect::RegionMade(id));
@@ -85,8 +85,8 @@ impl Subsystem for StackSubsystem<'_> {
     }
 
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId) {
-        if let Some((method, at)) = self.machines.region_method(item, cx.call, self.effects) {
-            method.drop_region(at, item);
+        if let Some((method, method_cx)) = self.machines.region_method(item, cx.call, self.effects) {
+            method.drop_region(method_cx, item);
             self.machines.heartbeat.region_dropped(item);
             self.effects.push(Effect::RegionDropped(item));
         } else {
@@ -149,11 +149,12 @@ impl Subsystem for StackSubsystem<'_> {
             }
             Some(Directory::Nodes | Directory::Other) => return Err(Refusal::Gone),
             None => {
-                let stored = if let Some((method, at)) = machines.region_method(item, cx.call, effects) {
-                    method.store(at, Some(item), attribute, data)?
+                let stored = if let Some((method, method_cx)) = machines.region_method(item, cx.call, effects)
+                {
+                    method.store(method_cx, Some(item), attribute, data)?
                 } else {
-                    let (method, at) = machines.active_method(cx.call, effects)?;
-                    method.store(at, None, attribute, data)?
+                    let (method, method_cx) = machines.active_method(cx.call, effects)?;
+                    method.store(method_cx, None, attribute, data)?
                 };
                 if let Stored::Ignored(rule) = stored {
                     let number = u8::try_from(attribute).unwrap_or(u8::MAX);
@@ -171,16 +172,16 @@ impl Subsystem for StackSubsystem<'_> {
         // same cluster.
         let node = self.machines.nodes.node(target).ok_or(Refusal::LinkNotToNode)?;
         let (name, num) = (node.name.clone(), node.num);
-        let (method, at) =
+        let (method, method_cx) =
             self.machines.region_method(source, cx.call, self.effects).ok_or(Refusal::NoLinksHere)?;
-        method.allow_link(at, source, &name, num)
+        method.allow_link(method_cx, source, &name, num)
     }
 
     fn drop_link(&mut self, cx: &Context<'_>, source: ItemId, target: ItemId) {
         let Some(Node { num: Some(num), name, .. }) = self.machines.nodes.node(target) else { return };
         let node = NodeName { num: *num, name: name.clone() };
-        if let Some((method, at)) = self.machines.region_method(source, cx.call, self.effects) {
-            method.drop_link(at, source, node);
+        if let Some((method, method_cx)) = self.machines.region_method(source, cx.call, self.effects) {
+            method.drop_link(method_cx, source, node);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uo2cb_core::membership::{Departure, Incarnation, Input, Member, Ring};
 
 use crate::faults::Fault;
-use crate::sim::{Event, MS, Sim, Us};
+use crate::sim::{Event, MS, Micros, Sim};
 
 /// Added to a node's number to form the member id of a silent process on that node. A silent process joins
 /// the group but never sends a message.
@@ -31,7 +31,7 @@ pub(crate) struct State {
     /// The members that have been reported to this node's bridge.
     reported: BTreeSet<Member>,
     /// The time at which the last queued input reaches the bridge. Later inputs must not overtake it.
-    last_delivery: Us,
+    last_delivery: Micros,
 }
 
 impl Corosync {
@@ -83,9 +83,9 @@ impl Corosync {
 
     /// Whether this node's ring can currently deliver messages.
     pub(crate) fn can_deliver(&self, node: u32) -> bool {
-        let with = &self.nodes[&node].ring_nodes;
-        let whole = || with.iter().all(|other| self.same_ring(*other, node));
-        self.runs(node) && self.reachable(node).is_superset(with) && whole()
+        let ring_nodes = &self.nodes[&node].ring_nodes;
+        let complete = || ring_nodes.iter().all(|other| self.same_ring(*other, node));
+        self.runs(node) && self.reachable(node).is_superset(ring_nodes) && complete()
     }
 
     fn ring_input(&self, ring: Ring, nodes: &BTreeSet<u32>) -> Input {
@@ -135,11 +135,11 @@ impl Sim {
         let state = self.engine.state_mut(incarnation.node);
         state.own = Some((member, incarnation));
         state.last_delivery = self.now;
-        let (ring, with) = (state.ring, state.ring_nodes.clone());
+        let (ring, ring_nodes) = (state.ring, state.ring_nodes.clone());
         // A new member first receives the ring membership. It then receives the quorum state, which Corosync
         // sends over a separate connection.
-        self.notify(incarnation.node, self.engine.ring_input(ring, &with));
-        self.notify(incarnation.node, Input::Quorum(ring, self.engine.is_majority(&with)));
+        self.notify(incarnation.node, self.engine.ring_input(ring, &ring_nodes));
+        self.notify(incarnation.node, Input::Quorum(ring, self.engine.is_majority(&ring_nodes)));
         self.schedule(0, Event::Join(incarnation, member));
     }
 
@@ -151,11 +151,11 @@ impl Sim {
         if !self.engine.can_deliver(incarnation.node) {
             return self.schedule(20 * MS, Event::Join(incarnation, member));
         }
-        let with = self.engine.nodes[&incarnation.node].ring_nodes.clone();
-        let known = with.iter().flat_map(|node| self.engine.nodes[node].reported.clone());
+        let ring_nodes = self.engine.nodes[&incarnation.node].ring_nodes.clone();
+        let known = ring_nodes.iter().flat_map(|node| self.engine.nodes[node].reported.clone());
         let known = known.filter(|known| *known != member).collect();
         self.engine.state_mut(incarnation.node).reported = known;
-        for node in with {
+        for node in ring_nodes {
             if !self.engine.nodes[&node].reported.contains(&member) {
                 self.notify_members(node, Vec::new(), vec![(member, false)]);
             }
@@ -169,12 +169,12 @@ impl Sim {
             return;
         };
         if !self.engine.can_deliver(incarnation.node) {
-            return self.schedule(20 * MS, Event::Gone(incarnation, how));
+            return self.schedule(20 * MS, Event::Departed(incarnation, how));
         }
-        let with = state.ring_nodes.clone();
+        let ring_nodes = state.ring_nodes.clone();
         let state = self.engine.state_mut(incarnation.node);
         (state.own, state.reported) = (None, BTreeSet::new());
-        for node in with {
+        for node in ring_nodes {
             if self.engine.nodes[&node].reported.contains(&member) {
                 self.notify_members(node, vec![(member, how)], Vec::new());
             }
@@ -211,11 +211,11 @@ impl Sim {
         if !self.engine.can_deliver(incarnation.node) {
             return self.schedule(20 * MS, Event::Send(incarnation));
         }
-        let with = state.ring_nodes.clone();
+        let ring_nodes = state.ring_nodes.clone();
         let Some(message) = self.bridge(incarnation).and_then(|bridge| bridge.outbox.pop_front()) else {
             return;
         };
-        for node in with {
+        for node in ring_nodes {
             self.notify(node, Input::Message(member, message.clone()));
         }
     }
@@ -225,46 +225,46 @@ impl Sim {
         let mut rest: BTreeSet<_> =
             self.engine.nodes.keys().copied().filter(|node| self.engine.runs(*node)).collect();
         while let Some(first) = rest.first().copied() {
-            let part = self.engine.reachable(first);
-            rest.retain(|node| !part.contains(node));
-            let same = part.iter().all(|node| self.engine.same_ring(*node, first));
-            if same && self.engine.nodes[&first].ring_nodes == part {
+            let partition = self.engine.reachable(first);
+            rest.retain(|node| !partition.contains(node));
+            let same = partition.iter().all(|node| self.engine.same_ring(*node, first));
+            if same && self.engine.nodes[&first].ring_nodes == partition {
                 continue;
             }
             // Transient rings may form first. The quorum service does not report them.
             while self.rng.chance(40) {
-                let split: BTreeSet<_> = part.iter().copied().filter(|_| self.rng.chance(50)).collect();
-                let other: BTreeSet<_> = part.difference(&split).copied().collect();
-                for part in [split, other] {
-                    self.install_ring(&part, false);
+                let split: BTreeSet<_> = partition.iter().copied().filter(|_| self.rng.chance(50)).collect();
+                let other: BTreeSet<_> = partition.difference(&split).copied().collect();
+                for partition in [split, other] {
+                    self.install_ring(&partition, false);
                 }
             }
-            self.install_ring(&part, true);
+            self.install_ring(&partition, true);
         }
     }
 
-    fn install_ring(&mut self, nodes: &BTreeSet<u32>, stays: bool) {
+    fn install_ring(&mut self, nodes: &BTreeSet<u32>, is_final: bool) {
         self.engine.seq += 4;
         let Some(first) = nodes.first() else { return };
         let ring = Ring { node: *first, seq: self.engine.seq };
         let quorate = self.engine.is_majority(nodes);
-        self.log(|| format!("ring {ring:?} of {nodes:?}, stays: {stays}"));
+        self.log(|| format!("ring {ring:?} of {nodes:?}, stays: {is_final}"));
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
         for node in nodes {
             let state = self.engine.state_mut(*node);
             (state.ring, state.ring_nodes) = (ring, nodes.clone());
             // Do not report a member as leaving or joining if it already shared this node's previous ring.
-            let stays_with = |member: &Member| before.get(&Corosync::host(*member)) == before.get(node);
-            let left = state.reported.iter().filter(|member| !stays_with(member));
+            let shared_ring = |member: &Member| before.get(&Corosync::host(*member)) == before.get(node);
+            let left = state.reported.iter().filter(|member| !shared_ring(member));
             let left: Vec<_> = left.map(|member| (*member, Departure::NodeDown)).collect();
             let all = nodes.iter().map(|node| &self.engine.nodes[node]);
             let all =
                 all.flat_map(|state| state.own.map(|(own, _)| own).into_iter().chain(state.silent_member));
-            let joined = all.filter(|member| !stays_with(member)).map(|member| (member, true)).collect();
+            let joined = all.filter(|member| !shared_ring(member)).map(|member| (member, true)).collect();
             self.notify_members(*node, left, Vec::new());
             self.notify_members(*node, Vec::new(), joined);
             self.notify(*node, self.engine.ring_input(ring, nodes));
-            if stays {
+            if is_final {
                 self.notify(*node, Input::Quorum(ring, quorate));
             }
         }

@@ -2,14 +2,14 @@
 
 use uo2cb_core::membership::{Fence, Incarnation, Input, Reason};
 
-use crate::sim::{Event, MS, SEC, Sim, Us};
+use crate::sim::{Event, MS, Micros, SEC, Sim};
 
-pub(crate) const HEAL_TIME: Us = 60 * SEC;
+pub(crate) const HEAL_TIME: Micros = 60 * SEC;
 /// The time that Corosync takes to detect a missing node.
-const TOKEN_TIMEOUT: Us = 2200 * MS;
+const TOKEN_TIMEOUT: Micros = 2200 * MS;
 
 /// The maximum delay until all nodes receive a fence confirmation.
-const MAX_CONFIRM_DELAY: Us = SEC;
+const MAX_CONFIRM_DELAY: Micros = SEC;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
@@ -21,7 +21,7 @@ pub(crate) enum Fault {
     FreezeEngine(u32),
     ThawEngine(u32),
     KillBridge(u32),
-    FreezeBridge(u32, Us),
+    FreezeBridge(u32, Micros),
     /// A process that never sends anything joins the group on this node (true), or leaves it.
     SilentMember(u32, bool),
     /// The bridge on this node leaves the group cleanly.
@@ -107,7 +107,7 @@ impl Sim {
                 5 * MS
             }
             Fault::KillBridge(node) => return self.kill_bridge(node),
-            Fault::SilentMember(node, comes) => return self.set_silent_member(node, comes),
+            Fault::SilentMember(node, joins) => return self.set_silent_member(node, joins),
             Fault::FreezeBridge(node, time) => {
                 let now = self.now;
                 let state = self.nodes.get_mut(&node).unwrap();
@@ -115,7 +115,7 @@ impl Sim {
                 if let Some(bridge) = &mut state.bridge {
                     // Assume that the bridge reported to its watchdog just before it froze.
                     bridge.last_report.0 = now;
-                    bridge.frozen = bridge.frozen.max(now + time);
+                    bridge.frozen_until = bridge.frozen_until.max(now + time);
                 }
                 return;
             }
@@ -165,19 +165,19 @@ impl Sim {
         // The fault may have separated some nodes from the majority, so they no longer count as healthy.
         self.mark_minority_unhealthy();
         let jitter = self.rng.below(100 * MS);
-        self.schedule(detection_delay + jitter, Event::Form);
+        self.schedule(detection_delay + jitter, Event::FormRings);
     }
 
     /// Marks the nodes outside the majority as unhealthy. Removing the symlink of an unhealthy node is not a
     /// violation.
     fn mark_minority_unhealthy(&mut self) {
         let engine = &self.engine;
-        let runs = engine.nodes.iter().filter(|(node, _)| engine.runs(**node));
-        let sides: Vec<_> = runs.map(|(node, state)| (*node, state.side)).collect();
+        let running = engine.nodes.iter().filter(|(node, _)| engine.runs(**node));
+        let sides: Vec<_> = running.map(|(node, state)| (*node, state.side)).collect();
         for (node, state) in &mut self.nodes {
             let side = sides.iter().find(|(other, _)| other == node).map(|(_, side)| *side);
-            let with = sides.iter().filter(|(_, other)| Some(*other) == side).count();
-            state.healthy &= with * 2 > self.engine.nodes.len();
+            let side_size = sides.iter().filter(|(_, other)| Some(*other) == side).count();
+            state.healthy &= side_size * 2 > self.engine.nodes.len();
         }
     }
 
@@ -188,7 +188,7 @@ impl Sim {
     }
 
     /// Schedules an input for the node's current bridge, if it has one.
-    fn schedule_input(&mut self, after: Us, node: u32, input: Input) {
+    fn schedule_input(&mut self, after: Micros, node: u32, input: Input) {
         if let Some(bridge) = &self.nodes[&node].bridge {
             self.schedule(after, Event::Input(bridge.incarnation, input));
         }
@@ -214,13 +214,13 @@ impl Sim {
     /// `incarnation` is no longer running, only the confirmation is sent.
     pub(crate) fn power_off_and_confirm(&mut self, incarnation: Incarnation, by: u32) {
         let node = incarnation.node;
-        let still = self.nodes[&node].tree.values().any(|linked| *linked == incarnation)
+        let still_running = self.nodes[&node].tree.values().any(|linked| *linked == incarnation)
             || self.nodes[&node].bridge.as_ref().is_some_and(|bridge| bridge.incarnation == incarnation);
-        if still {
+        if still_running {
             self.log(|| format!("n{node} is fenced"));
             self.power_off(node);
             self.mark_minority_unhealthy();
-            self.schedule(TOKEN_TIMEOUT, Event::Form);
+            self.schedule(TOKEN_TIMEOUT, Event::FormRings);
             let after = 3 * SEC + self.rng.below(3 * SEC);
             self.schedule(after, Event::Fault(Fault::PowerOn(node)));
         }

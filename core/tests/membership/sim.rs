@@ -13,13 +13,13 @@ use crate::corosync::Corosync;
 use crate::faults::Fault;
 
 /// Microseconds.
-pub(crate) type Us = u64;
-pub(crate) const MS: Us = 1000;
-pub(crate) const SEC: Us = 1000 * MS;
+pub(crate) type Micros = u64;
+pub(crate) const MS: Micros = 1000;
+pub(crate) const SEC: Micros = 1000 * MS;
 /// If a bridge sends no report for this long, the watchdog process removes the symlink of the bridge's node.
-const WATCHDOG_TIMEOUT: Us = 3 * SEC;
+const WATCHDOG_TIMEOUT: Micros = 3 * SEC;
 /// The watchdog always allows a bridge at least this much time between two reports.
-const MIN_REPORT_TIMEOUT: Us = SEC;
+const MIN_REPORT_TIMEOUT: Micros = SEC;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
@@ -30,14 +30,14 @@ pub(crate) enum Event {
     Send(Incarnation),
     /// The node's tree executes the next symlink creation or removal that this incarnation of the bridge has
     /// queued.
-    Tree(Incarnation),
+    LinkOp(Incarnation),
     /// The node's watchdog checks this incarnation of its bridge.
-    Watch(Incarnation),
+    Watchdog(Incarnation),
     /// Corosync detects which nodes can reach each other, and forms rings.
-    Form,
+    FormRings,
     /// Corosync announces that a member has joined the group.
     Join(Incarnation, Member),
-    Gone(Incarnation, Departure),
+    Departed(Incarnation, Departure),
     /// A bridge starts, or retries later if it cannot start yet.
     Start(u32),
     Fault(Fault),
@@ -64,20 +64,20 @@ pub(crate) struct Bridge {
     pub(crate) incarnation: Incarnation,
     link_ops: VecDeque<Action>,
     pub(crate) outbox: VecDeque<Message>,
-    wake: Option<Us>,
+    timeout: Option<Micros>,
     /// The time until which the bridge is frozen.
-    pub(crate) frozen: Us,
+    pub(crate) frozen_until: Micros,
     /// The time of the bridge's last report to the watchdog, and the lease expiry in that report.
-    pub(crate) last_report: (Us, Option<Us>),
+    pub(crate) last_report: (Micros, Option<Micros>),
 }
 
 pub(crate) struct Sim {
-    pub(crate) now: Us,
+    pub(crate) now: Micros,
     pub(crate) rng: Rng,
-    queue: BTreeMap<(Us, u64), Event>,
-    events: u64,
+    queue: BTreeMap<(Micros, u64), Event>,
+    last_seq: u64,
     /// The sequence number of the current event.
-    event: u64,
+    current_seq: u64,
     pub(crate) nodes: BTreeMap<u32, Node>,
     pub(crate) engine: Corosync,
     pub(crate) fence: Fence,
@@ -105,8 +105,8 @@ impl Sim {
             now: 0,
             rng,
             queue: BTreeMap::new(),
-            events: 0,
-            event: 0,
+            last_seq: 0,
+            current_seq: 0,
             nodes: nodes.collect(),
             engine: Corosync::new(count),
             fence,
@@ -119,7 +119,7 @@ impl Sim {
             trace: Vec::new(),
             violation: None,
         };
-        sim.schedule(0, Event::Form);
+        sim.schedule(0, Event::FormRings);
         for node in 1..=count {
             sim.schedule_within(2 * SEC, Event::Start(node));
         }
@@ -127,13 +127,13 @@ impl Sim {
         sim
     }
 
-    pub(crate) fn schedule(&mut self, after: Us, event: Event) {
-        self.events += 1;
-        self.queue.insert((self.now + after, self.events), event);
+    pub(crate) fn schedule(&mut self, after: Micros, event: Event) {
+        self.last_seq += 1;
+        self.queue.insert((self.now + after, self.last_seq), event);
     }
 
     /// Schedules an event after a random delay below `limit`.
-    pub(crate) fn schedule_within(&mut self, limit: Us, event: Event) {
+    pub(crate) fn schedule_within(&mut self, limit: Micros, event: Event) {
         let after = self.rng.below(limit);
         self.schedule(after, event);
     }
@@ -152,7 +152,7 @@ impl Sim {
             if time > end {
                 break;
             }
-            (self.now, self.event) = (time, number);
+            (self.now, self.current_seq) = (time, number);
             self.handle_event(event);
             if let Some(violation) = self.violation.take() {
                 return Err(format!("{violation} at {time}"));
@@ -173,11 +173,11 @@ impl Sim {
             Event::Input(incarnation, input) => self.call(incarnation, Some(input)),
             Event::Timeout(incarnation) => self.call(incarnation, None),
             Event::Send(incarnation) => self.send(incarnation),
-            Event::Tree(incarnation) => self.run_link_op(incarnation),
-            Event::Watch(incarnation) => self.watch(incarnation),
+            Event::LinkOp(incarnation) => self.run_link_op(incarnation),
+            Event::Watchdog(incarnation) => self.run_watchdog(incarnation),
             Event::Join(incarnation, member) => self.joined(incarnation, member),
-            Event::Gone(incarnation, how) => self.departed(incarnation, how),
-            Event::Form => self.form_rings(),
+            Event::Departed(incarnation, how) => self.departed(incarnation, how),
+            Event::FormRings => self.form_rings(),
             Event::Start(node) => self.start(node),
             Event::Fault(fault) => self.inject(fault),
             Event::Confirm(incarnation, by) => {
@@ -215,13 +215,13 @@ impl Sim {
             incarnation,
             link_ops: VecDeque::new(),
             outbox: VecDeque::new(),
-            wake: None,
-            frozen: 0,
+            timeout: None,
+            frozen_until: 0,
             last_report: (now, None),
         });
         self.log(|| format!("n{node} joins as {number}"));
         self.join(incarnation, member);
-        self.schedule(WATCHDOG_TIMEOUT, Event::Watch(incarnation));
+        self.schedule(WATCHDOG_TIMEOUT, Event::Watchdog(incarnation));
     }
 
     /// Fences the nodes that are up but unreachable, as a cluster manager does before it starts resources.
@@ -239,11 +239,11 @@ impl Sim {
         let now = self.now;
         let line = if self.traced { format!("n{} {input:?}", incarnation.node) } else { String::new() };
         let Some(bridge) = self.bridge(incarnation) else { return };
-        if bridge.frozen > now {
+        if bridge.frozen_until > now {
             // Requeue the event with its original sequence number, so that it stays ahead of later events.
-            let thaw_time = bridge.frozen;
+            let thaw_time = bridge.frozen_until;
             let event = input.map_or(Event::Timeout(incarnation), |input| Event::Input(incarnation, input));
-            self.queue.insert((thaw_time, self.event), event);
+            self.queue.insert((thaw_time, self.current_seq), event);
             return;
         }
         match input {
@@ -262,7 +262,7 @@ impl Sim {
         }
         let Some(bridge) = self.bridge(incarnation) else { return };
         // Schedule only one timeout event per deadline.
-        let before = std::mem::replace(&mut bridge.wake, timeout);
+        let before = std::mem::replace(&mut bridge.timeout, timeout);
         if let Some(timeout) = timeout.filter(|_| before != timeout) {
             self.schedule(timeout.saturating_sub(now), Event::Timeout(incarnation));
         }
@@ -276,7 +276,7 @@ impl Sim {
             }
             Action::Link(_) | Action::Unlink(_) => {
                 self.bridge(incarnation).unwrap().link_ops.push_back(action);
-                self.schedule_within(5 * MS, Event::Tree(incarnation));
+                self.schedule_within(5 * MS, Event::LinkOp(incarnation));
             }
             Action::Depart(how) => {
                 self.departed(incarnation, how);
@@ -313,11 +313,11 @@ impl Sim {
             self.fence_missing(incarnation.node);
         }
         let refused = !self.healed && self.rng.chance(self.link_failure_percent);
-        let (now, carried) = (self.now, self.engine.can_deliver(incarnation.node));
+        let (now, delivers) = (self.now, self.engine.can_deliver(incarnation.node));
         let Some(bridge) = self.bridge(incarnation) else { return };
         // A bridge may have stale state if it has just been thawed, or if Corosync is not delivering messages
         // to it.
-        let stale = now < bridge.frozen + 100 * MS || !carried;
+        let stale = now < bridge.frozen_until + 100 * MS || !delivers;
         let Some(action) = bridge.link_ops.pop_front() else { return };
         self.log(|| format!("n{} does {action:?}", incarnation.node));
         let node = self.nodes.get_mut(&incarnation.node).unwrap();
@@ -325,11 +325,11 @@ impl Sim {
         let answer = match action {
             Action::Link(other) if refused => Some(Input::Refused(other)),
             Action::Link(other) => {
-                let there = node.tree.insert(other.node, other);
+                let replaced = node.tree.insert(other.node, other);
                 // A node that is not up may link an evicted peer, because a partition can hide the fence from
                 // the node. The node must not come up while that symlink exists.
                 let up = node.tree.contains_key(&incarnation.node);
-                relinks_evicted = there.is_some() || (up && self.evicted.contains(&other));
+                relinks_evicted = replaced.is_some() || (up && self.evicted.contains(&other));
                 if other == incarnation {
                     self.was_up.insert(incarnation);
                     relinks_evicted |=
@@ -367,15 +367,15 @@ impl Sim {
     }
 
     /// Models the watchdog, which kills a hung bridge and removes the symlink of the bridge's node.
-    fn watch(&mut self, incarnation: Incarnation) {
+    fn run_watchdog(&mut self, incarnation: Incarnation) {
         let now = self.now;
         let Some(bridge) = self.bridge(incarnation) else { return };
         let (reported, lease_end) = bridge.last_report;
         let end = reported + WATCHDOG_TIMEOUT;
         let deadline = lease_end.map_or(end, |lease_end| lease_end.clamp(reported + MIN_REPORT_TIMEOUT, end));
-        let due = if bridge.frozen > now { deadline } else { now + SEC };
+        let due = if bridge.frozen_until > now { deadline } else { now + SEC };
         if due > now {
-            self.schedule((due - now).min(100 * MS), Event::Watch(incarnation));
+            self.schedule((due - now).min(100 * MS), Event::Watchdog(incarnation));
         } else {
             self.log(|| format!("n{}: its bridge hangs", incarnation.node));
             self.kill_bridge(incarnation.node);
@@ -395,10 +395,10 @@ impl Sim {
     }
 }
 
-fn instant(us: Us) -> Instant {
+fn instant(us: Micros) -> Instant {
     Instant::at(Duration::from_micros(us))
 }
 
-fn us(instant: Instant) -> Us {
-    instant.since_start().as_micros() as Us
+fn us(instant: Instant) -> Micros {
+    instant.since_start().as_micros() as Micros
 }

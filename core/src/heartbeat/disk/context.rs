@@ -108,7 +108,7 @@ pub(super) struct SharedState {
     pub(super) sets: RegionSets,
     pub(super) timers: Timers<TIMER_COUNT>,
     /// The number of consumers of global heartbeat. `pinned` lists the regions that are pinned for them.
-    pub(super) users: u32,
+    pub(super) consumers: u32,
     pub(super) pinned: Vec<ItemId>,
     pub(super) next_op: OpId,
 }
@@ -120,7 +120,7 @@ impl Default for SharedState {
             mode: Mode::Local,
             sets: RegionSets::default(),
             timers: Timers::default(),
-            users: 0,
+            consumers: 0,
             pinned: Vec::new(),
             next_op: OpId(0),
         }
@@ -150,7 +150,7 @@ impl SharedState {
     /// Whether the regions must be pinned for consumers. With more than `PIN_CUT_OFF` quorum regions,
     /// removing a region is safe.
     pub(super) fn should_pin(&self) -> bool {
-        self.users > 0 && self.sets.quorum.len() <= PIN_CUT_OFF
+        self.consumers > 0 && self.sets.quorum.len() <= PIN_CUT_OFF
     }
 
     pub(super) fn unpin_all(&mut self, effects: &mut Effects) {
@@ -159,7 +159,7 @@ impl SharedState {
 }
 
 pub(super) struct DiskContext<'a> {
-    pub(super) common: &'a mut SharedState,
+    pub(super) shared: &'a mut SharedState,
     pub(super) layer: &'a mut Layer,
     pub(super) nodes: &'a NodeManager,
     pub(super) effects: &'a mut Effects,
@@ -168,35 +168,35 @@ pub(super) struct DiskContext<'a> {
 }
 
 impl<'a> DiskContext<'a> {
-    pub(super) fn new(common: &'a mut SharedState, cx: Context<'a>) -> Self {
+    pub(super) fn new(shared: &'a mut SharedState, cx: Context<'a>) -> Self {
         let Context { call, layer, nodes, effects } = cx;
-        Self { common, layer, nodes, effects, call, now: call.now }
+        Self { shared, layer, nodes, effects, call, now: call.now }
     }
 
     pub(super) fn next_op(&mut self) -> OpId {
-        self.common.next_op.0 += 1;
-        self.common.next_op
+        self.shared.next_op.0 += 1;
+        self.shared.next_op
     }
 
     /// The nodes whose slots are checked: all configured nodes, and unconfigured nodes that are still live.
     pub(super) fn monitored_nodes(&self) -> NodeSet {
-        let mut wanted = self.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
-        wanted.extend(&self.layer.fill_node_map(None));
-        wanted
+        let mut monitored = self.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
+        monitored.extend(&self.layer.fill_node_map(None));
+        monitored
     }
 
     /// Returns true if the node was not live in any region before.
     pub(super) fn joined(&mut self, region: ItemId, num: NodeNum) -> bool {
         let node = NodeName { num, name: self.nodes.name_of(num) };
-        self.method().joined(region, node, Cause::Beats)
+        self.method_context().joined(region, node, Cause::Beats)
     }
 
     /// Returns true if the node is now live in no region.
     pub(super) fn left(&mut self, region: ItemId, num: NodeNum, cause: Cause) -> bool {
-        self.method().left(region, num, cause)
+        self.method_context().left(region, num, cause)
     }
 
-    fn method(&mut self) -> Context<'_> {
+    fn method_context(&mut self) -> Context<'_> {
         Context { call: self.call, layer: self.layer, nodes: self.nodes, effects: self.effects }
     }
 

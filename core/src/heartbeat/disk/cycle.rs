@@ -58,15 +58,15 @@ pub(super) struct RunningRegion {
     clock_reported: bool,
     /// The time of the next heartbeat while the region runs on its own schedule. `None` once the region uses
     /// the tick that all steady regions share.
-    pub(super) next: Option<Instant>,
+    pub(super) next_beat: Option<Instant>,
     /// Whether the next heartbeat became due while the current cycle was still in progress.
     overdue: bool,
     /// The start time of the last sample. A sample is a cycle that counts towards the dead threshold (see
     /// [`tick`](Self::tick)). `is_sample` says whether the current cycle is one.
     pub(super) last_sample: Option<Instant>,
     is_sample: bool,
-    pub(super) steady_left: u32,
-    pub(super) unsteady_left: u32,
+    pub(super) steady_cycles_left: u32,
+    pub(super) start_cycles_left: u32,
     /// The time at which the last successful heartbeat write was submitted. Peers may have seen the block at
     /// any time since.
     pub(super) last_good: Option<Instant>,
@@ -102,12 +102,12 @@ impl RunningRegion {
             cycle: CycleState::Idle,
             seq: 0,
             clock_reported: false,
-            next: None,
+            next_beat: None,
             overdue: false,
             last_sample: None,
             is_sample: true,
-            steady_left: 0,
-            unsteady_left: 0,
+            steady_cycles_left: 0,
+            start_cycles_left: 0,
             last_good: None,
             deadline: None,
             failing: false,
@@ -146,14 +146,14 @@ impl RunningRegion {
             }
         }
         self.waiter = Some(waiter);
-        self.steady_left = steady;
-        self.unsteady_left = steady * 3;
-        self.next = Some(now);
+        self.steady_cycles_left = steady;
+        self.start_cycles_left = steady * 3;
+        self.next_beat = Some(now);
         invalid_seq
     }
 
     pub(super) fn steady(&self) -> bool {
-        self.steady_left == 0
+        self.steady_cycles_left == 0
     }
 
     pub(super) fn in_flight(&self) -> Option<OpId> {
@@ -176,30 +176,30 @@ impl RunningRegion {
         }
         self.clock_reported = behind;
         let (node, generation) = (self.own.get(), self.info.generation);
-        Block { seq: self.seq, node, generation, dead_ms: cx.common.dead_ms() }
+        Block { seq: self.seq, node, generation, dead_ms: cx.shared.dead_ms() }
     }
 
     /// Builds the block that announces a clean stop. The caller must advance the block's sequence number.
     pub(super) fn final_block(&self, cx: &DiskContext<'_>) -> Block {
-        Block { seq: self.seq, node: self.own.get(), generation: 0, dead_ms: cx.common.dead_ms() }
+        Block { seq: self.seq, node: self.own.get(), generation: 0, dead_ms: cx.shared.dead_ms() }
     }
 
     /// Moves a steady region from its own schedule to the shared tick, unless that would delay its next
     /// heartbeat. In that case the region keeps its own schedule for one more heartbeat.
     pub(super) fn join_shared_tick(&mut self, timers: &mut Timers<TIMER_COUNT>) {
-        let Some(next) = self.next else { return };
+        let Some(next) = self.next_beat else { return };
         if timers.get(DiskTimer::Tick).is_none() {
             timers.set(DiskTimer::Tick, Some(next));
         }
         if timers.expired(DiskTimer::Tick, next) {
-            self.next = None;
+            self.next_beat = None;
         }
     }
 
     /// Starts a heartbeat cycle, or marks it as overdue if the previous one is still in progress.
     pub(super) fn tick(&mut self, cx: &mut DiskContext<'_>) -> Progress {
-        if self.next.is_some() {
-            self.next = Some(cx.now.mono.after(PERIOD));
+        if self.next_beat.is_some() {
+            self.next_beat = Some(cx.now.mono.after(PERIOD));
         }
         if self.cycle != CycleState::Idle {
             self.overdue = true;
@@ -210,15 +210,15 @@ impl RunningRegion {
         // that counted. Otherwise a node could be declared dead too early. Cycles come closer together after
         // a late cycle and when the region joins the shared tick.
         self.is_sample = self.last_sample.is_none_or(|last| cx.now.mono >= last.after(PERIOD));
-        let last = self.slots.len() as u64;
-        let wanted = cx.monitored_nodes();
-        let mut inside = wanted.iter().map(NodeNum::get).filter(|num| u64::from(*num) < last);
-        let Some(first) = inside.next() else {
+        let slot_count = self.slots.len() as u64;
+        let monitored = cx.monitored_nodes();
+        let mut with_slot = monitored.iter().map(NodeNum::get).filter(|num| u64::from(*num) < slot_count);
+        let Some(first) = with_slot.next() else {
             self.note(DiskNote::NoNodes, cx);
             return self.finish_cycle(false);
         };
-        let highest = inside.last().unwrap_or(first);
-        if !self.no_slot_reported && wanted.iter().any(|num| u64::from(num.get()) >= last) {
+        let highest = with_slot.last().unwrap_or(first);
+        if !self.no_slot_reported && monitored.iter().any(|num| u64::from(num.get()) >= slot_count) {
             self.no_slot_reported = true;
             self.note(DiskNote::BeyondBlocks(self.slots.len() as u32), cx);
         }
@@ -238,14 +238,14 @@ impl RunningRegion {
     ) -> Option<(Progress, bool)> {
         self.in_flight().filter(|wanted| *wanted == op)?;
         Some(match (self.cycle, result) {
-            (_, Err(errno)) => (self.failed(errno, cx), false),
+            (_, Err(errno)) => (self.on_io_error(errno, cx), false),
             (CycleState::Writing { own_good, changed, since, .. }, Ok(_)) => {
                 self.on_write_done(own_good, changed, since, cx)
             }
             (CycleState::Reading { first, count, began, .. }, Ok(bytes)) => {
                 match bytes.get(..usize::from(count) * self.extent.block_bytes as usize) {
                     Some(bytes) => self.on_read_done(first, began, bytes, cx),
-                    None => (self.failed(Errno::EIO, cx), false),
+                    None => (self.on_io_error(Errno::EIO, cx), false),
                 }
             }
             (CycleState::Idle, Ok(_)) => return None,
@@ -279,13 +279,13 @@ impl RunningRegion {
         // the CPU cache after a whole period, so one sequential pass over them is fastest.
         let states = self.slots.iter().enumerate().skip(first.into());
         let read = states.zip(bytes.chunks_exact(block_bytes));
-        let wanted = cx.monitored_nodes();
+        let monitored = cx.monitored_nodes();
         let to_check = read.filter_map(|((num, state), slot)| {
             let num = NodeNum::new(num as u64)?;
             if num != self.own && state.idle(slot) {
                 return None;
             }
-            if !wanted.contains(num) {
+            if !monitored.contains(num) {
                 self.diagnostics.record_unconfigured_writer(num, slot);
                 return None;
             }
@@ -312,7 +312,7 @@ impl RunningRegion {
         since: Instant,
         cx: &mut DiskContext<'_>,
     ) -> (Progress, bool) {
-        let deadline = since.after(cx.common.write_timeout());
+        let deadline = since.after(cx.shared.write_timeout());
         // A write that took the whole timeout does not count as a success, because peers may already have
         // declared this node dead.
         let good = own_good && cx.now.mono < deadline;
@@ -335,12 +335,12 @@ impl RunningRegion {
     /// Restarts the write timeout at `from`. If the negotiation master has already granted a later deadline,
     /// that deadline is kept.
     pub(super) fn arm_write_timeout(&mut self, from: Instant, cx: &mut DiskContext<'_>) {
-        let deadline = from.after(cx.common.write_timeout());
+        let deadline = from.after(cx.shared.write_timeout());
         let deadline = self.deadline.map_or(deadline, |granted| granted.max(deadline));
         self.deadline = Some(deadline);
-        cx.common.timers.bring_forward(DiskTimer::WriteTimeout, deadline);
+        cx.shared.timers.bring_forward(DiskTimer::WriteTimeout, deadline);
         let next = self.negotiation.restart(cx.now.mono, from, deadline);
-        cx.common.timers.bring_forward(DiskTimer::Negotiation, next);
+        cx.shared.timers.bring_forward(DiskTimer::Negotiation, next);
     }
 
     pub(super) fn time_since_last_good(&self, now: Instant) -> Duration {
@@ -360,7 +360,7 @@ impl RunningRegion {
         }
     }
 
-    fn failed(&mut self, errno: Errno, cx: &mut DiskContext<'_>) -> Progress {
+    fn on_io_error(&mut self, errno: Errno, cx: &mut DiskContext<'_>) -> Progress {
         self.failing = true;
         self.diagnostics.record_failure(cx.now.unix, errno);
         self.note(DiskNote::BeatFailed(errno), cx);
@@ -369,17 +369,17 @@ impl RunningRegion {
 
     fn finish_cycle(&mut self, counts_towards_steady: bool) -> Progress {
         self.cycle = CycleState::Idle;
-        if self.steady_left == 0 {
+        if self.steady_cycles_left == 0 {
             return Progress::Continue;
         }
         if counts_towards_steady {
-            self.steady_left -= 1;
-            if self.steady_left == 0 {
+            self.steady_cycles_left -= 1;
+            if self.steady_cycles_left == 0 {
                 return Progress::Steady;
             }
         }
-        self.unsteady_left = self.unsteady_left.saturating_sub(1);
-        if self.unsteady_left == 0 { Progress::Unstable } else { Progress::Continue }
+        self.start_cycles_left = self.start_cycles_left.saturating_sub(1);
+        if self.start_cycles_left == 0 { Progress::Unstable } else { Progress::Continue }
     }
 
     fn check_own(&mut self, found: &Found, cx: &mut DiskContext<'_>) -> bool {
@@ -389,7 +389,7 @@ impl RunningRegion {
         match own {
             Own::First | Own::Good => {}
             Own::OtherNode | Own::Generation | Own::Seq => {
-                let expected = slot.expected(self.own.get(), cx.common.dead_ms());
+                let expected = slot.expected(self.own.get(), cx.shared.dead_ms());
                 self.diagnostics.record_own_slot_mismatch(cx.now.unix, own, found.block);
                 self.note(DiskNote::OwnSlot { own, expected, found: found.block }, cx);
             }
@@ -404,10 +404,10 @@ impl RunningRegion {
             self.note(DiskNote::BadChecksum { node: num, found: *found }, cx);
         }
         let Some(slot) = self.slots.get_mut(index) else { return false };
-        match slot.judge(found, cx.common.dead_threshold) {
+        match slot.judge(found, cx.shared.dead_threshold) {
             SlotVerdict::Same => false,
             SlotVerdict::Joined => {
-                let (theirs, ours) = (found.block.dead_ms, cx.common.dead_ms());
+                let (theirs, ours) = (found.block.dead_ms, cx.shared.dead_ms());
                 let other = (theirs != 0 && theirs != ours).then_some(theirs);
                 self.diagnostics.record_join(num, other);
                 if let Some(theirs) = other {

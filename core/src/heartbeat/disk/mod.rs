@@ -23,7 +23,7 @@ use self::attributes::{GROUP, GroupFile, Mode, REGION, RegionFile};
 pub(crate) use self::context::RegionSets;
 use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
-use self::region::{DiskRegion, Stage, Stopping};
+use self::region::{DiskRegion, RegionState, Stopping};
 pub use self::slot_liveness::{Left, Slot, SlotVerdict};
 pub use self::status::{BeatCount, DiskPhase, DiskStatus, Findings, OwnSlot, StoppingStatus};
 use super::method_trait::{Context, Method};
@@ -58,13 +58,13 @@ pub struct Disk {
     regions: BTreeMap<ItemId, DiskRegion>,
     /// Stopped regions that have not yet written their final heartbeat block.
     stopping: BTreeMap<ItemId, Stopping>,
-    common: SharedState,
+    shared: SharedState,
 }
 
 impl Disk {
     pub(crate) fn handle_completion(&mut self, cx: Context<'_>, id: ItemId, result: DiskResult<'_>) {
         let only_region = self.regions.len() == 1;
-        let mut cx = DiskContext::new(&mut self.common, cx);
+        let mut cx = DiskContext::new(&mut self.shared, cx);
         // A write timeout may have expired while this process was paused. The node must then self-fence
         // before it writes anything.
         if check_write_timeouts(&mut self.regions, &mut cx) {
@@ -116,7 +116,7 @@ impl Disk {
 
     /// Returns `None` until the region's device is open.
     pub(crate) fn status(&self, id: ItemId) -> Option<DiskStatus> {
-        self.regions.get(&id)?.status(&self.common)
+        self.regions.get(&id)?.status(&self.shared)
     }
 
     pub(crate) fn count(&self, id: ItemId) -> Option<BeatCount> {
@@ -133,12 +133,15 @@ impl Disk {
     }
 
     pub(crate) fn stopping_regions(&self) -> impl Iterator<Item = StoppingStatus> {
-        let status = |of: &Stopping| StoppingStatus { region: of.region.clone(), device: of.device.clone() };
+        let status = |stopping: &Stopping| StoppingStatus {
+            region: stopping.region.clone(),
+            device: stopping.device.clone(),
+        };
         self.stopping.values().map(status)
     }
 
     pub(crate) fn region_sets(&self) -> RegionSets {
-        self.common.sets
+        self.shared.sets
     }
 
     /// The time since the region's last successful heartbeat. It is zero if there has been none, and for
@@ -151,13 +154,13 @@ impl Disk {
     /// In global mode, whether the region is pinned for consumers. Returns `None` in local mode, where each
     /// consumer pins only the region that it holds.
     pub(crate) fn pinned(&self, region: ItemId) -> Option<bool> {
-        self.common.global().then(|| self.common.pinned.contains(&region))
+        self.shared.global().then(|| self.shared.pinned.contains(&region))
     }
 
     /// Computes the o2net message key for a new region called `name`. Returns the existing region with the
     /// same key, if any.
     pub(crate) fn find_key_collision(&self, name: &Name) -> Option<ItemId> {
-        let num = if self.common.global() { self.free_number()? } else { 0 };
+        let num = if self.shared.global() { self.free_number()? } else { 0 };
         let key = timeout_negotiation::key(num, name);
         self.regions.iter().find_map(|(id, region)| (region.key == key).then_some(*id))
     }
@@ -191,14 +194,14 @@ impl Disk {
                 if !no_regions {
                     return Ok(Stored::Ignored("dead_threshold cannot be changed while a region exists"));
                 }
-                self.common.dead_threshold = threshold;
+                self.shared.dead_threshold = threshold;
             }
             GroupFile::Mode => {
                 let mode = Mode::parse(data)?;
                 if !no_regions {
                     return Ok(Stored::Ignored("mode cannot be changed while a region exists"));
                 }
-                self.common.mode = mode;
+                self.shared.mode = mode;
                 cx.effects.note(Note::DiskMode(mode.as_str()));
             }
         }
@@ -208,7 +211,7 @@ impl Disk {
     fn store_dev(&mut self, cx: Context<'_>, id: ItemId, data: &[u8]) -> Result<Stored, Refusal> {
         let stopping = self.stopping.contains_key(&id);
         let region = self.regions.get_mut(&id).ok_or(Refusal::Gone)?;
-        if stopping || !matches!(region.phase, Stage::Idle) {
+        if stopping || !matches!(region.state, RegionState::Idle) {
             return Err(Refusal::RegionStarted);
         }
         let local = cx.nodes.local_node().ok_or(Refusal::NoLocalNode)?;
@@ -221,7 +224,7 @@ impl Disk {
             return Err(Refusal::BeyondBlocks);
         }
         let Call { request, caller, .. } = cx.call;
-        region.phase = Stage::Opening { request: Some(request) };
+        region.state = RegionState::Opening { request: Some(request) };
         let region = cx.layer.by_id(id).ok_or(Refusal::Gone)?.name.clone();
         let open = OpenRequest { request, caller, descriptor, region, extent };
         cx.effects.act(Action::Disk(id, DiskRequest::Open(open)));
@@ -247,15 +250,15 @@ impl Method for Disk {
     }
 
     fn heartbeat_timeout(&self) -> Duration {
-        self.common.write_timeout()
+        self.shared.write_timeout()
     }
 
     fn quorum_delay(&self) -> Option<Duration> {
-        Some(self.common.quorum_delay())
+        Some(self.shared.quorum_delay())
     }
 
     fn make_region(&mut self, cx: Context<'_>, region: ItemId, name: &Name) -> Result<(), Refusal> {
-        let num = if self.common.global() { self.free_number().ok_or(Refusal::TooManyRegions)? } else { 0 };
+        let num = if self.shared.global() { self.free_number().ok_or(Refusal::TooManyRegions)? } else { 0 };
         let key = timeout_negotiation::key(num, name);
         if self.regions.values().any(|other| other.key == key) {
             return Err(Refusal::KeyTaken);
@@ -272,10 +275,10 @@ impl Method for Disk {
         self.drop_expired_stopping_deadlines(cx.call.now.mono);
         let Some(mut region) = self.regions.remove(&id) else { return };
         let request = cx.call.request;
-        let quorum = self.common.sets.quorum.contains(region.num);
+        let quorum = self.shared.sets.quorum.contains(region.num);
         cx.effects.push(Effect::HandleNothing(User::Region(id)));
-        let mut cx = DiskContext::new(&mut self.common, cx);
-        if cx.common.global() {
+        let mut cx = DiskContext::new(&mut self.shared, cx);
+        if cx.shared.global() {
             let steady = region.running().is_none_or(|run| run.steady());
             let note = if steady { DiskNote::Stopped } else { DiskNote::StartAborted };
             region.note(note, &mut cx);
@@ -288,11 +291,11 @@ impl Method for Disk {
             stopping.request = Some(request);
             cx.effects.push(Effect::Stopping(request));
         }
-        cx.common.pinned.retain(|pinned| *pinned != id);
+        cx.shared.pinned.retain(|pinned| *pinned != id);
         // Regions are pinned only while there are few quorum regions, so removing one may require pinning the
         // rest.
         if quorum {
-            pin_all(&self.regions, cx.common, cx.effects);
+            pin_all(&self.regions, cx.shared, cx.effects);
         }
     }
 
@@ -305,8 +308,8 @@ impl Method for Disk {
     fn show(&self, region: Option<ItemId>, file: usize, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let Some(region) = region else {
             match GroupFile::at(file)? {
-                GroupFile::DeadThreshold => line(out, self.common.dead_threshold),
-                GroupFile::Mode => line(out, self.common.mode.as_str()),
+                GroupFile::DeadThreshold => line(out, self.shared.dead_threshold),
+                GroupFile::Mode => line(out, self.shared.mode.as_str()),
             }
             return Ok(());
         };
@@ -336,7 +339,7 @@ impl Method for Disk {
             return self.store_dev(cx, id, data);
         }
         let region = self.regions.get_mut(&id).ok_or(Refusal::Gone)?;
-        if !matches!(region.phase, Stage::Idle) {
+        if !matches!(region.state, RegionState::Idle) {
             return Err(Refusal::RegionStarted);
         }
         let kernel = cx.nodes.kernel();
@@ -350,36 +353,36 @@ impl Method for Disk {
     }
 
     fn hold(&mut self, cx: Context<'_>, region: ItemId) {
-        if !self.common.global() {
+        if !self.shared.global() {
             return cx.effects.push(Effect::Pin(region));
         }
-        self.common.users += 1;
+        self.shared.consumers += 1;
         // As in the kernel, only the first consumer pins regions. Later consumers pin nothing, even if new
         // regions have been created in the meantime.
-        if self.common.users == 1 {
-            pin_all(&self.regions, &mut self.common, cx.effects);
+        if self.shared.consumers == 1 {
+            pin_all(&self.regions, &mut self.shared, cx.effects);
         }
     }
 
     fn release(&mut self, cx: Context<'_>, region: ItemId) {
-        if !self.common.global() {
+        if !self.shared.global() {
             return cx.effects.push(Effect::Unpin(region));
         }
-        self.common.users = self.common.users.saturating_sub(1);
-        if self.common.users == 0 {
-            self.common.unpin_all(cx.effects);
+        self.shared.consumers = self.shared.consumers.saturating_sub(1);
+        if self.shared.consumers == 0 {
+            self.shared.unpin_all(cx.effects);
         }
     }
 
     fn cancel(&mut self, cx: Context<'_>, request: RequestId) {
-        let mut cx = DiskContext::new(&mut self.common, cx);
+        let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.values_mut().find(|region| region.is_awaited_by(request)) {
             region.abort_start(Refusal::StartInterrupted, &mut cx);
         }
     }
 
     fn message(&mut self, cx: Context<'_>, id: ItemId, message: u16, from: NodeNum, payload: &[u8]) -> i32 {
-        let mut cx = DiskContext::new(&mut self.common, cx);
+        let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.get_mut(&id) {
             region.message(message, from, payload, &mut cx);
         }
@@ -394,7 +397,7 @@ impl Method for Disk {
         to: NodeNum,
         result: Result<i32, SendError>,
     ) {
-        let mut cx = DiskContext::new(&mut self.common, cx);
+        let mut cx = DiskContext::new(&mut self.shared, cx);
         if let Some(region) = self.regions.get_mut(&id) {
             region.answered(message, to, result, &mut cx);
         }
@@ -402,7 +405,7 @@ impl Method for Disk {
 
     fn stop_all(&mut self, cx: Context<'_>) {
         self.drop_expired_stopping_deadlines(cx.call.now.mono);
-        let mut cx = DiskContext::new(&mut self.common, cx);
+        let mut cx = DiskContext::new(&mut self.shared, cx);
         for (id, region) in &mut self.regions {
             if let Some(stopping) = region.stop(None, &mut cx) {
                 self.stopping.insert(*id, stopping);
@@ -415,37 +418,41 @@ impl Method for Disk {
     }
 
     fn timeout(&mut self, cx: Context<'_>) {
-        let mut cx = DiskContext::new(&mut self.common, cx);
+        let mut cx = DiskContext::new(&mut self.shared, cx);
         if check_write_timeouts(&mut self.regions, &mut cx) {
             return;
         }
         let now = cx.now.mono;
-        if cx.common.timers.expired(DiskTimer::Tick, now) {
-            let joined = |region: &DiskRegion| region.running().is_some_and(|run| run.next.is_none());
+        if cx.shared.timers.expired(DiskTimer::Tick, now) {
+            let on_shared_tick =
+                |region: &DiskRegion| region.running().is_some_and(|run| run.next_beat.is_none());
             // Schedule from now, not from when the tick was due. If two samples were less than a period
             // apart, a silent node would be declared dead too early.
-            let next = self.regions.values().any(joined).then(|| now.after(PERIOD));
-            cx.common.timers.set(DiskTimer::Tick, next);
-            self.regions.values_mut().filter(|region| joined(region)).for_each(|region| region.tick(&mut cx));
+            let next = self.regions.values().any(on_shared_tick).then(|| now.after(PERIOD));
+            cx.shared.timers.set(DiskTimer::Tick, next);
+            self.regions
+                .values_mut()
+                .filter(|region| on_shared_tick(region))
+                .for_each(|region| region.tick(&mut cx));
         }
-        if cx.common.timers.expired(DiskTimer::StartupTick, now) {
-            let due = |run: &RunningRegion| run.next.is_some_and(|next| next <= now);
+        if cx.shared.timers.expired(DiskTimer::StartupTick, now) {
+            let due = |run: &RunningRegion| run.next_beat.is_some_and(|next| next <= now);
             for region in self.regions.values_mut().filter(|region| region.running().is_some_and(due)) {
                 region.tick(&mut cx);
             }
-            let next = self.regions.values().filter_map(|region| region.running()?.next).min();
-            cx.common.timers.set(DiskTimer::StartupTick, next);
+            let next = self.regions.values().filter_map(|region| region.running()?.next_beat).min();
+            cx.shared.timers.set(DiskTimer::StartupTick, next);
         }
-        if cx.common.timers.expired(DiskTimer::Negotiation, now) {
+        if cx.shared.timers.expired(DiskTimer::Negotiation, now) {
             self.regions.values_mut().for_each(|region| region.negotiate(&mut cx));
             let next =
                 self.regions.values().filter_map(|region| region.running()?.negotiation.next_timeout()).min();
-            cx.common.timers.set(DiskTimer::Negotiation, next);
+            cx.shared.timers.set(DiskTimer::Negotiation, next);
         }
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        self.common.timers.next()
+        self.shared.timers.next()
     }
 
     /// Returns the deadlines that apply if no further heartbeat succeeds, or `None` if no peer relies on this
@@ -455,14 +462,14 @@ impl Method for Disk {
     /// regions that are still writing their final block set them, because peers can still time this node out
     /// there.
     fn good(&self) -> Option<Good> {
-        let Self { regions, stopping, common } = self;
+        let Self { regions, stopping, shared } = self;
         let deadlines = || regions.values().filter_map(|region| Some((region, region.running()?.deadline?)));
         // How many more quorum regions must fail before this node self-fences. Zero means that the failure of
         // any single region is enough.
-        let failures_needed = if common.global() { common.sets.failures_until_fence() as usize } else { 0 };
+        let failures_needed = if shared.global() { shared.sets.failures_until_fence() as usize } else { 0 };
         let until = if failures_needed > 0 {
             // The failure of a region outside the quorum does not matter.
-            let counted = |region: &DiskRegion| common.sets.quorum.contains(region.num);
+            let counted = |region: &DiskRegion| shared.sets.quorum.contains(region.num);
             let mut quorum_deadlines: Vec<Instant> =
                 deadlines().filter(|(region, _)| counted(region)).map(|(_, deadline)| deadline).collect();
             quorum_deadlines.sort_unstable();
@@ -472,26 +479,26 @@ impl Method for Disk {
         };
         let until = until.or_else(|| stopping.values().filter_map(|region| region.deadline).max());
         // Peers wait one period longer than this node's write timeout.
-        until.map(|until| Good { until, dead: until.after(PERIOD), timeout: common.write_timeout() })
+        until.map(|until| Good { until, dead: until.after(PERIOD), timeout: shared.write_timeout() })
     }
 
     fn stop_uncleanly(&mut self, effects: &mut Effects) {
         for (id, region) in &mut self.regions {
-            if !matches!(core::mem::take(&mut region.phase), Stage::Idle) {
+            if !matches!(core::mem::take(&mut region.state), RegionState::Idle) {
                 effects.act(Action::Disk(*id, DiskRequest::Close));
             }
         }
         // Stopping regions must not write their final block either.
         self.stopping.clear();
-        self.common.timers.stop();
+        self.shared.timers.stop();
     }
 }
 
-fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, common: &mut SharedState, effects: &mut Effects) {
-    if common.should_pin() {
+fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, shared: &mut SharedState, effects: &mut Effects) {
+    if shared.should_pin() {
         for id in regions.keys() {
-            if !common.pinned.contains(id) {
-                common.pinned.push(*id);
+            if !shared.pinned.contains(id) {
+                shared.pinned.push(*id);
                 effects.push(Effect::Pin(*id));
             }
         }
@@ -501,7 +508,7 @@ fn pin_all(regions: &BTreeMap<ItemId, DiskRegion>, common: &mut SharedState, eff
 /// Returns true if an expired write timeout fences this node.
 fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut DiskContext<'_>) -> bool {
     let now = cx.now.mono;
-    if !cx.common.timers.expired(DiskTimer::WriteTimeout, now) {
+    if !cx.shared.timers.expired(DiskTimer::WriteTimeout, now) {
         return false;
     }
     let mut fenced = false;
@@ -512,6 +519,6 @@ fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut Dis
         }
     }
     let next = regions.values().filter_map(|region| region.running()?.deadline).min();
-    cx.common.timers.set(DiskTimer::WriteTimeout, next);
+    cx.shared.timers.set(DiskTimer::WriteTimeout, next);
     fenced
 }

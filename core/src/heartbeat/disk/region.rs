@@ -37,11 +37,11 @@ pub(super) struct DiskRegion {
     pub(super) key: u32,
     /// Whether an rmdir is waiting for the current heartbeat cycle to finish.
     pub(super) removal_pending: bool,
-    pub(super) phase: Stage,
+    pub(super) state: RegionState,
 }
 
 #[derive(Debug, Default)]
-pub(super) enum Stage {
+pub(super) enum RegionState {
     #[default]
     Idle,
     /// The driver is opening the device for a write to the configfs attribute `dev`. `request` identifies
@@ -60,27 +60,35 @@ impl DiskRegion {
         for message in [NEGO_TIMEOUT_MSG, NEGO_APPROVE_MSG] {
             effects.push(Effect::Handle(Kind { message, key }, 1, User::Region(id)));
         }
-        Self { id, name, extent: Extent::default(), num, key, removal_pending: false, phase: Stage::Idle }
+        Self {
+            id,
+            name,
+            extent: Extent::default(),
+            num,
+            key,
+            removal_pending: false,
+            state: RegionState::Idle,
+        }
     }
 
     pub(super) fn running(&self) -> Option<&RunningRegion> {
-        match &self.phase {
-            Stage::Running(run) => Some(run),
-            Stage::Idle | Stage::Opening { .. } | Stage::Populating { .. } => None,
+        match &self.state {
+            RegionState::Running(run) => Some(run),
+            RegionState::Idle | RegionState::Opening { .. } | RegionState::Populating { .. } => None,
         }
     }
 
     fn running_mut(&mut self) -> Option<&mut RunningRegion> {
-        match &mut self.phase {
-            Stage::Running(run) => Some(run),
-            Stage::Idle | Stage::Opening { .. } | Stage::Populating { .. } => None,
+        match &mut self.state {
+            RegionState::Running(run) => Some(run),
+            RegionState::Idle | RegionState::Opening { .. } | RegionState::Populating { .. } => None,
         }
     }
 
     pub(super) fn device(&self) -> Option<&DiskInfo> {
-        match &self.phase {
-            Stage::Running(run) | Stage::Populating { run, .. } => Some(&run.info),
-            Stage::Idle | Stage::Opening { .. } => None,
+        match &self.state {
+            RegionState::Running(run) | RegionState::Populating { run, .. } => Some(&run.info),
+            RegionState::Idle | RegionState::Opening { .. } => None,
         }
     }
 
@@ -90,14 +98,14 @@ impl DiskRegion {
 
     pub(super) fn opened(&mut self, result: Result<DiskInfo, Refusal>, cx: &mut DiskContext<'_>) {
         // Ignore a duplicate result. Handling it would close a device that is in use.
-        let Stage::Opening { request } = self.phase else { return };
-        self.phase = Stage::Idle;
+        let RegionState::Opening { request } = self.state else { return };
+        self.state = RegionState::Idle;
         let open = result.is_ok();
-        let begun = match request {
+        let started = match request {
             Some(request) => result.and_then(|info| self.start_populating(request, info, cx)),
             None => Err(Refusal::StartInterrupted),
         };
-        if let Err(refusal) = begun {
+        if let Err(refusal) = started {
             if open {
                 cx.disk(self.id, DiskRequest::Close);
             }
@@ -127,7 +135,7 @@ impl DiskRegion {
         let op = cx.next_op();
         cx.disk(self.id, DiskRequest::Slots(op, Access::Read { first: 0, count: blocks }));
         let run = Box::new(RunningRegion::new(self.id, self.name.clone(), self.extent, info, local.id, own));
-        self.phase = Stage::Populating { request, op, run };
+        self.state = RegionState::Populating { request, op, run };
         Ok(())
     }
 
@@ -139,24 +147,28 @@ impl DiskRegion {
         only_region: bool,
         cx: &mut DiskContext<'_>,
     ) {
-        match &mut self.phase {
-            Stage::Populating { op: wanted, .. } if *wanted == op => self.populate(result, only_region, cx),
-            Stage::Running(run) => {
+        match &mut self.state {
+            RegionState::Populating { op: wanted, .. } if *wanted == op => {
+                self.populate(result, only_region, cx)
+            }
+            RegionState::Running(run) => {
                 if let Some((outcome, good)) = run.handle_completion(op, result, cx) {
                     self.after_cycle(outcome, good, cx);
                 }
             }
-            Stage::Populating { .. } | Stage::Idle | Stage::Opening { .. } => {}
+            RegionState::Populating { .. } | RegionState::Idle | RegionState::Opening { .. } => {}
         }
     }
 
     fn populate(&mut self, result: Result<&[u8], Errno>, only_region: bool, cx: &mut DiskContext<'_>) {
-        let Stage::Populating { request, mut run, .. } = core::mem::take(&mut self.phase) else { return };
+        let RegionState::Populating { request, mut run, .. } = core::mem::take(&mut self.state) else {
+            return;
+        };
         let length = self.extent.blocks as usize * self.extent.block_bytes as usize;
         let refusal = match result.and_then(|bytes| bytes.get(..length).ok_or(Errno::EIO)) {
             _ if cx.nodes.local_node().is_none_or(|local| local.id != run.local) => Refusal::NoLocalNode,
             Ok(bytes) => {
-                let steady = if only_region && cx.common.global() {
+                let steady = if only_region && cx.shared.global() {
                     STEADY_ITERATIONS_SINGLE_GLOBAL
                 } else {
                     STEADY_ITERATIONS
@@ -166,10 +178,10 @@ impl DiskRegion {
                 }
                 cx.effects.push(Effect::Pin(run.local));
                 let outcome = run.tick(cx);
-                if let Some(next) = run.next {
-                    cx.common.timers.bring_forward(DiskTimer::StartupTick, next);
+                if let Some(next) = run.next_beat {
+                    cx.shared.timers.bring_forward(DiskTimer::StartupTick, next);
                 }
-                self.phase = Stage::Running(run);
+                self.state = RegionState::Running(run);
                 return self.after_cycle(outcome, false, cx);
             }
             Err(errno) => {
@@ -185,24 +197,24 @@ impl DiskRegion {
         let Some(run) = self.running_mut() else { return };
         let outcome = run.tick(cx);
         if run.steady() {
-            run.join_shared_tick(&mut cx.common.timers);
+            run.join_shared_tick(&mut cx.shared.timers);
         }
         self.after_cycle(outcome, false, cx);
     }
 
     fn after_cycle(&mut self, outcome: Progress, good: bool, cx: &mut DiskContext<'_>) {
-        let (id, num, global) = (self.id, self.num, cx.common.global());
+        let (id, num, global) = (self.id, self.num, cx.shared.global());
         let Some(run) = self.running_mut() else { return };
         if good && run.steady() && outcome == Progress::Continue {
-            cx.common.sets.failed.remove(num);
+            cx.shared.sets.failed.remove(num);
             if global
-                && !cx.common.sets.quorum.contains(num)
+                && !cx.shared.sets.quorum.contains(num)
                 && cx.layer.fill_node_map(Some(id)) == cx.layer.fill_node_map(None)
             {
-                cx.common.sets.quorum.insert(num);
+                cx.shared.sets.quorum.insert(num);
                 run.note(DiskNote::QuorumDevice, cx);
-                if !cx.common.should_pin() {
-                    cx.common.unpin_all(cx.effects);
+                if !cx.shared.should_pin() {
+                    cx.shared.unpin_all(cx.effects);
                 }
             }
         }
@@ -210,10 +222,10 @@ impl DiskRegion {
             Progress::Continue => {}
             Progress::Steady => {
                 if global {
-                    cx.common.sets.live.insert(num);
+                    cx.shared.sets.live.insert(num);
                     run.note(DiskNote::Started, cx);
                 }
-                run.join_shared_tick(&mut cx.common.timers);
+                run.join_shared_tick(&mut cx.shared.timers);
                 if let Some(request) = run.waiter.take() {
                     cx.complete_store(request, Ok(()));
                 }
@@ -237,27 +249,27 @@ impl DiskRegion {
     }
 
     pub(super) fn is_awaited_by(&self, request: RequestId) -> bool {
-        match &self.phase {
-            Stage::Opening { request: waiter } => *waiter == Some(request),
-            Stage::Populating { request: waiter, .. } => *waiter == request,
-            Stage::Running(run) => run.waiter == Some(request),
-            Stage::Idle => false,
+        match &self.state {
+            RegionState::Opening { request: waiter } => *waiter == Some(request),
+            RegionState::Populating { request: waiter, .. } => *waiter == request,
+            RegionState::Running(run) => run.waiter == Some(request),
+            RegionState::Idle => false,
         }
     }
 
     /// Aborts the region's start as if it had never been attempted. No final block is written.
     pub(super) fn abort_start(&mut self, refusal: Refusal, cx: &mut DiskContext<'_>) {
-        let request = match core::mem::take(&mut self.phase) {
-            Stage::Idle => return,
-            Stage::Opening { request } => {
-                self.phase = Stage::Opening { request: None };
+        let request = match core::mem::take(&mut self.state) {
+            RegionState::Idle => return,
+            RegionState::Opening { request } => {
+                self.state = RegionState::Opening { request: None };
                 request
             }
-            Stage::Populating { request, .. } => {
+            RegionState::Populating { request, .. } => {
                 cx.disk(self.id, DiskRequest::Close);
                 Some(request)
             }
-            Stage::Running(mut run) => {
+            RegionState::Running(mut run) => {
                 run.leave_all(Cause::Stopped, cx);
                 cx.effects.push(Effect::Unpin(run.local));
                 cx.disk(self.id, DiskRequest::Close);
@@ -288,13 +300,13 @@ impl DiskRegion {
             self.abort_start(Refusal::StartStopped, cx);
             return None;
         }
-        let Stage::Running(mut run) = core::mem::take(&mut self.phase) else { return None };
+        let RegionState::Running(mut run) = core::mem::take(&mut self.state) else { return None };
         if core::mem::take(&mut self.removal_pending) {
             // An rmdir was waiting for the heartbeat cycle. Let it proceed, because all regions are being
             // stopped anyway.
             cx.effects.push(Effect::Quiet(self.id));
         }
-        cx.common.sets.remove(self.num);
+        cx.shared.sets.remove(self.num);
         run.leave_all(Cause::Stopped, cx);
         cx.effects.push(Effect::Unpin(run.local));
         let mut stopping = Stopping {
@@ -323,8 +335,8 @@ impl DiskRegion {
         run.deadline.take_if(|deadline| *deadline <= cx.now.mono)?;
         let silent = run.time_since_last_good(cx.now.mono);
         run.note(DiskNote::WriteTimeout(silent), cx);
-        if cx.common.global() {
-            let sets = &mut cx.common.sets;
+        if cx.shared.global() {
+            let sets = &mut cx.shared.sets;
             if sets.quorum.contains(num) {
                 sets.failed.insert(num);
             }
@@ -337,7 +349,7 @@ impl DiskRegion {
 
     pub(super) fn negotiate(&mut self, cx: &mut DiskContext<'_>) {
         let (id, key, num, now, timeout) =
-            (self.id, self.key, self.num, cx.now.mono, cx.common.write_timeout());
+            (self.id, self.key, self.num, cx.now.mono, cx.shared.write_timeout());
         let Some(run) = self.running_mut() else { return };
         if !run.negotiation.take_due(now) {
             return;
@@ -345,8 +357,8 @@ impl DiskRegion {
         if run.failing {
             // I/O is returning errors instead of hanging. The fault may be local to this node, so the node
             // does not ask the master for more time.
-            let (silent, sets) = (run.time_since_last_good(now), &cx.common.sets);
-            let fences = !cx.common.global() || sets.quorum.contains(num) && sets.failures_until_fence() <= 1;
+            let (silent, sets) = (run.time_since_last_good(now), &cx.shared.sets);
+            let fences = !cx.shared.global() || sets.quorum.contains(num) && sets.failures_until_fence() <= 1;
             return run.note(DiskNote::HalfSilent { silent, timeout, fences }, cx);
         }
         let (own, live) = (run.own, cx.layer.fill_node_map(None));
@@ -365,7 +377,7 @@ impl DiskRegion {
                 run.note(DiskNote::AllHung, cx);
                 run.arm_write_timeout(now, cx);
                 live.iter().filter(|node| *node != own).for_each(|node| send(NEGO_APPROVE_MSG, node, cx));
-                cx.common.sets.failed.remove(num);
+                cx.shared.sets.failed.remove(num);
             }
         }
     }
@@ -377,7 +389,7 @@ impl DiskRegion {
             let (num, now) = (self.num, cx.now.mono);
             if let Some(run) = self.running_mut().filter(|run| run.steady()) {
                 run.arm_write_timeout(now, cx);
-                cx.common.sets.failed.remove(num);
+                cx.shared.sets.failed.remove(num);
             }
             return;
         }
@@ -414,16 +426,16 @@ impl DiskRegion {
     /// The region's phase. It is never [`DiskPhase::Stopping`], because stopping regions are tracked
     /// separately, in `Disk::stopping`.
     pub(super) fn phase(&self) -> DiskPhase {
-        match &self.phase {
-            Stage::Idle => DiskPhase::NoDevice { numbered: self.extent.complete() },
-            Stage::Opening { .. } => DiskPhase::Opening,
-            Stage::Populating { .. } => DiskPhase::Reading,
-            Stage::Running(run) if run.steady() => DiskPhase::Steady,
-            Stage::Running(_) => DiskPhase::Starting,
+        match &self.state {
+            RegionState::Idle => DiskPhase::NoDevice { numbered: self.extent.complete() },
+            RegionState::Opening { .. } => DiskPhase::Opening,
+            RegionState::Populating { .. } => DiskPhase::Reading,
+            RegionState::Running(run) if run.steady() => DiskPhase::Steady,
+            RegionState::Running(_) => DiskPhase::Starting,
         }
     }
 
-    pub(super) fn status(&self, common: &SharedState) -> Option<DiskStatus> {
+    pub(super) fn status(&self, shared: &SharedState) -> Option<DiskStatus> {
         let (info, run) = (self.device()?, self.running());
         let starting = run.filter(|run| !run.steady());
         let Extent { block_bytes, start_block, blocks } = self.extent;
@@ -434,13 +446,13 @@ impl DiskRegion {
             start_block,
             blocks,
             steady: run.is_some_and(RunningRegion::steady),
-            beats_left: starting.map_or(0, |run| run.steady_left),
-            beats_limit: starting.map_or(0, |run| run.unsteady_left),
-            next_beat: starting.and_then(|run| run.next),
+            beats_left: starting.map_or(0, |run| run.steady_cycles_left),
+            beats_limit: starting.map_or(0, |run| run.start_cycles_left),
+            next_beat: starting.and_then(|run| run.next_beat),
             beating: self.in_flight(),
             last_good: run.and_then(|run| run.last_good),
-            write_timeout: common.write_timeout(),
-            dead_ms: common.dead_ms(),
+            write_timeout: shared.write_timeout(),
+            dead_ms: shared.dead_ms(),
             findings: run.map(RunningRegion::findings).unwrap_or_default(),
             beats: run.into_iter().flat_map(RunningRegion::beats).collect(),
         })

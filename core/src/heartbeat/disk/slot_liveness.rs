@@ -11,8 +11,8 @@ pub(super) const LIVE_THRESHOLD: u32 = 2;
 pub struct Slot {
     last_seq: u64,
     last_generation: u64,
-    equal: u32,
-    changed: u32,
+    equal_samples: u32,
+    changed_samples: u32,
     live: bool,
 }
 
@@ -52,7 +52,7 @@ impl Slot {
 
     /// The number of consecutive samples without a valid change.
     pub fn unchanged(&self) -> u32 {
-        self.equal
+        self.equal_samples
     }
 
     /// Marks the node as not live because the region is stopping. Returns true if it was live.
@@ -92,7 +92,7 @@ impl Slot {
         let last = (self.last_seq, self.last_generation);
         // Do not skip the slot of a node that has just restarted. That node is not live, but it already has
         // enough changed samples to rejoin at the next sample, even an unchanged one.
-        let cannot_join = !self.live && self.changed < LIVE_THRESHOLD;
+        let cannot_join = !self.live && self.changed_samples < LIVE_THRESHOLD;
         cannot_join && Block::fields(slot).is_some_and(|(block, _)| (block.seq, block.generation) == last)
     }
 
@@ -102,27 +102,27 @@ impl Slot {
         if found.good {
             let Block { seq, generation, .. } = found.block;
             if seq == self.last_seq {
-                self.equal = self.equal.saturating_add(1);
+                self.equal_samples = self.equal_samples.saturating_add(1);
             } else {
-                self.changed = self.changed.saturating_add(1);
+                self.changed_samples = self.changed_samples.saturating_add(1);
             }
             self.last_seq = seq;
             if generation != self.last_generation {
-                self.equal = 0;
+                self.equal_samples = 0;
                 restarted = Some(if generation == 0 { Left::Clean } else { Left::Restarted });
             }
             self.last_generation = generation;
         } else if self.live {
-            self.equal = self.equal.saturating_add(1);
+            self.equal_samples = self.equal_samples.saturating_add(1);
         } else {
             return SlotVerdict::Same;
         }
         if !self.live {
-            if self.changed < LIVE_THRESHOLD {
+            if self.changed_samples < LIVE_THRESHOLD {
                 return SlotVerdict::Same;
             }
             self.live = true;
-            self.equal = 0;
+            self.equal_samples = 0;
             return SlotVerdict::Joined;
         }
         if let Some(left) = restarted {
@@ -130,14 +130,14 @@ impl Slot {
             self.live = false;
             return SlotVerdict::Left(left);
         }
-        if self.equal >= dead_threshold {
+        if self.equal_samples >= dead_threshold {
             self.live = false;
-            self.changed = 0;
+            self.changed_samples = 0;
             return SlotVerdict::Left(Left::Silent);
         }
-        if self.changed > 0 {
-            self.changed = 0;
-            self.equal = 0;
+        if self.changed_samples > 0 {
+            self.changed_samples = 0;
+            self.equal_samples = 0;
         }
         SlotVerdict::Same
     }

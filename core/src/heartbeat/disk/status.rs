@@ -239,10 +239,10 @@ impl Diagnostics {
     }
 
     pub(super) fn findings(&self, live: impl Fn(&NodeNum) -> bool) -> Findings {
-        let mut found = self.findings.clone();
-        found.dead_ms.retain(|(num, _)| live(num));
-        found.dead_ms.sort_unstable();
-        found.strangers.extend(&self.previous_window);
-        found
+        let mut findings = self.findings.clone();
+        findings.dead_ms.retain(|(num, _)| live(num));
+        findings.dead_ms.sort_unstable();
+        findings.strangers.extend(&self.previous_window);
+        findings
     }
 }

@@ -86,8 +86,8 @@ impl Negotiation {
         match live.iter().next() {
             None => (None, HangStep::Wait),
             Some(master) if master != own => {
-                let waits = core::mem::replace(&mut self.asking, true);
-                (Some(hung(Some(master))), if waits { HangStep::Wait } else { HangStep::Ask(master) })
+                let already_asked = core::mem::replace(&mut self.asking, true);
+                (Some(hung(Some(master))), if already_asked { HangStep::Wait } else { HangStep::Ask(master) })
             }
             Some(_) => {
                 let note = self.asked.insert(own).then(|| hung(None));

@@ -22,8 +22,8 @@ fn the_higher_node_connects_when_it_sees_the_lower_one() {
     assert_eq!(net.pins(), [(1, 1)]);
     net.event(NetEvent::Connected { connection, port: 50_000 });
     // The handshake of a kernel with the same timeouts.
-    let greeting = b"\0\0\0\0\0\0\0\x0b\0\0\0\0\0\0\0\x01\0\0\x2e\xe0\0\0\x13\x88\0\0\x03\xe8\0\0\x03\xe8";
-    assert_eq!(net.sent(connection), greeting);
+    let handshake = b"\0\0\0\0\0\0\0\x0b\0\0\0\0\0\0\0\x01\0\0\x2e\xe0\0\0\x13\x88\0\0\x03\xe8\0\0\x03\xe8";
+    assert_eq!(net.sent(connection), handshake);
     assert!(net.log_lines().is_empty() && net.edges().is_empty() && net.net.connected().is_empty());
     net.receive_handshake(connection);
     assert_eq!(net.log_lines(), ["o2net: Connected to node n1 (num 1) at 10.9.0.1:7777"]);
@@ -138,7 +138,7 @@ fn rejected_handshake_is_retried_after_the_idle_timeout() {
     assert_eq!(times, [0, 5000, 10_000, 15_000]);
     let line = "o2net: node n1 (num 1) at 10.9.0.1:7777 uses a heartbeat timeout of 16000 ms, but we use 12000 ms \
                 locally. Disconnecting.";
-    assert_eq!(net.log_lines().iter().filter(|said| *said == line).count(), 3);
+    assert_eq!(net.log_lines().iter().filter(|logged| *logged == line).count(), 3);
     assert!(net.edges().is_empty(), "a refused peer leads to no fence");
 }
 
@@ -158,13 +158,13 @@ fn partial_handshake_times_out() {
     let mut net = Fixture::new(1);
     net.up(2);
     let connection = net.accept(1, 2);
-    let greeting = TIMING.handshake().encode();
-    net.receive(connection, &greeting[..31]);
+    let handshake = TIMING.handshake().encode();
+    net.receive(connection, &handshake[..31]);
     net.wait(5000);
     assert_eq!((net.closed().len(), net.net.sockets(), net.pins().len()), (1, 0, 0));
     // A handshake may come byte by byte.
     let connection = net.accept(2, 2);
-    greeting.iter().for_each(|byte| net.receive(connection, &[*byte]));
+    handshake.iter().for_each(|byte| net.receive(connection, &[*byte]));
     assert_eq!(net.net.connected().len(), 1);
 }
 

@@ -41,12 +41,13 @@ fn stats(peer: &PeerStatus, out: &mut Vec<u8>) {
 fn container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
     let own = machines.nodes.local_node().and_then(Node::endpoint);
     let node = machines.nodes.node_by_num(peer.num).and_then(Node::endpoint);
-    let (Some(own), Some(node), Some(made)) = (own, node, peer.made) else { return };
-    let chosen = peer.port.unwrap_or_default();
-    let (local_port, remote_port) = if made { (chosen, node.port) } else { (own.port, chosen) };
+    let (Some(own), Some(node), Some(outbound)) = (own, node, peer.made) else { return };
+    let ephemeral_port = peer.port.unwrap_or_default();
+    let (local_port, remote_port) =
+        if outbound { (ephemeral_port, node.port) } else { (own.port, ephemeral_port) };
     let usecs = |at: Option<Instant>| at.map_or(0, |at| at.since_start().as_micros());
     let (heard, last) = (usecs(peer.heard), peer.counters.last);
-    let good = matches!(peer.phase, PeerPhase::Connected | PeerPhase::Silent);
+    let handshake_ok = matches!(peer.phase, PeerPhase::Connected | PeerPhase::Silent);
     let handled = usecs(last.map(|last| last.at));
     let kind = last.map(|last| last.kind);
     // The kernel prints a pointer or `(____ptrval____)` here. The value has no use, so print the node number
@@ -59,7 +60,7 @@ fn container(machines: &StateMachines, peer: &PeerStatus, out: &mut Vec<u8>) {
     );
     line(out, format_args!("  remote node:     {}", node.name));
     line(out, format_args!("  page off:        {}", peer.inbox));
-    line(out, format_args!("  handshake ok:    {}", u8::from(good)));
+    line(out, format_args!("  handshake ok:    {}", u8::from(handshake_ok)));
     line(out, format_args!("  timer:           {} usecs", usecs(peer.idle_since)));
     for name in ["data ready:      ", "advance start:   ", "advance stop:    "] {
         line(out, format_args!("  {name}{heard} usecs"));

@@ -39,9 +39,9 @@ fn seq_rises_whatever_the_wall_clock_does() {
                 last = seq;
                 sim.wait(2000);
             }
-            assert_eq!((sim.harness.done(request), sim.fences()), (Some(Ok(())), 0), "{number}");
+            assert_eq!((sim.harness.done(request), sim.fence_count()), (Some(Ok(())), 0), "{number}");
             sim.remove('R');
-            sim.region('R');
+            sim.add_region('R');
         }
     }
 }

@@ -23,7 +23,7 @@ fn a_wrong_checksum_in_the_own_slot_is_ignored() {
     sim.wait(2000);
     assert_eq!(sim.harness.log_records().len(), notes);
     assert!(sim.slot(0).good);
-    assert_eq!(sim.debug("R/elapsed_time_in_ms"), "0\n");
+    assert_eq!(sim.debugfs("R/elapsed_time_in_ms"), "0\n");
 }
 
 #[test]
@@ -37,11 +37,11 @@ fn bad_checksum_is_a_logged_miss_only_for_live_nodes() {
         sim.corrupt(2);
     }
     // Node 2 is still live, because 30 corrupt samples are one fewer than the dead threshold.
-    assert_eq!(sim.debug("livenodes"), "0 2 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
     assert_eq!(sim.log_lines("Node 2 has written a bad crc to vda: seq = 0x67, node = 2").len(), 30);
     assert!(sim.log_lines("Node 3").is_empty());
     sim.wait(2000);
-    assert_eq!(sim.debug("livenodes"), "0 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 \n");
 }
 
 #[test]
@@ -77,11 +77,11 @@ fn down_event_reports_its_cause() {
             Cause::Stopped => sim.peer_heartbeats('R', 2, 0, 4..5),
             _ => {
                 sim.wait(6 * 2000);
-                assert_eq!(sim.debug("livenodes"), "0 2 \n");
+                assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
                 sim.wait(2000);
             }
         }
-        assert_eq!(sim.debug("livenodes"), "0 \n");
+        assert_eq!(sim.debugfs("livenodes"), "0 \n");
         let events = sim.harness.log_records().into_iter().filter_map(|note| match note {
             Note::Event(event) if event.node.num.get() == 2 => Some((event.edge, event.cause)),
             _ => None,
@@ -89,10 +89,10 @@ fn down_event_reports_its_cause() {
         assert_eq!(events.collect::<Vec<_>>(), [(Edge::Up, Cause::Beats), (Edge::Down, cause)]);
         // The node is now down. If it went down because it restarted, its next heartbeat brings it back up.
         sim.wait(2000);
-        assert_eq!(sim.debug("livenodes"), "0 \n");
+        assert_eq!(sim.debugfs("livenodes"), "0 \n");
         if cause == Cause::Restarted {
             sim.peer_heartbeats('R', 2, 4, 5..6);
-            assert_eq!(sim.debug("livenodes"), "0 2 \n");
+            assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
         }
     }
 }
@@ -104,25 +104,25 @@ fn node_number_in_peer_slot_is_ignored() {
         sim.put(2, block(99, seq, 3));
         sim.wait(2000);
     }
-    assert_eq!(sim.debug("livenodes"), "0 2 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
 }
 
 #[test]
 fn unconfigured_node_is_ignored_unless_still_live() {
     let mut sim = Sim::started_with_nodes("n0", &[0, 2, 3]);
     sim.peer_heartbeats('R', 1, 3, 1..5);
-    assert_eq!(sim.debug("livenodes"), "0 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 \n");
     sim.peer_heartbeats('R', 2, 3, 1..4);
-    assert_eq!(sim.debug("livenodes"), "0 2 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
     sim.harness.rmdir("cluster/c/node/n2").unwrap();
     sim.harness.rmdir("cluster/c/node/n3").unwrap();
     sim.peer_heartbeats('R', 2, 3, 4..6);
-    assert_eq!(sim.debug("livenodes"), "0 2 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 2 \n");
     assert_eq!(sim.reads.last(), Some(&('R', 0, 3)));
     sim.peer_heartbeats('R', 2, 0, 6..7);
-    assert_eq!(sim.debug("livenodes"), "0 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 \n");
     sim.peer_heartbeats('R', 2, 4, 7..12);
-    assert_eq!(sim.debug("livenodes"), "0 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 \n");
     assert_eq!(sim.reads.last(), Some(&('R', 0, 1)));
 }
 

@@ -14,10 +14,10 @@ fn remaining_ms(sim: &Sim) -> Option<[u128; 2]> {
 fn assert_fenced_at_deadline(sim: &mut Sim, case: &str) {
     let [until, _] = remaining_ms(sim).unwrap();
     sim.wait(until as u64 - 1);
-    assert_eq!(sim.fences(), 0, "{case}");
+    assert_eq!(sim.fence_count(), 0, "{case}");
     assert!(matches!(sim.beats(), Beats::Good(_)), "{case}");
     sim.wait(1);
-    assert_eq!((sim.fences(), sim.beats()), (1, Beats::Fenced), "{case}");
+    assert_eq!((sim.fence_count(), sim.beats()), (1, Beats::Fenced), "{case}");
     sim.wait(100_000);
     assert_eq!(sim.beats(), Beats::Fenced, "{case}");
 }
@@ -34,7 +34,7 @@ fn no_deadline_before_first_region_is_steady() {
     let Beats::Good(good) = sim.beats() else { panic!() };
     assert_eq!((good.timeout, good.dead.since(good.until)), (Duration::from_secs(60), PERIOD));
     // A start that fails changes nothing.
-    sim.region('S');
+    sim.add_region('S');
     sim.fault.insert('S', Fault::Write);
     sim.start_of('S');
     sim.wait(40_000);
@@ -60,7 +60,7 @@ fn each_successful_heartbeat_advances_the_deadline() {
 #[test]
 fn oldest_heartbeat_sets_deadline_until_its_region_is_removed() {
     let mut sim = Sim::new();
-    sim.region('S');
+    sim.add_region('S');
     sim.steady('R');
     sim.steady('S');
     sim.wait(4000);
@@ -72,10 +72,10 @@ fn oldest_heartbeat_sets_deadline_until_its_region_is_removed() {
     sim.remove('S');
     assert!(remaining_ms(&sim).unwrap()[0] > 58_000);
     sim.wait(100_000);
-    assert_eq!(sim.fences(), 0);
+    assert_eq!(sim.fence_count(), 0);
     sim.remove('R');
     assert_eq!(sim.beats(), Beats::Unwatched);
-    sim.region('T');
+    sim.add_region('T');
     sim.steady('T');
     assert!(remaining_ms(&sim).is_some());
 }
@@ -100,7 +100,7 @@ fn no_deadline_without_local_node_or_after_shutdown() {
 fn stopping_region_sets_deadline_only_if_none_is_steady() {
     for shut_down in [false, true] {
         let mut sim = Sim::started();
-        sim.region('S');
+        sim.add_region('S');
         sim.steady('S');
         sim.fault.insert('R', Fault::Hang);
         sim.harness.submit_rmdir(&Sim::path('R'));
@@ -108,7 +108,7 @@ fn stopping_region_sets_deadline_only_if_none_is_steady() {
             sim.wait(2000);
             assert!(remaining_ms(&sim).unwrap()[0] > 57_000);
         }
-        assert_eq!(sim.fences(), 0);
+        assert_eq!(sim.fence_count(), 0);
         // Stop region S cleanly. Peers then no longer rely on this node, even though the final block of R was
         // never written.
         if shut_down {
@@ -145,7 +145,7 @@ fn remaining_regions_set_deadline_after_one_of_three_fails() {
     let mut sim = Sim::quorum("ABE");
     sim.fault.insert('A', Fault::Write);
     sim.wait(100_000);
-    assert_eq!((sim.fences(), sim.debug("failed_regions")), (0, "0 \n".into()));
+    assert_eq!((sim.fence_count(), sim.debugfs("failed_regions")), (0, "0 \n".into()));
     assert!(remaining_ms(&sim).unwrap()[0] > 57_000);
     // One more failed region would fence the node. Region B sets the deadline, because its last heartbeat is
     // older than region E's.
@@ -164,14 +164,14 @@ fn remaining_regions_set_deadline_after_one_of_three_fails() {
 #[test]
 fn a_region_outside_the_quorum_does_not_count() {
     let mut sim = Sim::quorum("ABE");
-    sim.region('X');
+    sim.add_region('X');
     sim.steady('X');
     // Region X does not join the quorum until its next heartbeat.
-    assert_eq!(sim.debug("quorum_regions"), "0 1 2 \n");
+    assert_eq!(sim.debugfs("quorum_regions"), "0 1 2 \n");
     sim.fault.insert('X', Fault::Write);
     sim.wait(100_000);
     assert!(remaining_ms(&sim).unwrap()[0] > 57_000);
-    assert_eq!((sim.fences(), sim.debug("failed_regions")), (0, "\n".into()));
+    assert_eq!((sim.fence_count(), sim.debugfs("failed_regions")), (0, "\n".into()));
 }
 
 /// There is no deadline once the healthy regions B and E are removed. Only the failed region A remains, and
@@ -186,7 +186,7 @@ fn no_deadline_when_only_failed_regions_remain() {
     sim.remove('E');
     assert_eq!(sim.beats(), Beats::Unwatched);
     sim.wait(100_000);
-    assert_eq!(sim.fences(), 0);
+    assert_eq!(sim.fence_count(), 0);
     sim.remove('A');
     assert_eq!(sim.beats(), Beats::Unwatched);
 }

@@ -3,18 +3,18 @@
 use super::*;
 
 fn sets(sim: &mut Sim) -> [String; 4] {
-    ["live_regions", "quorum_regions", "failed_regions", "livenodes"].map(|file| sim.debug(file))
+    ["live_regions", "quorum_regions", "failed_regions", "livenodes"].map(|file| sim.debugfs(file))
 }
 
 fn pinned(sim: &mut Sim, regions: &str) -> String {
-    regions.chars().map(|region| sim.debug(&alloc::format!("{region}/pinned")).remove(0)).collect()
+    regions.chars().map(|region| sim.debugfs(&alloc::format!("{region}/pinned")).remove(0)).collect()
 }
 
 #[test]
 fn region_sets_track_each_phase() {
     let mut sim = Sim::global("AB");
     assert_eq!(sets(&mut sim), ["\n", "\n", "\n", "\n"]);
-    assert_eq!((sim.debug("A/num"), sim.debug("B/num")), ("0\n".into(), "1\n".into()));
+    assert_eq!((sim.debugfs("A/num"), sim.debugfs("B/num")), ("0\n".into(), "1\n".into()));
     assert_eq!(sim.steady('A'), 8000);
     assert_eq!(sets(&mut sim), ["0 \n", "\n", "\n", "0 \n"]);
     assert_eq!(sim.log_lines("Heartbeat started on region A (vda)").len(), 1);
@@ -51,15 +51,15 @@ fn local_mode_keeps_no_sets_and_logs_nothing() {
 fn region_missing_a_live_node_is_not_a_quorum_device() {
     let mut sim = Sim::quorum("A");
     sim.peer_heartbeats('A', 2, 3, 1..4);
-    sim.region('B');
+    sim.add_region('B');
     sim.steady('B');
     sim.peer_heartbeats('A', 2, 3, 4..10);
-    assert_eq!(sim.debug("quorum_regions"), "0 \n");
+    assert_eq!(sim.debugfs("quorum_regions"), "0 \n");
     for seq in 10..14 {
         sim.put_in('B', 2, block(2, seq, 3));
         sim.peer_heartbeats('A', 2, 3, seq..seq + 1);
     }
-    assert_eq!(sim.debug("quorum_regions"), "0 1 \n");
+    assert_eq!(sim.debugfs("quorum_regions"), "0 1 \n");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn clearing_local_node_empties_region_sets() {
     sim.harness.write("cluster/c/node/n0/local", "0").unwrap();
     sim.serve();
     assert_eq!(sets(&mut sim), ["\n", "\n", "\n", "\n"]);
-    assert_eq!(sim.closed(), 2);
+    assert_eq!(sim.close_count(), 2);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     assert_eq!(pinned(&mut sim, "ABE"), "111");
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/A"), Err(Refusal::Depended));
     // A fourth quorum region exceeds `PIN_CUT_OFF`, so all regions are unpinned.
-    sim.region('H');
+    sim.add_region('H');
     sim.steady('H');
     sim.wait(4000);
     assert_eq!(pinned(&mut sim, "ABEH"), "0000");
@@ -109,7 +109,7 @@ fn unsubscribe_unpins_after_region_was_removed() {
 #[test]
 fn pin_applies_after_pending_rmdir_is_canceled() {
     let mut sim = Sim::quorum("A");
-    sim.region('B');
+    sim.add_region('B');
     let start = sim.start_of('B');
     let rmdir = sim.harness.submit_rmdir("cluster/c/heartbeat/B");
     sim.harness.subscribe(Registration::of(1, "A")).unwrap();
@@ -125,8 +125,8 @@ fn pin_applies_after_pending_rmdir_is_canceled() {
 fn later_regions_are_pinned_only_when_a_quorum_region_is_removed() {
     let mut sim = Sim::quorum("AB");
     sim.harness.subscribe(Registration::of(1, "A")).unwrap();
-    sim.region('E');
-    sim.region('H');
+    sim.add_region('E');
+    sim.add_region('H');
     sim.harness.subscribe(Registration::of(2, "A")).unwrap();
     assert_eq!(pinned(&mut sim, "ABEH"), "1100");
     sim.harness.rmdir("cluster/c/heartbeat/E").unwrap();

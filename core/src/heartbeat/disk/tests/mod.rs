@@ -68,9 +68,9 @@ impl Sim {
     }
 
     fn with_threshold(dead_threshold: u32) -> Self {
-        let mut sim = Self::local("n0", &[0, 1, 2, 3]);
+        let mut sim = Self::with_nodes("n0", &[0, 1, 2, 3]);
         sim.harness.write("cluster/c/heartbeat/dead_threshold", &dead_threshold.to_string()).unwrap();
-        sim.region('R');
+        sim.add_region('R');
         sim
     }
 
@@ -80,8 +80,8 @@ impl Sim {
     }
 
     fn started_with_nodes(local: &str, nodes: &[u8]) -> Self {
-        let mut sim = Self::local(local, nodes);
-        sim.region('R');
+        let mut sim = Self::with_nodes(local, nodes);
+        sim.add_region('R');
         sim.steady('R');
         sim
     }
@@ -102,7 +102,7 @@ impl Sim {
         self
     }
 
-    fn local(local: &str, nodes: &[u8]) -> Self {
+    fn with_nodes(local: &str, nodes: &[u8]) -> Self {
         let mut harness = Harness::disk();
         nodes.iter().for_each(|num| harness.node(*num));
         harness.local(local);
@@ -129,9 +129,9 @@ impl Sim {
 
     /// Global mode, with these regions configured but not started.
     fn global(regions: &str) -> Self {
-        let mut sim = Self::local("n0", &[0, 1, 2, 3]);
+        let mut sim = Self::with_nodes("n0", &[0, 1, 2, 3]);
         sim.harness.write("cluster/c/heartbeat/mode", "global").unwrap();
-        regions.chars().for_each(|region| sim.region(region));
+        regions.chars().for_each(|region| sim.add_region(region));
         sim
     }
 
@@ -147,7 +147,7 @@ impl Sim {
         alloc::format!("cluster/c/heartbeat/{region}")
     }
 
-    fn region(&mut self, region: char) {
+    fn add_region(&mut self, region: char) {
         let dir = Self::path(region);
         self.harness.mkdir(&dir).unwrap();
         for (file, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "8")] {
@@ -318,7 +318,7 @@ impl Sim {
     }
 
     /// Reads a file below o2hb in debugfs.
-    fn debug(&mut self, file: &str) -> String {
+    fn debugfs(&mut self, file: &str) -> String {
         self.harness.read_in(View::Debugfs, &alloc::format!("o2hb/{file}"))
     }
 
@@ -326,11 +326,11 @@ impl Sim {
         self.harness.engine.beats()
     }
 
-    fn fences(&self) -> usize {
+    fn fence_count(&self) -> usize {
         self.harness.log.iter().filter(|action| matches!(action, Action::Fence { .. })).count()
     }
 
-    fn closed(&self) -> usize {
+    fn close_count(&self) -> usize {
         self.harness.log.iter().filter(|action| matches!(action, Action::Disk(_, DiskRequest::Close))).count()
     }
 

@@ -8,8 +8,8 @@ use crate::heartbeat::Edge;
 #[test]
 fn node_map_and_events_cover_all_regions() {
     let mut sim = Sim::new();
-    sim.region('S');
-    sim.region('T');
+    sim.add_region('S');
+    sim.add_region('T');
     sim.steady('R');
     sim.steady('S');
     // Node 1 is live in R and S, and node 2 only in R. Region T is never started.
@@ -61,7 +61,7 @@ fn node_map_includes_live_unconfigured_node() {
 #[test]
 fn only_one_of_two_overlapping_regions_starts() {
     let mut sim = Sim::new();
-    sim.region('S');
+    sim.add_region('S');
     let (first, second) = (sim.harness.dir(REGION), sim.harness.dir(&Sim::path('S')));
     sim.ids.insert(second, 'R');
     let requests = [sim.write_dev('R'), sim.write_dev('S')];
@@ -75,6 +75,6 @@ fn only_one_of_two_overlapping_regions_starts() {
     let request = sim.start_of('R');
     assert_eq!(sim.until_done(request), (0, Err(Refusal::SlotsTaken(second))));
     sim.wait(70_000);
-    assert_eq!(sim.fences(), 0);
-    assert_eq!(sim.debug("S/livenodes"), "0 \n");
+    assert_eq!(sim.fence_count(), 0);
+    assert_eq!(sim.debugfs("S/livenodes"), "0 \n");
 }

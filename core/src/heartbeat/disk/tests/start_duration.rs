@@ -13,14 +13,14 @@ use super::*;
 fn recreate(sim: &mut Sim, region: char, pause: u64) {
     sim.remove(region);
     sim.wait(pause);
-    sim.region(region);
+    sim.add_region(region);
 }
 
 /// Returns a simulation in which region R is steady and last heartbeated 700 ms ago. `region` is configured
 /// but not started.
 fn with_second_region(region: char) -> Sim {
     let mut sim = Sim::started();
-    sim.region(region);
+    sim.add_region(region);
     sim.wait(700);
     sim
 }
@@ -68,7 +68,7 @@ fn start_time_in_global_mode() {
     assert_eq!(sim.steady('R'), 12_000);
     recreate(&mut sim, 'R', 700);
     assert_eq!(sim.steady('R'), 10_000);
-    sim.region('T');
+    sim.add_region('T');
     sim.wait(1300);
     assert_eq!(sim.steady('T'), 6000);
     recreate(&mut sim, 'T', 0);

@@ -11,7 +11,7 @@ fn running_region_shows_device_pid_and_live_nodes() {
     sim.steady('R');
     assert_eq!(sim.harness.read(&alloc::format!("{REGION}/dev")), "vda\n");
     assert_eq!(sim.harness.read(&alloc::format!("{REGION}/pid")), "77\n");
-    assert_eq!(sim.debug("livenodes"), "0 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 \n");
     assert_eq!(sim.harness.delivery_summary(), [(1, Edge::Up, 0)]);
     assert_eq!(sim.harness.write(&alloc::format!("{REGION}/blocks"), "9"), Err(Refusal::RegionStarted));
     assert_eq!(sim.harness.write(&alloc::format!("{REGION}/dev"), "3"), Err(Refusal::RegionStarted));
@@ -42,7 +42,7 @@ fn short_or_unreadable_device_fails_immediately() {
         assert_eq!(sim.harness.done(request), Some(Err(Refusal::Unreadable)));
         assert_eq!(Refusal::Unreadable.errno(), Errno::EIO);
         let logged = sim.log_lines("Cannot read the slots of region R (vda): EIO");
-        assert_eq!((sim.closed(), logged.len()), (1, 1));
+        assert_eq!((sim.close_count(), logged.len()), (1, 1));
         // The failed start leaves the region unchanged, so it can be configured and started again.
         sim.harness.write(&alloc::format!("{REGION}/blocks"), "8").unwrap();
         sim.disks.insert('R', alloc::vec![0; BLOCKS * BLOCK_BYTES]);
@@ -68,14 +68,14 @@ fn block_size_must_match_sector_size_or_be_a_multiple_for_files() {
         assert_eq!(sim.harness.done(request), result, "{sector_bytes} {regular_file}");
         let refused = usize::from(result.is_some());
         let logged = sim.log_lines("blocksize 512 incorrect for device");
-        assert_eq!((sim.closed(), logged.len()), (refused, refused));
+        assert_eq!((sim.close_count(), logged.len()), (refused, refused));
     }
 }
 
 #[test]
 fn the_local_node_must_have_a_slot() {
-    let mut sim = Sim::local("n0", &[0]);
-    sim.region('R');
+    let mut sim = Sim::with_nodes("n0", &[0]);
+    sim.add_region('R');
     sim.harness.node(9);
     let first = sim.write_dev('R');
     let disk = sim.opening();
@@ -84,7 +84,7 @@ fn the_local_node_must_have_a_slot() {
     sim.harness.local("n9");
     sim.opened(disk);
     assert_eq!(sim.harness.done(first), Some(Err(Refusal::BeyondBlocks)));
-    assert_eq!(sim.closed(), 1);
+    assert_eq!(sim.close_count(), 1);
     let second = sim.write_dev('R');
     assert_eq!(sim.harness.done(second), Some(Err(Refusal::BeyondBlocks)));
     assert_eq!(Refusal::BeyondBlocks.errno(), Errno::EINVAL);
@@ -98,7 +98,7 @@ fn removing_local_node_during_baseline_read_aborts_start() {
     sim.harness.rmdir("cluster/c/node/n0").unwrap();
     sim.wait(100);
     assert_eq!(sim.harness.done(request), Some(Err(Refusal::NoLocalNode)));
-    assert_eq!((sim.closed(), sim.harness.engine.poll_timeout()), (1, None));
+    assert_eq!((sim.close_count(), sim.harness.engine.poll_timeout()), (1, None));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn start_on_read_only_device_fails_after_nine_cycles_and_can_be_retried() {
     assert_eq!(Refusal::Unstable.errno(), Errno::EIO);
     assert_eq!(sim.writes.len(), 9);
     assert_eq!(sim.log_lines("Unable to stabilize heartbeat on region R (vda)").len(), 1);
-    assert_eq!((sim.closed(), sim.fences()), (1, 0));
+    assert_eq!((sim.close_count(), sim.fence_count()), (1, 0));
     assert_eq!(sim.harness.read(&alloc::format!("{REGION}/pid")), "");
     assert_eq!(sim.harness.rmdir("cluster/c/node/n0"), Ok(()));
     sim.harness.node(0);
@@ -124,7 +124,7 @@ fn start_on_read_only_device_fails_after_nine_cycles_and_can_be_retried() {
     sim.fault.insert('R', Fault::Write);
     let request = sim.start();
     assert_eq!(sim.until_done(request), (28_000, Err(Refusal::Unstable)));
-    assert_eq!((sim.debug("live_regions"), sim.log_lines("Heartbeat started").len()), ("\n".into(), 0));
+    assert_eq!((sim.debugfs("live_regions"), sim.log_lines("Heartbeat started").len()), ("\n".into(), 0));
 }
 
 #[test]
@@ -139,12 +139,12 @@ fn device_opened_for_canceled_write_is_closed() {
     let second = sim.write_dev('R');
     assert_eq!(sim.harness.done(second), Some(Err(Refusal::RegionStarted)));
     sim.opened(disk);
-    assert_eq!(sim.closed(), 1);
+    assert_eq!(sim.close_count(), 1);
     sim.next_action = sim.harness.log.len();
     assert_eq!(sim.steady('R'), 8000);
     // A duplicate result must not close a device that is in use.
     sim.opened(disk);
-    assert_eq!(sim.closed(), 1);
+    assert_eq!(sim.close_count(), 1);
 }
 
 #[test]
@@ -181,7 +181,10 @@ fn a_caller_may_be_killed_in_every_phase() {
         sim.harness.input(Input::Cancel(request));
         sim.serve();
         assert_eq!(sim.harness.done(request), Some(Err(Refusal::StartInterrupted)), "{slow} {wait}");
-        assert_eq!((sim.closed(), sim.harness.read(&alloc::format!("{REGION}/pid"))), (1, String::new()));
+        assert_eq!(
+            (sim.close_count(), sim.harness.read(&alloc::format!("{REGION}/pid"))),
+            (1, String::new())
+        );
         sim.wait(10_000);
         // An aborted start writes no final block. If a regular heartbeat was written, it stays in the slot.
         assert_eq!(sim.slot(0).block.generation != 0, wait == 4000);

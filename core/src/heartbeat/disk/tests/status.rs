@@ -121,7 +121,7 @@ fn status_reports_overdue_heartbeat() {
     sim.fault.insert('R', Fault::Hang);
     let last = sim.disk_status().last_good.unwrap();
     let mut reports = 0;
-    while sim.fences() == 0 {
+    while sim.fence_count() == 0 {
         let silent = sim.now().since(last);
         let expected = (silent > Duration::from_secs(3)).then_some(silent.as_millis());
         assert_eq!(sim.silent_ms(), expected);
@@ -210,8 +210,8 @@ fn live_unconfigured_node_is_listed_and_marked() {
 
 #[test]
 fn unconfigured_writer_is_detected_within_the_read_range() {
-    let mut sim = Sim::local("n0", &[0, 5]);
-    sim.region('R');
+    let mut sim = Sim::with_nodes("n0", &[0, 5]);
+    sim.add_region('R');
     // A stale block does not indicate an active writer.
     sim.put(2, block(2, 5, 7));
     sim.steady('R');
@@ -307,7 +307,7 @@ fn pins_of_global_mode_are_not_holders() {
 
 #[test]
 fn regions_can_be_read_in_pages() {
-    let mut sim = Sim::local("n0", &[0]);
+    let mut sim = Sim::with_nodes("n0", &[0]);
     let names: Vec<_> = (0..10).map(|num| alloc::format!("cluster/c/heartbeat/R{num}")).collect();
     names.iter().for_each(|name| sim.harness.mkdir(name).unwrap());
     let engine = &sim.harness.engine;

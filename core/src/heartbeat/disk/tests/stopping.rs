@@ -26,11 +26,11 @@ fn rmdir_sends_down_events_writes_generation_0_and_closes() {
     assert_eq!(sim.harness.delivery_summary(), [(1, Edge::Down, 0), (1, Edge::Down, 2)]);
     sim.harness.delivered(1, sim.harness.deliveries()[1].1.number);
     assert_eq!(sim.harness.done(rmdir), Some(Ok(())));
-    assert_eq!(sim.closed(), 1);
+    assert_eq!(sim.close_count(), 1);
     let at = |wanted: fn(&Action) -> bool| sim.harness.log.iter().position(wanted).unwrap();
     let write = at(Action::writes);
     assert!(write < at(|action| matches!(action, Action::Disk(_, DiskRequest::Close))));
-    assert_eq!(sim.debug("livenodes"), "\n");
+    assert_eq!(sim.debugfs("livenodes"), "\n");
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn a_failed_write_of_the_last_block_is_logged() {
     let mut sim = Sim::running();
     sim.fault.insert('R', Fault::Write);
     let rmdir = sim.begin_remove('R');
-    assert_eq!((sim.harness.done(rmdir), sim.closed()), (Some(Ok(())), 1));
+    assert_eq!((sim.harness.done(rmdir), sim.close_count()), (Some(Ok(())), 1));
     assert_eq!(sim.log_lines("failed: EIO").len(), 1);
 }
 
@@ -52,10 +52,10 @@ fn final_block_waits_for_the_cycle_in_progress() {
         let writes = sim.writes.len();
         sim.wait(if during_read { 1000 } else { 500 });
         // The cycle has finished, and only now is the final block submitted.
-        assert_eq!((sim.harness.done(rmdir), sim.closed()), (None, 0));
+        assert_eq!((sim.harness.done(rmdir), sim.close_count()), (None, 0));
         assert_eq!(sim.writes.len(), writes + 1);
         sim.wait(500);
-        assert_eq!((sim.harness.done(rmdir), sim.closed()), (Some(Ok(())), 1));
+        assert_eq!((sim.harness.done(rmdir), sim.close_count()), (Some(Ok(())), 1));
         assert_eq!(sim.slot(0).block.generation, 0);
         sim.wait(10_000);
         assert_eq!(sim.slot(0).block.generation, 0);
@@ -70,11 +70,14 @@ fn leaving_node_stays_a_member_and_negotiates_while_its_disk_hangs() {
     let rmdir = sim.harness.submit_rmdir(REGION);
     // As the only live node, this node is the master and keeps extending its own timeout.
     sim.wait(60_000);
-    assert_eq!((sim.harness.answer(rmdir), sim.fences(), sim.debug("livenodes")), (None, 0, "0 \n".into()));
+    assert_eq!(
+        (sim.harness.answer(rmdir), sim.fence_count(), sim.debugfs("livenodes")),
+        (None, 0, "0 \n".into())
+    );
     assert!((9..=10).contains(&sim.log_lines("all nodes hb write hung").len()));
     sim.recover();
-    assert_eq!((sim.harness.done(rmdir), sim.closed()), (Some(Ok(())), 1));
-    assert_eq!((sim.slot(0).block.generation, sim.debug("livenodes")), (0, "\n".into()));
+    assert_eq!((sim.harness.done(rmdir), sim.close_count()), (Some(Ok(())), 1));
+    assert_eq!((sim.slot(0).block.generation, sim.debugfs("livenodes")), (0, "\n".into()));
 }
 
 #[test]
@@ -85,9 +88,9 @@ fn leaving_node_is_fenced_if_only_its_disk_hangs() {
     sim.wait(3000);
     let rmdir = sim.harness.submit_rmdir(REGION);
     sim.wait(8_000);
-    assert_eq!((sim.harness.answer(rmdir), sim.fences()), (None, 0));
+    assert_eq!((sim.harness.answer(rmdir), sim.fence_count()), (None, 0));
     sim.wait(2_000);
-    assert_eq!((sim.harness.answer(rmdir), sim.fences()), (None, 1));
+    assert_eq!((sim.harness.answer(rmdir), sim.fence_count()), (None, 1));
 }
 
 #[test]
@@ -98,9 +101,9 @@ fn shutdown_completes_rmdir_blocked_on_hung_disk() {
     let rmdir = sim.harness.submit_rmdir(REGION);
     sim.harness.input(Input::Shutdown);
     // The rmdir completes immediately, although the final block is not yet written.
-    assert_eq!((sim.harness.done(rmdir), sim.closed()), (Some(Ok(())), 0));
+    assert_eq!((sim.harness.done(rmdir), sim.close_count()), (Some(Ok(())), 0));
     sim.recover();
-    assert_eq!((sim.closed(), sim.slot(0).block.generation), (1, 0));
+    assert_eq!((sim.close_count(), sim.slot(0).block.generation), (1, 0));
 }
 
 #[test]
@@ -108,13 +111,13 @@ fn stopping_region_is_closed_after_method_change() {
     let mut sim = Sim::running();
     sim.fault.insert('R', Fault::Slow(500));
     let rmdir = sim.begin_remove('R');
-    assert_eq!((sim.harness.answer(rmdir), sim.closed()), (None, 0));
+    assert_eq!((sim.harness.answer(rmdir), sim.close_count()), (None, 0));
     // The region is no longer in the tree, so the cluster can be removed and another method chosen.
     (0..4).for_each(|num| sim.harness.rmdir(&alloc::format!("cluster/c/node/n{num}")).unwrap());
     sim.harness.rmdir("cluster/c").unwrap();
     sim.harness.write("cluster/heartbeat_mode", "user").unwrap();
     sim.wait(1000);
-    assert_eq!((sim.harness.done(rmdir), sim.closed()), (Some(Ok(())), 1));
+    assert_eq!((sim.harness.done(rmdir), sim.close_count()), (Some(Ok(())), 1));
     assert_eq!(sim.slot(0).block.generation, 0);
 }
 
@@ -123,7 +126,7 @@ fn region_stops_even_if_final_write_fails() {
     let mut sim = Sim::running();
     sim.fault.insert('R', Fault::Write);
     sim.remove('R');
-    assert_eq!(sim.closed(), 1);
+    assert_eq!(sim.close_count(), 1);
 }
 
 #[test]
@@ -142,8 +145,8 @@ fn without_a_local_node_a_running_region_stops_cleanly() {
     let before = sim.harness.dir(REGION);
     sim.harness.write("cluster/c/node/n0/local", "0").unwrap();
     sim.serve();
-    assert_eq!((sim.slot(0).block.generation, sim.closed()), (0, 1));
-    assert_eq!(sim.debug("livenodes"), "\n");
+    assert_eq!((sim.slot(0).block.generation, sim.close_count()), (0, 1));
+    assert_eq!(sim.debugfs("livenodes"), "\n");
     for file in ["dev", "pid"] {
         assert_eq!(sim.harness.read(&alloc::format!("{REGION}/{file}")), "");
     }
@@ -177,7 +180,7 @@ fn clearing_local_node_aborts_start() {
         sim.wait(wait);
         sim.harness.write("cluster/c/node/n0/local", "0").unwrap();
         assert_eq!(sim.harness.done(request), Some(Err(Refusal::StartStopped)));
-        assert_eq!(sim.closed(), 1);
+        assert_eq!(sim.close_count(), 1);
     }
 }
 
@@ -194,7 +197,7 @@ fn shutdown_waits_for_final_blocks() {
         assert_eq!(sim.harness.logged(&Action::Stopped), usize::from(!last), "{wait}");
         sim.wait(200);
         assert_eq!(sim.harness.logged(&Action::Stopped), 1, "{wait}");
-        assert_eq!(sim.closed(), 1);
+        assert_eq!(sim.close_count(), 1);
         assert_eq!(sim.slot(0).block.generation == 0, last || wait < 300);
         let writes = sim.writes.len();
         sim.wait(10_000);
@@ -211,7 +214,7 @@ fn device_opened_after_shutdown_is_closed() {
     sim.harness.input(Input::Shutdown);
     assert_eq!(sim.harness.done(request), Some(Err(Refusal::StartStopped)));
     sim.opened(disk);
-    assert_eq!(sim.closed(), 1);
+    assert_eq!(sim.close_count(), 1);
 }
 
 #[test]

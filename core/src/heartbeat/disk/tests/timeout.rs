@@ -11,7 +11,7 @@ use super::*;
 fn with_live_peer() -> Sim {
     let mut sim = Sim::running_with_short_timeout();
     sim.peer_heartbeats('R', 1, 9, 1..4);
-    assert_eq!(sim.debug("livenodes"), "0 1 \n");
+    assert_eq!(sim.debugfs("livenodes"), "0 1 \n");
     sim
 }
 
@@ -22,7 +22,7 @@ fn errors_and_hangs_fence_after_the_timeout() {
         sim.harness.write("cluster/c/fence_method", "panic\n").unwrap();
         sim.fault.insert('R', fault);
         sim.wait(11_999);
-        assert_eq!(sim.fences(), 0, "{fault:?}");
+        assert_eq!(sim.fence_count(), 0, "{fault:?}");
         assert!(sim.log_lines("Heartbeat write timeout").is_empty());
         sim.wait(1);
         let fences = sim.harness.log.iter().filter_map(|action| match action {
@@ -37,14 +37,14 @@ fn errors_and_hangs_fence_after_the_timeout() {
         let writes = sim.writes.len();
         sim.fault.clear();
         sim.wait(100_000);
-        assert_eq!((sim.writes.len(), sim.fences()), (writes, 1));
+        assert_eq!((sim.writes.len(), sim.fence_count()), (writes, 1));
     }
 }
 
 #[test]
 fn beats_that_find_the_own_slot_changed_do_not_count() {
     let mut sim = with_live_peer();
-    while sim.fences() == 0 {
+    while sim.fence_count() == 0 {
         sim.put(0, OLD_BLOCK);
         sim.wait(1000);
     }
@@ -67,7 +67,7 @@ fn lone_node_is_not_fenced_for_a_hang_or_an_overwritten_slot() {
             }
             sim.wait(1000);
         }
-        assert_eq!(sim.fences(), 0);
+        assert_eq!(sim.fence_count(), 0);
         assert_eq!(sim.log_lines("node 0 hb write hung for 6s on region R (vda).").len(), 10);
         assert_eq!(sim.log_lines("all nodes hb write hung, maybe region R (vda) is down.").len(), 10);
     }
@@ -79,13 +79,13 @@ fn write_timeout_applies_only_once_steady() {
     sim.fault.insert('R', Fault::Hang);
     let request = sim.start();
     sim.wait(200_000);
-    assert_eq!((sim.fences(), sim.harness.done(request)), (0, None));
+    assert_eq!((sim.fence_count(), sim.harness.done(request)), (0, None));
 
     let mut sim = Sim::with_threshold(7);
     sim.steady('R');
     sim.fault.insert('R', Fault::Write);
     sim.wait(12_000);
-    assert_eq!(sim.fences(), 1);
+    assert_eq!(sim.fence_count(), 1);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn node_resumed_after_timeout_fences_before_any_input() {
 #[test]
 fn fence_suppresses_final_block_of_stopping_region() {
     let mut sim = Sim::running_with_short_timeout();
-    sim.region('S');
+    sim.add_region('S');
     sim.steady('S');
     sim.fault = BTreeMap::from([('R', Fault::Hang), ('S', Fault::Write)]);
     sim.wait(2000);
@@ -126,7 +126,7 @@ fn fence_suppresses_final_block_of_stopping_region() {
     // fences the node.
     let rmdir = sim.harness.submit_rmdir(REGION);
     sim.wait(12_000);
-    assert_eq!((sim.fences(), sim.harness.answer(rmdir)), (1, None));
+    assert_eq!((sim.fence_count(), sim.harness.answer(rmdir)), (1, None));
     let writes = sim.writes.len();
     sim.recover();
     sim.wait(10_000);
@@ -144,5 +144,5 @@ fn negotiated_deadline_survives_a_slow_write() {
     assert!(!sim.log_lines("all nodes hb write hung").is_empty());
     sim.fault.insert('R', Fault::Read);
     sim.wait(1000);
-    assert_eq!(sim.fences(), 0);
+    assert_eq!(sim.fence_count(), 0);
 }
