@@ -268,8 +268,8 @@ pub fn volume_uuid<E>(read: impl FnMut(u64, &mut [u8]) -> Result<usize, E>) -> R
     Volume::find(read, &mut [0; MAX_BLOCK_SIZE]).map(|volume| Uuid(volume.uuid))
 }
 
-/// A device, and the fields of its superblock. `block_bits` and `cluster_bits` are the base-2 logarithms of the
-/// block size and the cluster size.
+/// A device, and the fields of its superblock. `block_bits` and `cluster_bits` are the base-2 logarithms of
+/// the block size and the cluster size.
 struct Volume<R> {
     read: R,
     block_bits: u32,

@@ -465,11 +465,8 @@ impl Group {
     fn restart_waits_after_merge(&mut self, now: Instant) {
         let dropped = core::mem::take(&mut self.dropped_nodes);
         if dropped.iter().any(|node| self.nodes.contains(node)) {
-            self.links
-                .values_mut()
-                .filter_map(|link| link.dead_since.as_mut())
-                .for_each(|since| *since = now);
-            self.awaiting_fence.values_mut().for_each(|since| *since = now);
+            let linked = self.links.values_mut().filter_map(|link| link.dead_since.as_mut());
+            linked.chain(self.awaiting_fence.values_mut()).for_each(|since| *since = now);
         }
     }
 
@@ -620,13 +617,8 @@ impl Group {
     /// Requests a link for the incarnation, unless its node already has one, even for an earlier incarnation.
     fn link(&mut self, incarnation: Incarnation, pid: u32) {
         if let Entry::Vacant(entry) = self.links.entry(incarnation.node) {
-            entry.insert(Link {
-                incarnation,
-                pid,
-                state: LinkState::Requested,
-                dead_since: None,
-                left_cleanly: false,
-            });
+            let state = LinkState::Requested;
+            entry.insert(Link { incarnation, pid, state, dead_since: None, left_cleanly: false });
             self.actions.push_back(Action::Link(incarnation));
         }
     }

@@ -173,12 +173,8 @@ impl DiskNote {
                     Own::Generation => "Heartbeat generation mismatch on device",
                     Own::Seq | Own::First | Own::Good => "Heartbeat sequence mismatch on device",
                 };
-                write!(
-                    f,
-                    "{text} ({device}): expected({}), ondisk({})",
-                    BlockSummary(expected),
-                    BlockSummary(found)
-                )
+                let (expected, found) = (BlockSummary(expected), BlockSummary(found));
+                write!(f, "{text} ({device}): expected({expected}), ondisk({found})")
             }
             Self::BadChecksum { node, found: Found { block, cksum, .. } } => write!(
                 f,

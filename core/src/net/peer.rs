@@ -295,14 +295,9 @@ impl Peer {
         let Some(connection) = &mut self.connection else { return };
         let (id, mut inbox, mut at) = (connection.id, core::mem::take(&mut connection.inbox), 0);
         inbox.extend_from_slice(bytes);
-        while let Some(phase) = self
-            .connection
-            .as_ref()
-            .filter(|connection| connection.id == id)
-            .map(|connection| connection.phase)
-        {
+        while let Some(connection) = self.connection.as_ref().filter(|connection| connection.id == id) {
             let rest = inbox.get(at..).unwrap_or_default();
-            match phase {
+            match connection.phase {
                 ConnectionPhase::Connecting => break,
                 ConnectionPhase::Handshake => {
                     let Some(theirs) = rest.first_chunk::<HANDSHAKE_BYTES>() else { break };

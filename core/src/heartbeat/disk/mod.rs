@@ -430,10 +430,9 @@ impl Method for Disk {
             // apart, a silent node would be declared dead too early.
             let next = self.regions.values().any(on_shared_tick).then(|| now.after(PERIOD));
             cx.shared.timers.set(DiskTimer::Tick, next);
-            self.regions
-                .values_mut()
-                .filter(|region| on_shared_tick(region))
-                .for_each(|region| region.tick(&mut cx));
+            for region in self.regions.values_mut().filter(|region| on_shared_tick(region)) {
+                region.tick(&mut cx);
+            }
         }
         if cx.shared.timers.expired(DiskTimer::StartupTick, now) {
             let due = |run: &RunningRegion| run.next_beat.is_some_and(|next| next <= now);

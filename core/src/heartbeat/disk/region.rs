@@ -60,15 +60,8 @@ impl DiskRegion {
         for message in [NEGO_TIMEOUT_MSG, NEGO_APPROVE_MSG] {
             effects.push(Effect::Handle(Kind { message, key }, 1, User::Region(id)));
         }
-        Self {
-            id,
-            name,
-            extent: Extent::default(),
-            num,
-            key,
-            removal_pending: false,
-            state: RegionState::Idle,
-        }
+        let (extent, state) = (Extent::default(), RegionState::Idle);
+        Self { id, name, extent, num, key, removal_pending: false, state }
     }
 
     pub(super) fn running(&self) -> Option<&RunningRegion> {
