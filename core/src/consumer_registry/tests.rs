@@ -30,7 +30,7 @@ fn event_without_region_reaches_all_consumers() {
         cause: Cause::Beats,
         at: Duration::ZERO,
     };
-    assert_eq!(delivery.queue(edge(false), true), None, "a second region is no news of the node");
+    assert_eq!(delivery.queue(edge(false), true), None, "joining a second region is not reported");
     assert!(delivery.queue(edge(true), true).is_some_and(|event| event.region.is_none()));
     for consumer in [ConsumerId(1), ConsumerId(2)] {
         let Some(Step::Deliver(to, _)) = delivery.step(Instant::default()) else { panic!() };

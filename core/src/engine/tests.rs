@@ -247,5 +247,5 @@ fn direct_show_matches_show_input() {
     };
     assert!(harness.engine.show(View::Config, item, attribute).is_some());
     harness.input(Input::Shutdown);
-    assert_eq!(harness.engine.show(View::Config, item, attribute), None, "the refusal is an input's answer");
+    assert_eq!(harness.engine.show(View::Config, item, attribute), None, "show fails after shutdown");
 }

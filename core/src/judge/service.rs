@@ -553,7 +553,7 @@ mod tests {
         let one = node(1);
         let (up, fault) = (Event::Active(one, DATA), Event::Fault(Fault::default()));
         assert_eq!(violations(2, &[Event::Boots(one), fault]), [Violation::Start(vec![0])]);
-        assert_eq!(violations(2, &[fault, Event::Boots(one)]), [], "the fault was there before");
+        assert_eq!(violations(2, &[fault, Event::Boots(one)]), [], "the fault preceded the first boot");
         let no_failover = |back| Violation::Nobody { services: vec![0], promoted: false, back };
         assert_eq!(violations(2, &[up, fault, Event::Off(one, None), Event::Healed]), [no_failover(false)]);
         let other = Event::Active(node(2), DATA);

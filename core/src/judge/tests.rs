@@ -135,7 +135,7 @@ fn checker_matches_reference_on_random_histories() {
         let whole = history(seed);
         if run_checker(&whole) != run_reference(&whole) {
             let short = shrink(whole, |history| run_checker(history) != run_reference(history));
-            panic!("{short:#?}\njudge: {:?}\npage: {:?}", run_checker(&short), run_reference(&short));
+            panic!("{short:#?}\nchecker: {:?}\nreference: {:?}", run_checker(&short), run_reference(&short));
         }
     }
 }

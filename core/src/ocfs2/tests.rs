@@ -263,5 +263,5 @@ fn random_damage_neither_panics_nor_loops() {
             }
         }
     }
-    assert!(found[1] > 1000, "most damage is elsewhere: {found:?}");
+    assert!(found[1] > 1000, "most damage leaves the heartbeat area intact: {found:?}");
 }

@@ -51,7 +51,7 @@ fn flood_logs_first_messages_then_summaries() {
     );
     let count = |line: &String| line.split(' ').nth(1).and_then(|count| count.parse::<usize>().ok());
     assert_eq!(lines.iter().filter_map(count).sum::<usize>() + 20, 60_000);
-    assert_eq!(limiter.next_timeout(), None, "and nothing when it is over");
+    assert_eq!(limiter.next_timeout(), None, "no timer remains after the flood");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn counters_are_per_node_and_cause_and_expire() {
     let silent = Note::Net(NetNote::NotEstablished(node(3), WINDOW));
     let mut limiter = RateLimiter::default();
     for _ in 0..100 {
-        assert!(limiter.filter(at_ms(0), silent.clone()).is_some(), "others cannot hurry it");
+        assert!(limiter.filter(at_ms(0), silent.clone()).is_some(), "this record is not rate-limited");
     }
     for _ in 0..20 {
         assert!(limiter.filter(at_ms(0), unknown_node_record(1)).is_some());

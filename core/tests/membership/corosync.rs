@@ -248,7 +248,7 @@ impl Sim {
         let Some(first) = nodes.first() else { return };
         let ring = Ring { node: *first, seq: self.engine.seq };
         let quorate = self.engine.is_majority(nodes);
-        self.log(|| format!("ring {ring:?} of {nodes:?}, stays: {is_final}"));
+        self.log(|| format!("ring {ring:?} of {nodes:?}, final: {is_final}"));
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
         for node in nodes {
             let state = self.engine.state_mut(*node);

@@ -12,7 +12,6 @@ use uo2cb_test_support::rng::Rng;
 use crate::corosync::Corosync;
 use crate::faults::Fault;
 
-/// Microseconds.
 pub(crate) type Micros = u64;
 pub(crate) const MS: Micros = 1000;
 pub(crate) const SEC: Micros = 1000 * MS;
@@ -291,7 +290,8 @@ impl Sim {
             }
             Action::Note(Note::Died(node)) => {
                 if self.nodes[&node].healthy && self.nodes[&incarnation.node].healthy {
-                    self.violation = Some(format!("healthy n{node} is dead for n{}", incarnation.node));
+                    self.violation =
+                        Some(format!("healthy n{node} was declared dead by n{}", incarnation.node));
                 }
                 let bridge = self.nodes[&incarnation.node].bridge.as_ref().unwrap();
                 let dead = bridge.group.unfenced().find(|dead| dead.node == node);
@@ -344,7 +344,8 @@ impl Sim {
             _ => None,
         };
         if relinks_evicted {
-            self.violation = Some(format!("n{} links one that was gone", incarnation.node));
+            self.violation =
+                Some(format!("n{} linked an evicted incarnation, or linked a node twice", incarnation.node));
         }
         if let Some(answer) = answer {
             self.schedule(0, Event::Input(incarnation, answer));
@@ -359,9 +360,7 @@ impl Sim {
         for one in &active {
             let tree = &self.nodes[&one.node].tree;
             if let Some(other) = active.iter().find(|other| tree.get(&other.node) != Some(other)) {
-                self.violation = Some(format!(
-                    "{one:?} and {other:?} keep running, and the first has not linked the other"
-                ));
+                self.violation = Some(format!("{one:?} is up without a link for {other:?}, which is up"));
             }
         }
     }
@@ -377,7 +376,7 @@ impl Sim {
         if due > now {
             self.schedule((due - now).min(100 * MS), Event::Watchdog(incarnation));
         } else {
-            self.log(|| format!("n{}: its bridge hangs", incarnation.node));
+            self.log(|| format!("n{}: the watchdog kills the hung bridge", incarnation.node));
             self.kill_bridge(incarnation.node);
         }
     }

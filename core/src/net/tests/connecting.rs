@@ -10,7 +10,7 @@ fn the_higher_node_connects_when_it_sees_the_lower_one() {
     let mut net = Fixture::new(2);
     net.up(2);
     net.wait(9000);
-    assert!(net.effects.is_empty(), "of itself: {:?}", net.effects);
+    assert!(net.effects.is_empty(), "the local node is not a peer: {:?}", net.effects);
     net.up(1);
     net.up(5);
     net.wait(0);
@@ -139,7 +139,7 @@ fn rejected_handshake_is_retried_after_the_idle_timeout() {
     let line = "o2net: node n1 (num 1) at 10.9.0.1:7777 uses a heartbeat timeout of 16000 ms, but we use 12000 ms \
                 locally. Disconnecting.";
     assert_eq!(net.log_lines().iter().filter(|logged| *logged == line).count(), 3);
-    assert!(net.edges().is_empty(), "a refused peer leads to no fence");
+    assert!(net.edges().is_empty(), "a rejected peer is not reported to quorum");
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn idle_is_logged_per_timeout_and_decided_once_per_quorum_delay() {
     );
     let warning = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 \
                    has been silent for 2.500 secs (half of the idle timeout)";
-    assert_eq!(half, [(2500, warning.to_string())], "once in a silence");
+    assert_eq!(half, [(2500, warning.to_string())], "one warning per period of silence");
     let still_up: Vec<_> =
         net.edges().into_iter().filter(|(_, _, edge)| *edge == ConnectionEdge::StillUp).collect();
     // When a quorum delay has expired, the next idle timeout starts a new one.

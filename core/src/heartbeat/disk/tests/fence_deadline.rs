@@ -182,7 +182,7 @@ fn no_deadline_when_only_failed_regions_remain() {
     sim.fault.insert('A', Fault::Write);
     sim.wait(100_000);
     sim.remove('B');
-    assert!(remaining_ms(&sim).unwrap()[0] > 57_000, "E still beats");
+    assert!(remaining_ms(&sim).unwrap()[0] > 57_000, "region E is still heartbeating");
     sim.remove('E');
     assert_eq!(sim.beats(), Beats::Unwatched);
     sim.wait(100_000);

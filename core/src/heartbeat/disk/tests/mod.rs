@@ -186,7 +186,7 @@ impl Sim {
             }
             self.wait(100);
         }
-        panic!("never done");
+        panic!("the request did not complete");
     }
 
     fn begin_remove(&mut self, region: char) -> RequestId {

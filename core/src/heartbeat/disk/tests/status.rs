@@ -107,7 +107,7 @@ fn status_reports_start_that_cannot_succeed() {
         lost += u32::from(sim.disk_status().start_is_lost());
         sim.wait(1000);
     }
-    assert_eq!(lost, 4, "for the last two of nine beats");
+    assert_eq!(lost, 4, "the start is reported as lost during the last two of nine cycles");
 }
 
 #[test]
@@ -186,7 +186,11 @@ fn own_slot_mismatch_is_logged_with_both_values() {
     }
     let at = sim.disk_status().findings.own_slot.unwrap().at;
     sim.wait(10_000);
-    assert_eq!(sim.disk_status().findings.own_slot.map(|found| found.at), Some(at), "the last time");
+    assert_eq!(
+        sim.disk_status().findings.own_slot.map(|found| found.at),
+        Some(at),
+        "`at` stays the time of the last mismatch"
+    );
 }
 
 #[test]
