@@ -188,6 +188,15 @@ impl<'input> Cib<'input> {
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Node<'_, '_>> {
         self.section("nodes").into_iter().flat_map(|nodes| children(nodes, "node"))
     }
+
+    /// Returns the nodes that are not remote nodes.
+    pub(crate) fn cluster_nodes(&self) -> impl Iterator<Item = Node<'_, '_>> {
+        self.nodes().filter(|node| node.attribute("type") != Some("remote"))
+    }
+
+    pub(crate) fn constraints(&self) -> impl Iterator<Item = Node<'_, '_>> {
+        self.section("constraints").into_iter().flat_map(|all| all.children())
+    }
 }
 
 /// Returns the group and the clone that contain a primitive, innermost first.
@@ -198,11 +207,8 @@ pub(crate) fn collective_parents<'a>(primitive: Node<'a, 'a>) -> impl Iterator<I
 /// Returns the IDs by which a constraint can refer to a primitive: its own ID and the IDs of its group, clone
 /// and template.
 pub(crate) fn referable_ids<'a>(primitive: Node<'a, 'a>) -> impl Iterator<Item = &'a str> {
-    [primitive]
-        .into_iter()
-        .chain(collective_parents(primitive))
-        .map(id)
-        .chain(primitive.attribute("template"))
+    let parents = collective_parents(primitive).map(id);
+    [id(primitive)].into_iter().chain(parents).chain(primitive.attribute("template"))
 }
 
 /// Returns the IDs of the resources, templates and tags that a constraint refers to.
@@ -214,6 +220,10 @@ pub(crate) fn constrained_ids<'a>(constraint: Node<'a, 'a>) -> impl Iterator<Ite
 
 pub(crate) fn children<'a>(node: Node<'a, 'a>, name: &'static str) -> impl Iterator<Item = Node<'a, 'a>> {
     node.children().filter(move |child| child.has_tag_name(name))
+}
+
+pub(crate) fn has_rule(node: Node<'_, '_>) -> bool {
+    children(node, "rule").next().is_some()
 }
 
 pub(crate) fn id<'a>(node: Node<'a, 'a>) -> &'a str {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::fence_agents::FenceKind;
-use super::fence_devices;
+use super::fence_devices::FenceDevice;
 use super::history::{Entry, Event, FenceStep};
 use super::list_format::{abbreviate, join_with_and};
 use super::model::{ClusterModel, Role};
@@ -23,11 +23,8 @@ impl ClusterModel {
             devices => count(devices, "fence device"),
         };
         let names = self.role_list(&self.all_roles().collect::<Vec<_>>());
-        format!(
-            "{}: {names} ({}), {devices}",
-            self.nodes().join(", "),
-            count(self.resources.len(), "resource")
-        )
+        let resources = count(self.resources.len(), "resource");
+        format!("{}: {names} ({resources}), {devices}", self.nodes().join(", "))
     }
 
     /// Returns the title of a scenario. `failed_resource` is the index of the resource that fails to stop.
@@ -45,34 +42,29 @@ impl ClusterModel {
             Scenario::CorosyncCrash => format!("Corosync crash on {node}"),
             Scenario::PartitionedStart => format!("start during a partition ({node} isolated)"),
             Scenario::StopFailure => {
-                format!(
-                    "stop failure of {} on {node}",
-                    failed_resource.map_or("a resource", |index| &self.resources[index].name)
-                )
+                let resource = failed_resource.map_or("a resource", |index| &self.resources[index].name);
+                format!("stop failure of {resource} on {node}")
             }
         }
     }
 
     /// Lists the risks that no scenario shows.
     pub fn warnings(&self) -> Vec<String> {
+        let has_devices = self.relies_on_devices() && !self.devices.is_empty();
         let nodes = |applies: &dyn Fn(usize) -> bool| {
-            let relies_on_devices =
-                self.options.fencing_enabled && !self.has_watchdog_fencing() && !self.devices.is_empty();
             let all: BTreeSet<_> =
-                (0..self.nodes().len()).filter(|node| relies_on_devices && applies(*node)).collect();
+                (0..self.nodes().len()).filter(|node| has_devices && applies(*node)).collect();
             (!all.is_empty()).then(|| self.node_list(&all, " or "))
         };
-        let unfenceable =
-            nodes(&|node| fence_devices::devices_for(&self.devices, node).is_empty()).map(|names| {
-                format!("no fence device can fence {names}, so resources cannot fail over from there")
-            });
+        let unfenceable = nodes(&|node| self.devices_for(node).is_empty()).map(|names| {
+            format!("no fence device can fence {names}, so resources cannot fail over from there")
+        });
         let bmc_only = nodes(&|node| self.has_only_bmc(node)).map(|names| {
             format!("if {names} loses power, so does its BMC, and without a second fencing level nothing fails over")
         });
-        let confusable = self
-            .devices
-            .iter()
-            .filter(|device| device.targets.values().any(|target| !target.confused_with.is_empty()));
+        let is_confusable =
+            |device: &&FenceDevice| device.targets.values().any(|target| !target.confused_with.is_empty());
+        let confusable = self.devices.iter().filter(is_confusable);
         let confusable =
             confusable.map(|device| format!("{} may switch off another node than its target", device.name));
         self.ignored_settings.iter().cloned().chain(confusable).chain(unfenceable).chain(bmc_only).collect()
@@ -106,24 +98,17 @@ impl ClusterModel {
         let sbd = self.sbd.iter().map(|sbd| {
             format!("sbd's own settings (the watchdog timeout was assumed to be {} s)", sbd.timeout.as_secs())
         });
-        let always = "the real fence devices, resource agents and disks".to_owned();
-        let stopped = self
-            .describe_excuses(&self.excuses, true, "")
-            .into_iter()
-            .map(|text| text.replacen("  because", ", which never started because", 1));
-        [always]
-            .into_iter()
-            .chain(self.notes.iter().cloned())
-            .chain(devices)
-            .chain(sbd)
-            .chain(stopped)
-            .collect()
+        let stopped = self.describe_excuses(&self.excuses, true, "");
+        let stopped =
+            stopped.iter().map(|text| text.replacen("  because", ", which never started because", 1));
+        let mut all = vec!["the real fence devices, resource agents and disks".to_owned()];
+        all.extend(self.notes.iter().cloned().chain(devices).chain(sbd).chain(stopped));
+        all
     }
 
     /// Lists the names of the nodes, with `conjunction` before the last one.
     pub(crate) fn node_list(&self, nodes: &BTreeSet<usize>, conjunction: &str) -> String {
-        join_with_and(&nodes.iter().map(|node| self.nodes()[*node].clone()).collect::<Vec<_>>())
-            .replace(" and ", conjunction)
+        join_with_and(nodes.iter().map(|node| &self.nodes()[*node])).replace(" and ", conjunction)
     }
 
     /// Lists the resources of these roles. A group's name replaces its members if all of them are in the list, and
@@ -137,12 +122,8 @@ impl ClusterModel {
         groups.retain(|_, members| members.len() > 1 && members.iter().all(|member| listed.contains(member)));
         let name = |index: &usize| {
             let resource = &self.resources[*index];
-            resource
-                .group
-                .as_ref()
-                .filter(|group| groups.contains_key(group))
-                .unwrap_or(&resource.name)
-                .clone()
+            let whole_group = resource.group.as_ref().filter(|group| groups.contains_key(group));
+            whole_group.unwrap_or(&resource.name).clone()
         };
         let mut names: Vec<_> = listed.iter().map(name).collect();
         names.dedup();
@@ -156,10 +137,8 @@ impl ClusterModel {
         let (started, mut promoted): (Vec<Role>, Vec<Role>) = roles.iter().partition(|role| !role.promoted);
         promoted.retain(|role| !started.contains(&Role { promoted: false, ..*role }));
         let parts = [started, promoted].into_iter().zip(predicates).filter(|(roles, _)| !roles.is_empty());
-        parts
-            .map(|(roles, predicate)| format!("{} {predicate}", self.role_list(&roles)))
-            .collect::<Vec<_>>()
-            .join(", and ")
+        let clauses = parts.map(|(roles, predicate)| format!("{} {predicate}", self.role_list(&roles)));
+        clauses.collect::<Vec<_>>().join(", and ")
     }
 
     /// Explains why roles do not run, in one sentence per reason. If `intended` is false, only the roles with
@@ -196,9 +175,7 @@ impl ClusterModel {
         };
         match step {
             FenceStep::Switching => format!("{by} fenced {target} with {device}"),
-            FenceStep::Isolated => {
-                format!("{by} cut {target} off from storage with {device}")
-            }
+            FenceStep::Isolated => format!("{by} cut {target} off from storage with {device}"),
             FenceStep::Failed => format!("{by} failed to fence {target} with {device}"),
             FenceStep::Done | FenceStep::Unfenced => {
                 format!("{device} told {by} that it had fenced {target}, but switched nothing")
@@ -232,7 +209,7 @@ impl Replay<'_> {
         let (model, mut parts) = (self.model, Vec::new());
         let is_relevant = |fencing: &&Fencing| match fencing.method {
             FenceMethod::Device(device, FenceStep::Done) => {
-                !model.devices[device].can_fence() && self.effective_fencings().is_empty()
+                !model.devices[device].can_fence() && !self.has_fenced()
             }
             _ => true,
         };

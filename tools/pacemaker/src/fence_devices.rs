@@ -12,9 +12,9 @@ const PLUGIN_HOST_LISTS: [&str; 4] = ["hostlist", "hostname", "HOSTLIST", "noden
 
 /// A fence device with its effective parameters.
 #[derive(Clone, Debug, Default)]
-pub struct FenceDevice {
+pub(crate) struct FenceDevice {
     /// The ID of the primitive.
-    pub name: String,
+    pub(crate) name: String,
     pub(crate) agent: FenceAgent,
     /// The device's parameters on each node. Rules can make them differ.
     pub(crate) parameters: Vec<Parameters>,
@@ -128,9 +128,8 @@ impl FenceDevice {
             "static-list" => lists.iter().any(|list| list_entry(self.parameter(on, list), node).is_some()),
             "dynamic-list" => {
                 let listed = self.listed_names(on, nodes);
-                self.ports(on, node)
-                    .iter()
-                    .all(|port| listed.iter().any(|name| name.eq_ignore_ascii_case(port)))
+                let is_listed = |port: &&str| listed.iter().any(|name| name.eq_ignore_ascii_case(port));
+                self.ports(on, node).iter().all(is_listed)
             }
             _ => true,
         }
@@ -141,9 +140,8 @@ impl FenceDevice {
         let own = || list_entry(base, node).and_then(|values| values.first().copied()).unwrap_or_default();
         let base = parse_seconds(if base.contains(':') { own() } else { base });
         // `pcmk_delay_max` also caps `pcmk_delay_base`.
-        let max = Some(parse_seconds(self.parameter(on, "pcmk_delay_max")))
-            .filter(|max| *max > 0.0)
-            .unwrap_or(base);
+        let max = parse_seconds(self.parameter(on, "pcmk_delay_max"));
+        let max = if max > 0.0 { max } else { base };
         let agent = self.agent.parse_delay(self.parameter(on, "delay")).unwrap_or(0);
         Delay { fixed: base.min(max) + f64::from(agent), random: (max - base).max(0.0) }
     }
@@ -173,10 +171,8 @@ impl FenceDevice {
 
 pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: &[String]) {
     for (index, node) in nodes.iter().enumerate() {
-        let levels = cib.elements("fencing-level");
-        let levels: Vec<_> = levels
-            .filter(|level| level.attribute("target").is_none_or(|one| one.eq_ignore_ascii_case(node)))
-            .collect();
+        let mut levels: Vec<_> = cib.elements("fencing-level").collect();
+        levels.retain(|level| level.attribute("target").is_none_or(|one| one.eq_ignore_ascii_case(node)));
         for device in devices.iter_mut() {
             let own = || {
                 levels.iter().filter(|level| {
@@ -233,13 +229,8 @@ mod tests {
         devices.iter_mut().for_each(|device| device.targets.clear());
         assign_targets(&mut devices, &Cib::parse(&cib).unwrap(), &nodes);
         let describe = |(node, target): (&usize, &Target)| {
-            let mark = if !target.confused_with.is_empty() {
-                "!"
-            } else if target.may_be_confused {
-                "?"
-            } else {
-                ""
-            };
+            let uncertain = if target.may_be_confused { "?" } else { "" };
+            let mark = if target.confused_with.is_empty() { uncertain } else { "!" };
             format!("{}{mark}", nodes[*node])
         };
         devices.iter().map(|device| device.targets.iter().map(describe).collect()).collect()

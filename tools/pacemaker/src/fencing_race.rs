@@ -30,19 +30,15 @@ pub struct DelaySample {
 impl FencingRace {
     /// Describes the race between the two nodes. Returns `None` if one of them cannot be fenced.
     pub(crate) fn new(devices: &[FenceDevice]) -> Option<Self> {
-        let delay = |node| Some(devices_for(devices, node).first()?.targets[&node].delay);
+        let delays =
+            |node| devices_for(devices, node).into_iter().map(move |device| device.targets[&node].delay);
         let has_arbiter =
             devices.iter().any(|device| matches!(device.kind(), FenceKind::Ping | FenceKind::Reservation));
         // Only each node's first device may have a delay. Depending on the fencing levels, the delays of
         // further devices might be added to it.
-        let is_symmetric = !has_arbiter
-            && [0, 1].into_iter().all(|node| {
-                devices_for(devices, node)
-                    .iter()
-                    .skip(1)
-                    .all(|device| device.targets[&node].delay == Delay::default())
-            });
-        Some(Self { delays: [delay(0)?, delay(1)?], is_symmetric })
+        let has_further_delay = |node| delays(node).skip(1).any(|delay| delay != Delay::default());
+        let is_symmetric = !has_arbiter && !has_further_delay(0) && !has_further_delay(1);
+        Some(Self { delays: [delays(0).next()?, delays(1).next()?], is_symmetric })
     }
 
     /// Whether both nodes are bound to be fenced, given the seconds that are added to each node's fixed delay.
@@ -51,7 +47,7 @@ impl FencingRace {
             && (self.delays[0].fixed + added[0] - self.delays[1].fixed - added[1]).abs() < POWER_OFF_SECS
     }
 
-    fn is_random(&self) -> bool {
+    pub(crate) fn is_random(&self) -> bool {
         self.delays.iter().any(|delay| delay.random > 0.0)
     }
 
@@ -113,14 +109,10 @@ mod tests {
         let is_certain = |agent, parameters, added| {
             FencingRace::new(&[device("d", agent, parameters)]).unwrap().is_certain(added)
         };
-        assert!(
-            is_certain("fence_apc", "pcmk_delay_base=a:1", [0.0, 0.0])
-                && !is_certain("fence_apc", "", [15.0, 0.0])
-        );
-        assert!(
-            !is_certain("fence_apc", "pcmk_delay_base=a:5", [0.0; 2])
-                && !is_certain("fence_scsi", "", [0.0; 2])
-        );
+        assert!(is_certain("fence_apc", "pcmk_delay_base=a:1", [0.0, 0.0]));
+        assert!(!is_certain("fence_apc", "", [15.0, 0.0]));
+        assert!(!is_certain("fence_apc", "pcmk_delay_base=a:5", [0.0; 2]));
+        assert!(!is_certain("fence_scsi", "", [0.0; 2]));
         let two_supplies = [device("d", "fence_apc", ""), device("e", "fence_apc", "pcmk_delay_base=a:5")];
         assert!(!FencingRace::new(&two_supplies).unwrap().is_certain([0.0; 2]));
     }

@@ -39,11 +39,8 @@ pub(crate) fn primitive(id: &str, agent: &str, inner: &str) -> String {
 }
 
 pub(crate) fn parameters(settings: &str) -> Parameters {
-    settings
-        .split(' ')
-        .filter_map(|one| one.split_once('='))
-        .map(|(name, value)| (name.into(), value.into()))
-        .collect()
+    let pairs = settings.split(' ').filter_map(|one| one.split_once('='));
+    pairs.map(|(name, value)| (name.into(), value.into())).collect()
 }
 
 /// Returns a fence device that all nodes of a cluster with the nodes a, b and c may use.
@@ -59,17 +56,16 @@ pub(crate) fn device(name: &str, agent: &str, settings: &str) -> FenceDevice {
 /// insert into it. If the parent is given by tag name, the fragment becomes its last child. If the parent is
 /// given by ID, the fragment becomes its first child.
 pub(crate) fn cib_with(more: &[(&str, &str)]) -> String {
-    more.iter().fold(
-        CIB.replace("<status/>", "")
-            .replace("pacemaker-3.0", "pacemaker-3.5")
-            .replace("<nodes/>", "<nodes></nodes>")
-            .replace("<constraints/>", "<constraints></constraints>"),
-        |mut cib, (parent, more)| {
-            let first = cib.find(&format!("id=\"{parent}\"")).map(|at| at + cib[at..].find('>').unwrap() + 1);
-            cib.insert_str(cib.find(&format!("</{parent}>")).or(first).unwrap(), more);
-            cib
-        },
-    )
+    let mut cib = CIB
+        .replace("<status/>", "")
+        .replace("pacemaker-3.0", "pacemaker-3.5")
+        .replace("<nodes/>", "<nodes></nodes>")
+        .replace("<constraints/>", "<constraints></constraints>");
+    for (parent, more) in more {
+        let first = cib.find(&format!("id=\"{parent}\"")).map(|at| at + cib[at..].find('>').unwrap() + 1);
+        cib.insert_str(cib.find(&format!("</{parent}>")).or(first).unwrap(), more);
+    }
+    cib
 }
 
 /// Converts settings such as `a=1 b=2` to `nvpair` elements. `block` is a space-separated list of the

@@ -99,7 +99,7 @@ pub struct Entry {
 
 /// The parsed history, in chronological order.
 pub struct History {
-    pub(crate) entries: Vec<Entry>,
+    entries: Vec<Entry>,
     nodes: usize,
     resources: HashMap<String, usize>,
     devices: HashMap<String, usize>,

@@ -37,7 +37,7 @@ pub struct ClusterFiles {
     /// The path of corosync.conf, for messages that point to a setting.
     pub(crate) conf_path: PathBuf,
     /// The path of the CIB, for error messages.
-    pub cib_path: PathBuf,
+    pub(crate) cib_path: PathBuf,
 }
 
 impl ClusterFiles {
@@ -71,10 +71,9 @@ impl ClusterFiles {
     ) -> Result<Self, CommandError> {
         let cib = extract_cib(cib, cib_path).map_err(|why| CommandError::at(cib_path, why))?;
         if conf.trim_start().starts_with('<') {
-            return Err(CommandError::at(
-                conf_path,
-                format!("this is XML, not a corosync.conf; copy {COROSYNC_CONF_PATH} from a cluster node"),
-            ));
+            let why =
+                format!("this is XML, not a corosync.conf; copy {COROSYNC_CONF_PATH} from a cluster node");
+            return Err(CommandError::at(conf_path, why));
         }
         let conf = Section::parse(conf).map_err(|why| CommandError::at(conf_path, why))?;
         let files =
@@ -96,11 +95,7 @@ impl ClusterFiles {
         for (is_device, limit, what) in
             [(false, MAX_RESOURCES, "resources"), (true, MAX_FENCE_DEVICES, "fence devices")]
         {
-            if cib
-                .elements("primitive")
-                .filter(|one| cib.is_fence_device(*one) == is_device)
-                .nth(limit)
-                .is_some()
+            if cib.elements("primitive").filter(|one| cib.is_fence_device(*one) == is_device).count() > limit
             {
                 let why = format!("more than {limit} {what} are not supported; remove some from the CIB");
                 return Err(CommandError::at(&self.cib_path, why));
@@ -114,6 +109,16 @@ impl ClusterFiles {
         let name = display_name(&self.cib_path);
         let line = self.crmsh_text.as_ref().map_or(Some(line(node) as usize), |text| crmsh_line(text, node));
         line.map_or_else(|| name.clone(), |line| format!("{name}:{line}"))
+    }
+
+    /// Formats a line number of corosync.conf, such as `corosync.conf:22`.
+    pub(crate) fn conf_location(&self, line: usize) -> String {
+        format!("{}:{line}", display_name(&self.conf_path))
+    }
+
+    /// Whether corosync.conf has `two_node: 1`.
+    pub(crate) fn has_two_node(&self) -> bool {
+        self.conf.value("quorum two_node") == Some("1")
     }
 
     /// Formats a setting with its location, such as `stonith-enabled=false (cib.xml:5)`.
@@ -238,10 +243,8 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
     let compressed = magic_bytes::decompressor_for(&bytes);
     let is_tar = [".tar", ".tgz", ".tbz", ".txz"].iter().any(|end| display_name(path).contains(end));
     let extract_error = |what, command: &str, then| {
-        Err(CommandError::at(
-            path,
-            format!("is {what}; extract it with `{command} {}`{then}", shell_quote([as_operand(path)])),
-        ))
+        let operand = shell_quote([as_operand(path)]);
+        Err(CommandError::at(path, format!("is {what}; extract it with `{command} {operand}`{then}")))
     };
     if bytes.get(257..262) == Some(b"ustar") || is_tar && compressed.is_some() {
         return extract_error("an archive", "tar xf", format!(" and {CONTENTS_HINT}"));
@@ -250,12 +253,8 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
     } else if let Some(command) = compressed {
         return extract_error("compressed", &format!("{command} -k"), String::new());
     } else if bytes.len() as u64 > MAX_FILE_MIB << 20 {
-        return Err(CommandError::at(
-            path,
-            format!(
-                "is larger than {MAX_FILE_MIB} MiB; use `pcs cluster cib --config` to omit the status section"
-            ),
-        ));
+        let hint = "use `pcs cluster cib --config` to omit the status section";
+        return Err(CommandError::at(path, format!("is larger than {MAX_FILE_MIB} MiB; {hint}")));
     }
     let text = match magic_bytes::byte_order(&bytes) {
         Some(unit) => {
@@ -292,8 +291,9 @@ mod tests {
 
     #[test]
     fn invalid_input_is_rejected_with_a_hint() {
-        let within =
-            |inner: &str| format!("<cib><configuration><resources>{inner}</resources></configuration></cib>");
+        let repeated = |xml: &str, count| {
+            format!("<cib><configuration><resources>{}</resources></configuration></cib>", xml.repeat(count))
+        };
         for (name, text, why) in [
             ("a", &b"[root@a]$ crm configure show\nnode 1: a\n"[..], "looks like crmsh output"),
             ("a", b"Cluster Name: x\n", "`pcs config`"),
@@ -306,13 +306,9 @@ mod tests {
             ("a", b"<resources/>", "not a complete CIB"),
             ("a", b"<cib/>", "not a complete CIB"),
             ("a", b"<cib><a></cib>", "invalid XML: "),
-            ("a", within(&"<primitive/>".repeat(501)).as_bytes(), "more than 500 resources"),
-            (
-                "a",
-                within(&"<primitive class='stonith'/>".repeat(101)).as_bytes(),
-                "more than 100 fence devices",
-            ),
-            ("a", within(&"<a>".repeat(100_000)).as_bytes(), "invalid XML: "),
+            ("a", repeated("<primitive/>", 501).as_bytes(), "more than 500 resources"),
+            ("a", repeated("<primitive class='stonith'/>", 101).as_bytes(), "more than 100 fence devices"),
+            ("a", repeated("<a>", 100_000).as_bytes(), "invalid XML: "),
         ] {
             let message = files(name, text).unwrap_err();
             assert!(message.contains(why), "{message}");

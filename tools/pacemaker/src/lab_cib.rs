@@ -72,27 +72,18 @@ fn convert_classes(cib: &Cib<'_>, edits: &mut Edits<'_>) {
         real.filter_map(|one| one.attribute("provider")).chain(["lab-none"]).collect();
     for expression in by_class().filter(|one| converted > 0 && one.attribute("class") == Some("ocf")) {
         let id = escape_xml(id(expression));
-        let agent = expression
-            .attribute("type")
-            .map(|agent| format!(" type=\"{}\"", escape_xml(agent)))
-            .unwrap_or_default();
+        let agent = expression.attribute("type").map(escape_xml);
+        let agent = agent.map(|agent| format!(" type=\"{agent}\"")).unwrap_or_default();
         let alternative = |(index, provider): (usize, &&str)| {
-            format!(
-                "<rsc_expression id=\"{id}-lab-{index}\" class=\"ocf\" provider=\"{}\"{agent}/>",
-                escape_xml(provider)
-            )
+            let provider = escape_xml(provider);
+            format!("<rsc_expression id=\"{id}-lab-{index}\" class=\"ocf\" provider=\"{provider}\"{agent}/>")
         };
         let alternatives: String = providers.iter().enumerate().map(alternative).collect();
         // Only some schemas require a score in a rule. Give the new rule one if the enclosing rule has one.
-        let score = if expression.parent().is_some_and(|rule| rule.has_attribute("score")) {
-            " score=\"0\""
-        } else {
-            ""
-        };
-        edits.replace(
-            expression,
-            &format!("<rule id=\"{id}\" boolean-op=\"or\"{score}>{alternatives}</rule>"),
-        );
+        let has_score = expression.parent().is_some_and(|rule| rule.has_attribute("score"));
+        let score = if has_score { " score=\"0\"" } else { "" };
+        let rule = format!("<rule id=\"{id}\" boolean-op=\"or\"{score}>{alternatives}</rule>");
+        edits.replace(expression, &rule);
     }
 }
 

@@ -82,20 +82,16 @@ impl LabCorosyncConf {
             changes.extend(convert_to_udpu(&mut conf));
         }
         if !changes.is_empty() {
-            let changes: Vec<_> = changes.into_iter().map(str::to_owned).collect();
-            notes.push(format!(
-                "the Corosync transport as configured (the lab used {})",
-                join_with_and(&changes)
-            ));
+            let changes = join_with_and(changes);
+            notes.push(format!("the Corosync transport as configured (the lab used {changes})"));
         }
         conf.0.retain(|(name, _)| KEPT_SECTIONS.contains(&name.as_str()));
         conf.remove_matching(&|name| name.split('.').any(|word| REMOVED_KEYS.contains(&word)));
         if conf.value("totem cluster_name").is_none() {
             conf.section_or_insert(&["totem"]).set("cluster_name", Some("lab"));
         }
-        for (member, number) in
-            conf.sections_mut("nodelist").flat_map(|list| list.sections_mut("node")).zip(1..)
-        {
+        let members = conf.sections_mut("nodelist").flat_map(|list| list.sections_mut("node"));
+        for (member, number) in members.zip(1..) {
             let id = member.value("nodeid").map_or_else(|| number.to_string(), str::to_owned);
             // The UDP transports derive a missing node ID from the node's address, which differs in the lab.
             if is_udp {
@@ -123,13 +119,10 @@ impl LabCorosyncConf {
                 net.set("tls", Some("off"));
             }
         }
-        if let Some((_, line)) =
-            files.conf.find("quorum device heuristics mode").filter(|(mode, _)| *mode != "off")
-        {
-            notes.push(format!(
-                "quorum device heuristics ({}:{line}), which were disabled",
-                display_name(&files.conf_path)
-            ));
+        let heuristics = files.conf.find("quorum device heuristics mode");
+        if let Some((_, line)) = heuristics.filter(|(mode, _)| *mode != "off") {
+            let location = files.conf_location(line);
+            notes.push(format!("quorum device heuristics ({location}), which were disabled"));
         }
         let logging = conf.section_or_insert(&["logging"]);
         logging.set("to_stderr", Some("yes"));
@@ -159,9 +152,8 @@ impl LabCorosyncConf {
     /// Returns the complete /etc/hosts for the lab. The host's own file is not used because it may map the
     /// same names to the real cluster's addresses.
     pub fn hosts(&self) -> String {
-        self.hosts
-            .iter()
-            .fold("127.0.0.1 localhost\n".into(), |all, (name, address)| format!("{all}{address} {name}\n"))
+        let lines: String = self.hosts.iter().map(|(name, address)| format!("{address} {name}\n")).collect();
+        format!("127.0.0.1 localhost\n{lines}")
     }
 }
 
@@ -197,7 +189,7 @@ fn convert_to_udpu(conf: &mut Section) -> Vec<&'static str> {
 /// Adds a nodelist with the cluster nodes of the CIB. The user's file may lack one, because Corosync 2 needs
 /// none with multicast.
 fn add_nodelist(conf: &mut Section, cib: &Cib<'_>) {
-    for node in cib.nodes().filter(|node| node.attribute("type") != Some("remote")) {
+    for node in cib.cluster_nodes() {
         let mut member = Section::default();
         member.set("ring0_addr", node.attribute("uname"));
         member.set("nodeid", Some(id(node)).filter(|id| id.parse::<u32>().is_ok()));
@@ -219,19 +211,15 @@ fn is_address(text: &str) -> bool {
 /// CIB, in that order of preference.
 fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec<String>, CommandError> {
     let reject = |why: String| Err(CommandError::at(&files.conf_path, why));
-    let (members, known): (_, Vec<_>) =
-        (conf.members(), cib.nodes().filter(|node| node.attribute("type") != Some("remote")).collect());
+    let (members, known): (_, Vec<_>) = (conf.members(), cib.cluster_nodes().collect());
     match members.len() {
         0 => {
-            return reject(
-                "has no nodelist, and the CIB lists no nodes; add a nodelist with all cluster nodes".into(),
-            );
+            let why = "has no nodelist, and the CIB lists no nodes; add a nodelist with all cluster nodes";
+            return reject(why.into());
         }
         1 => {
-            return reject(
-                "has only one node, so failover is impossible; pass your cluster's corosync.conf with --corosync"
-                    .into(),
-            );
+            let hint = "pass your cluster's corosync.conf with --corosync";
+            return reject(format!("has only one node, so failover is impossible; {hint}"));
         }
         2..=MAX_NODES => {}
         count => return reject(format!("has {count} nodes, but at most {MAX_NODES} are supported")),
@@ -270,14 +258,12 @@ fn node_names(files: &ClusterFiles, conf: &Section, cib: &Cib<'_>) -> Result<Vec
 /// Returns Corosync's failure detection time, which is the token timeout plus the consensus timeout. See
 /// corosync.conf(5).
 fn failure_detection_time(conf: &Section, nodes: usize) -> Duration {
-    let number = |name: &str, default| {
-        conf.value(&format!("totem {name}"))
-            .and_then(|value| value.parse::<u32>().ok())
-            .map_or(default, u64::from)
+    let number = |path, default| {
+        conf.value(path).and_then(|value| value.parse::<u32>().ok()).map_or(default, u64::from)
     };
-    let token = number("token", DEFAULT_TOKEN_MS)
-        + (nodes as u64).saturating_sub(2) * number("token_coefficient", DEFAULT_TOKEN_COEFFICIENT_MS);
-    Duration::from_millis(token + number("consensus", token * 6 / 5))
+    let token = number("totem token", DEFAULT_TOKEN_MS)
+        + (nodes as u64).saturating_sub(2) * number("totem token_coefficient", DEFAULT_TOKEN_COEFFICIENT_MS);
+    Duration::from_millis(token + number("totem consensus", token * 6 / 5))
 }
 
 #[cfg(test)]
@@ -309,20 +295,16 @@ mod tests {
             assert!(!network.corosync.contains(word), "{word}: {}", network.corosync);
         }
         let lab = Section::parse(&network.corosync).unwrap();
-        let rings = lab
-            .members()
-            .into_iter()
-            .flat_map(|node| ["ring0_addr", "ring1_addr"].map(|key| node.value(key)));
+        let members = lab.members();
+        let rings = members.iter().flat_map(|node| ["ring0_addr", "ring1_addr"].map(|key| node.value(key)));
         assert!(rings.flatten().eq(["10.9.0.1", "a-back", "b.example.org", "10.9.11.2"]));
         assert_eq!(
             network.hosts(),
             "127.0.0.1 localhost\n10.9.0.1 a\n10.9.11.1 a-back\n10.9.0.2 b.example.org\n"
         );
         assert_eq!(network.addresses, "n1 10.9.11.1/24\nn2 10.9.11.2/24\n");
-        assert_eq!(
-            (lab.value("quorum device net host"), network.detection_time.as_secs()),
-            (Some("10.9.0.3"), 11)
-        );
+        assert_eq!(lab.value("quorum device net host"), Some("10.9.0.3"));
+        assert_eq!(network.detection_time.as_secs(), 11);
         assert_eq!(notes, ["quorum device heuristics (corosync.conf:35), which were disabled"]);
     }
 

@@ -40,7 +40,6 @@ mod verdict;
 mod xml_edit;
 
 pub use diagnosis::{Diagnosis, Fix};
-pub use fence_devices::FenceDevice;
 pub use fencing_race::{DelaySample, FencingRace};
 pub use history::{Entry, Event, FenceStep, History};
 pub use input::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles};
@@ -51,6 +50,5 @@ pub use model::{ClusterModel, Resource, Role};
 pub use replay::{Injection, Replay};
 pub use sbd::Sbd;
 pub use scenario::Scenario;
-pub use stopped_resources::Excuse;
 pub use tools::{Tools, clear_cib_env};
 pub use verdict::{Rule, Verdict, Violation};

@@ -3,8 +3,9 @@
 pub(crate) const MAX_LISTED: usize = 3;
 
 /// Joins items as in `a, b and c`.
-pub fn join_with_and(items: &[String]) -> String {
-    match items {
+pub fn join_with_and(items: impl IntoIterator<Item = impl Into<String>>) -> String {
+    let items: Vec<String> = items.into_iter().map(Into::into).collect();
+    match &items[..] {
         [] => String::new(),
         [one] => one.clone(),
         [first @ .., last] => format!("{} and {last}", first.join(", ")),
@@ -18,5 +19,5 @@ pub(crate) fn abbreviate(mut items: Vec<String>) -> String {
         items.truncate(MAX_LISTED - 1);
         items.push(format!("{more} others"));
     }
-    join_with_and(&items)
+    join_with_and(items)
 }

@@ -30,10 +30,8 @@ impl ClusterModel {
                 resource.refusals.keys().map(|node| format!("refuse {} n{}", resource.name, node + 1)),
             );
         }
-        let cuts_storage = self
-            .devices
-            .iter()
-            .any(|device| matches!(device.kind(), FenceKind::Fabric | FenceKind::Reservation));
+        let mut kinds = self.devices.iter().map(|device| device.kind());
+        let cuts_storage = kinds.any(|kind| matches!(kind, FenceKind::Fabric | FenceKind::Reservation));
         for resource in self.resources.iter().filter(|resource| cuts_storage && resource.needs_shared_disk) {
             lines.extend((1..=self.nodes().len()).map(|node| format!("disk {} n{node}", resource.name)));
         }
@@ -57,13 +55,8 @@ impl ClusterModel {
         for ((resource, node), attribute) in &self.scheduler.agent_attributes {
             let line =
                 |action, value| format!("{action} {resource} n{} {} {value}", node + 1, attribute.name);
-            lines.extend(
-                attribute
-                    .inactive
-                    .iter()
-                    .map(|value| line("stop", value))
-                    .chain([line("start", &attribute.active)]),
-            );
+            lines.insert(line("start", &attribute.active));
+            lines.extend(attribute.inactive.iter().map(|value| line("stop", value)));
         }
         for (attributes, node) in self.scheduler.attributes.iter().zip(1..) {
             lines
@@ -75,9 +68,8 @@ impl ClusterModel {
                 SbdMode::DisklessTwoNode => "two-node",
                 SbdMode::Passive | SbdMode::DistrustsQuorum => "passive",
             };
-            lines.extend(
-                sbd.nodes.iter().map(|node| format!("sbd n{} {mode} {}", node + 1, sbd.timeout.as_secs())),
-            );
+            let timeout = sbd.timeout.as_secs();
+            lines.extend(sbd.nodes.iter().map(|node| format!("sbd n{} {mode} {timeout}", node + 1)));
         }
         // A line break in a value from the CIB must not start a new line of the table.
         lines.into_iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()

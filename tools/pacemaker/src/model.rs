@@ -9,17 +9,18 @@ use uo2cb_core::judge::service::Service;
 use uo2cb_sys::error::CommandError;
 
 use super::cib::{
-    Cib, Setting, children, collective_parents, id, is_true, parse_seconds, parse_version, referable_ids,
+    Cib, Setting, children, collective_parents, has_rule, id, is_true, parse_seconds, parse_version,
+    referable_ids,
 };
 use super::fence_agents::{FenceAgent, FenceKind};
 use super::fence_devices::{self, FenceDevice};
 use super::fencing_race::FencingRace;
 use super::input::ClusterFiles;
-use super::lab_cib::{self, Formation};
+use super::lab_cib::{self, Formation, lab_provider};
 use super::lab_corosync::LabCorosyncConf;
 use super::normalized_cib::PortableCib;
 use super::resource_agents::{Refusal, ResourceAgent};
-use super::sbd::Sbd;
+use super::sbd::{Sbd, SbdMode};
 use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
 use super::secrets::References;
 use super::stopped_resources::Excuse;
@@ -47,6 +48,9 @@ pub struct Role {
     /// Whether this is the promoted role.
     pub promoted: bool,
 }
+
+/// The nodes on which each role runs.
+pub(crate) type Roles = BTreeMap<Role, BTreeSet<usize>>;
 
 /// A primitive resource that is not a fence device.
 #[derive(Clone, Debug, Default)]
@@ -79,14 +83,9 @@ impl Resource {
     /// runs on other nodes.
     pub fn stop_failure_risk(&self) -> impl Ord {
         let is_ignored = self.stop_on_fail.as_ref().is_some_and(|value| value.eq_ignore_ascii_case("ignore"));
-        let (skips_fencing, is_exclusive) =
-            (self.stop_on_fail.is_some() || self.weak_requires.is_some(), self.max_active == 1);
-        (
-            skips_fencing && (is_exclusive || self.is_promotable),
-            is_ignored,
-            self.stop_on_fail.is_some(),
-            is_exclusive,
-        )
+        let (has_on_fail, is_exclusive) = (self.stop_on_fail.is_some(), self.max_active == 1);
+        let skips_fencing = has_on_fail || self.weak_requires.is_some();
+        (skips_fencing && (is_exclusive || self.is_promotable), is_ignored, has_on_fail, is_exclusive)
     }
 
     pub(crate) fn limits(&self) -> Service {
@@ -109,9 +108,9 @@ pub struct ClusterModel {
     /// All primitives except fence devices. A resource is identified by its index here.
     pub resources: Vec<Resource>,
     /// The fence devices. A device is identified by its index here.
-    pub devices: Vec<FenceDevice>,
+    pub(crate) devices: Vec<FenceDevice>,
     /// The nodes on which Pacemaker runs each role while the cluster is healthy.
-    pub(crate) placement: BTreeMap<Role, BTreeSet<usize>>,
+    pub(crate) placement: Roles,
     /// The roles that need not run in the healthy cluster. All others must run.
     pub(crate) excuses: BTreeMap<Role, Excuse>,
     pub(crate) has_remote_nodes: bool,
@@ -146,13 +145,9 @@ impl ClusterModel {
         notes.extend(portable.notes.iter().cloned().chain(version_note(&original, tools)?));
 
         let attributes = status_attributes(&original, &network);
-        let scheduler = Scheduler {
-            tools: tools.clone(),
-            network,
-            attributes,
-            tickets: granted_tickets(&original),
-            ..Scheduler::default()
-        };
+        let tickets = granted_tickets(&original);
+        let scheduler =
+            Scheduler { tools: tools.clone(), network, attributes, tickets, ..Scheduler::default() };
         let mut model = Self {
             files: files.clone(),
             options: scheduler.options(&portable.text)?,
@@ -184,12 +179,8 @@ impl ClusterModel {
             // A clone with `clone-max=0` has no entry, because Pacemaker schedules no action for it.
             let parameters = all.remove(&name).unwrap_or_else(|| vec![Parameters::new(); self.nodes().len()]);
             if cib.is_fence_device(primitive) {
-                self.devices.push(FenceDevice {
-                    name,
-                    agent: FenceAgent::new(agent),
-                    parameters,
-                    ..FenceDevice::default()
-                });
+                let agent = FenceAgent::new(agent);
+                self.devices.push(FenceDevice { name, agent, parameters, ..FenceDevice::default() });
                 continue;
             }
             let on_node =
@@ -209,28 +200,21 @@ impl ClusterModel {
                 children(*tag, "obj_ref").any(|member| referable_ids(primitive).any(|own| own == id(member)))
             });
             let refusal = |node| Some((node, on_node(node).refusal(self.options.fencing_enabled)?));
+            let group = collective_parents(primitive).find(|one| one.has_tag_name("group"));
+            let is_unique = meta("globally_unique").is_some_and(|unique| is_true(unique));
+            let mut ids = referable_ids(primitive).chain(tags.map(id));
             self.resources.push(Resource {
-                provider: lab_cib::lab_provider(
-                    cib.agent(primitive, "class"),
-                    cib.agent(primitive, "provider"),
-                ),
+                provider: lab_provider(cib.agent(primitive, "class"), cib.agent(primitive, "provider")),
                 agent: agent.to_owned(),
-                group: collective_parents(primitive)
-                    .find(|one| one.has_tag_name("group"))
-                    .map(|group| id(group).into()),
+                group: group.map(|group| id(group).into()),
                 // Each instance of a globally unique clone counts as a separate resource.
-                max_active: number("clone_max")
-                    .filter(|_| !meta("globally_unique").is_some_and(|unique| is_true(unique)))
-                    .unwrap_or(1),
+                max_active: number("clone_max").filter(|_| !is_unique).unwrap_or(1),
                 max_promoted: max_promoted.unwrap_or(0),
                 is_promotable: max_promoted.is_some(),
                 is_cluster_fs: on_node(0).is_cluster_fs(),
                 needs_shared_disk: on_node(0).needs_shared_disk(),
                 refusals: (0..parameters.len()).filter_map(refusal).collect(),
-                missing_dependency: referable_ids(primitive)
-                    .chain(tags.map(id))
-                    .find_map(|id| portable.dependents.get(id))
-                    .cloned(),
+                missing_dependency: ids.find_map(|id| portable.dependents.get(id)).cloned(),
                 name,
                 ..Resource::default()
             });
@@ -243,29 +227,20 @@ impl ClusterModel {
     /// assumed to forbid promotion on that node.
     fn add_promotion_scores(&mut self, cib: &Cib<'_>) {
         let (nodes, attributes) = (&self.scheduler.network.nodes, &mut self.scheduler.attributes);
-        let is_named = |element: &Node<'_, '_>, node: &str| {
-            element.attribute("uname").is_some_and(|name| name.eq_ignore_ascii_case(node))
-        };
-        for name in
-            self.resources.iter().filter(|one| one.is_promotable).map(|one| format!("master-{}", one.name))
-        {
+        for resource in self.resources.iter().filter(|one| one.is_promotable) {
+            let name = format!("master-{}", resource.name);
             let recorded = |(node, transient): (&String, &Parameters)| {
-                let own = cib.nodes().filter(|element| is_named(element, node));
+                let own = cib.nodes().filter(|element| has_uname(*element, node));
                 let permanent =
                     own.flat_map(|element| cib.nvpairs(element, "instance_attributes", &name)).next();
                 transient.get(&name).cloned().or(permanent.map(|setting| setting.value.to_owned()))
             };
             let scores: Vec<_> = nodes.iter().zip(attributes.iter()).map(recorded).collect();
             for (index, node) in nodes.iter().enumerate() {
-                let mut states =
-                    children(cib.root(), "status").flat_map(|status| children(status, "node_state"));
                 let was_online =
-                    states.any(|state| is_named(&state, node) && state.attribute("join") == Some("member"));
-                let default = if was_online && scores.iter().any(Option::is_some) {
-                    "-INFINITY"
-                } else {
-                    PROMOTION_SCORE
-                };
+                    node_states(cib, node).any(|state| state.attribute("join") == Some("member"));
+                let is_forbidden = was_online && scores.iter().any(Option::is_some);
+                let default = if is_forbidden { "-INFINITY" } else { PROMOTION_SCORE };
                 attributes[index]
                     .insert(name.clone(), scores[index].clone().unwrap_or_else(|| default.into()));
             }
@@ -290,9 +265,8 @@ impl ClusterModel {
             self.scheduler.stop_on_fail(text, cib, &names)?
         };
         for members in on_fail {
-            let value = values
-                .get(&self.resources[members[0]].name)
-                .filter(|value| !value.eq_ignore_ascii_case("fence"));
+            let value = values.get(&self.resources[members[0]].name);
+            let value = value.filter(|value| !value.eq_ignore_ascii_case("fence"));
             members.into_iter().for_each(|index| self.resources[index].stop_on_fail = value.cloned());
         }
         Ok(())
@@ -311,14 +285,9 @@ impl ClusterModel {
             let settings = cib.by_id(&resource.name).map(&candidates).unwrap_or_default();
             // If a resource has a single setting without a rule, only its value matters. Otherwise resources
             // must share the same XML elements to be in one group.
-            let has_rule = |setting: &Setting<'_>| {
-                setting.node.parent().is_some_and(|set| children(set, "rule").next().is_some())
-            };
-            let is_simple = settings.len() == 1 && !has_rule(&settings[0]);
-            let key: Vec<_> = settings
-                .iter()
-                .map(|setting| (setting.value, (!is_simple).then(|| setting.node.id())))
-                .collect();
+            let is_simple = settings.len() == 1 && !settings[0].node.parent().is_some_and(has_rule);
+            let key: Vec<_> =
+                settings.iter().map(|one| (one.value, (!is_simple).then(|| one.node.id()))).collect();
             if !key.is_empty() {
                 groups.entry((key, &resource.provider, &resource.agent)).or_default().push(index);
             }
@@ -355,14 +324,13 @@ impl ClusterModel {
         roles.filter(|role| !role.promoted || self.resources[role.resource].is_promotable)
     }
 
-    pub(crate) fn roles(&self, placement: &Placement) -> BTreeMap<Role, BTreeSet<usize>> {
+    pub(crate) fn roles(&self, placement: &Placement) -> Roles {
         let indices: HashMap<_, _> =
             self.resources.iter().enumerate().map(|(index, one)| (&*one.name, index)).collect();
-        let mut roles = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut roles = Roles::new();
         for promoted in [false, true] {
-            for (resource, node) in
-                placement.instances(promoted).filter_map(|(name, node)| Some((*indices.get(name)?, node)))
-            {
+            for (name, node) in placement.instances(promoted) {
+                let Some(&resource) = indices.get(name) else { continue };
                 roles.entry(Role { resource, promoted }).or_default().insert(node);
             }
         }
@@ -370,7 +338,7 @@ impl ClusterModel {
     }
 
     /// Returns the nodes that run one of `roles`. The node with the most single-instance or promoted roles is first.
-    pub(crate) fn busy_nodes(&self, roles: &BTreeMap<Role, BTreeSet<usize>>) -> Vec<usize> {
+    pub(crate) fn busy_nodes(&self, roles: &Roles) -> Vec<usize> {
         let on =
             |node: usize| roles.iter().filter(move |(_, nodes)| nodes.contains(&node)).map(|(role, _)| *role);
         let mut nodes: Vec<_> = (0..self.nodes().len()).filter(|node| on(*node).next().is_some()).collect();
@@ -391,11 +359,20 @@ impl ClusterModel {
 
     /// Whether the cluster relies on watchdogs to fence a node that no device can fence.
     pub(crate) fn has_watchdog_fencing(&self) -> bool {
-        self.sbd.as_ref().is_some_and(|sbd| sbd.mode != super::sbd::SbdMode::Passive)
+        self.sbd.as_ref().is_some_and(|sbd| sbd.mode != SbdMode::Passive)
+    }
+
+    /// Whether fencing is enabled, and only fence devices can perform it.
+    pub(crate) fn relies_on_devices(&self) -> bool {
+        self.options.fencing_enabled && !self.has_watchdog_fencing()
+    }
+
+    pub(crate) fn devices_for(&self, node: usize) -> Vec<&FenceDevice> {
+        fence_devices::devices_for(&self.devices, node)
     }
 
     pub(crate) fn has_only_bmc(&self, node: usize) -> bool {
-        let devices = fence_devices::devices_for(&self.devices, node);
+        let devices = self.devices_for(node);
         !devices.is_empty() && devices.iter().all(|device| device.kind() == FenceKind::Bmc)
     }
 
@@ -425,23 +402,18 @@ fn check_agents(files: &ClusterFiles, cib: &Cib<'_>) -> Result<(), CommandError>
     for primitive in cib.elements("primitive") {
         let [class, provider, agent] = ["class", "provider", "type"].map(|key| cib.agent(primitive, key));
         // Skip missing attributes, because Pacemaker reports them itself.
-        let parts = agent.split('/').chain([class, provider]).filter(|part| !part.is_empty());
-        if !parts.into_iter().all(is_file_name) {
-            let why = format!(
-                "resource {} has an invalid agent name ({})",
-                id(primitive),
-                files.location(primitive)
-            );
+        let mut parts = agent.split('/').chain([class, provider]).filter(|part| !part.is_empty());
+        if !parts.all(is_file_name) {
+            let location = files.location(primitive);
+            let why = format!("resource {} has an invalid agent name ({location})", id(primitive));
             return Err(CommandError::at(&files.cib_path, why));
         }
     }
-    match cib.elements("primitive").all(|primitive| cib.is_fence_device(primitive)) {
-        true => Err(CommandError::at(
-            &files.cib_path,
-            "defines no resources outside of bundles, so there is nothing to check",
-        )),
-        false => Ok(()),
+    if cib.elements("primitive").all(|primitive| cib.is_fence_device(primitive)) {
+        let why = "defines no resources outside of bundles, so there is nothing to check";
+        return Err(CommandError::at(&files.cib_path, why));
     }
+    Ok(())
 }
 
 /// Returns a note if the cluster runs another release series of Pacemaker than the check.
@@ -454,6 +426,16 @@ fn version_note(cib: &Cib<'_>, tools: &Tools) -> Result<Option<String>, CommandE
     }))
 }
 
+fn has_uname(element: Node<'_, '_>, node: &str) -> bool {
+    element.attribute("uname").is_some_and(|name| name.eq_ignore_ascii_case(node))
+}
+
+/// Returns the entries of a node in the status section.
+fn node_states<'a>(cib: &'a Cib<'_>, node: &str) -> impl Iterator<Item = Node<'a, 'a>> {
+    let states = children(cib.root(), "status").flat_map(|status| children(status, "node_state"));
+    states.filter(move |state| has_uname(*state, node))
+}
+
 /// Returns each node's attributes from the status section, if they can affect the placement. Fail counts and
 /// other records of past events are omitted.
 fn status_attributes(cib: &Cib<'_>, network: &LabCorosyncConf) -> Vec<Parameters> {
@@ -464,16 +446,10 @@ fn status_attributes(cib: &Cib<'_>, network: &LabCorosyncConf) -> Vec<Parameters
             && (!name.starts_with('#') || name.starts_with("#health"))
     };
     let of_node = |node: &String| {
-        let states = children(cib.root(), "status").flat_map(|status| children(status, "node_state"));
-        let own = states
-            .filter(|state| state.attribute("uname").is_some_and(|name| name.eq_ignore_ascii_case(node)));
-        let pairs =
-            own.flat_map(|state| children(state, "transient_attributes")).flat_map(|all| all.descendants());
+        let sets = node_states(cib, node).flat_map(|state| children(state, "transient_attributes"));
+        let pairs = sets.flat_map(|all| all.descendants());
         let pairs = pairs.filter_map(|pair| pair.attribute("name").zip(pair.attribute("value")));
-        pairs
-            .filter(|(name, _)| is_needed(name))
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect()
+        pairs.filter(|(name, _)| is_needed(name)).map(|(name, value)| (name.into(), value.into())).collect()
     };
     network.nodes.iter().map(of_node).collect()
 }
@@ -483,10 +459,7 @@ fn granted_tickets(cib: &Cib<'_>) -> Vec<String> {
         .flat_map(|status| status.descendants())
         .filter(|one| one.has_tag_name("ticket_state"));
     let is = |state: &Node<'_, '_>, key| state.attribute(key).is_some_and(is_true);
-    states
-        .filter(|state| is(state, "granted") && !is(state, "standby"))
-        .map(|state| id(state).to_owned())
-        .collect()
+    states.filter(|state| is(state, "granted") && !is(state, "standby")).map(id).map(String::from).collect()
 }
 
 /// Returns an upper bound for the total of these delay settings. Each setting counts with its largest value,
@@ -519,30 +492,21 @@ mod tests {
             ("master", "", (2, 1), 2),
             ("group", "promotable=true clone-max=2 target-role=Stopped", (1, 0), 1),
         ] {
-            let clone = format!(
-                "<{tag} id='c'>{}{}</{tag}>",
-                nvpairs("meta_attributes", meta),
-                primitive("p", "Dummy", "")
-            );
+            let inner = nvpairs("meta_attributes", meta) + &primitive("p", "Dummy", "");
+            let clone = format!("<{tag} id='c'>{inner}</{tag}>");
             let apart = "<rsc_location id='a' rsc='shop' node='nord' score='9'/><rsc_location id='b' rsc='c' node='sued' score='9'/>";
             let model = build_model(CONF, &cib_with(&[("resources", &clone), ("constraints", apart)]));
             let resource = &model.resources[2];
-            assert_eq!(
-                ((resource.max_active, resource.max_promoted), model.targets().len()),
-                (limits, targets),
-                "{tag} {meta}"
-            );
+            assert_eq!((resource.max_active, resource.max_promoted), limits, "{tag} {meta}");
+            assert_eq!(model.targets().len(), targets, "{tag} {meta}");
         }
     }
 
     #[test]
     #[ignore = "cluster tier: needs Pacemaker"]
     fn recorded_promotion_scores_take_precedence() {
-        let clone = format!(
-            "<clone id='c'>{}{}</clone>",
-            nvpairs("meta_attributes", "promotable=true"),
-            primitive("db", "pgsql", "")
-        );
+        let inner = nvpairs("meta_attributes", "promotable=true") + &primitive("db", "pgsql", "");
+        let clone = format!("<clone id='c'>{inner}</clone>");
         let permanent =
             format!("<node id='2' uname='sued'>{}</node>", nvpairs("instance_attributes", "master-db=-1000"));
         let score = nvpairs("transient_attributes instance_attributes", "master-db=150");
@@ -561,10 +525,8 @@ mod tests {
             assert_eq!([0, 1].map(|node| &*model.scheduler.attributes[node]["master-db"]), expected);
             let excuses =
                 model.excuse_lost(&[Role { resource: 2, promoted: true }].into(), &[0].into(), true).unwrap();
-            assert_eq!(
-                matches!(excuses.values().next(), Some(Excuse::Untestable(_))),
-                expected[1].starts_with('-')
-            );
+            let is_untestable = matches!(excuses.values().next(), Some(Excuse::Untestable(_)));
+            assert_eq!(is_untestable, expected[1].starts_with('-'));
         }
     }
 

@@ -123,10 +123,8 @@ impl Converter<'_> {
             {
                 let set = escape_xml(&format!("lab-unique-{}", id(clone)));
                 let pair = nvpair_xml(&set, "globally-unique", "true");
-                self.edits.prepend_children(
-                    clone,
-                    &format!("<meta_attributes id=\"{set}\">{pair}</meta_attributes>"),
-                );
+                let xml = format!("<meta_attributes id=\"{set}\">{pair}</meta_attributes>");
+                self.edits.prepend_children(clone, &xml);
             }
         }
     }
@@ -144,9 +142,8 @@ impl Converter<'_> {
             self.edits.remove(node);
             if node.attribute("type") != Some("remote") {
                 let location = self.files.location(node);
-                self.result
-                    .notes
-                    .push(format!("node {name} ({location}), which is not in the Corosync nodelist"));
+                let note = format!("node {name} ({location}), which is not in the Corosync nodelist");
+                self.result.notes.push(note);
             }
         }
         let node =
@@ -196,14 +193,11 @@ impl Converter<'_> {
                 gone.into_iter().for_each(|member| self.edits.remove(member));
             }
         }
-        for constraint in cib.section("constraints").into_iter().flat_map(|all| all.children()) {
+        for constraint in cib.constraints() {
             let missing = constrained_ids(constraint).find_map(|id| removed.get(id));
             let is_preference = constraint.attribute("score").is_some_and(|score| parse_score(score) >= 0);
-            let preferred = constraint
-                .attribute("node")
-                .filter(|_| is_preference)
-                .and_then(|node| remote_nodes.get(node));
-            let Some(part) = missing.or(preferred) else { continue };
+            let remote_node = constraint.attribute("node").and_then(|node| remote_nodes.get(node));
+            let Some(part) = missing.or(remote_node.filter(|_| is_preference)) else { continue };
             // Mark the constraint's resources as depending on the removed part. Exempt the resource in
             // `first` or `with-rsc`, because the dependency runs the other way.
             let independent: HashSet<_> =
@@ -246,10 +240,8 @@ mod tests {
 
     #[test]
     fn clones_of_pacemaker_3_keep_their_default_uniqueness() {
-        let clone = format!(
-            "<clone id='c'>{}<primitive id='p'/></clone>",
-            nvpairs("meta_attributes", "clone-node-max=2")
-        );
+        let meta = nvpairs("meta_attributes", "clone-node-max=2");
+        let clone = format!("<clone id='c'>{meta}<primitive id='p'/></clone>");
         for (version, is_unique) in [("dc-version=2.1.5", false), ("dc-version=3.0.0", true)] {
             let converted = portable(&cib_with(&[("options", &nvpairs("", version)), ("resources", &clone)]));
             assert_eq!(converted.text.contains("globally-unique"), is_unique);
@@ -266,10 +258,8 @@ mod tests {
         let cib = cib_with(&[("resources", resources), ("constraints", constraints)]);
         let converted = portable(&cib);
         let result = Cib::parse(&converted.text).unwrap();
-        let left: Vec<_> = ["cache", "redis", "edge", "log", "a", "b", "c", "d"]
-            .into_iter()
-            .filter(|id| result.by_id(id).is_some())
-            .collect();
+        let mut left = vec!["cache", "redis", "edge", "log", "a", "b", "c", "d"];
+        left.retain(|id| result.by_id(id).is_some());
         assert_eq!(left, ["log", "d"]);
         let dependents = ["shop", "vm", "log"].map(|id| converted.dependents.get(id).map(String::as_str));
         assert_eq!(

@@ -7,11 +7,8 @@ use uo2cb_core::judge::service::{self, Checker, Fault};
 use uo2cb_core::{Instant, NodeNum};
 
 use super::history::{Entry, Event, FenceStep, History};
-use super::model::{ClusterModel, Role};
+use super::model::{ClusterModel, Resource, Role, Roles};
 use super::scenario::Scenario;
-
-/// The nodes on which each role runs.
-pub(crate) type Roles = BTreeMap<Role, BTreeSet<usize>>;
 
 /// The fault of a run.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +72,7 @@ pub struct Replay<'a> {
     pub(crate) end: Duration,
 }
 
-pub(crate) fn node_num(index: usize) -> NodeNum {
+fn node_num(index: usize) -> NodeNum {
     NodeNum::new(index as u64 + 1).expect("a cluster has at most 16 nodes")
 }
 
@@ -89,7 +86,7 @@ impl<'a> Replay<'a> {
         let mut replay = Self {
             model,
             checker: Checker::new(
-                model.resources.iter().map(|one| one.limits()).collect(),
+                model.resources.iter().map(Resource::limits).collect(),
                 model.nodes().len(),
             ),
             injection: None,
@@ -109,7 +106,7 @@ impl<'a> Replay<'a> {
             failed_stops: 0,
             end: Duration::ZERO,
         };
-        history.entries.iter().for_each(|entry| replay.handle(*entry));
+        history.entries().iter().for_each(|entry| replay.handle(*entry));
         replay
     }
 
@@ -160,6 +157,11 @@ impl<'a> Replay<'a> {
         self.injection.is_some() && self.at_heal.is_none()
     }
 
+    /// Whether the fault of this scenario has been injected.
+    pub(crate) fn is_scenario(&self, scenario: Scenario) -> bool {
+        self.injection.is_some_and(|fault| fault.scenario == scenario)
+    }
+
     fn handle(&mut self, Entry { time, node, event }: Entry) {
         let (now, num) = (Instant::at(time), node_num(node));
         self.end = time;
@@ -168,10 +170,7 @@ impl<'a> Replay<'a> {
             Event::Off(by) => {
                 let was_absent = self.absent.remove(&node);
                 // A hung node cannot log its own watchdog reset, so infer the reset from the power-off.
-                if by == Some(node)
-                    && self.injection.is_some_and(|fault| fault.scenario == Scenario::NodeHang)
-                    && was_absent
-                {
+                if by == Some(node) && self.is_scenario(Scenario::NodeHang) && was_absent {
                     self.add_fencing(Fencing { time, by: node, target: node, method: FenceMethod::Watchdog });
                 }
                 service::Event::Off(num, by.map(node_num))
@@ -223,12 +222,8 @@ impl<'a> Replay<'a> {
             }
             Event::Fence { target, step: FenceStep::Unfenced, .. } => drop(self.isolated.remove(&target)),
             Event::Fence { target, device, step } => {
-                self.add_fencing(Fencing {
-                    time,
-                    by: node,
-                    target,
-                    method: FenceMethod::Device(device, step),
-                });
+                let method = FenceMethod::Device(device, step);
+                self.add_fencing(Fencing { time, by: node, target, method });
                 if step == FenceStep::Isolated {
                     self.isolate(time, target);
                 }
@@ -279,18 +274,16 @@ impl<'a> Replay<'a> {
 
     fn heal(&mut self, time: Duration) {
         let Some(Injection { scenario, target, .. }) = self.injection else { return };
-        let now = Instant::at(time);
+        let (now, num) = (Instant::at(time), node_num(target));
         // If the majority cannot fence an isolated node, the services that remain on it are lost to the cluster.
         let is_stranded =
             scenario.is_partition() && self.model.nodes().len() > 2 && self.unclean.contains(&target);
         let stranded = 0..if is_stranded { self.model.resources.len() } else { 0 };
         self.downtime.get_or_insert(self.checker.away());
         self.at_heal = Some((self.roles(), time));
-        stranded
-            .clone()
-            .for_each(|resource| self.checker.set_available(now, node_num(target), resource, false));
+        stranded.clone().for_each(|resource| self.checker.set_available(now, num, resource, false));
         self.checker.handle(now, service::Event::Healed);
-        stranded.for_each(|resource| self.checker.set_available(now, node_num(target), resource, true));
+        stranded.for_each(|resource| self.checker.set_available(now, num, resource, true));
         if scenario == Scenario::CorosyncCrash && !self.fencings.iter().any(|one| one.isolates(target)) {
             self.absent.remove(&target);
         }

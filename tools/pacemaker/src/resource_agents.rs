@@ -49,6 +49,10 @@ fn name_matches(agent: &str, keywords: &str) -> bool {
     keywords.split(' ').any(|word| agent.contains(word))
 }
 
+fn is_listed(list: &str, fs: &str) -> bool {
+    list.split(' ').any(|one| one == fs)
+}
+
 pub(crate) fn writes_data(agent: &str) -> bool {
     name_matches(agent, DATA_AGENTS)
 }
@@ -78,7 +82,7 @@ impl<'a> ResourceAgent<'a> {
     /// Whether the resource keeps its data on the shared disks. Cutting its node off from them makes it
     /// harmless.
     pub(crate) fn needs_shared_disk(self) -> bool {
-        let is_network_fs = self.fs_type().is_some_and(|fs| SHAREABLE_FS.split(' ').any(|one| one == fs));
+        let is_network_fs = self.fs_type().is_some_and(|fs| is_listed(SHAREABLE_FS, fs));
         writes_data(self.name) && !name_matches(self.name, "drbd") && (!is_network_fs || self.is_cluster_fs())
     }
 
@@ -89,13 +93,10 @@ impl<'a> ResourceAgent<'a> {
             return Some(Refusal::NoFencing);
         }
         let is_clone = self.parameter("CRM_meta_clone_max").is_some_and(|max| max != "0");
-        let fs = self.fs_type().filter(|fs| is_clone && !SHAREABLE_FS.split(' ').any(|one| one == *fs))?;
-        let is_allowed = match JOURNALING_FS.split(' ').any(|one| one == fs) {
-            true => self.is_enabled("force_clones"),
-            false => {
-                self.parameter("options").is_some_and(|options| options.split(',').any(|one| one == "ro"))
-            }
-        };
+        let fs = self.fs_type().filter(|fs| is_clone && !is_listed(SHAREABLE_FS, fs))?;
+        let is_read_only = self.parameter("options").is_some_and(|all| all.split(',').any(|one| one == "ro"));
+        let is_allowed =
+            if is_listed(JOURNALING_FS, fs) { self.is_enabled("force_clones") } else { is_read_only };
         (!is_allowed).then(|| Refusal::NotClusterAware(fs.to_owned()))
     }
 

@@ -77,12 +77,9 @@ impl Sbd {
             contradiction: None,
         };
         let Some(setting) = setting else { return Some(sbd) };
+        let quoted = files.quote(setting);
         sbd.contradiction = cib.property("have-watchdog", |have| have.is_false()).map(|have| {
-            format!(
-                "{} needs sbd, but {} shows that sbd was not running",
-                files.quote(setting),
-                files.quote(have)
-            )
+            format!("{quoted} needs sbd, but {} shows that sbd was not running", files.quote(have))
         });
         let (half, is_automatic) = (parse_seconds(setting.value) as u64 / 2, setting.value.starts_with('-'));
         if !is_automatic {
@@ -91,25 +88,23 @@ impl Sbd {
         if has_disk {
             return Some(sbd);
         }
-        let is_two_node = files.conf.value("quorum two_node") == Some("1") && !network.quorum_device;
+        let is_two_node = files.has_two_node() && !network.quorum_device;
         sbd.mode = if is_two_node { SbdMode::DisklessTwoNode } else { SbdMode::Diskless };
         if network.quorum_device && is_automatic {
             sbd.timeout = sbd.timeout.max(network.sync_timeout);
             sbd.doubt = Some(format!(
-                "{} does not show whether sbd's timeout exceeds the quorum device's sync_timeout",
-                files.quote(setting)
+                "{quoted} does not show whether sbd's timeout exceeds the quorum device's sync_timeout"
             ));
         } else if network.quorum_device && network.sync_timeout.as_secs() > half {
             sbd.mode = SbdMode::DistrustsQuorum;
             sbd.doubt = Some(format!(
                 "diskless SBD distrusts a quorum device whose sync_timeout ({} s) exceeds the watchdog timeout, \
-                 and {} does not leave room for such a timeout",
-                network.sync_timeout.as_secs(),
-                files.quote(setting)
+                 and {quoted} does not leave room for such a timeout",
+                network.sync_timeout.as_secs()
             ));
         } else if cib.properties("stonith-watchdog-timeout").iter().any(|other| other.value != setting.value)
         {
-            sbd.doubt = Some(format!("{} is one of several different settings", files.quote(setting)));
+            sbd.doubt = Some(format!("{quoted} is one of several different settings"));
         } else if network.quorum_device {
             sbd.timeout = sbd.timeout.max(network.sync_timeout);
         }
@@ -129,16 +124,11 @@ mod tests {
 
     #[test]
     fn watchdog_fencing_without_a_running_sbd_is_a_contradiction() {
-        let files = files(
-            CONF,
-            &cib_with(&[("options", &nvpairs("", "stonith-watchdog-timeout=10 have-watchdog=false"))]),
-        );
+        let options = nvpairs("", "stonith-watchdog-timeout=10 have-watchdog=false");
+        let files = files(CONF, &cib_with(&[("options", &options)]));
         let sbd = Sbd::new(&files, &files.parse().unwrap(), &LabCorosyncConf::default(), &[]).unwrap();
-        assert!(
-            sbd.contradiction
-                .unwrap()
-                .ends_with("have-watchdog=false (cib.xml:5) shows that sbd was not running")
-        );
+        let message = sbd.contradiction.unwrap();
+        assert!(message.ends_with("have-watchdog=false (cib.xml:5) shows that sbd was not running"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 use super::normalized_cib::PortableCib;
 use super::resource_agents::AgentAttribute;
-use super::tools::{CIB_FILE, Tools};
+use super::tools::{CIB_FILE, Tools, Workspace};
 use super::xml_edit::Edits;
 
 /// The simulation is repeated up to this many times, because a started resource may set a node attribute on
@@ -24,18 +24,18 @@ const MAX_ATTRIBUTE_ROUNDS: usize = 5;
 pub(crate) type Parameters = BTreeMap<String, String>;
 
 /// An operation in a transition graph.
-pub(crate) struct Action {
-    pub(crate) resource: String,
-    pub(crate) operation: String,
-    pub(crate) node: usize,
+struct Action {
+    resource: String,
+    operation: String,
+    node: usize,
     /// The resource's parameters, and meta attributes with the prefix `CRM_meta_`.
-    pub(crate) parameters: Parameters,
+    parameters: Parameters,
 }
 
 /// What Pacemaker decides for a cluster in which nothing runs yet.
 #[derive(Default)]
 pub(crate) struct Placement {
-    pub(crate) actions: Vec<Action>,
+    actions: Vec<Action>,
     /// The nodes on which the constraints allow each resource to run.
     pub(crate) allowed: BTreeMap<String, BTreeSet<usize>>,
 }
@@ -44,10 +44,8 @@ impl Placement {
     /// Returns the resource and the node of each start, or of each promotion if `promoted` is true.
     pub(crate) fn instances(&self, promoted: bool) -> impl Iterator<Item = (&str, usize)> {
         let operation = if promoted { "promote" } else { "start" };
-        self.actions
-            .iter()
-            .filter(move |one| one.operation == operation)
-            .map(|one| (&*one.resource, one.node))
+        let actions = self.actions.iter().filter(move |one| one.operation == operation);
+        actions.map(|one| (&*one.resource, one.node))
     }
 }
 
@@ -174,36 +172,31 @@ impl Scheduler {
         name: &str,
     ) -> Result<Option<String>, CommandError> {
         let args = [format!("--resource={resource}"), "--meta".into(), format!("--get-parameter={name}")];
-        let output =
-            self.tools.workspace(&self.with_status(text, &self.attributes))?.run("crm_resource", &args)?;
+        let output = self.workspace(text, &self.attributes)?.run("crm_resource", &args)?;
         let value = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         Ok(Some(value).filter(|value| output.status.success() && !value.is_empty()))
     }
 
     pub(crate) fn options(&self, text: &str) -> Result<ClusterOptions, CommandError> {
-        let workspace = self.tools.workspace(&self.with_status(text, &self.attributes))?;
+        let workspace = self.workspace(text, &self.attributes)?;
         let output = workspace.stdout("crm_mon", &["--one-shot", "--output-as=xml"])?;
         let document = parse_output("crm_mon", &output)?;
         let options = document.descendants().find(|one| one.has_tag_name("cluster_options"));
         let value = |name| options.and_then(|options| options.attribute(name));
-        let fencing = value("stonith-enabled").or(value("fencing-enabled"));
-        Ok(ClusterOptions {
-            fencing_enabled: fencing
-                .ok_or_else(|| CommandError::new("crm_mon did not report whether fencing is enabled"))?
-                == "true",
-            ignores_quorum: value("no-quorum-policy") == Some("ignore"),
-        })
+        let Some(fencing) = value("stonith-enabled").or(value("fencing-enabled")) else {
+            return Err(CommandError::new("crm_mon did not report whether fencing is enabled"));
+        };
+        let ignores_quorum = value("no-quorum-policy") == Some("ignore");
+        Ok(ClusterOptions { fencing_enabled: fencing == "true", ignores_quorum })
     }
 
-    fn with_status(&self, text: &str, attributes: &[Parameters]) -> String {
+    /// Creates a workspace with the CIB `text`, plus a status section with the nodes' `attributes`.
+    fn workspace(&self, text: &str, attributes: &[Parameters]) -> Result<Workspace<'_>, CommandError> {
         let mut status = String::new();
         for (index, (name, id)) in self.network.nodes.iter().zip(&self.network.ids).enumerate() {
             let pair = |(number, (name, value)): (usize, (&String, &String))| {
-                format!(
-                    "<nvpair id=\"status-{index}-{number}\" name=\"{}\" value=\"{}\"/>",
-                    escape_xml(name),
-                    escape_xml(value)
-                )
+                let (name, value) = (escape_xml(name), escape_xml(value));
+                format!("<nvpair id=\"status-{index}-{number}\" name=\"{name}\" value=\"{value}\"/>")
             };
             let (id, pairs): (_, String) =
                 (escape_xml(id), attributes[index].iter().enumerate().map(pair).collect());
@@ -213,7 +206,7 @@ impl Scheduler {
             );
         }
         let (start, end) = text.split_at(text.rfind("</cib>").unwrap_or(text.len()));
-        format!("{start}<status>{status}</status>{end}")
+        self.tools.workspace(&format!("{start}<status>{status}</status>{end}"))
     }
 
     fn simulate(
@@ -223,13 +216,10 @@ impl Scheduler {
         down: &BTreeSet<usize>,
         more: &[String],
     ) -> Result<Placement, CommandError> {
-        let (workspace, nodes) =
-            (self.tools.workspace(&self.with_status(text, attributes))?, &self.network.nodes);
+        let (workspace, nodes) = (self.workspace(text, attributes)?, &self.network.nodes);
         let mut args = ["--run", "--show-scores", "--quorum=true"].map(String::from).to_vec();
-        args.extend([
-            format!("--xml-file={}", workspace.path(CIB_FILE)),
-            format!("--save-graph={}", workspace.path("graph.xml")),
-        ]);
+        args.push(format!("--xml-file={}", workspace.path(CIB_FILE)));
+        args.push(format!("--save-graph={}", workspace.path("graph.xml")));
         args.extend(self.tickets.iter().map(|ticket| format!("--ticket-grant={ticket}")));
         let state =
             |(index, node)| format!("--node-{}={node}", if down.contains(&index) { "down" } else { "up" });
@@ -238,11 +228,8 @@ impl Scheduler {
         let node_index = |name: &str| nodes.iter().position(|node| node.eq_ignore_ascii_case(name));
         let mut placement = Placement::default();
         for (resource, node, score) in scores.lines().filter_map(parse_score_line) {
-            placement
-                .allowed
-                .entry(resource.to_owned())
-                .or_default()
-                .extend(node_index(node).filter(|_| score >= 0));
+            let allowed = placement.allowed.entry(resource.to_owned()).or_default();
+            allowed.extend(node_index(node).filter(|_| score >= 0));
         }
         let action = |op: Node<'_, '_>| {
             let attributes = children(op, "attributes").next()?.attributes();
@@ -258,9 +245,8 @@ impl Scheduler {
             graph.descendants().filter(|one| one.has_tag_name("rsc_op")).filter_map(action).collect();
         // Without the scores, every fence device would appear to be unusable.
         if placement.allowed.is_empty() && placement.instances(false).next().is_some() {
-            return Err(CommandError::new(
-                "crm_simulate printed no allocation scores; this Pacemaker version is not supported",
-            ));
+            let why = "crm_simulate printed no allocation scores; this Pacemaker version is not supported";
+            return Err(CommandError::new(why));
         }
         Ok(placement)
     }

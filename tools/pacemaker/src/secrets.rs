@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use super::cib::{Cib, Setting};
+use super::cib::{Cib, Setting, children};
 use super::xml_edit::Edits;
 
 const PLACEHOLDER: &str = "hidden";
@@ -49,12 +49,9 @@ impl<'a> References<'a> {
         let compared = cib
             .elements("expression")
             .filter(|one| one.attribute("value-source").is_some_and(|source| source != "literal"));
+        let named = cib.config_nodes().flat_map(|one| keys.map(|key| one.attribute(key)));
         Self {
-            node_attributes: cib
-                .config_nodes()
-                .flat_map(|one| keys.map(|key| one.attribute(key)))
-                .flatten()
-                .collect(),
+            node_attributes: named.flatten().collect(),
             resource_attributes: compared.filter_map(|one| one.attribute("value")).collect(),
         }
     }
@@ -108,11 +105,9 @@ pub(crate) fn hide(cib: &Cib<'_>, edits: &mut Edits<'_>) {
     let (references, mut needed) = (References::new(cib), HashSet::new());
     for set in cib.config_nodes().filter(|node| node.is_element()) {
         let owner = set.parent().map_or("", |owner| owner.tag_name().name());
-        let pairs = cib.resolve_ref(set).children().filter(|pair| pair.has_tag_name("nvpair"));
+        let settings = children(cib.resolve_ref(set), "nvpair").filter_map(|pair| cib.setting(pair));
         let is_needed = |setting: &Setting<'_>| references.needs(owner, set.tag_name().name(), setting.name);
-        needed.extend(
-            pairs.filter_map(|pair| cib.setting(pair)).filter(is_needed).map(|setting| setting.node.id()),
-        );
+        needed.extend(settings.filter(is_needed).map(|setting| setting.node.id()));
     }
     for pair in
         cib.elements("nvpair").filter(|pair| pair.has_attribute("value") && !needed.contains(&pair.id()))

@@ -10,14 +10,16 @@ use roxmltree::Node;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{Cib, INFINITY, Setting, children, constrained_ids, id, parse_score, referable_ids};
+use super::cib::{
+    Cib, INFINITY, Setting, children, constrained_ids, has_rule, id, parse_score, referable_ids,
+};
 use super::input::ClusterFiles;
 use super::model::{ClusterModel, PROMOTION_SCORE, Role};
 use super::xml_edit::Edits;
 
 /// An acceptable reason for a role to run nowhere.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Excuse {
+pub(crate) enum Excuse {
     /// The configuration stops the role on purpose.
     Intended(String),
     /// The resource is pinned to a node on purpose, and that node is down.
@@ -62,14 +64,13 @@ impl Obstacle<'_> {
             // Do not remove the rules, because other constraints may refer to them. Turn each into a slight
             // preference for all nodes, which an opt-in cluster needs to run the resource at all.
             None => rules.into_iter().for_each(|rule| {
-                [("score", Some("1")), ("score-attribute", None), ("boolean-op", Some("or"))]
-                    .into_iter()
-                    .for_each(|(name, value)| edits.set(rule, name, value));
+                edits.set(rule, "score", Some("1"));
+                edits.set(rule, "score-attribute", None);
+                edits.set(rule, "boolean-op", Some("or"));
                 let id = escape_xml(id(rule));
-                edits.prepend_children(
-                    rule,
-                    &format!("<expression id=\"lab-{id}\" attribute=\"#uname\" operation=\"defined\"/>"),
-                );
+                let always =
+                    format!("<expression id=\"lab-{id}\" attribute=\"#uname\" operation=\"defined\"/>");
+                edits.prepend_children(rule, &always);
             }),
         }
     }
@@ -122,16 +123,12 @@ impl<'a> ObstacleFinder<'a> {
             }
             Relaxation::GivesWay | Relaxation::External => Vec::new(),
         };
-        let constraints = self.cib.section("constraints").into_iter().flat_map(|all| all.children());
         let constraint = |node| {
             let (_, condition) = self.classify(node).filter(|(found, _)| *found == kind)?;
-            Some(Obstacle {
-                text: format!("constraint {} ({}){condition}", id(node), self.files.location(node)),
-                node,
-                value: None,
-            })
+            let text = format!("constraint {} ({}){condition}", id(node), self.files.location(node));
+            Some(Obstacle { text, node, value: None })
         };
-        constraints.filter_map(constraint).chain(settings.into_iter().flatten()).collect()
+        self.cib.constraints().filter_map(constraint).chain(settings.into_iter().flatten()).collect()
     }
 
     /// Classifies a constraint, or returns `None` if it cannot keep a resource from running. For
@@ -153,15 +150,14 @@ impl<'a> ObstacleFinder<'a> {
                     .iter()
                     .filter_map(|one| one.attribute("attribute").or(one.attribute("score-attribute")));
                 let mut attributes = names.filter(|name| !name.starts_with('#'));
-                if parts.iter().any(|one| one.has_tag_name("date_expression"))
-                    && !id(constraint).starts_with("cli-")
-                {
+                let is_from_move = id(constraint).starts_with("cli-");
+                if parts.iter().any(|one| one.has_tag_name("date_expression")) && !is_from_move {
                     return external("the date or time");
                 } else if let Some(name) = attributes.clone().find(|name| !self.is_reproduced(name)) {
                     return external(&format!("the node attribute {name}, which only a real agent sets"));
-                } else if score >= 0 && children(constraint, "rule").next().is_none() {
+                } else if score >= 0 && !has_rule(constraint) {
                     return None;
-                } else if id(constraint).starts_with("cli-") || attributes.next().is_some() {
+                } else if is_from_move || attributes.next().is_some() {
                     Relaxation::Oversight
                 } else {
                     Relaxation::Pinned
@@ -214,12 +210,10 @@ impl ClusterModel {
             for (name, value) in
                 scheduler.attributes.iter_mut().flatten().filter(|_| kind == Relaxation::External)
             {
-                if name.starts_with("master-") && parse_score(value) <= 0
-                    || name.starts_with("#health")
-                    || name == "standby"
-                {
+                let is_score = name.starts_with("master-");
+                if is_score && parse_score(value) <= 0 || name.starts_with("#health") || name == "standby" {
                     reasons.push(format!("the CIB records the node attribute {name}={value}"));
-                    *value = if name.starts_with("master-") { PROMOTION_SCORE } else { "0" }.to_owned();
+                    *value = if is_score { PROMOTION_SCORE } else { "0" }.to_owned();
                 }
             }
             if stopped.is_empty() || reasons.is_empty() {
@@ -231,13 +225,12 @@ impl ClusterModel {
             let running = self.roles(&scheduler.place(&relaxed, down)?);
             for role in stopped.iter().filter(|role| running.contains_key(role)) {
                 let primitive = cib.by_id(&self.resources[role.resource].name);
-                let own = obstacles
-                    .iter()
-                    .find(|obstacle| primitive.is_some_and(|primitive| obstacle.concerns(primitive)));
-                let reason = own.map_or_else(
-                    || reasons[..reasons.len().min(2)].join(" or "),
-                    |obstacle| obstacle.text.clone(),
-                );
+                let own =
+                    primitive.and_then(|primitive| obstacles.iter().find(|one| one.concerns(primitive)));
+                let reason = match own {
+                    Some(obstacle) => obstacle.text.clone(),
+                    None => reasons[..reasons.len().min(2)].join(" or "),
+                };
                 findings.insert(*role, (kind, reason));
             }
             stopped.retain(|role| !running.contains_key(role));
@@ -272,7 +265,7 @@ impl ClusterModel {
 
     /// Finds acceptable reasons for the `lost` roles, which ran nowhere while the nodes in `down` were
     /// offline. `others_survived` is true if any other service failed over or kept running.
-    pub fn excuse_lost(
+    pub(crate) fn excuse_lost(
         &self,
         lost: &BTreeSet<Role>,
         down: &BTreeSet<usize>,
@@ -324,16 +317,11 @@ impl ClusterModel {
         let pins = ObstacleFinder { model: self, files: &self.files, cib: &cib }.find(Relaxation::Pinned);
         let discovery =
             |constraint: Node<'_, '_>, value| constraint.attribute("resource-discovery") == Some(value);
-        let exclusive: BTreeSet<_> = cib
-            .elements("rsc_location")
-            .filter(|one| discovery(*one, "exclusive"))
-            .flat_map(constrained_ids)
-            .collect();
+        let exclusive = cib.elements("rsc_location").filter(|one| discovery(*one, "exclusive"));
+        let exclusive: BTreeSet<_> = exclusive.flat_map(constrained_ids).collect();
         let words = |name: &str| format!("-{}-", name.to_lowercase().replace(['_', '.'], "-"));
-        let hosts: Vec<_> = down
-            .iter()
-            .map(|node| words(self.nodes()[*node].split('.').next().unwrap_or_default()))
-            .collect();
+        let short_name = |node: &usize| self.nodes()[*node].split('.').next().unwrap_or_default();
+        let hosts: Vec<_> = down.iter().map(short_name).map(words).collect();
         let is_evident = |primitive: Node<'_, '_>| {
             let own: Vec<_> =
                 pins.iter().filter(|pin| pin.value.is_none() && pin.concerns(primitive)).collect();
@@ -343,21 +331,15 @@ impl ClusterModel {
                 })
         };
         let family = |index: usize| {
-            (
-                &self.resources[index].agent,
-                self.resources[index].name.replace(|char: char| char.is_ascii_digit(), ""),
-            )
+            let resource = &self.resources[index];
+            (&resource.agent, resource.name.replace(|char: char| char.is_ascii_digit(), ""))
         };
         let mut pinned_elsewhere = BTreeSet::new();
         for node in (0..self.nodes().len()).filter(|node| !pinned.is_empty() && !down.contains(node)) {
-            let running = self
-                .placement
-                .keys()
-                .copied()
-                .filter(|role| !role.promoted && !pinned.contains(&role.resource));
-            pinned_elsewhere.extend(
-                self.unplaceable(running, &[node].into())?.into_iter().map(|role| family(role.resource)),
-            );
+            let running =
+                self.placement.keys().filter(|role| !role.promoted && !pinned.contains(&role.resource));
+            let lost = self.unplaceable(running.copied(), &[node].into())?;
+            pinned_elsewhere.extend(lost.iter().map(|role| family(role.resource)));
         }
         pinned.retain(|index| {
             cib.by_id(&self.resources[*index].name).is_some_and(is_evident)
@@ -397,6 +379,10 @@ mod tests {
             nvpairs("rsc_defaults meta_attributes", "target-role=Stopped").replacen("<nvpair", rule, 1);
         let ticket = "<rsc_ticket id='t' rsc='shop' ticket='site'/>";
         let status = |xml: &str| ("cib", format!("<status>{xml}</status>"));
+        let constraint = |xml: &str| ("constraints", xml.to_owned());
+        let colocation = "<rsc_colocation id='c' rsc='shop' with-rsc='db' score='INFINITY'/>";
+        let order = "<rsc_order id='o' first='shop' then='db'/>";
+        let granted = "<tickets><ticket_state id='site' granted='true'/></tickets>";
         let ready = nvpairs("transient_attributes instance_attributes", "ready=1");
         for (more, expected) in [
             (
@@ -412,34 +398,16 @@ mod tests {
                 vec![("configuration", nvpairs("rsc_defaults meta_attributes", "is-managed=no"))],
                 ["untestable: is-managed=no (cib.xml:33) is set"; 2],
             ),
+            (vec![("resources", disabled.clone()), constraint(order)], [""; 2]),
             (
-                vec![
-                    ("resources", disabled.clone()),
-                    ("constraints", "<rsc_order id='o' first='shop' then='db'/>".into()),
-                ],
-                [""; 2],
-            ),
-            (
-                vec![
-                    ("resources", disabled),
-                    (
-                        "constraints",
-                        "<rsc_colocation id='c' rsc='shop' with-rsc='db' score='INFINITY'/>".into(),
-                    ),
-                ],
+                vec![("resources", disabled), constraint(colocation)],
                 ["intended: target-role=Stopped (cib.xml:31) is set"; 2],
             ),
             (
-                vec![("constraints", ticket.into())],
+                vec![constraint(ticket)],
                 ["untestable: constraint t (cib.xml:32) depends on the ticket site"; 2],
             ),
-            (
-                vec![
-                    ("constraints", ticket.into()),
-                    status("<tickets><ticket_state id='site' granted='true'/></tickets>"),
-                ],
-                [""; 2],
-            ),
+            (vec![constraint(ticket), status(granted)], [""; 2]),
             (
                 vec![("constraints", needs_attribute("ready"))],
                 [
@@ -479,15 +447,12 @@ mod tests {
             format!("<rsc_location id='{id}' rsc='{name}' node='{node}' score='-INFINITY' {more}/>")
         };
         let never = "resource-discovery='never'";
-        let (local, unclear) = (
-            "local",
-            "untestable: of constraint b (cib.xml:32); if that is intended, add resource-discovery=never to the constraint that bans it",
-        );
+        let unclear = "untestable: of constraint b (cib.xml:32); if that is intended, add resource-discovery=never to the constraint that bans it";
         for (name, constraints, others_survived, expected) in [
             ("log1", String::new(), true, ""),
-            ("log1", ban("b", "log1", "sued", never), false, local),
-            ("log-nord", ban("b", "log-nord", "sued", ""), false, local),
-            ("log1", ban("b", "log1", "sued", "") + &ban("c", "log2", "nord", ""), false, local),
+            ("log1", ban("b", "log1", "sued", never), false, "local"),
+            ("log-nord", ban("b", "log-nord", "sued", ""), false, "local"),
+            ("log1", ban("b", "log1", "sued", "") + &ban("c", "log2", "nord", ""), false, "local"),
             ("log1", ban("b", "log1", "sued", ""), true, unclear),
             (
                 "log1",

@@ -86,10 +86,8 @@ impl Tools {
             return workspace.read(CIB_FILE);
         }
         let output = workspace.run("crm_verify", &["-Vx", &workspace.path(CIB_FILE)])?;
-        Err(CommandError::at(
-            source,
-            format!("Pacemaker rejected the CIB: {}", workspace.first_error(&output)),
-        ))
+        let why = workspace.first_error(&output);
+        Err(CommandError::at(source, format!("Pacemaker rejected the CIB: {why}")))
     }
 
     /// Converts the output of `crm configure show` to a CIB. Requires crmsh.
@@ -97,10 +95,8 @@ impl Tools {
         let workspace = self.workspace("")?;
         workspace.write(CIB_FILE, &workspace.stdout("cibadmin", &["--empty"])?)?;
         workspace.write("cib.crm", text)?;
-        let output = workspace.run(
-            "crm",
-            &["--force", "--display=plain", "configure", "load", "replace", &workspace.path("cib.crm")],
-        )?;
+        let args = ["--force", "--display=plain", "configure", "load", "replace", &workspace.path("cib.crm")];
+        let output = workspace.run("crm", &args)?;
         // With `--force`, crmsh accepts agents that are not installed on this host.
         if output.status.success() {
             return workspace.read(CIB_FILE);
@@ -125,10 +121,8 @@ impl Workspace<'_> {
     pub(crate) fn path(&self, name: &str) -> String {
         let path = self.dir.path().join(name);
         let inside = self.tools.root.as_ref().and_then(|root| path.strip_prefix(root).ok());
-        inside
-            .map_or_else(|| path.clone(), |inside| Path::new("/").join(inside))
-            .to_string_lossy()
-            .into_owned()
+        let inside = inside.map(|inside| Path::new("/").join(inside));
+        inside.unwrap_or(path).to_string_lossy().into_owned()
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), CommandError> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use roxmltree::Node;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{Cib, Setting, children};
+use super::cib::{Cib, Setting, children, has_rule, id};
 
 /// Pending replacements in an XML text. Each replacement refers to a byte range of the original text.
 pub(crate) struct Edits<'a> {
@@ -104,8 +104,7 @@ impl Edits<'_> {
             }
         }
         let Some(config) = cib.section("crm_config").filter(|_| !added.is_empty()) else { return };
-        let is_plain =
-            |set: &Node<'_, '_>| !set.has_attribute("id-ref") && children(*set, "rule").next().is_none();
+        let is_plain = |set: &Node<'_, '_>| !set.has_attribute("id-ref") && !has_rule(*set);
         match children(config, "cluster_property_set").find(is_plain) {
             Some(set) => self.prepend_children(set, &added),
             None => self.prepend_children(
@@ -122,8 +121,8 @@ impl Edits<'_> {
             own.filter(|pair| pair.attribute("name") == Some(name) && pair.has_attribute("value")).collect();
         own.iter().for_each(|pair| self.set(*pair, "value", Some(value)));
         if own.is_empty() {
-            let id = primitive.attribute("id").unwrap_or_default();
-            self.prepend_children(primitive, &instance_attributes_xml(id, name, &[(name, value.to_owned())]));
+            let set = instance_attributes_xml(id(primitive), name, &[(name, value.to_owned())]);
+            self.prepend_children(primitive, &set);
         }
     }
 }
@@ -150,13 +149,8 @@ mod tests {
             |text: &str, value| edited(text, |cib, edits| edits.set_properties(cib, &[("o", value)]));
         let set = option(&option(text, "1"), "a\"<b");
         assert!(set.starts_with("<cib a='1'><!-- mine --><configuration><crm_config><cluster_property_set"));
-        assert_eq!(
-            (
-                Cib::parse(&set).unwrap().properties("o").first().map(|one| one.value),
-                set.matches("<nvpair").count()
-            ),
-            (Some("a\"<b"), 1)
-        );
+        assert_eq!(Cib::parse(&set).unwrap().properties("o")[0].value, "a\"<b");
+        assert_eq!(set.matches("<nvpair").count(), 1);
         let delay = |text: &str, value| {
             edited(text, |cib, edits| edits.set_parameter(cib.by_id("p").unwrap(), "delay", value))
         };

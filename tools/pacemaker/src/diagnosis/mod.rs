@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use roxmltree::Node;
-
 use super::cib::{Cib, Setting, id, parse_seconds};
 use super::corosync_conf::Section;
 use super::fence_agents::{DelayParameter, FenceKind};
-use super::fence_devices::{self, FenceDevice};
+use super::fence_devices::FenceDevice;
 use super::fencing_race::SAFE_DELAY_GAP_SECS;
 use super::input::{ClusterFiles, display_name};
 use super::list_format::join_with_and;
@@ -97,6 +95,10 @@ struct Diagnoser<'a> {
     violation: &'a Violation,
 }
 
+fn with_fix(cause: String, text: impl Into<String>, files: ClusterFiles) -> Option<Diagnosis> {
+    Some(Diagnosis { cause, fix: Some(Fix { text: text.into(), files }) })
+}
+
 fn without_fix(cause: String) -> Option<Diagnosis> {
     Some(Diagnosis { cause, fix: None })
 }
@@ -131,56 +133,44 @@ impl<'a> Diagnoser<'a> {
     ) -> Option<Diagnosis> {
         let mut edits = Edits::new(&self.files.cib);
         change(&mut edits);
-        Some(Diagnosis {
-            cause,
-            fix: Some(Fix { text: text.into(), files: self.files.with_cib(edits.apply()) }),
-        })
+        with_fix(cause, text, self.files.with_cib(edits.apply()))
     }
 
     fn fix_by_changing(&self, effect: &str, setting: Setting<'_>, value: &str) -> Option<Diagnosis> {
-        let (why, remedy) =
-            (format!("{effect}: {}", self.files.quote(setting)), format!("with {}={value}", setting.name));
-        self.fix_in_cib(why, remedy, |edits| edits.change(setting, value))
+        let cause = format!("{effect}: {}", self.files.quote(setting));
+        self.fix_in_cib(cause, format!("with {}={value}", setting.name), |edits| edits.change(setting, value))
     }
 
     /// Builds a diagnosis whose fix removes `key` from corosync.conf.
     fn fix_by_removing(&self, effect: &str, key: &str, (value, line): (&str, usize)) -> Option<Diagnosis> {
         let mut files = self.files.clone();
         files.conf.remove_matching(&|name| name == key);
-        let why = format!("{effect}: `{key}: {value}` ({}:{line})", display_name(&files.conf_path));
-        Some(Diagnosis { cause: why, fix: Some(Fix { text: format!("without `{key}: {value}`"), files }) })
+        let cause = format!("{effect}: `{key}: {value}` ({})", files.conf_location(line));
+        with_fix(cause, format!("without `{key}: {value}`"), files)
     }
 
     /// Builds a diagnosis whose fix enables fencing and adds a power switch for each node that has no fence
     /// device. In a two-node cluster, a new device for the first node gets a delay to avoid a fencing race.
-    fn fix_by_fencing(&self, why: String, extra_edits: impl FnOnce(&mut Edits<'_>)) -> Option<Diagnosis> {
+    fn fix_by_fencing(&self, why: String) -> Option<Diagnosis> {
         let device = |(index, node): (usize, &String)| {
             let mut params = vec![("pcmk_host_list", node.clone())];
-            params.extend(
-                (self.nodes().len() == 2 && index == 0)
-                    .then(|| ("pcmk_delay_base", format!("{SAFE_DELAY_GAP_SECS}s"))),
-            );
+            if self.nodes().len() == 2 && index == 0 {
+                params.push(("pcmk_delay_base", format!("{SAFE_DELAY_GAP_SECS}s")));
+            }
             let id = format!("new-fence-{node}");
-            format!(
-                "<primitive id=\"{id}\" class=\"stonith\" type=\"fence_apc\">{}</primitive>",
-                instance_attributes_xml(&id, "new", &params)
-            )
+            let attributes = instance_attributes_xml(&id, "new", &params);
+            format!("<primitive id=\"{id}\" class=\"stonith\" type=\"fence_apc\">{attributes}</primitive>")
         };
-        let missing = self
-            .nodes()
-            .iter()
-            .enumerate()
-            .filter(|(node, _)| fence_devices::devices_for(&self.model.devices, *node).is_empty());
+        let missing =
+            self.nodes().iter().enumerate().filter(|(node, _)| self.model.devices_for(*node).is_empty());
         let (new, resources): (String, _) = (missing.map(device).collect(), self.cib.section("resources")?);
         let remedy =
             if new.is_empty() { "with fencing enabled" } else { "with a fence device for each node" };
         self.fix_in_cib(why, remedy, |edits| {
-            self.cib
-                .properties("stonith-enabled")
-                .into_iter()
-                .for_each(|setting| edits.change(setting, "true"));
+            for setting in self.cib.properties("stonith-enabled") {
+                edits.change(setting, "true");
+            }
             edits.prepend_children(resources, &new);
-            extra_edits(edits);
         })
     }
 
@@ -192,7 +182,7 @@ impl<'a> Diagnoser<'a> {
         let setting = self.cib.property("stonith-enabled", |fencing| {
             fencing.is_false() && !self.model.options.fencing_enabled
         })?;
-        self.fix_by_fencing(format!("{prefix}fencing is disabled: {}", self.files.quote(setting)), |_| ())
+        self.fix_by_fencing(format!("{prefix}fencing is disabled: {}", self.files.quote(setting)))
     }
 
     fn unrecoverable_stop(&self) -> Option<Diagnosis> {
@@ -211,21 +201,18 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn no_fence_device(&self) -> Option<Diagnosis> {
-        let is_missing = self.model.options.fencing_enabled
-            && self.model.devices.is_empty()
-            && !self.model.has_watchdog_fencing();
-        self.fix_by_fencing(
-            is_missing.then(|| "fencing is enabled, but no fence device is configured".into())?,
-            |_| (),
-        )
+        if !self.model.relies_on_devices() || !self.model.devices.is_empty() {
+            return None;
+        }
+        self.fix_by_fencing("fencing is enabled, but no fence device is configured".into())
     }
 
     fn two_node_sbd(&self) -> Option<Diagnosis> {
         self.model.sbd.as_ref().filter(|sbd| sbd.mode == SbdMode::DisklessTwoNode)?;
         let (watchdog, (_, line)) = (watchdog_setting(self.cib)?, self.files.conf.find("quorum two_node")?);
         without_fix(format!(
-            "with `two_node: 1` ({}:{line}) and no quorum device, diskless SBD resets a node that has lost its peer: {}",
-            display_name(&self.files.conf_path),
+            "with `two_node: 1` ({}) and no quorum device, diskless SBD resets a node that has lost its peer: {}",
+            self.files.conf_location(line),
             self.files.quote(watchdog)
         ))
     }
@@ -236,12 +223,9 @@ impl<'a> Diagnoser<'a> {
 
     /// Detects a device that reports success although its target keeps running.
     fn leaves_node_running(&self) -> Option<Diagnosis> {
-        let mut used = self
-            .model
-            .devices
-            .iter()
-            .filter(|device| self.verdict.down.iter().any(|node| device.targets.contains_key(node)));
-        used.find_map(|device| {
+        let is_used =
+            |device: &&FenceDevice| self.verdict.down.iter().any(|node| device.targets.contains_key(node));
+        self.model.devices.iter().filter(is_used).find_map(|device| {
             let effect = match device.kind() {
                 FenceKind::Fabric | FenceKind::Reservation => {
                     "only cuts a node off from storage, and leaves its other resources running"
@@ -276,10 +260,8 @@ impl<'a> Diagnoser<'a> {
         let (name, nodes) = (&device.name, self.model.node_list(&(others | &[node].into()), " and "));
         let on = device.allowed_on.iter().copied().find(|on| *on != node)?;
         let quote = |names: &[&str]| {
-            names
-                .iter()
-                .find_map(|key| self.device_setting(device, on, key))
-                .map(|setting| self.files.quote(setting))
+            let setting = names.iter().find_map(|key| self.device_setting(device, on, key))?;
+            Some(self.files.quote(setting))
         };
         let location = self.files.location(self.cib.by_id(name)?);
         without_fix(match (others.iter().any(|other| device.targets.contains_key(other)), device.kind()) {
@@ -304,10 +286,7 @@ impl<'a> Diagnoser<'a> {
     /// from all other nodes.
     fn unfenceable(&self) -> Option<Diagnosis> {
         let (model, target) = (self.model, self.target());
-        if !model.options.fencing_enabled
-            || model.has_watchdog_fencing()
-            || !fence_devices::devices_for(&model.devices, target).is_empty()
-        {
+        if !model.relies_on_devices() || !model.devices_for(target).is_empty() {
             return None;
         }
         let node = &self.nodes()[target];
@@ -324,7 +303,7 @@ impl<'a> Diagnoser<'a> {
         if let Some(obstacle) =
             is_blocked.then(|| self.decisive_obstacle(&kinds, &BTreeSet::new(), is_usable)).flatten()
         {
-            let list = join_with_and(&own.iter().map(|device| device.name.clone()).collect::<Vec<_>>());
+            let list = join_with_and(own.iter().map(|device| &device.name));
             let cause = format!("no other node may use {list} to fence {node}, because of {}", obstacle.text);
             return self.fix_by_undoing(cause, &obstacle);
         }
@@ -341,7 +320,7 @@ impl<'a> Diagnoser<'a> {
         if self.cib.elements("fencing-level").next().is_some() {
             without_fix(cause)
         } else {
-            self.fix_by_fencing(cause, |_| ())
+            self.fix_by_fencing(cause)
         }
     }
 
@@ -349,16 +328,12 @@ impl<'a> Diagnoser<'a> {
     /// that applies to it.
     fn missing_from_levels(&self) -> Option<Diagnosis> {
         let (level, target) = (self.cib.elements("fencing-level").next()?, self.target());
-        let devices = fence_devices::devices_for(&self.model.devices, target);
-        let device = devices
-            .first()
-            .filter(|device| device.targets[&target].level.is_none() && self.verdict.fences == 0)?;
-        without_fix(format!(
-            "{} is in no fencing level for {} ({})",
-            device.name,
-            self.nodes()[target],
-            self.files.location(level)
-        ))
+        let device = *self.model.devices_for(target).first()?;
+        if device.targets[&target].level.is_some() || self.verdict.fences > 0 {
+            return None;
+        }
+        let (node, location) = (&self.nodes()[target], self.files.location(level));
+        without_fix(format!("{} is in no fencing level for {node} ({location})", device.name))
     }
 
     /// Detects a fencing race in which both nodes lose the shared disks instead of their power.
@@ -389,11 +364,8 @@ impl<'a> Diagnoser<'a> {
         let is_still_bad = |count: &usize| {
             let mut edits = Edits::new(&self.files.cib);
             obstacles[..*count].iter().for_each(|obstacle| obstacle.undo(self.cib, &mut edits));
-            !self
-                .model
-                .scheduler
-                .place(&self.files.with_cib(edits.apply()), down)
-                .is_ok_and(|placement| is_good(&placement))
+            let placement = self.model.scheduler.place(&self.files.with_cib(edits.apply()), down);
+            !placement.is_ok_and(|placement| is_good(&placement))
         };
         let needed = (0..=obstacles.len()).collect::<Vec<_>>().partition_point(is_still_bad);
         (1..=obstacles.len()).contains(&needed).then(|| obstacles.swap_remove(needed - 1))
@@ -408,19 +380,11 @@ impl<'a> Diagnoser<'a> {
         let runs = |placement: &Placement| self.model.roles(placement).contains_key(&role);
         let obstacle = self.decisive_obstacle(&[Relaxation::Oversight, Relaxation::Pinned], down, runs)?;
         let group = |role: &Role| self.model.resources[role.resource].group.as_ref();
-        let members = self
-            .violation
-            .roles
-            .iter()
-            .filter(|other| **other == role || group(&role).is_some() && group(other) == group(&role));
-        let subject = self
-            .model
-            .describe_roles(&members.copied().collect::<Vec<_>>(), ["may not run", "may not be promoted"]);
-        let cause = format!(
-            "{subject} on any {}node, because of {}",
-            if down.is_empty() { "" } else { "other " },
-            obstacle.text
-        );
+        let mut members = self.violation.roles.clone();
+        members.retain(|other| *other == role || group(&role).is_some() && group(other) == group(&role));
+        let subject = self.model.describe_roles(&members, ["may not run", "may not be promoted"]);
+        let other = if down.is_empty() { "" } else { "other " };
+        let cause = format!("{subject} on any {other}node, because of {}", obstacle.text);
         let is_standby = obstacle.node.ancestors().any(|one| one.has_tag_name("node"));
         if is_standby || id(obstacle.node).starts_with("cli-") {
             self.fix_by_undoing(cause, &obstacle)
@@ -432,15 +396,10 @@ impl<'a> Diagnoser<'a> {
     fn starts_without_fencing(&self) -> Option<Diagnosis> {
         let locate = |resource: &Resource| {
             let (primitive, value) = (self.cib.by_id(&resource.name)?, resource.weak_requires.as_ref()?);
-            Some((
-                primitive,
-                self.cib
-                    .candidates(primitive, "meta_attributes", "requires")
-                    .into_iter()
-                    .find(|one| one.is(value))?,
-            ))
+            let candidates = self.cib.candidates(primitive, "meta_attributes", "requires");
+            Some((primitive, candidates.into_iter().find(|one| one.is(value))?))
         };
-        let all: Vec<(Node<'_, '_>, _)> = self.resources().filter_map(locate).collect();
+        let all: Vec<_> = self.resources().filter_map(locate).collect();
         let (primitive, setting) = *all.first()?;
         // If the resource inherits the setting from an enclosing element, such as a group, name that element
         // in the message. Otherwise name the resource.
@@ -474,8 +433,9 @@ impl<'a> Diagnoser<'a> {
 
     /// Explains why the fencing delays did not prevent a fencing race between two nodes.
     fn fencing_race(&self) -> Option<Diagnosis> {
-        let (delays, target, nodes) = (self.model.race?.delays, self.target(), self.nodes());
-        let devices = [0, 1].map(|node| fence_devices::devices_for(&self.model.devices, node)[0]);
+        let race = self.model.race?;
+        let (delays, target, nodes) = (race.delays, self.target(), self.nodes());
+        let devices = [0, 1].map(|node| self.model.devices_for(node)[0]);
         let setting = |node: usize, name| self.device_setting(devices[node], 1 - node, name);
         let mut settings: Vec<_> = ["pcmk_delay_base", "delay", "pcmk_delay_max"]
             .into_iter()
@@ -483,15 +443,11 @@ impl<'a> Diagnoser<'a> {
             .flatten()
             .collect();
         settings.dedup_by_key(|setting| setting.node);
-        let quoted =
-            join_with_and(&settings.iter().map(|setting| self.files.quote(*setting)).collect::<Vec<_>>());
+        let quoted = join_with_and(settings.iter().map(|setting| self.files.quote(*setting)));
         let ignored =
             (0..2).filter(|node| devices[*node].agent.delay == DelayParameter::Ignored).find_map(|node| {
-                Some(format!(
-                    "{} ignores {}; use pcmk_delay_base",
-                    devices[node].agent.name,
-                    self.files.quote(setting(node, "delay")?)
-                ))
+                let delay = self.files.quote(setting(node, "delay")?);
+                Some(format!("{} ignores {delay}; use pcmk_delay_base", devices[node].agent.name))
             });
         let by_priority =
             self.cib.property("priority-fencing-delay", |delay| parse_seconds(delay.value) > 0.0);
@@ -505,9 +461,7 @@ impl<'a> Diagnoser<'a> {
             }
             Some(delay) => format!("{delay} does not give either node a sufficient head start"),
             None if settings.is_empty() => "no fence device has a delay".to_owned(),
-            None if delays.iter().any(|delay| delay.random > 0.0) => {
-                format!("the random fencing delays are too short: {quoted}")
-            }
+            None if race.is_random() => format!("the random fencing delays are too short: {quoted}"),
             None if delays[0] == delays[1] => format!("both nodes have the same fencing delay: {quoted}"),
             None => format!("the fencing delays differ by less than the time to power off a node: {quoted}"),
         };
@@ -521,8 +475,9 @@ impl<'a> Diagnoser<'a> {
         let (primitive, delay_max) =
             (self.cib.by_id(&devices[target].name)?, setting(target, "pcmk_delay_max"));
         let instead = if delay_max.is_some() { " instead of pcmk_delay_max" } else { "" };
+        let cause = ignored.filter(|_| delays[0] == delays[1]).unwrap_or(why);
         self.fix_in_cib(
-            ignored.filter(|_| delays[0] == delays[1]).unwrap_or(why),
+            cause,
             format!("with pcmk_delay_base={value} on {}{instead}", id(primitive)),
             |edits| {
                 edits.set_parameter(primitive, "pcmk_delay_base", &value);
@@ -535,7 +490,7 @@ impl<'a> Diagnoser<'a> {
         let found = self.files.conf.find("quorum wait_for_all").filter(|(value, _)| *value == "0");
         // The fix removes `wait_for_all: 0`. That helps only if `two_node` is set, because only then is
         // `wait_for_all` enabled by default.
-        let found = found.filter(|_| self.files.conf.value("quorum two_node") == Some("1"))?;
+        let found = found.filter(|_| self.files.has_two_node())?;
         self.fix_by_removing("a node that boots alone has quorum", "wait_for_all", found)
     }
 
@@ -557,27 +512,21 @@ impl<'a> Diagnoser<'a> {
         let is_odd = |votes: usize| votes < count || votes > count && !network.quorum_device;
         let expected =
             conf.find("quorum expected_votes").filter(|(votes, _)| votes.parse().is_ok_and(is_odd))?;
-        self.fix_by_removing(
-            &format!("the expected votes do not match the {count} nodes"),
-            "expected_votes",
-            expected,
-        )
+        let effect = format!("the expected votes do not match the {count} nodes");
+        self.fix_by_removing(&effect, "expected_votes", expected)
     }
 
     fn two_node_missing(&self) -> Option<Diagnosis> {
-        let keeps_quorum =
-            self.files.conf.value("quorum two_node") == Some("1") || self.model.network().quorum_device;
+        let keeps_quorum = self.files.has_two_node() || self.model.network().quorum_device;
         if self.nodes().len() != 2 || keeps_quorum || self.ignores_quorum().is_some() {
             return None;
         }
         let mut files = self.files.clone();
         files.conf.remove_matching(&|name| ["two_node", "auto_tie_breaker"].contains(&name));
         files.conf.section_or_insert(&["quorum"]).set("two_node", Some("1"));
-        let why = format!(
-            "the surviving node loses quorum because {} lacks `two_node: 1`",
-            display_name(&files.conf_path)
-        );
-        Some(Diagnosis { cause: why, fix: Some(Fix { text: "with `two_node: 1`".into(), files }) })
+        let file = display_name(&files.conf_path);
+        let cause = format!("the surviving node loses quorum because {file} lacks `two_node: 1`");
+        with_fix(cause, "with `two_node: 1`", files)
     }
 }
 

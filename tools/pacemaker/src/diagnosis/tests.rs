@@ -12,26 +12,15 @@ use super::*;
 fn explained(rule: Rule, conf: &str, cib: &str) -> String {
     let diagnose = |model: &ClusterModel| {
         let scenario = if cib.contains("startup") { Scenario::PartitionedStart } else { Scenario::Partition };
-        let injection = Injection {
-            time: Duration::ZERO,
-            scenario,
-            target: 0,
-            resource: cib.contains("on-fail").then_some(0),
-        };
+        let (time, resource) = (Duration::ZERO, cib.contains("on-fail").then_some(0));
+        let injection = Injection { time, scenario, target: 0, resource };
         let verdict = Verdict { injection: Some(injection), down: [0].into(), ..Verdict::default() };
         let shop =
             (0..model.resources.len()).filter(|index| model.resources[*index].name.starts_with("shop-"));
         let roles = shop.map(|resource| Role { resource, promoted: false }).collect();
         let device = (rule == Rule::WrongNode).then_some(0);
-        let violation = Violation {
-            rule,
-            text: String::new(),
-            time: Duration::ZERO,
-            duration: None,
-            roles,
-            nodes: vec![0],
-            device,
-        };
+        let violation =
+            Violation { rule, text: String::new(), time, duration: None, roles, nodes: vec![0], device };
         model.diagnose(&verdict, &violation, &[])
     };
     let Some(Diagnosis { cause, fix }) = diagnose(&build_model(conf, cib)) else { return String::new() };
@@ -50,12 +39,8 @@ fn quorum(line: &str) -> String {
 fn diagnoses_multiple_active_resources() {
     let by_agent = |agent: &str| {
         let rule = format!("<rule id='r' score='0'><rsc_expression id='e' {agent}/></rule>");
-        let defaults = nvpairs("rsc_defaults meta_attributes", "requires=nothing").replacen(
-            "<nvpair",
-            &format!("{rule}<nvpair"),
-            1,
-        );
-        ("configuration", defaults)
+        let defaults = nvpairs("rsc_defaults meta_attributes", "requires=nothing");
+        ("configuration", defaults.replacen("<nvpair", &format!("{rule}<nvpair"), 1))
     };
     for ((parent, xml), expected) in [
         (("options", String::new()), ""),

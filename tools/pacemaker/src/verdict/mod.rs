@@ -115,14 +115,16 @@ pub(crate) type ExcuseLost<'a> =
     &'a dyn Fn(&BTreeSet<Role>, &BTreeSet<usize>, bool) -> Result<BTreeMap<Role, Excuse>, CommandError>;
 
 impl ClusterModel {
+    /// The roles that must run in the healthy cluster.
+    fn required_roles(&self) -> impl Iterator<Item = Role> {
+        self.all_roles().filter(|role| !self.excuses.contains_key(role))
+    }
+
     /// Returns the reasons why no run of this cluster can pass.
     pub(crate) fn doubts(&self) -> Vec<String> {
         let mut doubts = self.describe_excuses(&self.excuses, false, "did not run");
-        let dependents = self.all_roles().filter_map(|role| {
-            let part = self.resources[role.resource]
-                .missing_dependency
-                .as_ref()
-                .filter(|_| !self.excuses.contains_key(&role))?;
+        let dependents = self.required_roles().filter_map(|role| {
+            let part = self.resources[role.resource].missing_dependency.as_ref()?;
             Some((role, Excuse::Untestable(format!("it depends on {part}, which was left out"))))
         });
         doubts.extend(self.describe_excuses(&dependents.collect(), false, "could not be tested"));
@@ -132,12 +134,11 @@ impl ClusterModel {
 
     /// Fails if no resource is expected to run in the lab, because a scenario would then test nothing.
     pub fn check_testable(&self) -> Result<(), CommandError> {
-        if self.all_roles().any(|role| !role.promoted && !self.excuses.contains_key(&role)) {
+        if self.required_roles().any(|role| !role.promoted) {
             return Ok(());
         }
-        let reasons = [false, true]
-            .map(|intended| self.describe_excuses(&self.excuses, intended, "would not run"))
-            .concat();
+        let describe = |intended| self.describe_excuses(&self.excuses, intended, "would not run");
+        let reasons = [false, true].map(describe).concat();
         Err(CommandError::new(format!("nothing can be tested: {}", reasons.join("; "))))
     }
 }
@@ -153,7 +154,7 @@ impl Replay<'_> {
         let mut verdict = Verdict {
             injection: self.injection,
             downtime: self.downtime.unwrap_or_default(),
-            fences: self.effective_fencings().len(),
+            fences: self.effective_fencings().count(),
             down: self.down_nodes(),
             ..Verdict::default()
         };
@@ -162,10 +163,8 @@ impl Replay<'_> {
         let mut story = self.describe_fencings();
         story.extend(self.describe_moves());
 
-        let (checker, others_survived) = (
-            std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0)),
-            self.has_surviving_service(&verdict.down),
-        );
+        let (model, others_survived) = (self.model, self.has_surviving_service(&verdict.down));
+        let checker = std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0));
         // A role is certain to be lost only if the cluster has noticed the fault and finished reacting to it.
         let is_certain = self.noticed && self.stabilized[1] == Some(true);
         for violation in checker.end(Instant::at(self.end), self.stabilized[2] == Some(true)) {
@@ -173,36 +172,30 @@ impl Replay<'_> {
                 verdict.violations.extend(self.convert(violation));
                 continue;
             };
-            let mut lost: BTreeSet<_> = services
-                .into_iter()
-                .map(|resource| Role { resource, promoted })
-                .filter(|_| is_certain)
-                .collect();
-            if !lost.is_empty() {
-                match excuse_lost(&lost, &verdict.down, others_survived) {
-                    Ok(mut excuses) => {
-                        // A node-local resource must run again once its node is back.
-                        let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
-                        excuses.retain(|_, excuse| *excuse != Excuse::NodeLocal || back || !must_be_back);
-                        story.extend(self.model.describe_excuses(&excuses, true, "stopped"));
-                        verdict.doubts.extend(self.model.describe_excuses(
-                            &excuses,
-                            false,
-                            "did not fail over",
-                        ));
-                        lost.retain(|role| !excuses.contains_key(role));
-                    }
-                    Err(error) => story.push(format!("the loss may be intended ({})", error.message)),
-                }
+            let mut lost: BTreeSet<_> =
+                services.into_iter().map(|resource| Role { resource, promoted }).collect();
+            if !is_certain || lost.is_empty() {
+                continue;
             }
-            verdict
-                .violations
-                .extend((!lost.is_empty()).then(|| self.no_failover(lost.into_iter().collect(), back)));
+            match excuse_lost(&lost, &verdict.down, others_survived) {
+                Ok(mut excuses) => {
+                    // A node-local resource must run again once its node is back.
+                    let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
+                    excuses.retain(|_, excuse| *excuse != Excuse::NodeLocal || back || !must_be_back);
+                    story.extend(model.describe_excuses(&excuses, true, "stopped"));
+                    verdict.doubts.extend(model.describe_excuses(&excuses, false, "did not fail over"));
+                    lost.retain(|role| !excuses.contains_key(role));
+                }
+                Err(error) => story.push(format!("the loss may be intended ({})", error.message)),
+            }
+            if !lost.is_empty() {
+                verdict.violations.push(self.no_failover(lost.into_iter().collect(), back));
+            }
         }
         verdict.violations.sort_by_key(|violation| violation.rule);
-        verdict.doubts.extend(
-            self.missing_evidence().into_iter().chain(self.fencing_doubts()).chain(self.model.doubts()),
-        );
+        verdict.doubts.extend(self.missing_evidence());
+        verdict.doubts.extend(self.fencing_doubts());
+        verdict.doubts.extend(model.doubts());
         verdict.story = story.join("; ");
         verdict
     }
@@ -214,20 +207,16 @@ impl Replay<'_> {
 
     /// The actions that powered off, reset or isolated a node. Fencing a node with two power supplies takes
     /// two actions.
-    pub(crate) fn effective_fencings(&self) -> Vec<&Fencing> {
-        self.fencings.iter().filter(|fencing| fencing.is_effective()).collect()
+    fn effective_fencings(&self) -> impl Iterator<Item = &Fencing> {
+        self.fencings.iter().filter(|fencing| fencing.is_effective())
     }
 
     /// The nodes that were fenced, plus the node on which the fault was injected. That node is not added if
     /// it has fenced a node itself.
     fn down_nodes(&self) -> BTreeSet<usize> {
-        let fenced: BTreeSet<_> = self.effective_fencings().iter().map(|fencing| fencing.target).collect();
-        let has_won = |target: &usize| self.effective_fencings().iter().any(|fencing| fencing.by == *target);
-        fenced
-            .iter()
-            .copied()
-            .chain(self.injection.map(|fault| fault.target).filter(|target| !has_won(target)))
-            .collect()
+        let fenced = self.effective_fencings().map(|fencing| fencing.target);
+        let has_won = |target: &usize| self.effective_fencings().any(|fencing| fencing.by == *target);
+        fenced.chain(self.injection.map(|fault| fault.target).filter(|target| !has_won(target))).collect()
     }
 
     /// Whether any failover service ran outside `down`, either before the fault or after a takeover. Clone
@@ -254,33 +243,24 @@ impl Replay<'_> {
             None if self.stabilized[0] == Some(true) => (self.roles(), "in the healthy cluster", self.end),
             _ => return None,
         };
-        let expected = self.model.all_roles().filter(|role| !self.model.excuses.contains_key(role));
-        let roles: Vec<_> = expected.filter(|role| !running.contains_key(role)).collect();
-        let text = self.model.describe_roles(&roles, ["did not start", "had no promoted instance"]);
-        (!roles.is_empty()).then(|| Violation {
-            roles,
-            time,
-            ..self.violation(Rule::NoStart, format!("{text} {when}"))
-        })
+        let roles: Vec<_> = self.model.required_roles().filter(|role| !running.contains_key(role)).collect();
+        let what = self.model.describe_roles(&roles, ["did not start", "had no promoted instance"]);
+        let violation = self.violation(Rule::NoStart, format!("{what} {when}"));
+        (!roles.is_empty()).then_some(Violation { roles, time, ..violation })
     }
 
     fn device_violations(&self) -> Vec<Violation> {
         let model = self.model;
         let rejected = self.rejected_devices.iter().map(|index| {
-            let text = format!(
-                "the agent of {} rejected its parameters, so the device cannot fence",
-                model.devices[*index].name
-            );
+            let device = &model.devices[*index].name;
+            let text = format!("the agent of {device} rejected its parameters, so the device cannot fence");
             Violation { device: Some(*index), ..self.violation(Rule::NoStart, text) }
         });
-        let confused = self.effective_fencings().into_iter().find_map(|fencing| {
+        let confused = self.effective_fencings().find_map(|fencing| {
             let FenceMethod::Device(index, _) = fencing.method else { return None };
             let others = &model.devices[index].targets.get(&fencing.target)?.confused_with;
-            let text = format!(
-                "{}, which may switch off {} instead",
-                model.describe_fencing(fencing),
-                model.node_list(others, " or ")
-            );
+            let (action, names) = (model.describe_fencing(fencing), model.node_list(others, " or "));
+            let text = format!("{action}, which may switch off {names} instead");
             let violation = Violation {
                 time: fencing.time,
                 nodes: vec![fencing.target],
@@ -302,7 +282,7 @@ impl Replay<'_> {
             _ => &self.before_fault,
         };
         // A device that reports success without switching anything lets recovery begin while the node still writes.
-        let is_faked = scenario != Scenario::NodeCrash && self.effective_fencings().is_empty();
+        let is_faked = scenario != Scenario::NodeCrash && !self.has_fenced();
         let is_unfenced = !self.model.options.fencing_enabled
             || self.stabilized[1] == Some(true) && (self.unclean.contains(&target) || is_faked);
         let is_shared = |(role, nodes): &(&Role, &BTreeSet<usize>)| {
@@ -315,11 +295,8 @@ impl Replay<'_> {
             self.model.nodes()[target],
             self.model.role_list(&roles)
         );
-        (!roles.is_empty()).then(|| Violation {
-            roles,
-            nodes: vec![target],
-            ..self.violation(Rule::UnfencedFileSystem, text)
-        })
+        let violation = self.violation(Rule::UnfencedFileSystem, text);
+        (!roles.is_empty()).then_some(Violation { roles, nodes: vec![target], ..violation })
     }
 
     /// Detects resources that keep restarting after the fault was healed. Counting the starts tells them
@@ -331,11 +308,8 @@ impl Replay<'_> {
         let roles: Vec<_> =
             often.map(|(resource, _)| Role { resource: *resource, promoted: false }).collect();
         let text = format!("{} kept restarting after the fault was healed", self.model.role_list(&roles));
-        (!roles.is_empty()).then(|| Violation {
-            roles,
-            time: self.end,
-            ..self.violation(Rule::Unstable, text)
-        })
+        let violation = self.violation(Rule::Unstable, text);
+        (!roles.is_empty()).then_some(Violation { roles, time: self.end, ..violation })
     }
 
     fn no_failover(&self, roles: Vec<Role>, recovered: bool) -> Violation {
@@ -349,11 +323,8 @@ impl Replay<'_> {
             }
             _ => format!("{what}, even after the fault was healed"),
         };
-        Violation {
-            roles,
-            nodes: self.injection.map(|fault| fault.target).into_iter().collect(),
-            ..self.violation(Rule::NoFailover, text)
-        }
+        let nodes = self.injection.iter().map(|fault| fault.target).collect();
+        Violation { roles, nodes, ..self.violation(Rule::NoFailover, text) }
     }
 
     fn convert(&self, violation: service::Violation) -> Option<Violation> {
@@ -363,9 +334,7 @@ impl Replay<'_> {
             true => format!("{} reset itself", name(one.of)),
             false => format!("{} fenced {}", name(one.by), name(one.of)),
         };
-        let list = |fences: &[Fence]| {
-            join_with_and(&fences.iter().take(MAX_LISTED + 1).map(fence).collect::<Vec<_>>())
-        };
+        let list = |fences: &[Fence]| join_with_and(fences.iter().take(MAX_LISTED + 1).map(fence));
         let with_fences = |rule, text, fences: &[Fence]| Violation {
             time,
             nodes: fences.iter().map(|fence| node_index(fence.of)).collect(),
@@ -385,13 +354,8 @@ impl Replay<'_> {
                     duration.as_secs_f64(),
                     consequence(&roles, model)
                 );
-                Violation {
-                    time,
-                    duration: Some(duration),
-                    roles,
-                    nodes: nodes.into_iter().collect(),
-                    ..self.violation(Rule::SplitBrain, text)
-                }
+                let (duration, nodes) = (Some(duration), nodes.into_iter().collect());
+                Violation { time, duration, roles, nodes, ..self.violation(Rule::SplitBrain, text) }
             }
             service::Violation::AllDead(fences) if fences.iter().all(|fence| fence.by == fence.of) => {
                 let roles: Vec<_> = self.before_fault.keys().copied().filter(|role| !role.promoted).collect();
@@ -404,23 +368,14 @@ impl Replay<'_> {
             }
             service::Violation::Loop(fences) => {
                 let (last, earlier) = fences.split_last()?;
-                with_fences(
-                    Rule::FencingLoop,
-                    format!("{}; after its reboot, {}", list(earlier), fence(last)),
-                    &fences,
-                )
+                let text = format!("{}; after its reboot, {}", list(earlier), fence(last));
+                with_fences(Rule::FencingLoop, text, &fences)
             }
             service::Violation::Minority { by, of } => {
-                let text = format!(
-                    "{} fenced {} while it was isolated",
-                    name(by),
-                    model.node_list(&of.iter().map(node_index).collect(), " and ")
-                );
-                let time = self
-                    .fencings
-                    .iter()
-                    .find(|fencing| fencing.by == node_index(by))
-                    .map_or(time, |fencing| fencing.time);
+                let targets = model.node_list(&of.iter().map(node_index).collect(), " and ");
+                let text = format!("{} fenced {targets} while it was isolated", name(by));
+                let first = self.fencings.iter().find(|fencing| fencing.by == node_index(by));
+                let time = first.map_or(time, |fencing| fencing.time);
                 Violation { time, nodes: vec![node_index(by)], ..self.violation(Rule::Minority, text) }
             }
             // `missing_roles`, `no_failover` and `flapping` report these.
@@ -435,7 +390,7 @@ impl Replay<'_> {
         let timeout = |when| {
             Some(format!("the cluster did not stabilize {when} within the time limit; try a larger --within"))
         };
-        let is_cold = self.injection.is_some_and(|fault| fault.scenario == Scenario::PartitionedStart);
+        let is_cold = self.is_scenario(Scenario::PartitionedStart);
         let (planned, busy) = (self.model.targets(), self.model.busy_nodes(&self.before_fault));
         match self.stabilized {
             [before, ..] if before != Some(true) && !is_cold => timeout("before the fault"),
@@ -463,26 +418,20 @@ impl Replay<'_> {
             let FenceMethod::Device(index, step) = fencing.method else { return None };
             let (device, node) = (&self.model.devices[index], &self.model.nodes()[fencing.target]);
             if device.kind() == FenceKind::Unknown {
-                Some(format!(
-                    "{node} was fenced with {}, and the check does not know what {} does",
-                    device.name, device.agent.name
-                ))
-            } else {
-                // Check all of the node's devices, not only the one that was used, because Pacemaker might
-                // have chosen any of them.
-                let is_doubtful = |device: &&FenceDevice| {
-                    device
-                        .targets
-                        .get(&fencing.target)
-                        .is_some_and(|target| target.may_be_confused || !target.confused_with.is_empty())
-                };
-                let doubtful =
-                    self.model.devices.iter().find(is_doubtful).filter(|_| step != FenceStep::Failed)?;
-                Some(format!(
-                    "{} may be used both for {node} and for another node; check its host list",
-                    doubtful.name
-                ))
+                let (name, agent) = (&device.name, &device.agent.name);
+                return Some(format!(
+                    "{node} was fenced with {name}, and the check does not know what {agent} does"
+                ));
             }
+            // Check all of the node's devices, not only the one that was used, because Pacemaker might
+            // have chosen any of them.
+            let is_doubtful = |device: &&FenceDevice| {
+                let target = device.targets.get(&fencing.target);
+                target.is_some_and(|target| target.may_be_confused || !target.confused_with.is_empty())
+            };
+            let name =
+                &self.model.devices.iter().find(is_doubtful).filter(|_| step != FenceStep::Failed)?.name;
+            Some(format!("{name} may be used both for {node} and for another node; check its host list"))
         };
         // Uncertainty about sbd's settings does not make a crash or a hang inconclusive, because the watchdog
         // then resets the node regardless of the quorum.

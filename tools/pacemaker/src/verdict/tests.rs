@@ -6,6 +6,7 @@ use super::super::model::Resource;
 use super::*;
 
 const NODE_CRASH: &str = include_str!("histories/node-crash.txt");
+const FAILS_BACK: &str = include_str!("histories/fails-back.txt");
 const LOCAL_RESOURCE: &str = include_str!("histories/local-resource.txt");
 
 /// Builds a cluster with the first `nodes` of a, b and c. A resource whose name ends in `-fs` is a file system, and
@@ -158,16 +159,14 @@ fn a_lost_resource_is_a_violation_unless_it_has_an_excuse() {
         "nobody: scratch-elm did not run on any node until a returned"
     );
     let intended = verdict(&model, LOCAL_RESOURCE, Some(Excuse::NodeLocal));
+    assert!(intended.passed(), "{intended:?}");
     assert!(
-        intended.passed()
-            && intended.story.ends_with("; scratch-elm stopped because it is local to its node"),
+        intended.story.ends_with("; scratch-elm stopped because it is local to its node"),
         "{intended:?}"
     );
     let unclear = verdict(&model, LOCAL_RESOURCE, Some(Excuse::Untestable("of a ban".into())));
-    assert_eq!(
-        (unclear.violations.len(), unclear.doubts),
-        (0, vec!["scratch-elm did not fail over because of a ban".into()])
-    );
+    assert_eq!(unclear.violations.len(), 0);
+    assert_eq!(unclear.doubts, ["scratch-elm did not fail over because of a ban"]);
     let never_returns = without(LOCAL_RESOURCE, &["40.96"]);
     assert!(!verdict(&model, &never_returns, Some(Excuse::NodeLocal)).passed());
     assert!(verdict(&model, &never_returns, Some(Excuse::Intended("it gives way".into()))).passed());
@@ -197,20 +196,14 @@ fn a_device_must_be_known_and_tell_its_targets_apart() {
             "inconclusive: a was fenced with pdu, and the check does not know what fence_mine does",
         ),
     ] {
-        assert_eq!(
-            result(
-                &cluster(3, "data", &[("pdu", agent, settings)]),
-                include_str!("histories/fails-back.txt")
-            ),
-            expected
-        );
+        assert_eq!(result(&cluster(3, "data", &[("pdu", agent, settings)]), FAILS_BACK), expected);
     }
 }
 
 #[test]
 fn a_confusable_device_prevents_a_pass_even_if_another_one_was_used() {
     let model = cluster(3, "data", &[("pdu", "fence_apc", ""), ("bmc", "fence_ipmilan", "")]);
-    let result = result(&model, include_str!("histories/fails-back.txt"));
+    let result = result(&model, FAILS_BACK);
     assert!(result.starts_with("inconclusive: bmc may be used both for a and for another node"), "{result}");
 }
 
