@@ -44,9 +44,8 @@ impl AdmissionControl {
 fn has_spare_cpu() -> bool {
     let before = cpu_times();
     thread::sleep(SAMPLE_INTERVAL);
-    before
-        .zip(cpu_times())
-        .is_none_or(|(before, now)| now.0.saturating_sub(before.0) * 5 >= now.1.saturating_sub(before.1))
+    let Some(((idle_before, total_before), (idle, total))) = before.zip(cpu_times()) else { return true };
+    idle.saturating_sub(idle_before) * 5 >= total.saturating_sub(total_before)
 }
 
 /// Returns the idle time (including iowait) and the total time of all CPUs, in clock ticks.

@@ -1,6 +1,6 @@
 //! Names and paths of the files that a run writes to its directory.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -41,21 +41,23 @@ pub(crate) fn write_log_path(dir: &Path, node: u8) -> PathBuf {
 
 /// The node logs and the fault journal in a lab directory. A timeline is made from these files.
 pub(crate) fn log_paths(lab: &Path, nodes: u8) -> Vec<PathBuf> {
-    (1..=nodes)
-        .map(|node| format!("n{node}.log"))
-        .chain(["faults.log".into()])
-        .map(|name| lab.join(name))
-        .collect()
+    (1..=nodes).map(|node| lab.join(format!("n{node}.log"))).chain([lab.join("faults.log")]).collect()
 }
 
 pub(crate) fn clear_minimal(dir: &Path, nodes: u8) {
     let minimal = dir.join(MINIMAL_DIR);
-    for file in
-        log_paths(&minimal, nodes).into_iter().chain((1..=nodes).map(|node| output_path(&minimal, node)))
-    {
+    let outputs = (1..=nodes).map(|node| output_path(&minimal, node));
+    for file in log_paths(&minimal, nodes).into_iter().chain(outputs) {
         let _ = fs::remove_file(file);
     }
     let _ = fs::remove_dir(minimal);
+}
+
+/// Appends a line to an existing file. Uses `O_APPEND` and one write(2), because other processes append too.
+pub(crate) fn append_line(path: &Path, line: &str) -> Result<(), CommandError> {
+    let written =
+        File::options().append(true).open(path).and_then(|mut file| file.write_all(line.as_bytes()));
+    written.map_err(|error| CommandError::at(path, error))
 }
 
 /// Fails if a 4 KiB block cannot be written in `dir`. This check is needed because the nodes report no error
@@ -63,9 +65,7 @@ pub(crate) fn clear_minimal(dir: &Path, nodes: u8) {
 pub(crate) fn check_writable(dir: &Path) -> Result<(), CommandError> {
     let written = tempfile::tempfile_in(dir).and_then(|mut file| file.write_all(&[0; 4096]));
     written.map_err(|error| {
-        CommandError::at(
-            dir,
-            format!("cannot record the run: {error}; choose another directory with --output"),
-        )
+        let why = format!("cannot record the run: {error}; choose another directory with --output");
+        CommandError::at(dir, why)
     })
 }

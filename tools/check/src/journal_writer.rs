@@ -1,14 +1,15 @@
 //! Adds entries to a lab's fault journal (`faults.log`) for events that only the check knows about.
 
-use std::fs::File;
-use std::io::Write;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use uo2cb_lab::LabDir;
 use uo2cb_pacemaker::Scenario;
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, TimeZero};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
+
+use crate::artifact_paths::append_line;
 
 /// Records the start of a run of the stack check. The console and the timeline count time from `started`.
 pub(crate) fn record_run_start(lab_dir: &LabDir, started: Duration) -> Result<(), CommandError> {
@@ -26,7 +27,7 @@ pub(crate) fn record_scenario(
     append(lab_dir, injected, FaultLine { time_zero: Some(TimeZero::Fault), ..FaultLine::default() })?;
     let healed = match scenario {
         Scenario::CorosyncCrash => injected,
-        Scenario::StopFailure => SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+        Scenario::StopFailure => unix_now(None),
         // The lab supervisor injects the faults of these scenarios, and has already recorded them in the
         // journal.
         Scenario::NodeCrash | Scenario::Partition | Scenario::NodeHang | Scenario::PartitionedStart => {
@@ -37,12 +38,8 @@ pub(crate) fn record_scenario(
     append(lab_dir, healed, FaultLine { healed: Some(title.into()), ..FaultLine::default() })
 }
 
-/// Appends an entry to the journal. The lab supervisor writes to the same file, so this function and the
-/// supervisor each use `O_APPEND` and one write(2) per line.
+/// Appends an entry to the journal, to which the lab supervisor appends in the same way.
 fn append(lab_dir: &LabDir, time: Duration, entry: FaultLine) -> Result<(), CommandError> {
     let lab = lab_dir.path().file_name().map(|name| name.to_string_lossy().into_owned());
-    let (path, text) = (lab_dir.fault_log(), json_line(&FaultLine { lab, time: time.into(), ..entry }));
-    let written =
-        File::options().append(true).open(&path).and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| CommandError::at(&path, error))
+    append_line(&lab_dir.fault_log(), &json_line(&FaultLine { lab, time: time.into(), ..entry }))
 }

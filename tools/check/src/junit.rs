@@ -8,6 +8,7 @@ use uo2cb_sys::escape::escape_xml;
 
 use crate::artifact_paths::TIMELINE_FILE;
 
+#[derive(Clone)]
 pub(crate) struct TestCase {
     pub(crate) name: String,
     pub(crate) duration: Duration,

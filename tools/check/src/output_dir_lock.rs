@@ -27,18 +27,16 @@ pub(crate) struct OutputLock {
 impl OutputLock {
     pub(crate) fn acquire(path: &Path) -> Result<Self, CommandError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
-        while Instant::now() < deadline {
+        loop {
+            let is_last_attempt = Instant::now() >= deadline;
             if let Some(lock) = Self::try_acquire(path).map_err(|error| CommandError::at(path, error))? {
                 return Ok(lock);
+            } else if is_last_attempt {
+                let why = "in use by another check; wait for it, or choose another directory with --output";
+                return Err(CommandError::at(path, why));
             }
             thread::sleep(POLL_INTERVAL);
         }
-        Self::try_acquire(path).map_err(|error| CommandError::at(path, error))?.ok_or_else(|| {
-            CommandError::at(
-                path,
-                "in use by another check; wait for it, or choose another directory with --output",
-            )
-        })
     }
 
     fn try_acquire(path: &Path) -> io::Result<Option<Self>> {

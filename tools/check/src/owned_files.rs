@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use uo2cb_lab::LabDir;
@@ -65,27 +65,22 @@ impl Layout {
         paths.extend((1..=nodes).flat_map(|node| [output_path(dir, node), failure_path(dir, node)]));
         let inner: Vec<_> = match self {
             Self::Stack { vm: true, .. } => {
-                paths.extend(
-                    (1..=nodes)
-                        .map(|node| write_log_path(dir, node))
-                        .chain([volume_path(dir), dir.join(VIOLATION_FILE)]),
-                );
+                paths.extend((1..=nodes).map(|node| write_log_path(dir, node)));
+                paths.extend([volume_path(dir), dir.join(VIOLATION_FILE)]);
                 Vec::new()
             }
             Self::Stack { vm: false, .. } => {
-                paths.extend(
-                    [FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, VIOLATION_FILE].map(|name| dir.join(name)),
-                );
+                let names = [FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, VIOLATION_FILE];
+                paths.extend(names.map(|name| dir.join(name)));
                 let outputs = (1..=nodes).map(|node| output_path(&subdirectory, node));
                 outputs.chain(log_paths(&subdirectory, nodes)).collect()
             }
             Self::Pacemaker { .. } => {
                 paths.extend(SCENARIO_FILES.map(|name| dir.join(name)));
-                let markers = |node| {
-                    ["ready", "off", "random", "peers", "isolated"]
-                        .map(|name| dir.join(format!("{name}.n{node}")))
-                };
-                paths.extend((1..=nodes).flat_map(markers));
+                let markers = ["ready", "off", "random", "peers", "isolated"];
+                paths.extend(
+                    (1..=nodes).flat_map(|node| markers.map(|name| dir.join(format!("{name}.n{node}")))),
+                );
                 fault_markers(dir)
             }
         };
@@ -104,7 +99,7 @@ impl Layout {
 
 /// The fault markers in a scenario's directory, such as `fail/power.n1`. Earlier versions also wrote
 /// `fail/slow.n1` and markers such as `fail/stop.web.n2`.
-pub(crate) fn fault_markers(dir: &Path) -> Vec<std::path::PathBuf> {
+pub(crate) fn fault_markers(dir: &Path) -> Vec<PathBuf> {
     let is_marker = |name: &str| {
         name.rsplit_once(".n").is_some_and(|(fault, node)| {
             let action = fault.split_once('.').map(|(action, _resource)| action);
@@ -113,10 +108,8 @@ pub(crate) fn fault_markers(dir: &Path) -> Vec<std::path::PathBuf> {
         })
     };
     let entries = fs::read_dir(dir.join(FAULT_MARKERS)).into_iter().flatten().flatten();
-    entries
-        .filter(|entry| entry.file_name().to_str().is_some_and(is_marker))
-        .map(|entry| entry.path())
-        .collect()
+    let markers = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_marker));
+    markers.map(|entry| entry.path()).collect()
 }
 
 #[derive(Serialize, Deserialize)]
@@ -233,10 +226,8 @@ pub(crate) fn vacate(dir: &Path, layout: Layout) -> Result<(), CommandError> {
         obstacles.push(dir.into());
     }
     let why = "not created by a check, or modified since; move it, or choose another directory with --output";
-    obstacles
-        .iter()
-        .find(|path| path.symlink_metadata().is_ok())
-        .map_or(Ok(()), |path| Err(CommandError::at(path, why)))
+    let existing = obstacles.iter().find(|path| path.symlink_metadata().is_ok());
+    existing.map_or(Ok(()), |path| Err(CommandError::at(path, why)))
 }
 
 pub(crate) fn claim(dir: &Path, layout: Layout) -> Result<(), CommandError> {
@@ -324,9 +315,8 @@ mod tests {
         fs::rename(&copy, &dir).unwrap();
         assert!(claim(&dir, STACK).unwrap_err().message.contains("1/n2.out: not created by a check"));
         assert_eq!(list(&dir), ["minimal/a/notes", "minimal/n2.log", "n2.out", "n3.out", "volume"]);
-        fs::remove_file(dir.join("n2.out"))
-            .and_then(|()| fs::remove_file(dir.join("minimal/n2.log")))
-            .unwrap();
+        fs::remove_file(dir.join("n2.out")).unwrap();
+        fs::remove_file(dir.join("minimal/n2.log")).unwrap();
         claim(&dir, STACK).unwrap();
         // Simulate a killed check by not calling `seal`.
         write(&dir, "n1.out n1.failure faults.sh", "output");

@@ -60,6 +60,8 @@ pub(crate) fn run_parallel<I: Send, T: Send>(
 
 #[cfg(test)]
 mod tests {
+    use uo2cb_test_support::poll::TIMEOUT;
+
     use super::*;
 
     #[test]
@@ -83,13 +85,7 @@ mod tests {
     #[test]
     fn a_result_is_collected_while_an_earlier_item_is_in_progress() {
         let (sender, receiver) = crossbeam_channel::unbounded();
-        let work = |item| {
-            Ok(if item == 1 {
-                receiver.recv_timeout(uo2cb_test_support::poll::TIMEOUT).unwrap()
-            } else {
-                item
-            })
-        };
+        let work = |item| Ok(if item == 1 { receiver.recv_timeout(TIMEOUT).unwrap() } else { item });
         run_parallel(2, None, 1..=2, work, |item| sender.send(item).map_err(|_| CommandError::new("closed")))
             .unwrap();
     }

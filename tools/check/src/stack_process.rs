@@ -1,5 +1,6 @@
 //! Starts, signals and monitors the cluster stack on one node, which runs as a command under `uo2cb lab run`.
 
+use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
@@ -106,8 +107,8 @@ impl StackProcess {
     /// Returns the pidfd of a process that has yet to exit, or `None` if all have exited. The candidates are
     /// `lab run` and the processes in `killed`.
     pub(crate) fn pending_pidfd(&self) -> Option<&OwnedFd> {
-        let all = [&self.pidfd].into_iter().chain(self.killed.iter().flatten());
-        all.into_iter().find(|process| !process_tree::has_exited(process, Duration::ZERO))
+        let mut all = [&self.pidfd].into_iter().chain(self.killed.iter().flatten());
+        all.find(|process| !process_tree::has_exited(process, Duration::ZERO))
     }
 
     /// Returns why the stack exited, or `None` if it is still running.
@@ -154,10 +155,7 @@ impl StackProcess {
 
     pub(crate) fn set_paused(&mut self, paused: bool) {
         match (paused, self.vm) {
-            (true, false) => {
-                let stopped = process_tree::stop(|| self.descendants());
-                self.stopped.push(stopped);
-            }
+            (true, false) => self.stopped.push(process_tree::stop(|| self.descendants())),
             (false, false) => self.stopped.clear(),
             // With a VM, SIGTSTP makes `lab run` pause the command in the guest.
             (true, true) => process_tree::signal(self.descendants(), Signal::TSTP),
@@ -165,14 +163,12 @@ impl StackProcess {
         }
     }
 
-    fn descendants(&self) -> std::collections::HashSet<Pid> {
+    fn descendants(&self) -> HashSet<Pid> {
         // The PID of a reaped process may have been reused.
-        let is_running = !process_tree::has_exited(&self.pidfd, Duration::ZERO);
-        if is_running {
-            process_tree::descendants(vec![Pid::from_child(&self.child)])
-        } else {
-            Default::default()
+        if process_tree::has_exited(&self.pidfd, Duration::ZERO) {
+            return HashSet::new();
         }
+        process_tree::descendants(vec![Pid::from_child(&self.child)])
     }
 }
 

@@ -4,15 +4,14 @@
 //! it therefore removes the marker file `intact`, which invalidates the history. Removal is used because
 //! unlink(2) works even on a full disk.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use uo2cb_pacemaker::{ClusterModel, History};
 use uo2cb_sys::error::CommandError;
 
-use crate::artifact_paths::check_writable;
+use crate::artifact_paths::{append_line, check_writable};
 
 pub(super) const EVENTS_FILE: &str = "events";
 pub(super) const INTACT_MARKER: &str = "intact";
@@ -32,11 +31,8 @@ impl<'a> HistoryFile<'a> {
     /// Appends an event to the file. `node` is the index of the node that the event concerns. `history`
     /// includes the event after the next `update`.
     pub(super) fn append(&self, time: Duration, node: usize, event: &str) -> Result<(), CommandError> {
-        let path = self.dir.join(EVENTS_FILE);
         let line = format!("{}.{:06} n{} {event}\n", time.as_secs(), time.subsec_micros(), node + 1);
-        let written =
-            File::options().append(true).open(&path).and_then(|mut file| file.write_all(line.as_bytes()));
-        written.map_err(|error| CommandError::at(&path, error))
+        append_line(&self.dir.join(EVENTS_FILE), &line)
     }
 
     /// Reads the new lines, and returns whether there were any. Fails if the history is incomplete.
@@ -46,10 +42,8 @@ impl<'a> HistoryFile<'a> {
         check_writable(self.dir)?;
         let Some(new) = text.strip_prefix(&self.text).filter(|_| self.dir.join(INTACT_MARKER).exists())
         else {
-            return Err(CommandError::at(
-                &path,
-                "the history is incomplete because a write failed; is the disk full?",
-            ));
+            let why = "the history is incomplete because a write failed; is the disk full?";
+            return Err(CommandError::at(&path, why));
         };
         let new = &new[..new.rfind('\n').map_or(0, |end| end + 1)];
         self.history.append(new).map_err(|line| CommandError::at(&path, format!("invalid event: {line}")))?;
@@ -72,6 +66,7 @@ mod tests {
         let resource = (include_str!("resource.sh"), "bash agent migrate_to");
         let fence =
             (include_str!("fence.sh"), "printf 'action=off\\nnodename=a\\nlab_device=d\\n' | bash agent");
+        let env = [("LAB_RUN", "."), ("LAB_TREE", "."), ("LAB_NODE", "n1"), ("OCF_RESOURCE_INSTANCE", "web")];
         for (script, call) in [resource, fence] {
             let dir = tempfile::tempdir().unwrap();
             let at = |name| dir.path().join(name);
@@ -84,19 +79,10 @@ mod tests {
                 (INTACT_MARKER, ""),
             ];
             files.into_iter().for_each(|(name, text)| fs::write(at(name), text).unwrap());
-            let run = || {
-                let variables = [
-                    ("LAB_RUN", "."),
-                    ("LAB_TREE", "."),
-                    ("LAB_NODE", "n1"),
-                    ("OCF_RESOURCE_INSTANCE", "web"),
-                ];
-                Command::new("sh").args(["-c", call]).envs(variables).current_dir(&dir).output().unwrap()
-            };
+            let run = || Command::new("sh").args(["-c", call]).envs(env).current_dir(&dir).output().unwrap();
             run();
-            assert!(
-                fs::read_to_string(at(EVENTS_FILE)).unwrap().contains(" n1 ") && at(INTACT_MARKER).exists()
-            );
+            assert!(fs::read_to_string(at(EVENTS_FILE)).unwrap().contains(" n1 "));
+            assert!(at(INTACT_MARKER).exists());
             fs::remove_file(at(EVENTS_FILE)).and_then(|()| symlink("missing/file", at(EVENTS_FILE))).unwrap();
             run();
             fs::remove_file(at(EVENTS_FILE)).and_then(|()| fs::write(at(EVENTS_FILE), "")).unwrap();

@@ -62,11 +62,8 @@ fn plan_runs(scenario: Scenario, targets: &[usize]) -> Vec<PlannedRun> {
     let name = |index| {
         if index == 0 { scenario.name().to_owned() } else { format!("{}-{}", scenario.name(), index + 1) }
     };
-    targets
-        .iter()
-        .enumerate()
-        .map(|(index, &target)| PlannedRun { scenario, target, name: name(index) })
-        .collect()
+    let plan = |(index, &target)| PlannedRun { scenario, target, name: name(index) };
+    targets.iter().enumerate().map(plan).collect()
 }
 
 /// `summary` receives the finished runs even after an error.
@@ -78,9 +75,8 @@ pub(crate) fn run(
     summary: &mut Summary,
 ) -> Result<(), CommandError> {
     if config.root.is_some() && !rustix::process::geteuid().is_root() {
-        return Err(CommandError::new(
-            "--root requires root privileges; omit it to use this host's Pacemaker",
-        ));
+        let why = "--root requires root privileges; omit it to use this host's Pacemaker";
+        return Err(CommandError::new(why));
     }
     let root =
         config.root.map(|root| fs::canonicalize(&root).map_err(|error| CommandError::at(&root, error)));
@@ -91,18 +87,16 @@ pub(crate) fn run(
 
     let is_wanted = |scenario: &Scenario| config.scenarios.is_empty() || config.scenarios.contains(scenario);
     let plan = |targets: &[usize]| -> Vec<_> {
-        Scenario::ALL
-            .into_iter()
-            .filter(is_wanted)
-            .flat_map(|scenario| plan_runs(scenario, targets))
-            .collect()
+        let scenarios = Scenario::ALL.into_iter().filter(is_wanted);
+        scenarios.flat_map(|scenario| plan_runs(scenario, targets)).collect()
     };
     // Clear the directories of all possible runs, because an earlier check may have injected faults on more
     // nodes than this one will.
     for earlier in plan(&(0..model.nodes().len()).collect::<Vec<_>>()) {
-        let names =
-            (1..=MAX_VERIFICATIONS).map(|number| earlier.rerun_name(number)).chain([earlier.name.clone()]);
-        names.into_iter().try_for_each(|name| owned_files::clear(&common.output.join(name)))?;
+        for number in 1..=MAX_VERIFICATIONS {
+            owned_files::clear(&common.output.join(earlier.rerun_name(number)))?;
+        }
+        owned_files::clear(&common.output.join(earlier.name))?;
     }
     let runs = plan(&model.targets());
     runs.iter().try_for_each(|run| owned_files::vacate(&common.output.join(&run.name), layout(&model)))?;
@@ -165,23 +159,15 @@ impl PacemakerCheck<'_> {
         let (run, model) = (&self.runs[index], &self.model);
         let mut outcome = self.run_scenario(model, run, &run.name)?;
         let (error, verdict) = (outcome.error.take(), &outcome.verdict);
-        let mut diagnoses: Vec<_> =
+        let diagnoses: Vec<_> =
             verdict.violations.iter().map(|violation| model.diagnose(verdict, violation, &[])).collect();
         let causes =
             diagnoses.iter().map(|diagnosis| diagnosis.as_ref().map(|found| found.cause.clone())).collect();
-        let worst = verdict
-            .violations
-            .first()
-            .map(|violation| violation.rule.name())
-            .zip(diagnoses.first_mut().and_then(Option::take));
+        let worst_rule = verdict.violations.first().map(|violation| violation.rule.name());
+        let worst = worst_rule.zip(diagnoses.into_iter().next().flatten());
         let dir = escape_path(&self.common.output.join(&run.name));
-        let result = ScenarioResult {
-            scenario: run.scenario,
-            outcome,
-            dir,
-            causes,
-            verification: Verification::default(),
-        };
+        let verification = Verification::default();
+        let result = ScenarioResult { scenario: run.scenario, outcome, dir, causes, verification };
         let title = result.title(model);
         self.print(&result.text(model));
 
@@ -191,10 +177,8 @@ impl PacemakerCheck<'_> {
         let fix = worst.and_then(|(rule, diagnosis)| {
             diagnosis.fix.filter(|_| has_room && results.verified.insert((rule, diagnosis.cause)))
         });
-        let summary = self.summarize(&results);
-        let saved = self
-            .reporter
-            .update_junit(&summary, results.finished.len() == self.runs.len() && error.is_none());
+        let is_complete = results.finished.len() == self.runs.len() && error.is_none();
+        let saved = self.reporter.update_junit(&self.summarize(&results), is_complete);
         drop(results);
         error.map_or(saved, Err)?;
 
@@ -219,11 +203,8 @@ impl PacemakerCheck<'_> {
                 .and_then(|model| Ok((self.run_scenario(&model, run, &name)?.verdict, model)));
             verification.failure = match rerun {
                 Ok((verdict, model)) => {
-                    let diagnosis = verdict
-                        .violations
-                        .first()
-                        .and_then(|worst| model.diagnose(&verdict, worst, &verification.fixes));
-                    if let Some(diagnosis) = diagnosis {
+                    let diagnose = |worst| model.diagnose(&verdict, worst, &verification.fixes);
+                    if let Some(diagnosis) = verdict.violations.first().and_then(diagnose) {
                         verification.further_causes.push(diagnosis.cause);
                         next = diagnosis.fix;
                     }
@@ -240,20 +221,15 @@ impl PacemakerCheck<'_> {
         let (model, start) = (&self.model, self.progress.start_time);
         let results: Vec<_> = results.finished.values().collect();
         let (warnings, untested) = (model.warnings(), model.untested());
-        let notes = warnings
-            .iter()
-            .map(|text| format!("warning: {text}\n"))
-            .chain(untested.iter().map(|text| format!("not tested: {text}\n")))
-            .collect();
+        let mut notes: String = warnings.iter().map(|text| format!("warning: {text}\n")).collect();
+        notes.extend(untested.iter().map(|text| format!("not tested: {text}\n")));
         let mut broken: Vec<_> = results
             .iter()
             .flat_map(|one| one.outcome.verdict.violations.iter().zip(one.violation_records(model)))
             .collect();
         broken.sort_by_key(|(violation, _)| violation.rule);
-        let see = broken
-            .first()
-            .map(|(_, worst)| format!("; see {}/{TIMELINE_FILE}", worst.folder))
-            .unwrap_or_default();
+        let worst_dir = broken.first().map(|(_, worst)| &worst.folder);
+        let see = worst_dir.map(|dir| format!("; see {dir}/{TIMELINE_FILE}")).unwrap_or_default();
         let race_warnings =
             results.iter().filter_map(|one| Some(format!("{}: {}", one.title(model), one.race_warning()?)));
         let json = make!(Checked {

@@ -18,7 +18,7 @@ pub(super) struct ScenarioResult {
 }
 
 /// The result of re-running a failed scenario with fixes.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Verification {
     /// Additional causes of failure, which appeared only after a fix was applied.
     pub(super) further_causes: Vec<String>,
@@ -39,10 +39,8 @@ impl ScenarioResult {
 
     pub(super) fn text(&self, model: &ClusterModel) -> String {
         let verdict = &self.outcome.verdict;
-        let summary = match verdict.injection {
-            Some(_) => format!("{}: {}", self.title(model), verdict.story),
-            None => format!("{}: the fault was not injected", self.title(model)),
-        };
+        let events = if verdict.injection.is_some() { &verdict.story } else { "the fault was not injected" };
+        let summary = format!("{}: {events}", self.title(model));
         let failure = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
             let summary = if index == 0 { format!("{INDENT}scenario: {summary}\n") } else { String::new() };
             let cause = cause.as_deref().unwrap_or("unknown (no known setting explains this violation)");
@@ -69,15 +67,12 @@ impl ScenarioResult {
         let record = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
             let verification = if index == 0 { &self.verification } else { &none };
             let others = violation.nodes.iter().copied().filter(|node| *node != outcome.target);
+            let nodes = [outcome.target].into_iter().chain(others);
             make!(BrokenRule {
                 at_ms: violation.time.saturating_sub(outcome.start_time).as_millis() as u64,
                 fault: Some(self.scenario.name().to_owned()),
                 folder: self.dir.clone(),
-                nodes: [outcome.target]
-                    .into_iter()
-                    .chain(others)
-                    .map(|node| model.nodes()[node].clone())
-                    .collect(),
+                nodes: nodes.map(|node| model.nodes()[node].clone()).collect(),
                 proved: Some(!verification.fixes.is_empty() && verification.failure.is_none()),
                 remedies: Some(verification.fixes.clone()),
                 resource: violation.roles.first().map(|role| model.resources[role.resource].name.clone()),

@@ -57,38 +57,29 @@ impl ScenarioRun<'_> {
             Ok(driver) => driver.run(),
             Err(fail) => Err(CommandError::new(&fail.message)),
         };
-        let disturbance = driver.as_ref().ok().and_then(|driver| driver.disturbance);
-        if let Some(why) = disturbance.filter(|_| is_last) {
+        if let Some(why) = driver.as_ref().ok().and_then(|driver| driver.disturbance) {
+            if !is_last {
+                return clear(&dir).map(|()| None);
+            }
             let mut outcome = result
                 .unwrap_or_else(|_| ScenarioOutcome { target: self.target, ..ScenarioOutcome::default() });
-            let seen: String = outcome
-                .verdict
-                .violations
-                .drain(..)
-                .map(|one| format!("; in the last one, {}", one.text))
-                .collect();
+            let violations = outcome.verdict.violations.drain(..);
+            let seen: String = violations.map(|one| format!("; in the last one, {}", one.text)).collect();
             let doubt = format!(
                 "this host is too busy, so try --jobs 1: all {MAX_ATTEMPTS} attempts were disturbed ({why}){seen}"
             );
             outcome.verdict.doubts.insert(0, doubt);
             result = Ok(outcome);
         }
-        let (passed, is_disturbed) = (
-            result.as_ref().is_ok_and(|outcome| outcome.verdict.passed()),
-            disturbance.is_some() && !is_last,
-        );
-        let cleaned =
-            if is_disturbed || !common.keep && (passed || result.is_err() && cancel.check().is_err()) {
-                clear(&dir)
-            } else {
-                let run_title =
-                    result.as_ref().map_or_else(|_| self.name.into(), |one| one.title(model, scenario));
-                stop_with_timeline(&dir, &run_title, &["--resources"])
-                    .and(fs::remove_file(dir.join("uo2cb")).map_err(failed))
-            };
-        if is_disturbed {
-            return cleaned.map(|()| None);
-        }
+        let passed = result.as_ref().is_ok_and(|outcome| outcome.verdict.passed());
+        let cleaned = if !common.keep && (passed || result.is_err() && cancel.check().is_err()) {
+            clear(&dir)
+        } else {
+            let run_title =
+                result.as_ref().map_or_else(|_| self.name.into(), |one| one.title(model, scenario));
+            stop_with_timeline(&dir, &run_title, &["--resources"])
+                .and(fs::remove_file(dir.join("uo2cb")).map_err(failed))
+        };
         let mut outcome = result?;
         match outcome.error.take().or(cleaned.err()) {
             Some(fail) if outcome.verdict.violations.is_empty() => Err(fail),

@@ -30,10 +30,8 @@ impl ProgressLine {
     pub(super) fn show(&self, event: Option<String>) {
         let (done, total, last) = &mut *self.state.lock();
         *last = event.unwrap_or_else(|| std::mem::take(last));
-        set_progress_line(&format!(
-            "{}, {done} of {total} runs done; {last}",
-            format_elapsed(self.start_time)
-        ));
+        let elapsed = format_elapsed(self.start_time);
+        set_progress_line(&format!("{elapsed}, {done} of {total} runs done; {last}"));
     }
 
     /// Calls `print` while updates of the progress line are blocked.

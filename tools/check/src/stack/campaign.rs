@@ -7,7 +7,6 @@ use std::time::Duration;
 use uo2cb_core::judge::Rule;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::{json_line, set_progress_line};
-use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Broken, BrokenRule, Enough};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -123,10 +122,8 @@ impl Campaign<'_> {
         self.check.config.detection_time =
             detection_time.map(|time| Duration::from_millis((time.as_millis() as u64).next_multiple_of(100)));
         if let Some(detection_time) = self.check.config.detection_time {
-            self.reporter.print_if_noninteractive(&format!(
-                "measured failure detection time: {:.1} s\n",
-                detection_time.as_secs_f64()
-            ));
+            let text = format!("measured failure detection time: {:.1} s\n", detection_time.as_secs_f64());
+            self.reporter.print_if_noninteractive(&text);
         }
         Ok(!violated)
     }
@@ -151,11 +148,8 @@ impl Campaign<'_> {
         self.check_start(report, run, outcome)?;
         // Choose the timeline that the report refers to. If this run will be minimized, `TIMELINE_FILE` will
         // be overwritten, and only `FULL_TIMELINE_FILE` will match the times printed now.
-        let page = if self.check.config.minimizes() && report.first_failure.is_none() {
-            FULL_TIMELINE_FILE
-        } else {
-            TIMELINE_FILE
-        };
+        let will_minimize = self.check.config.minimizes() && report.first_failure.is_none();
+        let page = if will_minimize { FULL_TIMELINE_FILE } else { TIMELINE_FILE };
         let Some((text, rule)) = report.add(run, outcome, page) else {
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
@@ -177,11 +171,8 @@ impl Campaign<'_> {
         if self.check.config.vm {
             return Ok(());
         }
-        self.write_script(
-            run,
-            &format!("seed {}: {}", run.seed, headline(&rule.rule, &rule.text)),
-            &run.faults,
-        )
+        let title = format!("seed {}: {}", run.seed, headline(&rule.rule, &rule.text));
+        self.write_script(run, &title, &run.faults)
     }
 
     /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be
@@ -204,18 +195,14 @@ impl Campaign<'_> {
 
     /// `index` is zero-based.
     fn plan_run(&self, first_seed: u64, index: u64) -> Run {
+        let config = &self.check.config;
         // With `--only`, every run repeats the same faults, to measure how often they cause a violation.
-        let repetition = if self.check.config.only.is_some() { index } else { 0 };
+        let repetition = if config.only.is_some() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
-        let max_concurrent = self.check.config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
-        let mut faults = schedule(
-            seed,
-            self.check.config.nodes,
-            &self.check.config.faults,
-            max_concurrent,
-            self.check.detection_time(),
-        );
-        if let Some(numbers) = &self.check.config.only {
+        let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
+        let mut faults =
+            schedule(seed, config.nodes, &config.faults, max_concurrent, self.check.detection_time());
+        if let Some(numbers) = &config.only {
             faults.retain(|fault| numbers.contains(&fault.number));
             faults = shift_to_start(faults);
         }
@@ -228,22 +215,13 @@ impl Campaign<'_> {
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
         let is_start = |first: &&Broken| first.rule == Rule::Start.to_string() && !report.started;
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };
-        Err(CommandError::new(format!(
-            "{}; see {}",
-            startup_failure(first, run, outcome, self.check.config.nodes),
-            escape_path(&run.dir)
-        )))
+        let why = startup_failure(first, run, outcome, self.check.config.nodes);
+        Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
     }
 
     fn write_script(&self, run: &Run, title: &str, faults: &[ScheduledFault]) -> Result<(), CommandError> {
-        let path = run.dir.join(REPRO_SCRIPT_FILE);
-        let text = script(
-            title,
-            self.check.config.nodes,
-            self.check.boot_time(),
-            &self.check.config.command,
-            faults,
-        );
+        let (path, config) = (run.dir.join(REPRO_SCRIPT_FILE), &self.check.config);
+        let text = script(title, config.nodes, self.check.boot_time(), &config.command, faults);
         let written = text.and_then(|text| {
             fs::write(&path, text)?;
             fs::set_permissions(&path, Permissions::from_mode(0o755))
@@ -262,7 +240,7 @@ impl Campaign<'_> {
             ));
             return Ok(None);
         };
-        let title = format!("{}: {}", stack_violation(&reproducer.enough.rule), reproducer.title(run));
+        let title = headline(&reproducer.enough.rule, &reproducer.title(run));
         self.write_script(run, &title, &reproducer.faults)?;
         write_timelines(&self.check, run)?;
         self.reporter.print(&reproducer.text(run, self.check.config.detection_time));

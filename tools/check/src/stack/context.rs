@@ -44,13 +44,10 @@ impl<'a> StackContext<'a> {
     }
 
     pub(super) fn crash_loops(&self) -> CrashLoops {
+        let min_limit = if self.config.vm { VM_CRASH_LOOP_LIMIT } else { CRASH_LOOP_LIMIT };
         // Allow at least twice the failure detection time, because a rebooted node may be unable to join
         // until its peers have noticed the reboot.
-        let limit = (self.detection_time() * 2).max(if self.config.vm {
-            VM_CRASH_LOOP_LIMIT
-        } else {
-            CRASH_LOOP_LIMIT
-        });
+        let limit = (self.detection_time() * 2).max(min_limit);
         CrashLoops::new(self.config.nodes, limit, self.common.within.unwrap_or_default().max(limit))
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-pub(super) use uo2cb_lan::Random;
+use uo2cb_lan::Random;
 use uo2cb_protocol::{Cables, Fault, FaultKind, make};
 
 /// The minimum length of the period in which faults are injected.

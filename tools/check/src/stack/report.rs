@@ -30,8 +30,8 @@ pub(super) struct Report {
     /// Counters of stack activity: symlinks created, symlinks removed, nodes fenced, and calls delayed by a
     /// slow file system.
     activity: [usize; 4],
-    /// The seed, duration and first violation of each run.
-    runs: Vec<(u64, Duration, Option<BrokenRule>)>,
+    /// The runs, each with only its first violation.
+    runs: Vec<TestCase>,
     hints: Vec<Hint>,
     /// Whether the cluster formed in at least one run.
     pub(super) started: bool,
@@ -97,23 +97,22 @@ impl Report {
             });
             (failure_text(violation, run, outcome, page), rule)
         });
-        self.runs.push((run.seed, outcome.duration, violation.as_ref().map(|(_, rule)| rule.clone())));
+        let name = format!("seed {}", run.seed);
+        let violations = violation.iter().map(|(_, rule)| rule.clone()).collect();
+        self.runs.push(TestCase { name, duration: outcome.duration, violations, doubt: None });
         violation
     }
 
     pub(super) fn set_reproducer(&mut self, seed: u64, enough: Enough) {
-        let broken = self.runs.iter_mut().filter_map(|(.., broken)| broken.as_mut());
-        if let Some(broken) = broken.into_iter().find(|broken| broken.seed == seed) {
+        let mut violations = self.runs.iter_mut().flat_map(|run| &mut run.violations);
+        if let Some(broken) = violations.find(|broken| broken.seed == seed) {
             broken.enough = Some(enough);
         }
     }
 
-    fn failed_runs(&self) -> usize {
-        self.runs.iter().filter(|(.., broken)| broken.is_some()).count()
-    }
-
     pub(super) fn progress(&self, total: u64) -> String {
-        format!("{} of {total} runs done, {} failed", self.runs.len(), self.failed_runs())
+        let failed = self.runs.iter().filter(|run| !run.violations.is_empty()).count();
+        format!("{} of {total} runs done, {failed} failed", self.runs.len())
     }
 
     fn totals(&self) -> String {
@@ -151,30 +150,25 @@ impl Report {
     }
 
     fn json(&self) -> Checked {
+        let [links, unlinks, fences, delayed_calls] = self.activity;
         make!(Checked {
-            broken: self.runs.iter().filter_map(|(.., broken)| broken.clone()).collect(),
+            broken: self.runs.iter().flat_map(|run| run.violations.clone()).collect(),
             faults: self.faults,
-            fences: self.activity[2],
+            fences,
             hints: self.hints.clone(),
-            links: self.activity[0],
+            links,
             longer: self.long_faults,
             ms: self.start_time.elapsed().as_millis() as u64,
             notice_ms: self.detection_time.map(|notice| notice.as_millis() as u64),
             runs: self.runs.len(),
-            unlinks: self.activity[1],
-            waited: self.activity[3],
+            unlinks,
+            waited: delayed_calls,
         })
     }
 
     pub(super) fn summary(&self) -> Summary {
-        let tests = self.runs.iter().map(|(seed, duration, broken)| TestCase {
-            name: format!("seed {seed}"),
-            duration: *duration,
-            violations: broken.iter().cloned().collect(),
-            doubt: None,
-        });
         let notes = self.warning().unwrap_or_default() + &self.activity_summary();
-        Summary { json: self.json(), tests: tests.collect(), notes, totals: self.totals() }
+        Summary { json: self.json(), tests: self.runs.clone(), notes, totals: self.totals() }
     }
 }
 
@@ -207,10 +201,8 @@ fn causes(violation: &Broken, run: &Run, outcome: &RunOutcome) -> Vec<String> {
 
 /// Quotes the last error of the first node in `nodes` whose stack has printed anything.
 fn last_output(run: &Run, nodes: impl IntoIterator<Item = u8>) -> String {
-    let line = nodes
-        .into_iter()
-        .map(|node| last_error_in(&output_path(&run.dir, node)))
-        .find(|line| !line.is_empty());
+    let mut lines = nodes.into_iter().map(|node| last_error_in(&output_path(&run.dir, node)));
+    let line = lines.find(|line| !line.is_empty());
     line.map_or_else(|| "the stack printed nothing".into(), |line| format!("stack output: {line}"))
 }
 
@@ -227,12 +219,8 @@ pub(super) fn startup_failure(violation: &Broken, run: &Run, outcome: &RunOutcom
 }
 
 pub(super) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
-    format!(
-        "PASS  seed {} ({}, {} s)\n",
-        run.seed,
-        plural(outcome.faults.len(), "fault"),
-        outcome.duration.as_secs()
-    )
+    let faults = plural(outcome.faults.len(), "fault");
+    format!("PASS  seed {} ({faults}, {} s)\n", run.seed, outcome.duration.as_secs())
 }
 
 /// The console report of a failed run. `page` is the file name of its timeline.
@@ -248,10 +236,8 @@ fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str)
     let lost = outcome.violations.iter().skip(1).filter(|violation| violation.rule == DATA_RULE);
     let lost = lost.map(|lost| format!("{INDENT}{}\n", headline(DATA_RULE, &lost.text)));
     let exits = causes(violation, run, outcome).into_iter().map(|cause| format!("{INDENT}cause: {cause}\n"));
-    let (headline, at) = (
-        headline(&violation.rule, &violation.text),
-        seconds_since(outcome.start_time, violation.time.unix()),
-    );
+    let headline = headline(&violation.rule, &violation.text);
+    let at = seconds_since(outcome.start_time, violation.time.unix());
     let (more, page) = (exits.chain(last).chain(lost).collect::<String>(), escape_path(&run.dir.join(page)));
     format!("FAIL  {headline}\n{INDENT}seed {}, at {at}\n{more}{INDENT}timeline: {page}\n", run.seed)
 }
@@ -265,19 +251,15 @@ mod tests {
     fn junit_report_lists_passes_failures_and_errors() {
         let mut report = Report::new();
         let run = |seed| Run { seed, faults: Vec::new(), dir: "a&b".into(), trial: false, keep: true };
-        let took = Duration::from_millis(21_340);
-        assert_eq!(
-            report.add(&run(1), &RunOutcome { duration: took, ..RunOutcome::default() }, TIMELINE_FILE),
-            None
-        );
+        let passed = RunOutcome { duration: Duration::from_millis(21_340), ..RunOutcome::default() };
+        assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);
         let broken = vec![make!(Broken {
             nodes: vec!["n2".to_owned()],
             rule: "ended".to_owned(),
             text: "the stack on n2 exited".to_owned(),
         })];
-        let (text, _) = report
-            .add(&run(2), &RunOutcome { violations: broken, ..RunOutcome::default() }, TIMELINE_FILE)
-            .unwrap();
+        let failed = RunOutcome { violations: broken, ..RunOutcome::default() };
+        let (text, _) = report.add(&run(2), &failed, TIMELINE_FILE).unwrap();
         assert!(
             text.starts_with("FAIL  stack exited [ended]: the stack on n2 exited\n      seed 2, at "),
             "{text}"

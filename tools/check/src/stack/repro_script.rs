@@ -148,10 +148,8 @@ mod tests {
             (cut(1, Some(2)), vec![out], "cut n1 n2", "heal --one-way n2 n1"),
         ] {
             let commands = network_commands(&fault, &rest.iter().collect::<Vec<_>>(), 3);
-            assert_eq!(
-                [commands.0, commands.1].map(|commands| commands.replace("uo2cb lab ", "")),
-                [begin, end]
-            );
+            let commands = [commands.0, commands.1].map(|commands| commands.replace("uo2cb lab ", ""));
+            assert_eq!(commands, [begin, end]);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Shrinks the fault schedule of a failed run to a minimal set that still causes a violation.
 
+use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use super::generator::shift_to_start;
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
-use super::shrink_report::{Reproducer, Sample};
+use super::shrink_report::{Reproducer, save_sample};
 use crate::owned_files::clear;
 
 /// How many times each set of faults is tried. A single run may pass by chance.
@@ -44,42 +45,28 @@ pub(super) fn shrink(
         set_progress_line(&format!("minimizing seed {}: {count} of {of} faults left", run.seed));
         let found = AtomicBool::new(false);
         let is_over = || found.load(Ordering::Relaxed) || start_time.elapsed() >= SHRINK_TIMEOUT;
-        run_trials(
-            check,
-            run,
-            &rule.clone(),
-            sets.into_iter().take_while(|_| !is_over()),
-            |trial, outcome| {
-                let violation = outcome
-                    .violations
-                    .iter()
-                    .find(|violation| counts_as_reproduction(&violation.rule, &rule));
-                found.fetch_or(violation.is_some(), Ordering::Relaxed);
-                if let Some(violation) = violation.filter(|_| trial.faults.len() < remaining.len()) {
-                    (remaining, rule) = (trial.faults.clone(), violation.rule.clone());
-                    sample = Some(Sample::save(check, run, trial, outcome, violation)?);
-                }
-                tried.push(trial.faults.clone());
-                Ok(())
-            },
-        )?;
+        let sets = sets.into_iter().take_while(|_| !is_over());
+        run_trials(check, run, &rule.clone(), sets, |trial, outcome| {
+            let violation = outcome.violations.iter().find(|one| counts_as_reproduction(&one.rule, &rule));
+            found.fetch_or(violation.is_some(), Ordering::Relaxed);
+            if let Some(violation) = violation.filter(|_| trial.faults.len() < remaining.len()) {
+                (remaining, rule) = (trial.faults.clone(), violation.rule.clone());
+                sample = Some(save_sample(check, run, trial, outcome, violation)?);
+            }
+            tried.push(trial.faults.clone());
+            Ok(())
+        })?;
     }
     // Start at 1 to count the earlier run in which this set of faults failed.
     let mut failures = 1;
-    run_trials(
-        check,
-        run,
-        &rule,
-        vec![remaining.clone(); CONFIRMATION_RUNS].into_iter(),
-        |trial, outcome| {
-            let violation = outcome.violations.iter().find(|violation| violation.rule == rule);
-            failures += usize::from(violation.is_some());
-            if let Some(violation) = violation.filter(|_| sample.is_none()) {
-                sample = Some(Sample::save(check, run, trial, outcome, violation)?);
-            }
-            Ok(())
-        },
-    )?;
+    run_trials(check, run, &rule, repeat_n(remaining.clone(), CONFIRMATION_RUNS), |trial, outcome| {
+        let violation = outcome.violations.iter().find(|violation| violation.rule == rule);
+        failures += usize::from(violation.is_some());
+        if let Some(violation) = violation.filter(|_| sample.is_none()) {
+            sample = Some(save_sample(check, run, trial, outcome, violation)?);
+        }
+        Ok(())
+    })?;
     set_progress_line("");
     let faults = remaining.iter().map(|fault| fault.number).collect();
     let enough = make!(Enough { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule });
@@ -141,10 +128,8 @@ fn run_trials(
 /// reproduced.
 fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &str) -> Option<&'a Broken> {
     let is_startup = |found: &str| [Rule::Start, Rule::Ended].iter().any(|rule| rule.to_string() == found);
-    outcome
-        .violations
-        .first()
-        .filter(|first| !outcome.started && first.rule != rule && is_startup(&first.rule))
+    let first = outcome.violations.first()?;
+    (!outcome.started && first.rule != rule && is_startup(&first.rule)).then_some(first)
 }
 
 #[cfg(test)]

@@ -22,42 +22,30 @@ use crate::text_format::INDENT;
 pub(super) struct Reproducer {
     pub(super) faults: Vec<ScheduledFault>,
     pub(super) enough: Enough,
-    pub(super) sample: Sample,
+    /// The console lines for one failed run with these faults. The timeline shows the same run.
+    pub(super) sample: String,
 }
 
-/// One failed run of a reproducer. The console and the timeline both describe this run.
-pub(super) struct Sample {
-    /// The console lines that list the run's faults and its violation.
-    lines: String,
-}
-
-impl Sample {
-    /// Copies the logs of `trial` into the directory of `original`, replacing the logs of any earlier sample.
-    pub(super) fn save(
-        check: &StackContext<'_>,
-        original: &Run,
-        trial: &Run,
-        outcome: &RunOutcome,
-        violation: &Broken,
-    ) -> Result<Self, CommandError> {
-        let minimal = original.dir.join(MINIMAL_DIR);
-        fs::create_dir_all(&minimal).map_err(|error| CommandError::at(&minimal, error))?;
-        let outputs = (1..=check.config.nodes).map(|node| output_path(&trial.dir, node));
-        for file in log_paths(&trial.dir.join(LAB_SUBDIR), check.config.nodes).into_iter().chain(outputs) {
-            let copy = minimal.join(file.file_name().unwrap_or_default());
-            fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
-        }
-        Ok(Self::new(outcome, violation))
+/// Copies the logs of `trial` into the directory of `original`, replacing the logs of any earlier sample.
+/// Returns the console lines that list the trial's faults and its violation.
+pub(super) fn save_sample(
+    check: &StackContext<'_>,
+    original: &Run,
+    trial: &Run,
+    outcome: &RunOutcome,
+    violation: &Broken,
+) -> Result<String, CommandError> {
+    let minimal = original.dir.join(MINIMAL_DIR);
+    fs::create_dir_all(&minimal).map_err(|error| CommandError::at(&minimal, error))?;
+    let outputs = (1..=check.config.nodes).map(|node| output_path(&trial.dir, node));
+    for file in log_paths(&trial.dir.join(LAB_SUBDIR), check.config.nodes).into_iter().chain(outputs) {
+        let copy = minimal.join(file.file_name().unwrap_or_default());
+        fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
     }
-
-    fn new(outcome: &RunOutcome, violation: &Broken) -> Self {
-        let at = violation.time.unix();
-        let faults: String =
-            faults_before(outcome, at).map(|fault| fault_line(fault, outcome.start_time)).collect();
-        let (at, violation) =
-            (seconds_since(outcome.start_time, at), headline(&violation.rule, &violation.text));
-        Self { lines: format!("{faults}{INDENT}violation at {at}: {violation}\n") }
-    }
+    let (start, time) = (outcome.start_time, violation.time.unix());
+    let faults: String = faults_before(outcome, time).map(|fault| fault_line(fault, start)).collect();
+    let (at, headline) = (seconds_since(start, time), headline(&violation.rule, &violation.text));
+    Ok(format!("{faults}{INDENT}violation at {at}: {headline}\n"))
 }
 
 impl Reproducer {
@@ -77,7 +65,7 @@ impl Reproducer {
             false => rerun_line(original.seed, Some(&numbers.join(",")), detection_time),
         };
         let (title, page) = (self.title(original), escape_path(&original.dir.join(TIMELINE_FILE)));
-        format!("{title}\n{}{INDENT}timeline: {page}\n{rerun}", self.sample.lines)
+        format!("{title}\n{}{INDENT}timeline: {page}\n{rerun}", self.sample)
     }
 }
 
@@ -94,21 +82,11 @@ pub(super) fn write_timelines(check: &StackContext<'_>, original: &Run) -> Resul
         let mut logs = log_paths(&original.dir.join(logs_in), check.config.nodes);
         logs.retain(|log| log.exists());
         let name = format!("lab check, seed {}, {name}", original.seed);
-        Timeline::new(logs, original.dir.join(page), Some(name), Subject::Nodes)
-            .with_link(link)
-            .write()
-            .map(drop)
+        let timeline = Timeline::new(logs, original.dir.join(page), Some(name), Subject::Nodes);
+        timeline.with_link(link).write().map(drop)
     };
-    write(
-        LAB_SUBDIR,
-        FULL_TIMELINE_FILE,
-        "full run",
-        Link { file: TIMELINE_FILE, text: "Show the minimal reproducer" },
-    )?;
-    write(
-        MINIMAL_DIR,
-        TIMELINE_FILE,
-        "minimal reproducer",
-        Link { file: FULL_TIMELINE_FILE, text: "Show the full run" },
-    )
+    let to_minimal = Link { file: TIMELINE_FILE, text: "Show the minimal reproducer" };
+    let to_full = Link { file: FULL_TIMELINE_FILE, text: "Show the full run" };
+    write(LAB_SUBDIR, FULL_TIMELINE_FILE, "full run", to_minimal)?;
+    write(MINIMAL_DIR, TIMELINE_FILE, "minimal reproducer", to_full)
 }

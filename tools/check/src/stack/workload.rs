@@ -49,9 +49,8 @@ impl Workload {
         let append = |path| File::options().create(true).append(true).open(path);
         let mut command =
             launcher.command(node, &[], &["sh", "-c", WRITER_SCRIPT, MOUNT_POINT, &next].map(Into::into))?;
-        command
-            .stdout(append(write_log_path(&self.dir, node))?)
-            .stderr(append(output_path(&self.dir, node))?);
+        command.stdout(append(write_log_path(&self.dir, node))?);
+        command.stderr(append(output_path(&self.dir, node))?);
         self.writers.insert(node, command.spawn()?);
         Ok(())
     }
@@ -79,17 +78,15 @@ impl Workload {
         let copy = tempfile::tempdir_in(&self.dir).map_err(|error| CommandError::at(&self.dir, error))?;
         volume::copy(&disk, "files", copy.path())?;
         let written = self.writers.keys().map(|node| Ok((*node, self.read_synced_count(*node)?)));
-        Ok(find_lost_files(
-            &copy.path().join("files"),
-            written.collect::<Result<Vec<_>, CommandError>>()?.into_iter(),
-        ))
+        let written: Vec<_> = written.collect::<Result<_, CommandError>>()?;
+        Ok(find_lost_files(&copy.path().join("files"), &written))
     }
 }
 
 /// Describes the files in `dir` that are missing or corrupted. `written` gives the number of files that each
 /// node has synced.
-fn find_lost_files(dir: &Path, written: impl Iterator<Item = (u8, u64)>) -> Option<String> {
-    let all = written.flat_map(|(node, last)| (1..=last).map(move |number| (node, number)));
+fn find_lost_files(dir: &Path, written: &[(u8, u64)]) -> Option<String> {
+    let all = written.iter().flat_map(|&(node, last)| (1..=last).map(move |number| (node, number)));
     let is_lost = |(node, number): &(u8, u64)| {
         let found = fs::read(dir.join(format!("n{node}-{number}")));
         found.ok() != Some(expected_content(*node, *number).into())
@@ -110,7 +107,7 @@ mod tests {
         for (node, number) in [(1, 1), (1, 2), (2, 1)] {
             fs::write(path(format!("n{node}-{number}")), expected_content(node, number)).unwrap();
         }
-        let lost = |last| find_lost_files(dir.path(), [(1, last), (2, 1)].into_iter());
+        let lost = |last| find_lost_files(dir.path(), &[(1, last), (2, 1)]);
         assert_eq!(lost(2), None);
         assert!(lost(4).unwrap().starts_with("synced file n1-3 is missing or corrupted (2 in total)"));
         fs::write(path("n2-1".into()), expected_content(1, 1)).unwrap();

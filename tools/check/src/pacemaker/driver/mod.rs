@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
@@ -20,6 +20,7 @@ use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
 use uo2cb_pacemaker::{Replay, Rule, Scenario, Violation};
 use uo2cb_protocol::{Broken, make};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
 
 use super::history_file::HistoryFile;
 use super::outcome::{ScenarioOutcome, ScenarioRun};
@@ -97,7 +98,7 @@ impl<'a> Driver<'a> {
             earlier_stalls: 0,
             disturbance: None,
             outcome: ScenarioOutcome {
-                start_time: now(),
+                start_time: unix_now(None),
                 target: params.target,
                 ..ScenarioOutcome::default()
             },
@@ -111,6 +112,10 @@ impl<'a> Driver<'a> {
 
     fn is_running(&self, node: usize) -> bool {
         self.snapshot.running.contains_key(&lab_number(node))
+    }
+
+    fn send(&self, request: LabRequest) -> Result<(), CommandError> {
+        send_request(&self.lab_dir, request).map(drop)
     }
 
     /// Runs the scenario. A violation that occurred before an error is still reported.
@@ -133,13 +138,7 @@ impl<'a> Driver<'a> {
         } else if verdict.passed() && self.expects_race && verdict.fences > 0 {
             self.disturbance = Some("one node won a fencing race although the delays favor neither");
         }
-        let record = |violation| {
-            send_request(
-                &self.lab_dir,
-                LabRequest::RecordViolation { violation: self.journal_entry(violation) },
-            )
-            .map(drop)
-        };
+        let record = |one| self.send(LabRequest::RecordViolation { violation: self.journal_entry(one) });
         let recorded =
             verdict.violations.iter().try_for_each(record).and_then(|()| check_logs(&self.lab_dir));
         let race_percent = self.outcome.race_percent.filter(|_| verdict.fences > 0);
@@ -187,20 +186,13 @@ impl<'a> Driver<'a> {
             self.heal()?;
         }
         if let Some(fault) = self.replay.injection {
-            record_scenario(
-                &self.lab_dir,
-                scenario,
-                &model.scenario_title(scenario, fault.target, fault.resource),
-                fault.time,
-            )?;
+            let title = model.scenario_title(scenario, fault.target, fault.resource);
+            record_scenario(&self.lab_dir, scenario, &title, fault.time)?;
         }
         // After a partitioned start, the cluster forms only now that the partition has healed. Grant the
         // tickets at this point, as a ticket manager would.
-        if !is_decided
-            && self.stabilize()?
-            && scenario == Scenario::PartitionedStart
-            && !model.tickets().is_empty()
-        {
+        let needs_tickets = scenario == Scenario::PartitionedStart && !model.tickets().is_empty();
+        if !is_decided && self.stabilize()? && needs_tickets {
             self.grant_tickets()?;
             self.stabilize()?;
         }
@@ -212,31 +204,26 @@ impl<'a> Driver<'a> {
     fn form_cluster(&mut self) -> Result<(), CommandError> {
         self.wait_until_stable()?.ok_or_else(|| self.startup_error())?;
         self.grant_tickets()?;
-        self.params
-            .model
-            .formation
-            .restore
-            .iter()
-            .try_for_each(|[command, option, xml]| self.configure(&["cibadmin", command, option, xml]))
+        for [command, option, xml] in &self.params.model.formation.restore {
+            self.configure(&["cibadmin", command, option, xml])?;
+        }
+        Ok(())
     }
 
     fn grant_tickets(&self) -> Result<(), CommandError> {
-        self.params
-            .model
-            .tickets()
-            .iter()
-            .try_for_each(|ticket| self.configure(&["crm_ticket", "--grant", "--force", "--ticket", ticket]))
+        for ticket in self.params.model.tickets() {
+            self.configure(&["crm_ticket", "--grant", "--force", "--ticket", ticket])?;
+        }
+        Ok(())
     }
 
     /// Runs a command that changes the CIB, on the first node on which it succeeds.
     fn configure(&self, command: &[&str]) -> Result<(), CommandError> {
-        let done = self.all_nodes().into_iter().find_map(|node| self.run_on_node(node, command));
-        done.map(drop).ok_or_else(|| {
-            CommandError::new(format!(
-                "cannot configure the cluster in the lab: `{}` failed",
-                command.join(" ")
-            ))
-        })
+        if self.all_nodes().into_iter().any(|node| self.run_on_node(node, command).is_some()) {
+            return Ok(());
+        }
+        let command = command.join(" ");
+        Err(CommandError::new(format!("cannot configure the cluster in the lab: `{command}` failed")))
     }
 
     /// Starts all nodes, beginning with the host of the quorum device.
@@ -262,7 +249,7 @@ impl<'a> Driver<'a> {
     }
 
     fn record(&mut self, event: &str) -> Result<(), CommandError> {
-        self.history.append(now(), self.outcome.target, event)?;
+        self.history.append(unix_now(None), self.outcome.target, event)?;
         self.update().map(drop)
     }
 
@@ -273,11 +260,8 @@ impl<'a> Driver<'a> {
         let snapshot = Subscription::open(&self.lab_dir, NO_REGION, None)?.next(SNAPSHOT_TIMEOUT)?;
         let snapshot = snapshot.ok_or_else(|| CommandError::new("the lab supervisor is not responding"))?;
         for fence in snapshot.fences.iter().skip(self.snapshot.fences.len()) {
-            self.history.append(
-                fence.time.unix(),
-                usize::from(fence.node) - 1,
-                &format!("off n{}", fence.by),
-            )?;
+            let node = usize::from(fence.node) - 1;
+            self.history.append(fence.time.unix(), node, &format!("off n{}", fence.by))?;
         }
         let nodes_changed = snapshot.running != self.snapshot.running;
         self.snapshot = snapshot;
@@ -287,10 +271,10 @@ impl<'a> Driver<'a> {
         }
         let groups = self.groups();
         if groups != self.announced_groups {
-            for (node, size) in
-                groups.iter().flat_map(|group| group.iter().map(|node| (lab_number(*node), group.len())))
-            {
-                self.write_marker(&format!("peers.n{node}"), &format!("{size}\n"))?;
+            for group in &groups {
+                for node in group.iter().copied().map(lab_number) {
+                    self.write_marker(&format!("peers.n{node}"), &format!("{}\n", group.len()))?;
+                }
             }
             self.announced_groups = groups;
         }
@@ -333,30 +317,21 @@ impl<'a> Driver<'a> {
     /// Whether a node must stay off for now. A crashed node stays off until the fault is healed. So does a
     /// fenced node if the fence action was a power-off and not a reboot.
     fn stays_off(&self, node: usize) -> bool {
-        self.holds_nodes
-            || ["fail/power", "off"]
-                .iter()
-                .any(|why| self.dir.join(format!("{why}.n{}", lab_number(node))).exists())
+        let has_marker = |name| self.dir.join(format!("{name}.n{}", lab_number(node))).exists();
+        self.holds_nodes || has_marker("fail/power") || has_marker("off")
     }
 
     /// Converts a violation to an entry for the lab's journal. The entry's time, nodes and resource determine
     /// where the timeline shows the violation.
     fn journal_entry(&self, violation: &Violation) -> Broken {
         let model = self.params.model;
+        let resource = violation.roles.first().map(|role| model.resources[role.resource].name.clone());
         make!(Broken {
             nodes: violation.nodes.iter().map(|node| model.nodes()[*node].clone()).collect(),
-            region: violation
-                .roles
-                .first()
-                .map(|role| model.resources[role.resource].name.clone())
-                .unwrap_or_default(),
+            region: resource.unwrap_or_default(),
             rule: violation.rule.name().to_owned(),
             text: violation.text.clone(),
             time: violation.time.into(),
         })
     }
-}
-
-fn now() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }

@@ -5,7 +5,6 @@ use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault};
 use uo2cb_pacemaker::{Event, Scenario, status_parser};
 use uo2cb_protocol::{Cables, FaultKind, make};
@@ -39,19 +38,14 @@ impl Driver<'_> {
             race.is_certain([first + random[0], second + random[1]]) && !model.network().quorum_device;
         let Some(sample) = sample else { return Ok(()) };
         self.outcome.race_percent = Some(sample.percent);
-        sample
-            .seconds
-            .iter()
-            .zip(1..)
-            .try_for_each(|(time, node)| self.write_marker(&format!("random.n{node}"), &format!("{time:.1}")))
+        for (time, node) in sample.seconds.iter().zip(1..) {
+            self.write_marker(&format!("random.n{node}"), &format!("{time:.1}"))?;
+        }
+        Ok(())
     }
 
     fn request_on_target(&self, request: NodeAction) -> Result<(), CommandError> {
-        send_request(
-            &self.lab_dir,
-            LabRequest::Node { request, node: lab_number(self.outcome.target), after_ms: None },
-        )
-        .map(drop)
+        self.send(LabRequest::Node { request, node: lab_number(self.outcome.target), after_ms: None })
     }
 
     pub(super) fn inject(&mut self) -> Result<(), CommandError> {
@@ -69,20 +63,18 @@ impl Driver<'_> {
             Scenario::NodeHang => {
                 self.record(&fault).and_then(|()| self.request_on_target(NodeAction::Pause))?;
                 self.record("paused")?;
-                let Some(sbd) = self.params.model.sbd.as_ref().filter(|sbd| sbd.nodes.contains(&target))
-                else {
-                    return Ok(());
-                };
+                let sbd = self.params.model.sbd.as_ref();
+                let Some(sbd) = sbd.filter(|sbd| sbd.nodes.contains(&target)) else { return Ok(()) };
                 // Simulate sbd's hardware watchdog, which resets a hung node, by scheduling a kill after the
                 // watchdog timeout.
                 let fault = make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), cables });
                 let reset = ScheduledFault { number: 0, fault, at: sbd.timeout, duration: Duration::ZERO };
-                send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![reset] }).map(drop)
+                self.send(LabRequest::Schedule { faults: vec![reset] })
             }
             Scenario::Partition | Scenario::PartitionedStart => {
                 self.choose_fence_delays()?;
                 self.write_marker(&format!("fail/cut.n{number}"), "").and_then(|()| self.record(&fault))?;
-                send_request(&self.lab_dir, LabRequest::Cut(cables)).map(drop)
+                self.send(LabRequest::Cut(cables))
             }
             Scenario::CorosyncCrash => {
                 self.record(&fault)?;
@@ -131,15 +123,13 @@ impl Driver<'_> {
                 _ => {}
             }
         }
-        if self.params.scenario == Scenario::NodeHang
-            && self.is_running(self.outcome.target)
-            && self.replay.is_paused()
-        {
+        let is_hang = self.params.scenario == Scenario::NodeHang;
+        if is_hang && self.is_running(self.outcome.target) && self.replay.is_paused() {
             self.record("resumed")?;
             // The request fails if the node has just been fenced, which is harmless.
             let _ = self.request_on_target(NodeAction::Resume);
         }
-        send_request(&self.lab_dir, LabRequest::Heal(Cables::default())).map(drop)
+        self.send(LabRequest::Heal(Cables::default()))
     }
 
     pub(super) fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {

@@ -18,10 +18,8 @@ impl Driver<'_> {
     pub(super) fn run_on_node(&self, node: usize, args: &[&str]) -> Option<String> {
         let enter = "read -r anchor </run/anchor; PATH=$PATH:/usr/sbin:/sbin CIB_shadow_dir=/run exec timeout 60 nsenter -t \"$anchor\" -m -u -r \"$@\"";
         let argv: Vec<_> = ["sh", "-c", enter, "in"].iter().chain(args).map(Into::into).collect();
-        let output = clear_cib_env(&mut self.launcher.command(lab_number(node), &[], &argv).ok()?)
-            .stderr(Stdio::null())
-            .output()
-            .ok()?;
+        let mut command = self.launcher.command(lab_number(node), &[], &argv).ok()?;
+        let output = clear_cib_env(&mut command).stderr(Stdio::null()).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -68,11 +66,8 @@ impl Driver<'_> {
     pub(super) fn count_stalls(&self) -> usize {
         let is_awake =
             |node: &usize| self.params.scenario != Scenario::NodeHang || *node != self.outcome.target;
-        self.all_nodes()
-            .into_iter()
-            .filter(is_awake)
-            .map(|node| self.log(node).matches(status_parser::CPU_STALL_MESSAGE).count())
-            .sum()
+        let nodes = self.all_nodes().into_iter().filter(is_awake);
+        nodes.map(|node| self.log(node).matches(status_parser::CPU_STALL_MESSAGE).count()).sum()
     }
 
     /// Fails if a node's boot script, `node.sh`, has exited while the cluster is starting. The script
@@ -98,15 +93,10 @@ impl Driver<'_> {
     /// cause is a setting that Corosync or Pacemaker has rejected.
     pub(super) fn startup_error(&self) -> CommandError {
         let logged_error = |node| status_parser::first_error(&self.log(node)).map(str::to_owned);
-        let why = self
-            .all_nodes()
-            .into_iter()
-            .find_map(logged_error)
-            .unwrap_or_else(|| last_error_in(&output_path(self.dir, 1)));
+        let why = self.all_nodes().into_iter().find_map(logged_error);
+        let why = why.unwrap_or_else(|| last_error_in(&output_path(self.dir, 1)));
+        let why = why.trim_end_matches('.');
         let dir = escape_path(&self.params.common.output.join(self.params.name));
-        CommandError::new(format!(
-            "the cluster did not start in the lab: {}; see {dir}/n1.out",
-            why.trim_end_matches('.')
-        ))
+        CommandError::new(format!("the cluster did not start in the lab: {why}; see {dir}/n1.out"))
     }
 }

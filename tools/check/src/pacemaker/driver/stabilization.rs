@@ -31,13 +31,11 @@ const MAX_STOP_ATTEMPTS: usize = 20;
 impl Driver<'_> {
     /// The sets of running nodes that can communicate with each other.
     pub(super) fn groups(&self) -> Vec<Group> {
-        let members = self
-            .all_nodes()
-            .into_iter()
-            .filter(|node| self.is_running(*node) && !self.replay.absent.contains(node));
+        let mut members = self.all_nodes();
+        members.retain(|node| self.is_running(*node) && !self.replay.absent.contains(node));
         let is_partitioned = self.params.scenario.is_partition() && self.replay.is_fault_active();
         let (isolated, others): (Group, Group) =
-            members.partition(|node| is_partitioned && *node == self.outcome.target);
+            members.into_iter().partition(|node| is_partitioned && *node == self.outcome.target);
         [isolated, others].into_iter().filter(|group| !group.is_empty()).collect()
     }
 
@@ -53,11 +51,8 @@ impl Driver<'_> {
     /// quorum device could still change the state.
     fn hold_time(&self) -> Duration {
         let model = self.params.model;
-        let watchdog = model
-            .sbd
-            .as_ref()
-            .filter(|sbd| sbd.resets_running_nodes())
-            .map(|sbd| sbd.timeout + Duration::from_secs(2));
+        let sbd = model.sbd.as_ref().filter(|sbd| sbd.resets_running_nodes());
+        let watchdog = sbd.map(|sbd| sbd.timeout + Duration::from_secs(2));
         let vote = (self.params.scenario == Scenario::PartitionedStart && model.network().quorum_device)
             .then_some(FIRST_VOTE_PERIOD);
         watchdog.max(vote).filter(|_| self.replay.is_fault_active()).unwrap_or_default()
@@ -108,12 +103,8 @@ impl Driver<'_> {
                 self.disturbance = Some("Corosync lost a node before the fault was injected");
                 return Err(CommandError::new("the lab was disturbed"));
             }
-            let exits = self
-                .history
-                .history
-                .entries()
-                .iter()
-                .filter(|entry| matches!(entry.event, Event::DaemonExited { .. }));
+            let entries = self.history.history.entries();
+            let exits = entries.iter().filter(|entry| matches!(entry.event, Event::DaemonExited { .. }));
             if self.replay.is_decided()
                 || !self.is_up && exits.count() >= self.all_nodes().len() && !self.replay.has_fenced()
             {
@@ -134,10 +125,8 @@ impl Driver<'_> {
                 .iter()
                 .map(|group| self.stable_state(group).filter(|_| !self.is_in_transition(group)))
                 .collect::<Option<Vec<_>>>();
-            let since = stable
-                .take()
-                .filter(|(before, _)| Some(before) == states.as_ref())
-                .map_or_else(Instant::now, |(_, since)| since);
+            let unchanged = stable.take().filter(|(before, _)| Some(before) == states.as_ref());
+            let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
             last_query = Instant::now();
             let Some(states) = states else { continue };
             self.is_up = true;

@@ -3,11 +3,12 @@
 
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::spawn;
 use uo2cb_protocol::{Fault, FaultKind};
+use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
 use crate::stack::simulated_mount::Consumer;
@@ -21,20 +22,14 @@ impl Runner<'_> {
         let is_active = |planned: &ScheduledFault| {
             planned.fault.kind == *kind
                 && planned.fault.cables.node == Some(num)
-                && self
-                    .snapshot
-                    .injected
-                    .iter()
-                    .any(|injected| injected.number == planned.number && !injected.healed)
+                && self.snapshot.injected.iter().any(|one| one.number == planned.number && !one.healed)
         };
         self.run.faults.iter().any(is_active)
     }
 
     pub(super) fn inject(&mut self, fault: &Fault) {
-        let Some((num, node)) = fault.cables.node.and_then(|num| Some((num, self.nodes.get_mut(&num)?)))
-        else {
-            return;
-        };
+        let Some(num) = fault.cables.node else { return };
+        let Some(node) = self.nodes.get_mut(&num) else { return };
         match fault.kind {
             FaultKind::Stop => {
                 node.shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
@@ -64,8 +59,7 @@ impl Runner<'_> {
     /// Sets a VM's clock to the current time plus `offset_secs`. A VM that is still booting is not affected
     /// and starts with the correct time.
     fn set_clock(&self, num: u8, offset_secs: i64) {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
-        let time = format!("@{}", now + offset_secs);
+        let time = format!("@{}", unix_now(None).as_secs() as i64 + offset_secs);
         let error = Arc::clone(&self.clock_error);
         let report = move |why: String| drop(error.set(format!("cannot set the clock of n{num}: {why}")));
         let date = self.launcher.command(num, &[], &["date", "-s", &time].map(Into::into));

@@ -15,21 +15,23 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_core::judge::Rule;
+use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Fence, Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
-use uo2cb_lab::{LabDir, volume};
+use uo2cb_lab::volume::{self, VolumeSpec};
+use uo2cb_lan::Random;
 use uo2cb_protocol::{Broken, Cables, Fault, FaultKind, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
 use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
-use super::generator::Random;
 use super::outcome::{Run, RunOutcome};
 use super::simulated_mount::Consumer;
 use super::workload::{DATA_RULE, Workload};
@@ -80,13 +82,9 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
     let nodes = check.config.nodes.to_string();
     let mut up =
         ["up", "--nodes", &nodes, "--mode", "user", "--die-with-parent"].map(OsString::from).to_vec();
-    let disk = volume_path(dir);
     if check.config.vm {
-        volume::create(
-            disk.clone(),
-            &volume::VolumeSpec { nodes: check.config.nodes, ..volume::VolumeSpec::default() },
-        )?;
-        up.extend(["--vm".into(), "--disk".into(), disk.clone().into()]);
+        volume::create(volume_path(dir), &VolumeSpec { nodes: check.config.nodes, ..VolumeSpec::default() })?;
+        up.extend(["--vm".into(), "--disk".into(), volume_path(dir).into()]);
         up.extend(check.config.vm_options.iter().cloned());
     } else {
         up.extend(["--net", if check.loopback { "loopback" } else { "namespaces" }].map(Into::into));
@@ -168,10 +166,9 @@ impl<'a> Runner<'a> {
         let lab = query_status(&state_dir)?;
         let region = lab.regions.first().map(|region| region.name.clone()).unwrap_or_default();
         let subscription = Subscription::open(&state_dir, &region, Some(check.boot_time()))?;
-        let command = check.config.command.clone();
         let launcher = StackLauncher {
             lab: state_dir.path().into(),
-            command,
+            command: check.config.command.clone(),
             region,
             vm: check.config.vm,
             shared_dirs: Vec::new(),
@@ -181,7 +178,7 @@ impl<'a> Runner<'a> {
         }
         // Use whole milliseconds, as the journal does, so that the console and the timeline show the same
         // rounded times.
-        let start_time = Time::from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()).unix();
+        let start_time = Time::from(unix_now(None)).unix();
         record_run_start(&state_dir, start_time)?;
         Ok(Self {
             check,
@@ -248,29 +245,17 @@ impl<'a> Runner<'a> {
     /// down, or the checker would report the teardown as stack exits.
     fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
         for (num, node) in &self.nodes {
-            if let Some(status) =
-                node.exit.filter(|_| node.stack_incarnation == self.snapshot.running.get(num).copied())
-            {
+            let is_current = node.stack_incarnation == self.snapshot.running.get(num).copied();
+            if let Some(status) = node.exit.filter(|_| is_current) {
                 self.outcome.exits.entry(*num).or_default().add(status);
             }
         }
         let LabSnapshot { fences, links, unlinks, .. } = self.snapshot;
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
-        let unprovoked = unprovoked_fences(&self.outcome, &fences, grace_period);
-        let (took, waited) = (self.start_time.elapsed(), self.delayed_calls.load(Ordering::Relaxed));
-        let fences = fences.len();
-        (
-            RunOutcome {
-                duration: took,
-                unprovoked_fences: unprovoked,
-                links,
-                unlinks,
-                fences,
-                delayed_calls: waited,
-                ..self.outcome
-            },
-            self.nodes,
-        )
+        self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);
+        self.outcome.duration = self.start_time.elapsed();
+        self.outcome.delayed_calls = self.delayed_calls.load(Ordering::Relaxed);
+        (RunOutcome { links, unlinks, fences: fences.len(), ..self.outcome }, self.nodes)
     }
 
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
@@ -315,8 +300,7 @@ impl<'a> Runner<'a> {
         let Some(text) = workload.find_data_loss()? else { return Ok(()) };
         // The supervisor cannot detect data loss itself, so report the violation to it.
         let (region, rule) = (self.launcher.region.clone(), DATA_RULE.into());
-        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().into();
-        let violation = make!(Broken { region, rule, text, time });
+        let violation = make!(Broken { region, rule, text, time: unix_now(None).into() });
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
     }
@@ -338,9 +322,8 @@ impl<'a> Runner<'a> {
                 }
             } else if let Some(gap) = self.snapshot.observation_gaps.first() {
                 let nodes = gap.nodes.join(", ");
-                return Err(Some(CommandError::new(format!(
-                    "the check missed events on {nodes}; the host may be overloaded"
-                ))));
+                let why = format!("the check missed events on {nodes}; the host may be overloaded");
+                return Err(Some(CommandError::new(why)));
             } else if let Some(reason) = self.clock_error.get() {
                 return Err(Some(CommandError::new(reason)));
             } else if done(self) {
@@ -361,16 +344,11 @@ impl<'a> Runner<'a> {
     }
 
     fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
-        let nodes = self.nodes.values();
-        let due = nodes
-            .clone()
-            .flat_map(|node| [node.start_at, node.shutdown_deadline])
-            .chain([deadline])
-            .flatten()
-            .min();
+        let timers = self.nodes.values().flat_map(|node| [node.start_at, node.shutdown_deadline]);
+        let due = timers.chain([deadline]).flatten().min();
         let timeout =
             due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
-        let stacks = nodes.filter_map(|node| node.stack.as_ref()?.pending_pidfd());
+        let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_pidfd());
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
         // `EINTR` is harmless because the caller polls again.

@@ -60,10 +60,8 @@ impl Runner<'_> {
             let incarnation = self.snapshot.running.get(&num).copied();
             if node.shutdown_deadline.is_some_and(|at| node.stack.is_none() || now >= at) {
                 (node.shutdown_deadline, node.stopped_incarnation) = (None, incarnation);
-                send_without_reply(
-                    &self.lab_dir,
-                    &LabRequest::Node { request: NodeAction::Stop, node: num, after_ms: None },
-                );
+                let stop = LabRequest::Node { request: NodeAction::Stop, node: num, after_ms: None };
+                send_without_reply(&self.lab_dir, &stop);
             }
             let Some(incarnation) = incarnation.filter(|incarnation| {
                 node.stopped_incarnation != Some(*incarnation) && node.shutdown_deadline.is_none()
@@ -101,17 +99,14 @@ impl Runner<'_> {
     fn ensure_consumers(&mut self) -> Result<(), CommandError> {
         for num in self.snapshot.members.clone() {
             let slow = self.has_active_fault(num, &FaultKind::Slow);
-            let (Some(node), Some(incarnation)) = (self.nodes.get_mut(&num), self.snapshot.running.get(&num))
-            else {
-                continue;
-            };
+            let Some(node) = self.nodes.get_mut(&num) else { continue };
+            let Some(incarnation) = self.snapshot.running.get(&num) else { continue };
             if node.shutdown_deadline.is_some() || node.stopped_incarnation == Some(*incarnation) {
                 continue;
             }
             if let Some(workload) = &mut self.workload {
-                workload
-                    .ensure_writer(num, &self.launcher)
-                    .map_err(|error| CommandError::at(&self.run.dir, error))?;
+                let started = workload.ensure_writer(num, &self.launcher);
+                started.map_err(|error| CommandError::at(&self.run.dir, error))?;
             } else if node.consumer.as_ref().is_none_or(Consumer::has_exited) {
                 node.consumer.take().map_or(Ok(()), Consumer::join)?;
                 // Starting the consumer fails if the node has just gone down.
