@@ -46,7 +46,7 @@ pub fn run_check(
     // check if it ends early.
     let started = reporter.start_junit();
     let cleared = match (&lock, &target) {
-        (Err(fail), _) => Err(CommandError::new(&fail.message)),
+        (Err(error), _) => Err(CommandError::new(&error.message)),
         (Ok(_), Target::Stack(config)) => campaign::clear_results(&common, config),
         // The Pacemaker check removes its old files later, after reading the CIB, because their names depend
         // on the cluster.

@@ -15,7 +15,7 @@ pub(crate) struct TestCase {
     /// The violations, the worst first.
     pub(crate) violations: Vec<BrokenRule>,
     /// Set if the run found no violation but is inconclusive. Holds the reason.
-    pub(crate) doubt: Option<String>,
+    pub(crate) inconclusive_reason: Option<String>,
 }
 
 fn format_failure(worst: &BrokenRule, others: &[BrokenRule]) -> String {
@@ -41,10 +41,10 @@ fn format_failure(worst: &BrokenRule, others: &[BrokenRule]) -> String {
 /// Formats a JUnit report. `error` is the reason why the check stopped early.
 pub(crate) fn format_junit(tests: &[TestCase], duration: Duration, error: Option<&str>) -> String {
     let test = |test: &TestCase| {
-        let result = match (test.violations.split_first(), &test.doubt) {
+        let result = match (test.violations.split_first(), &test.inconclusive_reason) {
             (Some((worst, others)), _) => format_failure(worst, others),
-            (None, Some(doubt)) => {
-                format!("<error type=\"inconclusive\" message=\"{}\"/>", escape_xml(doubt))
+            (None, Some(reason)) => {
+                format!("<error type=\"inconclusive\" message=\"{}\"/>", escape_xml(reason))
             }
             (None, None) => String::new(),
         };
@@ -53,7 +53,8 @@ pub(crate) fn format_junit(tests: &[TestCase], duration: Duration, error: Option
     };
     let (count, time) = (tests.len() + usize::from(error.is_some()), duration.as_secs_f64());
     let failures = tests.iter().filter(|test| !test.violations.is_empty()).count();
-    let errors = tests.iter().filter(|test| test.doubt.is_some()).count() + usize::from(error.is_some());
+    let errors =
+        tests.iter().filter(|test| test.inconclusive_reason.is_some()).count() + usize::from(error.is_some());
     let error = error.map_or_else(String::new, |error| {
         let error = escape_xml(error);
         format!("<testcase classname=\"stack\" name=\"check\"><error message=\"{error}\"/></testcase>\n")

@@ -103,22 +103,23 @@ impl Reporter {
             self.print(&summary.notes);
         }
         error = error.or_else(|| check_stdout().err());
-        if let Err(write_error) = self.write_junit(&summary, error.as_ref().map(|fail| &*fail.message)) {
+        if let Err(write_error) = self.write_junit(&summary, error.as_ref().map(|error| &*error.message)) {
             match &mut error {
-                Some(fail) if fail.message == write_error.message => {}
-                Some(fail) => fail.message += &format!("; {}", write_error.message),
+                Some(earlier) if earlier.message == write_error.message => {}
+                Some(earlier) => earlier.message += &format!("; {}", write_error.message),
                 None => error = Some(write_error),
             }
         }
-        if let Some(usage) = error.take_if(|fail| fail.code != 1) {
+        if let Some(usage) = error.take_if(|error| error.code != 1) {
             return Err(usage);
         }
         let (violations, totals) =
             (summary.tests.iter().filter(|test| !test.violations.is_empty()).count(), &summary.totals);
-        let doubts: Vec<_> = summary.tests.iter().filter_map(|test| test.doubt.as_ref()).collect();
+        let reasons: Vec<_> =
+            summary.tests.iter().filter_map(|test| test.inconclusive_reason.as_ref()).collect();
         let inconclusive =
-            doubts.first().map(|why| format!("no verdict in {} of {totals}: {why}", doubts.len()));
-        summary.json.error = error.as_ref().map(|fail| fail.message.clone()).or(inconclusive.clone());
+            reasons.first().map(|why| format!("no verdict in {} of {totals}: {why}", reasons.len()));
+        summary.json.error = error.as_ref().map(|error| error.message.clone()).or(inconclusive.clone());
         if self.json {
             print_text(&json_line(&summary.json));
         } else if violations == 0 && !summary.tests.is_empty() && inconclusive.is_none() {
@@ -130,13 +131,13 @@ impl Reporter {
         }
         match error.or(inconclusive.filter(|_| violations == 0).map(CommandError::new)) {
             None if violations == 0 => Ok(()),
-            Some(fail) if violations == 0 => Err(CommandError {
+            Some(error) if violations == 0 => Err(CommandError {
                 code: INCONCLUSIVE_STATUS,
-                message: format!("INCONCLUSIVE: {}", fail.message),
+                message: format!("INCONCLUSIVE: {}", error.message),
             }),
             error => {
-                if let Some(fail) = error {
-                    CommandError::new(format!("stopped early: {}", fail.message)).report();
+                if let Some(error) = error {
+                    CommandError::new(format!("stopped early: {}", error.message)).report();
                 }
                 Err(CommandError::new(format!("FAIL: violations in {violations} of {totals}")))
             }

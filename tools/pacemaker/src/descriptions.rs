@@ -9,7 +9,7 @@ use super::list_format::{abbreviate, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
 use super::scenario::Scenario;
-use super::stopped_resources::Excuse;
+use super::stopped_resources::Exemption;
 
 const MAX_FENCINGS: usize = 4;
 
@@ -98,7 +98,7 @@ impl ClusterModel {
         let sbd = self.sbd.iter().map(|sbd| {
             format!("sbd's own settings (the watchdog timeout was assumed to be {} s)", sbd.timeout.as_secs())
         });
-        let stopped = self.describe_excuses(&self.excuses, true, "");
+        let stopped = self.describe_exemptions(&self.exemptions, true, "");
         let stopped =
             stopped.iter().map(|text| text.replacen("  because", ", which never started because", 1));
         let mut all = vec!["the real fence devices, resource agents and disks".to_owned()];
@@ -142,20 +142,21 @@ impl ClusterModel {
     }
 
     /// Explains why roles do not run, in one sentence per reason. If `intended` is false, only the roles with
-    /// `Excuse::Untestable` are covered. If it is true, only the other roles are.
-    pub(crate) fn describe_excuses(
+    /// `Exemption::Untestable` are covered. If it is true, only the other roles are.
+    pub(crate) fn describe_exemptions(
         &self,
-        excuses: &BTreeMap<Role, Excuse>,
+        exemptions: &BTreeMap<Role, Exemption>,
         intended: bool,
         predicate: &str,
     ) -> Vec<String> {
         let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-        for (role, excuse) in
-            excuses.iter().filter(|(_, excuse)| matches!(excuse, Excuse::Untestable(_)) != intended)
+        for (role, exemption) in exemptions
+            .iter()
+            .filter(|(_, exemption)| matches!(exemption, Exemption::Untestable(_)) != intended)
         {
-            let reason = match excuse {
-                Excuse::Intended(reason) | Excuse::Untestable(reason) => reason,
-                Excuse::NodeLocal => "it is local to its node",
+            let reason = match exemption {
+                Exemption::Intended(reason) | Exemption::Untestable(reason) => reason,
+                Exemption::NodeLocal => "it is local to its node",
             };
             by_reason.entry(reason).or_default().push(*role);
         }
@@ -175,7 +176,7 @@ impl ClusterModel {
         };
         match step {
             FenceStep::Switching => format!("{by} fenced {target} with {device}"),
-            FenceStep::Isolated => format!("{by} cut {target} off from storage with {device}"),
+            FenceStep::StorageFenced => format!("{by} cut {target} off from storage with {device}"),
             FenceStep::Failed => format!("{by} failed to fence {target} with {device}"),
             FenceStep::Done | FenceStep::Unfenced => {
                 format!("{device} told {by} that it had fenced {target}, but switched nothing")
@@ -218,7 +219,7 @@ impl Replay<'_> {
         };
         for fencing in self.fencings.iter().filter(is_relevant) {
             let mut text = model.describe_fencing(fencing);
-            if fencing.isolates(fencing.target) && !has_crashed(fencing.target) {
+            if fencing.fences_storage_of(fencing.target) && !has_crashed(fencing.target) {
                 text += &format!(", and {} kept running", model.nodes()[fencing.target]);
             }
             if !parts.contains(&text) && parts.len() < MAX_FENCINGS {

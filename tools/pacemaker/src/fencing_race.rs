@@ -15,7 +15,7 @@ pub struct FencingRace {
     pub(crate) delays: [Delay; 2],
     /// Whether `delays` alone decides the race. False if a node has further devices with delays of their own,
     /// or if a ping or reservation device can make one node's fencing attempt fail.
-    pub(crate) is_symmetric: bool,
+    pub(crate) depends_only_on_delays: bool,
 }
 
 /// Precomputed values for the random fencing delays, which make a scenario reproducible.
@@ -37,13 +37,13 @@ impl FencingRace {
         // Only each node's first device may have a delay. Depending on the fencing levels, the delays of
         // further devices might be added to it.
         let has_further_delay = |node| delays(node).skip(1).any(|delay| delay != Delay::default());
-        let is_symmetric = !has_arbiter && !has_further_delay(0) && !has_further_delay(1);
-        Some(Self { delays: [delays(0).next()?, delays(1).next()?], is_symmetric })
+        let depends_only_on_delays = !has_arbiter && !has_further_delay(0) && !has_further_delay(1);
+        Some(Self { delays: [delays(0).next()?, delays(1).next()?], depends_only_on_delays })
     }
 
     /// Whether both nodes are bound to be fenced, given the seconds that are added to each node's fixed delay.
     pub fn is_certain(&self, added: [f64; 2]) -> bool {
-        self.is_symmetric
+        self.depends_only_on_delays
             && (self.delays[0].fixed + added[0] - self.delays[1].fixed - added[1]).abs() < POWER_OFF_SECS
     }
 

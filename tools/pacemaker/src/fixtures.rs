@@ -10,7 +10,7 @@ use super::fence_devices::{FenceDevice, assign_targets};
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 use super::model::ClusterModel;
-use super::normalized_cib::PortableCib;
+use super::normalized_cib::NormalizedCib;
 use super::scheduler::Parameters;
 use super::tools::Tools;
 
@@ -27,11 +27,11 @@ pub(crate) fn build_model(conf: &str, cib: &str) -> ClusterModel {
 }
 
 /// Converts a CIB for an installation that has no schemas.
-pub(crate) fn portable(cib: &str) -> PortableCib {
+pub(crate) fn normalized(cib: &str) -> NormalizedCib {
     let files = files(CONF, cib);
     let cib = files.parse().unwrap();
     let network = LabCorosyncConf::new(&files, &cib, &mut Vec::new()).unwrap();
-    PortableCib::new(&files, &cib, &network, &Tools { root: Some("/nowhere".into()) })
+    NormalizedCib::new(&files, &cib, &network, &Tools { root: Some("/nowhere".into()) })
 }
 
 pub(crate) fn primitive(id: &str, agent: &str, inner: &str) -> String {

@@ -26,7 +26,7 @@ pub enum Event {
     DaemonExited {
         /// True if Pacemaker will not be restarted. It exits in this way when it learns that its node was
         /// fenced.
-        for_good: bool,
+        is_permanent: bool,
     },
     /// `up RESOURCE`
     Started(Instance),
@@ -79,7 +79,7 @@ pub enum FenceStep {
     /// `done`: the agent reports success.
     Done,
     /// `isolated`: the target has lost access to the shared disks.
-    Isolated,
+    StorageFenced,
     /// `unfenced`: the target has regained that access.
     Unfenced,
     /// `failed`
@@ -147,7 +147,9 @@ impl History {
             ["off"] => Event::Off(None),
             ["off", by] => Event::Off(Some(node(by)?)),
             ["resets", why] => Event::Resets { by_watchdog: why == "watchdog" },
-            ["ended", ref status @ ..] => Event::DaemonExited { for_good: status == ["pacemaker", "100"] },
+            ["ended", ref status @ ..] => {
+                Event::DaemonExited { is_permanent: status == ["pacemaker", "100"] }
+            }
             ["up", name] => Event::Started(instance(name)?),
             ["down", name] => Event::Stopped(instance(name)?),
             // The `promoted-max` limit applies to all instances together, so the instance number is ignored.
@@ -158,7 +160,7 @@ impl History {
                 let step = match step {
                     "switching" => FenceStep::Switching,
                     "done" => FenceStep::Done,
-                    "isolated" => FenceStep::Isolated,
+                    "isolated" => FenceStep::StorageFenced,
                     "unfenced" => FenceStep::Unfenced,
                     "failed" => FenceStep::Failed,
                     _ => return None,

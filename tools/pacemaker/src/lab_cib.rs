@@ -1,4 +1,4 @@
-//! Prepares a portable CIB for the lab's nodes, on which mock agents are installed under the real agents' names.
+//! Prepares a normalized CIB for the lab's nodes, whose mock agents are installed under the real agents' names.
 //!
 //! Only OCF and fence agents can be replaced that way. A resource of another class, such as `systemd:nginx`,
 //! becomes `ocf:lab-systemd:nginx`, and the rules that select resources by class are adjusted.
@@ -34,7 +34,7 @@ pub(crate) fn lab_provider(class: &str, provider: &str) -> String {
     if class == "ocf" { provider.to_owned() } else { format!("lab-{class}") }
 }
 
-/// Returns the lab's CIB, which hides secrets and uses the mock agents. `text` is a portable CIB, and `cib`
+/// Returns the lab's CIB, which hides secrets and uses the mock agents. `text` is a normalized CIB, and `cib`
 /// is its parsed form.
 pub(crate) fn rewrite(text: &str, cib: &Cib<'_>, devices: &[FenceDevice]) -> String {
     let mut edits = Edits::new(text);
@@ -118,11 +118,11 @@ impl Formation {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{cib_with, device, nvpairs, portable};
+    use super::super::fixtures::{cib_with, device, normalized, nvpairs};
     use super::*;
 
     fn rewritten(more: &[(&str, &str)], devices: &[FenceDevice]) -> String {
-        let text = portable(&cib_with(more)).text;
+        let text = normalized(&cib_with(more)).text;
         rewrite(&text, &Cib::parse(&text).unwrap(), devices)
     }
 

@@ -18,12 +18,12 @@ use super::fencing_race::FencingRace;
 use super::input::ClusterFiles;
 use super::lab_cib::{self, Formation, lab_provider};
 use super::lab_corosync::LabCorosyncConf;
-use super::normalized_cib::PortableCib;
+use super::normalized_cib::NormalizedCib;
 use super::resource_agents::{Refusal, ResourceAgent};
 use super::sbd::{Sbd, SbdMode};
 use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
 use super::secrets::References;
-use super::stopped_resources::Excuse;
+use super::stopped_resources::Exemption;
 use super::tools::Tools;
 
 /// The promotion score of a node for which the status section records none.
@@ -112,7 +112,7 @@ pub struct ClusterModel {
     /// The nodes on which Pacemaker runs each role while the cluster is healthy.
     pub(crate) placement: Roles,
     /// The roles that need not run in the healthy cluster. All others must run.
-    pub(crate) excuses: BTreeMap<Role, Excuse>,
+    pub(crate) exemptions: BTreeMap<Role, Exemption>,
     pub(crate) has_remote_nodes: bool,
     /// The possible fencing race, if the cluster has two nodes that would fence each other.
     pub race: Option<FencingRace>,
@@ -135,14 +135,14 @@ impl ClusterModel {
     pub fn new(files: &ClusterFiles, tools: &Tools) -> Result<Self, CommandError> {
         let (original, mut notes) = (files.parse()?, Vec::new());
         let network = LabCorosyncConf::new(files, &original, &mut notes)?;
-        let portable = PortableCib::new(files, &original, &network, tools);
+        let normalized = NormalizedCib::new(files, &original, &network, tools);
         let invalid = |error| CommandError::at(&files.cib_path, format!("invalid XML: {error}"));
-        let cib = Cib::parse(&portable.text).map_err(invalid)?;
+        let cib = Cib::parse(&normalized.text).map_err(invalid)?;
         check_agents(files, &cib)?;
         tools.check_installed(network.quorum_device)?;
         // Validate a copy without secrets first, because Pacemaker's error messages may quote the CIB.
-        tools.upgrade(&lab_cib::rewrite(&portable.text, &cib, &[]), &files.cib_path)?;
-        notes.extend(portable.notes.iter().cloned().chain(version_note(&original, tools)?));
+        tools.upgrade(&lab_cib::rewrite(&normalized.text, &cib, &[]), &files.cib_path)?;
+        notes.extend(normalized.notes.iter().cloned().chain(version_note(&original, tools)?));
 
         let attributes = status_attributes(&original, &network);
         let tickets = granted_tickets(&original);
@@ -150,30 +150,30 @@ impl ClusterModel {
             Scheduler { tools: tools.clone(), network, attributes, tickets, ..Scheduler::default() };
         let mut model = Self {
             files: files.clone(),
-            options: scheduler.options(&portable.text)?,
+            options: scheduler.options(&normalized.text)?,
             scheduler,
-            has_remote_nodes: portable.has_remote_nodes,
+            has_remote_nodes: normalized.has_remote_nodes,
             notes,
-            ignored_settings: portable.warnings.clone(),
+            ignored_settings: normalized.warnings.clone(),
             configured_delay: total_delay(&cib, &DELAY_SETTINGS),
             transition_delay: total_delay(&cib, &DELAY_SETTINGS[..2]),
             ..Self::default()
         };
-        model.add_primitives(&portable, &cib)?;
+        model.add_primitives(&normalized, &cib)?;
         model.add_promotion_scores(&original);
-        model.add_fencing_exceptions(&portable.text, &cib)?;
+        model.add_fencing_exceptions(&normalized.text, &cib)?;
         model.add_placement(&original)?;
         model.sbd = Sbd::new(files, &original, model.network(), &model.devices);
         model.race = model.can_race().then(|| FencingRace::new(&model.devices)).flatten();
 
-        let text = lab_cib::rewrite(&portable.text, &cib, &model.devices);
+        let text = lab_cib::rewrite(&normalized.text, &cib, &model.devices);
         model.cib = tools.upgrade(&text, &files.cib_path)?;
         model.formation = Formation::new(&model.cib, &Cib::parse(&model.cib).map_err(invalid)?);
         Ok(model)
     }
 
-    fn add_primitives(&mut self, portable: &PortableCib, cib: &Cib<'_>) -> Result<(), CommandError> {
-        let mut all = self.scheduler.parameters(&portable.text, cib)?;
+    fn add_primitives(&mut self, normalized: &NormalizedCib, cib: &Cib<'_>) -> Result<(), CommandError> {
+        let mut all = self.scheduler.parameters(&normalized.text, cib)?;
         for primitive in cib.elements("primitive") {
             let (name, agent) = (id(primitive).to_owned(), cib.agent(primitive, "type"));
             // A clone with `clone-max=0` has no entry, because Pacemaker schedules no action for it.
@@ -214,7 +214,7 @@ impl ClusterModel {
                 is_cluster_fs: on_node(0).is_cluster_fs(),
                 needs_shared_disk: on_node(0).needs_shared_disk(),
                 refusals: (0..parameters.len()).filter_map(refusal).collect(),
-                missing_dependency: ids.find_map(|id| portable.dependents.get(id)).cloned(),
+                missing_dependency: ids.find_map(|id| normalized.dependents.get(id)).cloned(),
                 name,
                 ..Resource::default()
             });
@@ -303,8 +303,8 @@ impl ClusterModel {
         }
         fence_devices::assign_targets(&mut self.devices, cib, &self.scheduler.network.nodes);
         self.placement = self.roles(&placement);
-        self.excuses = self
-            .excuse_stopped(self.all_roles().filter(|role| !self.placement.contains_key(role)).collect())?;
+        self.exemptions = self
+            .exempt_stopped(self.all_roles().filter(|role| !self.placement.contains_key(role)).collect())?;
         Ok(())
     }
 
@@ -494,8 +494,8 @@ mod tests {
         ] {
             let inner = nvpairs("meta_attributes", meta) + &primitive("p", "Dummy", "");
             let clone = format!("<{tag} id='c'>{inner}</{tag}>");
-            let apart = "<rsc_location id='a' rsc='shop' node='nord' score='9'/><rsc_location id='b' rsc='c' node='sued' score='9'/>";
-            let model = build_model(CONF, &cib_with(&[("resources", &clone), ("constraints", apart)]));
+            let preferences = "<rsc_location id='a' rsc='shop' node='nord' score='9'/><rsc_location id='b' rsc='c' node='sued' score='9'/>";
+            let model = build_model(CONF, &cib_with(&[("resources", &clone), ("constraints", preferences)]));
             let resource = &model.resources[2];
             assert_eq!((resource.max_active, resource.max_promoted), limits, "{tag} {meta}");
             assert_eq!(model.targets().len(), targets, "{tag} {meta}");
@@ -523,9 +523,9 @@ mod tests {
         ] {
             let model = build_model(CONF, &cib_with(&[("resources", &clone), (parent, &xml)]));
             assert_eq!([0, 1].map(|node| &*model.scheduler.attributes[node]["master-db"]), expected);
-            let excuses =
-                model.excuse_lost(&[Role { resource: 2, promoted: true }].into(), &[0].into(), true).unwrap();
-            let is_untestable = matches!(excuses.values().next(), Some(Excuse::Untestable(_)));
+            let exemptions =
+                model.exempt_lost(&[Role { resource: 2, promoted: true }].into(), &[0].into(), true).unwrap();
+            let is_untestable = matches!(exemptions.values().next(), Some(Exemption::Untestable(_)));
             assert_eq!(is_untestable, expected[1].starts_with('-'));
         }
     }

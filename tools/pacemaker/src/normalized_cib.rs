@@ -31,7 +31,7 @@ const RUNTIME_ATTRIBUTES: [&str; 9] = [
 ];
 
 #[derive(Default)]
-pub(crate) struct PortableCib {
+pub(crate) struct NormalizedCib {
     pub(crate) text: String,
     /// Descriptions of the parts that were left out.
     pub(crate) notes: Vec<String>,
@@ -46,10 +46,10 @@ struct Converter<'a> {
     files: &'a ClusterFiles,
     cib: &'a Cib<'a>,
     edits: Edits<'a>,
-    result: PortableCib,
+    result: NormalizedCib,
 }
 
-impl PortableCib {
+impl NormalizedCib {
     pub(crate) fn new(files: &ClusterFiles, cib: &Cib<'_>, network: &LabCorosyncConf, tools: &Tools) -> Self {
         let mut converter = Converter { files, cib, edits: Edits::new(&files.cib), result: Self::default() };
         converter.select_schema(tools);
@@ -184,13 +184,13 @@ impl Converter<'_> {
             remote_nodes.insert(guest.value, part);
         }
         for tag in cib.elements("tag") {
-            let gone: Vec<_> =
+            let removed_members: Vec<_> =
                 children(tag, "obj_ref").filter(|member| removed.contains_key(id(*member))).collect();
-            if !gone.is_empty() && gone.len() == children(tag, "obj_ref").count() {
-                removed.insert(id(tag), removed[id(gone[0])].clone());
+            if !removed_members.is_empty() && removed_members.len() == children(tag, "obj_ref").count() {
+                removed.insert(id(tag), removed[id(removed_members[0])].clone());
                 self.edits.remove(tag);
             } else {
-                gone.into_iter().for_each(|member| self.edits.remove(member));
+                removed_members.into_iter().for_each(|member| self.edits.remove(member));
             }
         }
         for constraint in cib.constraints() {
@@ -218,7 +218,7 @@ fn schema_version(schema: &str) -> Option<(u32, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::{cib_with, nvpairs, portable};
+    use super::super::fixtures::{cib_with, normalized, nvpairs};
     use super::*;
 
     #[test]
@@ -227,7 +227,7 @@ mod tests {
             [("", "false", 0), ("dc-version=3.0.2-1", "false", 0), ("dc-version=2.1.5-a3f", "true", 1)]
         {
             let more = nvpairs("", &format!("fencing-enabled=false no-quorum-policy=fence {version}"));
-            let converted = portable(&cib_with(&[("options", &more)]));
+            let converted = normalized(&cib_with(&[("options", &more)]));
             let cib = Cib::parse(&converted.text).unwrap();
             let values = |name| cib.named_properties(name).iter().map(|one| one.value).collect::<String>();
             assert_eq!(
@@ -243,7 +243,8 @@ mod tests {
         let meta = nvpairs("meta_attributes", "clone-node-max=2");
         let clone = format!("<clone id='c'>{meta}<primitive id='p'/></clone>");
         for (version, is_unique) in [("dc-version=2.1.5", false), ("dc-version=3.0.0", true)] {
-            let converted = portable(&cib_with(&[("options", &nvpairs("", version)), ("resources", &clone)]));
+            let converted =
+                normalized(&cib_with(&[("options", &nvpairs("", version)), ("resources", &clone)]));
             assert_eq!(converted.text.contains("globally-unique"), is_unique);
         }
     }
@@ -256,11 +257,11 @@ mod tests {
         let constraints = "<rsc_order id='a' first='cache' then='shop'/><rsc_order id='b' first='log' then='redis'/>
             <rsc_location id='c' rsc='vm' node='edge' score='5'/><rsc_location id='d' rsc='log' node='edge' score='-5'/>";
         let cib = cib_with(&[("resources", resources), ("constraints", constraints)]);
-        let converted = portable(&cib);
+        let converted = normalized(&cib);
         let result = Cib::parse(&converted.text).unwrap();
-        let mut left = vec!["cache", "redis", "edge", "log", "a", "b", "c", "d"];
-        left.retain(|id| result.by_id(id).is_some());
-        assert_eq!(left, ["log", "d"]);
+        let mut remaining = vec!["cache", "redis", "edge", "log", "a", "b", "c", "d"];
+        remaining.retain(|id| result.by_id(id).is_some());
+        assert_eq!(remaining, ["log", "d"]);
         let dependents = ["shop", "vm", "log"].map(|id| converted.dependents.get(id).map(String::as_str));
         assert_eq!(
             dependents,

@@ -64,7 +64,7 @@ pub struct Replay<'a> {
     pub(crate) noticed: bool,
     pub(crate) has_unexpected_failure: bool,
     /// The nodes that have no access to the shared disks.
-    isolated: BTreeSet<usize>,
+    storage_fenced: BTreeSet<usize>,
     /// The nodes that have power, but take no part in the cluster.
     pub absent: BTreeSet<usize>,
     /// The number of failed stops.
@@ -101,7 +101,7 @@ impl<'a> Replay<'a> {
             stabilized: [None; 3],
             noticed: false,
             has_unexpected_failure: false,
-            isolated: BTreeSet::new(),
+            storage_fenced: BTreeSet::new(),
             absent: BTreeSet::new(),
             failed_stops: 0,
             end: Duration::ZERO,
@@ -140,11 +140,11 @@ impl<'a> Replay<'a> {
     }
 
     /// Whether a node has been cut off from the shared disks, and its own attempt to fence a peer has failed.
-    pub fn is_powerless(&self, node: usize) -> bool {
+    pub fn has_lost_storage_race(&self, node: usize) -> bool {
         let has_failed = |fencing: &Fencing| {
             fencing.by == node && matches!(fencing.method, FenceMethod::Device(_, FenceStep::Failed))
         };
-        self.isolated.contains(&node) && self.fencings.iter().any(has_failed)
+        self.storage_fenced.contains(&node) && self.fencings.iter().any(has_failed)
     }
 
     /// In the node hang scenario, whether the target is still paused. A reset or power-off ends the pause.
@@ -177,7 +177,9 @@ impl<'a> Replay<'a> {
             }
             Event::Started(instance) | Event::Promoted(instance) => {
                 let role = Role { resource: instance.service, promoted: matches!(event, Event::Promoted(_)) };
-                if self.isolated.contains(&node) && self.model.resources[role.resource].needs_shared_disk {
+                if self.storage_fenced.contains(&node)
+                    && self.model.resources[role.resource].needs_shared_disk
+                {
                     return;
                 } else if self.is_fault_active() {
                     self.takeovers.entry(role).or_default().push(node);
@@ -208,27 +210,29 @@ impl<'a> Replay<'a> {
                 service::Event::Healed
             }
             Event::Healed => return self.heal(time),
-            _ => return self.note(time, node, event),
+            _ => return self.observe(time, node, event),
         };
         self.checker.handle(now, forwarded);
     }
 
     /// Handles the events that the checker has no equivalent for.
-    fn note(&mut self, time: Duration, node: usize, event: Event) {
+    fn observe(&mut self, time: Duration, node: usize, event: Event) {
         match event {
             Event::Resets { by_watchdog } => {
                 let method = if by_watchdog { FenceMethod::Watchdog } else { FenceMethod::Panic };
                 self.add_fencing(Fencing { time, by: node, target: node, method });
             }
-            Event::Fence { target, step: FenceStep::Unfenced, .. } => drop(self.isolated.remove(&target)),
+            Event::Fence { target, step: FenceStep::Unfenced, .. } => {
+                self.storage_fenced.remove(&target);
+            }
             Event::Fence { target, device, step } => {
                 let method = FenceMethod::Device(device, step);
                 self.add_fencing(Fencing { time, by: node, target, method });
-                if step == FenceStep::Isolated {
-                    self.isolate(time, target);
+                if step == FenceStep::StorageFenced {
+                    self.fence_storage(time, target);
                 }
             }
-            Event::DaemonExited { for_good: true } => drop(self.absent.insert(node)),
+            Event::DaemonExited { is_permanent: true } => drop(self.absent.insert(node)),
             Event::StopFailed(_) => (self.failed_stops, self.noticed) = (self.failed_stops + 1, true),
             Event::DeviceRejected(device) => drop(self.rejected_devices.insert(device)),
             Event::Noticed => self.noticed = true,
@@ -250,12 +254,13 @@ impl<'a> Replay<'a> {
     }
 
     /// Treats the node's resources that need the shared disks as stopped. All others keep running.
-    fn isolate(&mut self, time: Duration, node: usize) {
-        self.isolated.insert(node);
+    fn fence_storage(&mut self, time: Duration, node: usize) {
+        self.storage_fenced.insert(node);
         let on_node = self.checker.active().filter(|(on, ..)| node_index(*on) == node);
-        let ended: Vec<_> =
-            on_node.filter(|(_, of, _)| self.model.resources[of.service].needs_shared_disk).collect();
-        for (on, instance, _) in ended {
+        let stopped: Vec<_> = on_node
+            .filter(|(_, instance, _)| self.model.resources[instance.service].needs_shared_disk)
+            .collect();
+        for (on, instance, _) in stopped {
             self.checker.handle(Instant::at(time), service::Event::Inactive(on, instance));
         }
     }
@@ -284,7 +289,9 @@ impl<'a> Replay<'a> {
         stranded.clone().for_each(|resource| self.checker.set_available(now, num, resource, false));
         self.checker.handle(now, service::Event::Healed);
         stranded.for_each(|resource| self.checker.set_available(now, num, resource, true));
-        if scenario == Scenario::CorosyncCrash && !self.fencings.iter().any(|one| one.isolates(target)) {
+        if scenario == Scenario::CorosyncCrash
+            && !self.fencings.iter().any(|one| one.fences_storage_of(target))
+        {
             self.absent.remove(&target);
         }
     }
@@ -292,8 +299,8 @@ impl<'a> Replay<'a> {
 
 impl Fencing {
     /// Whether this action has cut `node` off from the shared disks without powering it off.
-    pub(crate) fn isolates(&self, node: usize) -> bool {
-        self.target == node && matches!(self.method, FenceMethod::Device(_, FenceStep::Isolated))
+    pub(crate) fn fences_storage_of(&self, node: usize) -> bool {
+        self.target == node && matches!(self.method, FenceMethod::Device(_, FenceStep::StorageFenced))
     }
 
     /// Whether this action has powered the target off, reset it, or cut it off from the shared disks.

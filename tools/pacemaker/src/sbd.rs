@@ -39,7 +39,7 @@ pub struct Sbd {
     /// The nodes that run sbd.
     pub nodes: Vec<usize>,
     /// Set if the lab cannot show whether a running node resets itself in time. Holds the reason.
-    pub(crate) doubt: Option<String>,
+    pub(crate) uncertainty: Option<String>,
     /// Set if the cluster relies on sbd, but the CIB shows that sbd was not running. Holds the message.
     pub(crate) contradiction: Option<String>,
 }
@@ -73,7 +73,7 @@ impl Sbd {
             mode: SbdMode::Passive,
             timeout: Duration::from_secs(DEFAULT_WATCHDOG_SECS),
             nodes,
-            doubt: None,
+            uncertainty: None,
             contradiction: None,
         };
         let Some(setting) = setting else { return Some(sbd) };
@@ -92,19 +92,19 @@ impl Sbd {
         sbd.mode = if is_two_node { SbdMode::DisklessTwoNode } else { SbdMode::Diskless };
         if network.quorum_device && is_automatic {
             sbd.timeout = sbd.timeout.max(network.sync_timeout);
-            sbd.doubt = Some(format!(
+            sbd.uncertainty = Some(format!(
                 "{quoted} does not show whether sbd's timeout exceeds the quorum device's sync_timeout"
             ));
         } else if network.quorum_device && network.sync_timeout.as_secs() > half {
             sbd.mode = SbdMode::DistrustsQuorum;
-            sbd.doubt = Some(format!(
+            sbd.uncertainty = Some(format!(
                 "diskless SBD distrusts a quorum device whose sync_timeout ({} s) exceeds the watchdog timeout, \
                  and {quoted} does not leave room for such a timeout",
                 network.sync_timeout.as_secs()
             ));
         } else if cib.properties("stonith-watchdog-timeout").iter().any(|other| other.value != setting.value)
         {
-            sbd.doubt = Some(format!("{quoted} is one of several different settings"));
+            sbd.uncertainty = Some(format!("{quoted} is one of several different settings"));
         } else if network.quorum_device {
             sbd.timeout = sbd.timeout.max(network.sync_timeout);
         }

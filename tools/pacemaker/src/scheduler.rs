@@ -12,7 +12,7 @@ use uo2cb_sys::escape::escape_xml;
 use super::cib::{Cib, children, id, parse_score};
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
-use super::normalized_cib::PortableCib;
+use super::normalized_cib::NormalizedCib;
 use super::resource_agents::AgentAttribute;
 use super::tools::{CIB_FILE, Tools, Workspace};
 use super::xml_edit::Edits;
@@ -97,7 +97,7 @@ impl Scheduler {
         files: &ClusterFiles,
         down: &BTreeSet<usize>,
     ) -> Result<Placement, CommandError> {
-        let text = PortableCib::new(files, &files.parse()?, &self.network, &self.tools).text;
+        let text = NormalizedCib::new(files, &files.parse()?, &self.network, &self.tools).text;
         let attributes_for = |placement: &Placement| {
             let (mut all, started): (_, BTreeSet<_>) =
                 (self.attributes.clone(), placement.instances(false).collect());
@@ -122,8 +122,8 @@ impl Scheduler {
         Ok(placement)
     }
 
-    /// Returns the effective parameters of each resource on each node. `text` is a portable CIB, and `cib` is its
-    /// parsed form.
+    /// Returns the effective parameters of each resource on each node. `text` is a normalized CIB, and `cib`
+    /// is its parsed form.
     pub(crate) fn parameters(
         &self,
         text: &str,

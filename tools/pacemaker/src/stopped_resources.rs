@@ -1,8 +1,8 @@
 //! Finds out why Pacemaker leaves a resource stopped, and whether that is intended.
 //!
-//! The method is an experiment. Each [`Relaxation`] undoes one kind of setting, and Pacemaker's scheduler is asked
-//! again. A resource that now runs was stopped by that kind of setting. Pacemaker thus follows the dependencies
-//! between resources, and evaluates the rules.
+//! The method is an experiment. All settings of one [`ObstacleKind`] are undone, and Pacemaker's scheduler is
+//! asked again. A resource that now runs was stopped by that kind of setting. Pacemaker thus follows the
+//! dependencies between resources, and evaluates the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +17,9 @@ use super::input::ClusterFiles;
 use super::model::{ClusterModel, PROMOTION_SCORE, Role};
 use super::xml_edit::Edits;
 
-/// An acceptable reason for a role to run nowhere.
+/// The reason why a role is exempt from the requirement to run on some node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Excuse {
+pub(crate) enum Exemption {
     /// The configuration stops the role on purpose.
     Intended(String),
     /// The resource is pinned to a node on purpose, and that node is down.
@@ -30,16 +30,16 @@ pub(crate) enum Excuse {
 
 /// A kind of setting that can keep a resource from running. To *relax* a kind is to undo all its settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Relaxation {
+pub(crate) enum ObstacleKind {
     /// `target-role` and clone limits of zero.
     Disabled,
     /// Maintenance mode and `is-managed=false`.
     Unmanaged,
     /// Settings that prevent a failover and are usually a mistake: constraints left by `pcs resource move`,
     /// nodes in standby, and rules on known node attributes.
-    Oversight,
+    LikelyMistake,
     /// Colocations that keep a resource away from another resource, or tie it to an unpromoted instance.
-    GivesWay,
+    Colocation,
     /// Conditions that the lab cannot reproduce: tickets, dates, and attributes that only real agents set.
     External,
     /// Location constraints that name nodes, and `symmetric-cluster=false`.
@@ -90,7 +90,7 @@ pub(crate) struct ObstacleFinder<'a> {
 }
 
 impl<'a> ObstacleFinder<'a> {
-    pub(crate) fn find(&self, kind: Relaxation) -> Vec<Obstacle<'a>> {
+    pub(crate) fn find(&self, kind: ObstacleKind) -> Vec<Obstacle<'a>> {
         let is_on_node = |setting: Setting<'_>| setting.node.ancestors().any(|one| one.has_tag_name("node"));
         let settings = |name, value, applies: &dyn Fn(Setting<'_>) -> bool| -> Vec<_> {
             let obstacle = |setting: Setting<'a>| Obstacle {
@@ -101,27 +101,27 @@ impl<'a> ObstacleFinder<'a> {
             self.cib.all_nvpairs(name).filter(|setting| applies(*setting)).map(obstacle).collect()
         };
         let settings = match kind {
-            Relaxation::Disabled => {
+            ObstacleKind::Disabled => {
                 let limits = ["clone-max", "promoted-max", "master-max"]
                     .map(|name| settings(name, "1", &|max| max.is("0")));
-                let is_held_back =
+                let is_disabled =
                     |role: Setting<'_>| ["stopped", "slave", "unpromoted"].iter().any(|one| role.is(one));
-                [settings("target-role", "Started", &is_held_back)].into_iter().chain(limits).collect()
+                [settings("target-role", "Started", &is_disabled)].into_iter().chain(limits).collect()
             }
-            Relaxation::Unmanaged => vec![
+            ObstacleKind::Unmanaged => vec![
                 settings("maintenance-mode", "false", &|mode| mode.is_true()),
                 settings("stop-all-resources", "false", &|stop| stop.is_true()),
                 settings("maintenance", "false", &|mode| mode.is_true()),
                 settings("is-managed", "true", &|managed| managed.is_false()),
                 settings("is-managed-default", "true", &|managed| managed.is_false()),
             ],
-            Relaxation::Oversight => ["standby", "maintenance"]
+            ObstacleKind::LikelyMistake => ["standby", "maintenance"]
                 .map(|name| settings(name, "off", &|mode| mode.is_true() && is_on_node(mode)))
                 .into(),
-            Relaxation::Pinned => {
+            ObstacleKind::Pinned => {
                 vec![settings("symmetric-cluster", "true", &|symmetric| symmetric.is_false())]
             }
-            Relaxation::GivesWay | Relaxation::External => Vec::new(),
+            ObstacleKind::Colocation | ObstacleKind::External => Vec::new(),
         };
         let constraint = |node| {
             let (_, condition) = self.classify(node).filter(|(found, _)| *found == kind)?;
@@ -132,16 +132,16 @@ impl<'a> ObstacleFinder<'a> {
     }
 
     /// Classifies a constraint, or returns `None` if it cannot keep a resource from running. For
-    /// `Relaxation::External`, the string says what the constraint depends on. Otherwise it is empty.
-    fn classify(&self, constraint: Node<'a, 'a>) -> Option<(Relaxation, String)> {
+    /// `ObstacleKind::External`, the string says what the constraint depends on. Otherwise it is empty.
+    fn classify(&self, constraint: Node<'a, 'a>) -> Option<(ObstacleKind, String)> {
         let score = constraint.attribute("score").map_or(0, parse_score);
-        let external = |condition: &str| Some((Relaxation::External, format!(" depends on {condition}")));
+        let external = |condition: &str| Some((ObstacleKind::External, format!(" depends on {condition}")));
         let kind = match constraint.tag_name().name() {
             "rsc_ticket" => return external(&format!("the ticket {}", constraint.attribute("ticket")?)),
             "rsc_colocation" => {
                 let follows_replica =
                     matches!(constraint.attribute("with-rsc-role"), Some("Slave" | "Unpromoted"));
-                (score == -INFINITY || follows_replica).then_some(Relaxation::GivesWay)?
+                (score == -INFINITY || follows_replica).then_some(ObstacleKind::Colocation)?
             }
             "rsc_location" => {
                 let rules = constraint.descendants().flat_map(|one| self.cib.resolve_ref(one).descendants());
@@ -158,9 +158,9 @@ impl<'a> ObstacleFinder<'a> {
                 } else if score >= 0 && !has_rule(constraint) {
                     return None;
                 } else if is_from_move || attributes.next().is_some() {
-                    Relaxation::Oversight
+                    ObstacleKind::LikelyMistake
                 } else {
-                    Relaxation::Pinned
+                    ObstacleKind::Pinned
                 }
             }
             _ => return None,
@@ -187,7 +187,7 @@ impl<'a> ObstacleFinder<'a> {
 }
 
 /// For each stopped role, the kind of setting that stopped it and a description of that setting.
-type Findings = BTreeMap<Role, (Relaxation, String)>;
+type Findings = BTreeMap<Role, (ObstacleKind, String)>;
 
 impl ClusterModel {
     /// Finds out which kind of setting stops each `stopped` role while the nodes in `down` are offline.
@@ -197,7 +197,7 @@ impl ClusterModel {
         &self,
         mut stopped: BTreeSet<Role>,
         down: &BTreeSet<usize>,
-        kinds: &[Relaxation],
+        kinds: &[ObstacleKind],
     ) -> Result<Findings, CommandError> {
         let (mut files, mut scheduler, mut findings) =
             (self.files.clone(), self.scheduler.clone(), Findings::new());
@@ -208,7 +208,7 @@ impl ClusterModel {
             // The promotion scores and health attributes that the CIB records count as external conditions,
             // because the real agents would change them. Reset them to values that let resources run.
             for (name, value) in
-                scheduler.attributes.iter_mut().flatten().filter(|_| kind == Relaxation::External)
+                scheduler.attributes.iter_mut().flatten().filter(|_| kind == ObstacleKind::External)
             {
                 let is_score = name.starts_with("master-");
                 if is_score && parse_score(value) <= 0 || name.starts_with("#health") || name == "standby" {
@@ -239,58 +239,58 @@ impl ClusterModel {
         Ok(findings)
     }
 
-    /// Finds acceptable reasons for the roles that Pacemaker does not run in the healthy cluster. A role
-    /// without such a reason is omitted.
-    pub(crate) fn excuse_stopped(
+    /// Finds exemptions for the roles that Pacemaker does not run in the healthy cluster. A role without an
+    /// exemption is omitted.
+    pub(crate) fn exempt_stopped(
         &self,
         stopped: BTreeSet<Role>,
-    ) -> Result<BTreeMap<Role, Excuse>, CommandError> {
-        use Relaxation::{Disabled, External, GivesWay, Unmanaged};
+    ) -> Result<BTreeMap<Role, Exemption>, CommandError> {
+        use ObstacleKind::{Colocation, Disabled, External, Unmanaged};
         let findings =
-            self.relax(stopped.clone(), &BTreeSet::new(), &[Disabled, Unmanaged, External, GivesWay])?;
-        let excuse = |role: &Role| match findings.get(role) {
-            Some((Disabled, setting)) => Some(Excuse::Intended(format!("{setting} is set"))),
-            Some((Unmanaged, setting)) => Some(Excuse::Untestable(format!("{setting} is set"))),
-            Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
-            Some((_, condition)) => Some(Excuse::Untestable(condition.clone())),
-            None => self.remote_node_excuse(),
+            self.relax(stopped.clone(), &BTreeSet::new(), &[Disabled, Unmanaged, External, Colocation])?;
+        let exemption = |role: &Role| match findings.get(role) {
+            Some((Disabled, setting)) => Some(Exemption::Intended(format!("{setting} is set"))),
+            Some((Unmanaged, setting)) => Some(Exemption::Untestable(format!("{setting} is set"))),
+            Some((Colocation, constraint)) => Some(Exemption::Intended(format!("of {constraint}"))),
+            Some((_, condition)) => Some(Exemption::Untestable(condition.clone())),
+            None => self.remote_node_exemption(),
         };
-        Ok(stopped.iter().filter_map(|role| Some((*role, excuse(role)?))).collect())
+        Ok(stopped.iter().filter_map(|role| Some((*role, exemption(role)?))).collect())
     }
 
-    fn remote_node_excuse(&self) -> Option<Excuse> {
+    fn remote_node_exemption(&self) -> Option<Exemption> {
         self.has_remote_nodes
-            .then(|| Excuse::Untestable("a remote node, which was left out, may be needed".into()))
+            .then(|| Exemption::Untestable("a remote node, which was left out, may be needed".into()))
     }
 
-    /// Finds acceptable reasons for the `lost` roles, which ran nowhere while the nodes in `down` were
-    /// offline. `others_survived` is true if any other service failed over or kept running.
-    pub(crate) fn excuse_lost(
+    /// Finds exemptions for the `lost` roles, which ran nowhere while the nodes in `down` were offline.
+    /// `others_survived` is true if any other service failed over or kept running.
+    pub(crate) fn exempt_lost(
         &self,
         lost: &BTreeSet<Role>,
         down: &BTreeSet<usize>,
         others_survived: bool,
-    ) -> Result<BTreeMap<Role, Excuse>, CommandError> {
-        use Relaxation::{External, GivesWay, Oversight, Pinned};
+    ) -> Result<BTreeMap<Role, Exemption>, CommandError> {
+        use ObstacleKind::{Colocation, External, LikelyMistake, Pinned};
         // Consider only the roles that the scheduler cannot place. The others were not stopped by the
         // configuration, but by something like failed fencing.
         let stopped = self.unplaceable(lost.iter().copied(), down)?;
-        let findings = self.relax(stopped.clone(), down, &[Oversight, GivesWay, External, Pinned])?;
+        let findings = self.relax(stopped.clone(), down, &[LikelyMistake, Colocation, External, Pinned])?;
         let pinned = findings.iter().filter(|(_, (kind, _))| *kind == Pinned).map(|(role, _)| role.resource);
         let local = self.node_local(pinned.collect(), down)?;
-        let excuse = |role: &Role| match findings.get(role) {
-            Some((GivesWay, constraint)) => Some(Excuse::Intended(format!("of {constraint}"))),
-            Some((External, condition)) => Some(Excuse::Untestable(condition.clone())),
-            Some((Pinned, _)) if local.contains(&role.resource) => Some(Excuse::NodeLocal),
+        let exemption = |role: &Role| match findings.get(role) {
+            Some((Colocation, constraint)) => Some(Exemption::Intended(format!("of {constraint}"))),
+            Some((External, condition)) => Some(Exemption::Untestable(condition.clone())),
+            Some((Pinned, _)) if local.contains(&role.resource) => Some(Exemption::NodeLocal),
             // The resource is pinned, but other services survived. The check cannot tell whether the pinning
             // is a mistake or the resource is a helper for its own node.
-            Some((Pinned, setting)) if others_survived => Some(Excuse::Untestable(format!(
+            Some((Pinned, setting)) if others_survived => Some(Exemption::Untestable(format!(
                 "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
             ))),
             Some(_) => None,
-            None => self.remote_node_excuse(),
+            None => self.remote_node_exemption(),
         };
-        Ok(stopped.iter().filter_map(|role| Some((*role, excuse(role)?))).collect())
+        Ok(stopped.iter().filter_map(|role| Some((*role, exemption(role)?))).collect())
     }
 
     /// Selects the `roles` that Pacemaker runs nowhere while the nodes in `down` are offline.
@@ -314,7 +314,7 @@ impl ClusterModel {
         down: &BTreeSet<usize>,
     ) -> Result<BTreeSet<usize>, CommandError> {
         let cib = self.files.parse()?;
-        let pins = ObstacleFinder { model: self, files: &self.files, cib: &cib }.find(Relaxation::Pinned);
+        let pins = ObstacleFinder { model: self, files: &self.files, cib: &cib }.find(ObstacleKind::Pinned);
         let discovery =
             |constraint: Node<'_, '_>, value| constraint.attribute("resource-discovery") == Some(value);
         let exclusive = cib.elements("rsc_location").filter(|one| discovery(*one, "exclusive"));
@@ -322,7 +322,7 @@ impl ClusterModel {
         let words = |name: &str| format!("-{}-", name.to_lowercase().replace(['_', '.'], "-"));
         let short_name = |node: &usize| self.nodes()[*node].split('.').next().unwrap_or_default();
         let hosts: Vec<_> = down.iter().map(short_name).map(words).collect();
-        let is_evident = |primitive: Node<'_, '_>| {
+        let is_marked_as_local = |primitive: Node<'_, '_>| {
             let own: Vec<_> =
                 pins.iter().filter(|pin| pin.value.is_none() && pin.concerns(primitive)).collect();
             !own.is_empty() && own.iter().all(|pin| discovery(pin.node, "never"))
@@ -330,7 +330,7 @@ impl ClusterModel {
                     exclusive.contains(name) || hosts.iter().any(|host| words(name).contains(host))
                 })
         };
-        let family = |index: usize| {
+        let name_pattern = |index: usize| {
             let resource = &self.resources[index];
             (&resource.agent, resource.name.replace(|char: char| char.is_ascii_digit(), ""))
         };
@@ -339,11 +339,11 @@ impl ClusterModel {
             let running =
                 self.placement.keys().filter(|role| !role.promoted && !pinned.contains(&role.resource));
             let lost = self.unplaceable(running.copied(), &[node].into())?;
-            pinned_elsewhere.extend(lost.iter().map(|role| family(role.resource)));
+            pinned_elsewhere.extend(lost.iter().map(|role| name_pattern(role.resource)));
         }
         pinned.retain(|index| {
-            cib.by_id(&self.resources[*index].name).is_some_and(is_evident)
-                || pinned_elsewhere.contains(&family(*index))
+            cib.by_id(&self.resources[*index].name).is_some_and(is_marked_as_local)
+                || pinned_elsewhere.contains(&name_pattern(*index))
         });
         Ok(pinned)
     }
@@ -354,12 +354,12 @@ mod tests {
     use super::super::fixtures::{CONF, build_model, cib_with, nvpairs, primitive};
     use super::*;
 
-    fn excuse(model: &ClusterModel, excuses: &BTreeMap<Role, Excuse>, name: &str) -> String {
+    fn exemption(model: &ClusterModel, exemptions: &BTreeMap<Role, Exemption>, name: &str) -> String {
         let resource = model.resources.iter().position(|resource| resource.name == name).unwrap();
-        match excuses.get(&Role { resource, promoted: false }) {
-            Some(Excuse::Intended(reason)) => format!("intended: {reason}"),
-            Some(Excuse::Untestable(reason)) => format!("untestable: {reason}"),
-            Some(Excuse::NodeLocal) => "local".into(),
+        match exemptions.get(&Role { resource, promoted: false }) {
+            Some(Exemption::Intended(reason)) => format!("intended: {reason}"),
+            Some(Exemption::Untestable(reason)) => format!("untestable: {reason}"),
+            Some(Exemption::NodeLocal) => "local".into(),
             None => String::new(),
         }
     }
@@ -433,7 +433,7 @@ mod tests {
             let more: Vec<_> = more.iter().map(|(parent, xml)| (*parent, &**xml)).collect();
             let model = build_model(CONF, &cib_with(&more));
             let names = ["shop-fs", "shop-web"];
-            assert_eq!(names.map(|name| excuse(&model, &model.excuses, name)), expected, "{more:?}");
+            assert_eq!(names.map(|name| exemption(&model, &model.exemptions, name)), expected, "{more:?}");
             let runs =
                 [0, 1].map(|resource| model.placement.contains_key(&Role { resource, promoted: false }));
             assert_eq!(runs, expected.map(str::is_empty), "{more:?}");
@@ -480,9 +480,9 @@ mod tests {
             let resources = ["log1", "log2", "log-nord"].map(|name| primitive(name, "Dummy", "")).concat();
             let model =
                 build_model(CONF, &cib_with(&[("resources", &resources), ("constraints", &constraints)]));
-            let excuses =
-                model.excuse_lost(&model.all_roles().collect(), &[0].into(), others_survived).unwrap();
-            assert_eq!(excuse(&model, &excuses, name), expected, "{constraints}");
+            let exemptions =
+                model.exempt_lost(&model.all_roles().collect(), &[0].into(), others_survived).unwrap();
+            assert_eq!(exemption(&model, &exemptions, name), expected, "{constraints}");
         }
     }
 }

@@ -223,17 +223,17 @@ impl PacemakerCheck<'_> {
         let (warnings, untested) = (model.warnings(), model.untested());
         let mut notes: String = warnings.iter().map(|text| format!("warning: {text}\n")).collect();
         notes.extend(untested.iter().map(|text| format!("not tested: {text}\n")));
-        let mut broken: Vec<_> = results
+        let mut violations: Vec<_> = results
             .iter()
             .flat_map(|one| one.outcome.verdict.violations.iter().zip(one.violation_records(model)))
             .collect();
-        broken.sort_by_key(|(violation, _)| violation.rule);
-        let worst_dir = broken.first().map(|(_, worst)| &worst.folder);
+        violations.sort_by_key(|(violation, _)| violation.rule);
+        let worst_dir = violations.first().map(|(_, worst)| &worst.folder);
         let see = worst_dir.map(|dir| format!("; see {dir}/{TIMELINE_FILE}")).unwrap_or_default();
         let race_warnings =
             results.iter().filter_map(|one| Some(format!("{}: {}", one.title(model), one.race_warning()?)));
         let json = make!(Checked {
-            broken: broken.into_iter().map(|(_, record)| record).collect(),
+            broken: violations.into_iter().map(|(_, record)| record).collect(),
             faults: results.iter().filter(|one| one.outcome.verdict.injection.is_some()).count(),
             fences: results.iter().map(|one| one.outcome.verdict.fences).sum(),
             hints: race_warnings.chain(warnings).map(|text| make!(Hint { text })).collect(),

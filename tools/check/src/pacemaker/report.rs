@@ -39,7 +39,8 @@ impl ScenarioResult {
 
     pub(super) fn text(&self, model: &ClusterModel) -> String {
         let verdict = &self.outcome.verdict;
-        let events = if verdict.injection.is_some() { &verdict.story } else { "the fault was not injected" };
+        let events =
+            if verdict.injection.is_some() { &verdict.event_summary } else { "the fault was not injected" };
         let summary = format!("{}: {events}", self.title(model));
         let failure = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
             let summary = if index == 0 { format!("{INDENT}scenario: {summary}\n") } else { String::new() };
@@ -51,8 +52,11 @@ impl ScenarioResult {
                 verdict.violations.iter().zip(&self.causes).enumerate().map(failure).collect()
             }
             _ if !verdict.passed() => {
-                let reasons: String =
-                    verdict.doubts.iter().map(|doubt| format!("{INDENT}reason: {doubt}\n")).collect();
+                let reasons: String = verdict
+                    .inconclusive_reasons
+                    .iter()
+                    .map(|reason| format!("{INDENT}reason: {reason}\n"))
+                    .collect();
                 format!("INCONCLUSIVE  {summary}\n{reasons}")
             }
             0 => format!("PASS  {summary}\n"),
@@ -86,13 +90,17 @@ impl ScenarioResult {
     }
 
     /// The reasons why the run is inconclusive. A run with a violation has none.
-    fn doubts(&self) -> &[String] {
-        if self.outcome.verdict.violations.is_empty() { &self.outcome.verdict.doubts } else { &[] }
+    fn inconclusive_reasons(&self) -> &[String] {
+        if self.outcome.verdict.violations.is_empty() {
+            &self.outcome.verdict.inconclusive_reasons
+        } else {
+            &[]
+        }
     }
 
     pub(super) fn record(&self, model: &ClusterModel) -> CheckedScenario {
         let verdict = &self.outcome.verdict;
-        let result = match self.doubts() {
+        let result = match self.inconclusive_reasons() {
             [] if verdict.passed() => "pass",
             [] => "fail",
             _ => "inconclusive",
@@ -100,9 +108,9 @@ impl ScenarioResult {
         make!(CheckedScenario {
             fault: self.scenario.name().to_owned(),
             node: model.nodes()[self.outcome.target].clone(),
-            reasons: self.doubts().to_vec(),
+            reasons: self.inconclusive_reasons().to_vec(),
             result: result.to_owned(),
-            text: verdict.story.clone(),
+            text: verdict.event_summary.clone(),
         })
     }
 
@@ -111,7 +119,8 @@ impl ScenarioResult {
             name: self.title(model),
             duration: self.outcome.duration,
             violations: self.violation_records(model),
-            doubt: (!self.doubts().is_empty()).then(|| self.doubts().join("; ")),
+            inconclusive_reason: (!self.inconclusive_reasons().is_empty())
+                .then(|| self.inconclusive_reasons().join("; ")),
         }
     }
 }
@@ -129,7 +138,7 @@ impl Verification {
 pub(super) fn format_failure(verdict: &Verdict) -> Option<String> {
     let violation =
         verdict.violations.first().map(|violation| format!("FAIL, {}", format_violation(violation)));
-    violation.or_else(|| verdict.doubts.first().map(|doubt| format!("INCONCLUSIVE, {doubt}")))
+    violation.or_else(|| verdict.inconclusive_reasons.first().map(|reason| format!("INCONCLUSIVE, {reason}")))
 }
 
 fn format_violation(violation: &Violation) -> String {

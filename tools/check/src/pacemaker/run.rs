@@ -55,7 +55,7 @@ impl ScenarioRun<'_> {
         let mut driver = Driver::new(self, &dir, &lab);
         let mut result = match &mut driver {
             Ok(driver) => driver.run(),
-            Err(fail) => Err(CommandError::new(&fail.message)),
+            Err(error) => Err(CommandError::new(&error.message)),
         };
         if let Some(why) = driver.as_ref().ok().and_then(|driver| driver.disturbance) {
             if !is_last {
@@ -64,11 +64,12 @@ impl ScenarioRun<'_> {
             let mut outcome = result
                 .unwrap_or_else(|_| ScenarioOutcome { target: self.target, ..ScenarioOutcome::default() });
             let violations = outcome.verdict.violations.drain(..);
-            let seen: String = violations.map(|one| format!("; in the last one, {}", one.text)).collect();
-            let doubt = format!(
-                "this host is too busy, so try --jobs 1: all {MAX_ATTEMPTS} attempts were disturbed ({why}){seen}"
+            let last_violations: String =
+                violations.map(|one| format!("; in the last one, {}", one.text)).collect();
+            let reason = format!(
+                "this host is too busy, so try --jobs 1: all {MAX_ATTEMPTS} attempts were disturbed ({why}){last_violations}"
             );
-            outcome.verdict.doubts.insert(0, doubt);
+            outcome.verdict.inconclusive_reasons.insert(0, reason);
             result = Ok(outcome);
         }
         let passed = result.as_ref().is_ok_and(|outcome| outcome.verdict.passed());
@@ -82,7 +83,7 @@ impl ScenarioRun<'_> {
         };
         let mut outcome = result?;
         match outcome.error.take().or(cleaned.err()) {
-            Some(fail) if outcome.verdict.violations.is_empty() => Err(fail),
+            Some(error) if outcome.verdict.violations.is_empty() => Err(error),
             error => Ok(Some(ScenarioOutcome { error, ..outcome })),
         }
     }

@@ -97,9 +97,9 @@ impl Campaign<'_> {
                 Ok(Some(minimal)) => report.set_reproducer(run.seed, minimal),
                 Ok(None) => {}
                 // The violation still counts if the minimization fails.
-                Err(fail) => {
+                Err(error) => {
                     clear_minimal(&run.dir, self.check.config.nodes);
-                    CommandError::new(format!("minimization stopped: {}", fail.message)).report();
+                    CommandError::new(format!("minimization stopped: {}", error.message)).report();
                 }
             }
         }
@@ -150,35 +150,35 @@ impl Campaign<'_> {
         // be overwritten, and only `FULL_TIMELINE_FILE` will match the times printed now.
         let will_minimize = self.check.config.minimizes() && report.first_failure.is_none();
         let page = if will_minimize { FULL_TIMELINE_FILE } else { TIMELINE_FILE };
-        let Some((text, rule)) = report.add(run, outcome, page) else {
+        let Some((text, violation)) = report.add(run, outcome, page) else {
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
         };
-        let saved = self.save_violation(run, &rule, page);
+        let saved = self.save_violation(run, &violation, page);
         self.reporter.print(&text);
         saved.and(self.reporter.update_junit(&report.summary(), false))
     }
 
     /// Saves a violation in the run's directory, along with a script that reproduces it unless the nodes are
     /// VMs. `page` is the file name of the run's timeline.
-    fn save_violation(&self, run: &Run, rule: &BrokenRule, page: &str) -> Result<(), CommandError> {
+    fn save_violation(&self, run: &Run, violation: &BrokenRule, page: &str) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
             fs::copy(run.dir.join(TIMELINE_FILE), &copy).map_err(|error| CommandError::at(&copy, error))?;
         }
         let path = run.dir.join(VIOLATION_FILE);
-        fs::write(&path, json_line(rule)).map_err(|error| CommandError::at(&path, error))?;
+        fs::write(&path, json_line(violation)).map_err(|error| CommandError::at(&path, error))?;
         if self.check.config.vm {
             return Ok(());
         }
-        let title = format!("seed {}: {}", run.seed, headline(&rule.rule, &rule.text));
+        let title = format!("seed {}: {}", run.seed, headline(&violation.rule, &violation.text));
         self.write_script(run, &title, &run.faults)
     }
 
     /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be
     /// injected on loopback.
     fn choose_network(&mut self) -> Result<(), CommandError> {
-        let Err(fail) = probe_lab(&self.check.common.output, "namespaces") else { return Ok(()) };
+        let Err(error) = probe_lab(&self.check.common.output, "namespaces") else { return Ok(()) };
         // If a loopback lab fails as well, the problem is unrelated to network namespaces.
         probe_lab(&self.check.common.output, "loopback")?;
         self.check.loopback = true;
@@ -187,7 +187,7 @@ impl Campaign<'_> {
         }
         let supported = FaultType::all(false).into_iter().filter(|kind| !kind.is_network_fault());
         let supported: Vec<_> = supported.map(FaultType::name).collect();
-        let (why, supported) = (fail.message, supported.join(","));
+        let (why, supported) = (error.message, supported.join(","));
         Err(CommandError::new(format!(
             "cannot inject network faults: {why}; to skip them, use --faults {supported}"
         )))
@@ -240,10 +240,10 @@ impl Campaign<'_> {
             ));
             return Ok(None);
         };
-        let title = headline(&reproducer.enough.rule, &reproducer.title(run));
+        let title = headline(&reproducer.record.rule, &reproducer.title(run));
         self.write_script(run, &title, &reproducer.faults)?;
         write_timelines(&self.check, run)?;
         self.reporter.print(&reproducer.text(run, self.check.config.detection_time));
-        Ok(Some(reproducer.enough))
+        Ok(Some(reproducer.record))
     }
 }

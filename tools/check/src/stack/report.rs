@@ -85,7 +85,7 @@ impl Report {
                 (Run { faults, trial: !outcome.killed_permanently, ..run.clone() }, violation.rule.clone())
             });
             let Broken { nodes, region, rule, text, .. } = violation.clone();
-            let rule = make!(BrokenRule {
+            let record = make!(BrokenRule {
                 at_ms: offset.as_millis() as u64,
                 folder: escape_path(&run.dir),
                 nodes,
@@ -95,18 +95,18 @@ impl Report {
                 text,
                 why: Some(causes(violation, run, outcome)).filter(|causes| !causes.is_empty()),
             });
-            (failure_text(violation, run, outcome, page), rule)
+            (failure_text(violation, run, outcome, page), record)
         });
         let name = format!("seed {}", run.seed);
-        let violations = violation.iter().map(|(_, rule)| rule.clone()).collect();
-        self.runs.push(TestCase { name, duration: outcome.duration, violations, doubt: None });
+        let violations = violation.iter().map(|(_, record)| record.clone()).collect();
+        self.runs.push(TestCase { name, duration: outcome.duration, violations, inconclusive_reason: None });
         violation
     }
 
-    pub(super) fn set_reproducer(&mut self, seed: u64, enough: Enough) {
+    pub(super) fn set_reproducer(&mut self, seed: u64, record: Enough) {
         let mut violations = self.runs.iter_mut().flat_map(|run| &mut run.violations);
-        if let Some(broken) = violations.find(|broken| broken.seed == seed) {
-            broken.enough = Some(enough);
+        if let Some(violation) = violations.find(|violation| violation.seed == seed) {
+            violation.enough = Some(record);
         }
     }
 
@@ -123,16 +123,15 @@ impl Report {
     /// Summarizes the stack's activity, so that the user can see if a stack passed only because it did
     /// nothing.
     fn activity_summary(&self) -> String {
-        let [links, unlinks, fences, waited] = self.activity;
-        let (links, fences, waited) =
-            (plural(links, "symlink"), plural(fences, "node"), plural(waited, "call"));
+        let [links, unlinks, fences, delayed_calls] = self.activity;
+        let (links, fences, delayed_calls) =
+            (plural(links, "symlink"), plural(fences, "node"), plural(delayed_calls, "call"));
         let mut text = format!(
-            "stack activity: {links} created, {unlinks} removed, {fences} fenced, {waited} delayed by a slow file system\n"
+            "stack activity: {links} created, {unlinks} removed, {fences} fenced, {delayed_calls} delayed by a slow file system\n"
         );
-        if let Some(notice) = self.detection_time {
-            let (notice, longer, faults) =
-                (notice.as_secs_f64(), self.long_faults, plural(self.faults, "fault"));
-            text += &format!("failure detection time: {notice:.1} s ({longer} of {faults} lasted longer)\n");
+        if let Some(time) = self.detection_time {
+            let (time, longer, faults) = (time.as_secs_f64(), self.long_faults, plural(self.faults, "fault"));
+            text += &format!("failure detection time: {time:.1} s ({longer} of {faults} lasted longer)\n");
         }
         text
     }
@@ -159,7 +158,7 @@ impl Report {
             links,
             longer: self.long_faults,
             ms: self.start_time.elapsed().as_millis() as u64,
-            notice_ms: self.detection_time.map(|notice| notice.as_millis() as u64),
+            notice_ms: self.detection_time.map(|time| time.as_millis() as u64),
             runs: self.runs.len(),
             unlinks,
             waited: delayed_calls,
@@ -253,12 +252,12 @@ mod tests {
         let run = |seed| Run { seed, faults: Vec::new(), dir: "a&b".into(), trial: false, keep: true };
         let passed = RunOutcome { duration: Duration::from_millis(21_340), ..RunOutcome::default() };
         assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);
-        let broken = vec![make!(Broken {
+        let violations = vec![make!(Broken {
             nodes: vec!["n2".to_owned()],
             rule: "ended".to_owned(),
             text: "the stack on n2 exited".to_owned(),
         })];
-        let failed = RunOutcome { violations: broken, ..RunOutcome::default() };
+        let failed = RunOutcome { violations, ..RunOutcome::default() };
         let (text, _) = report.add(&run(2), &failed, TIMELINE_FILE).unwrap();
         assert!(
             text.starts_with("FAIL  stack exited [ended]: the stack on n2 exited\n      seed 2, at "),

@@ -64,9 +64,9 @@ for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
 
 /// Returns the shell commands that inject and heal one fault, each with its time.
 fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Duration, String); 2] {
-    let ScheduledFault { fault, at, duration: lasts, .. } = planned;
+    let ScheduledFault { fault, at, duration, .. } = planned;
     let (name, heal_at) =
-        (fault.cables.node.map(|node| format!("n{node}")).unwrap_or_default(), *at + *lasts);
+        (fault.cables.node.map(|node| format!("n{node}")).unwrap_or_default(), *at + *duration);
     let (begin, end) = match fault.kind {
         // Also stop the node's restart loop, which would treat the kill as a fence and reboot the node.
         FaultKind::Kill => (
@@ -83,8 +83,9 @@ fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Durat
             (format!("kill -STOP $(stack ${name})"), format!("kill -CONT $(stack ${name})"))
         }
         _ if fault.is_of_network() => {
-            let lasts = |other: &&ScheduledFault| other.at <= heal_at && other.at + other.duration > heal_at;
-            let still_active = all.iter().filter(lasts).map(|other| &other.fault);
+            let is_active =
+                |other: &&ScheduledFault| other.at <= heal_at && other.at + other.duration > heal_at;
+            let still_active = all.iter().filter(is_active).map(|other| &other.fault);
             let still_active: Vec<_> = still_active.filter(|other| other.is_of_network()).collect();
             network_commands(fault, &still_active, nodes)
         }
@@ -107,7 +108,7 @@ fn network_commands(fault: &Fault, still_active: &[&Fault], nodes: u8) -> (Strin
         still_active.iter().map(|other| link_commands(&other.order(), &(&healed & &pairs(other)), nodes));
     let end = std::iter::once(link_commands("heal", &healed, nodes))
         .chain(reapply)
-        .filter(|order| !order.is_empty());
+        .filter(|commands| !commands.is_empty());
     (begin, end.collect::<Vec<_>>().join("; "))
 }
 
@@ -135,19 +136,19 @@ mod tests {
         let at = |node, other| make!(Cables { node: Some(node), other });
         let cut = |node, other| make!(Fault { kind: FaultKind::Cut, cables: at(node, other) });
         let loss = make!(Fault { kind: FaultKind::Lose, ppm: Some(50_000), cables: at(1, None) });
-        let late =
+        let delay =
             |node, other| make!(Fault { kind: FaultKind::Delay, ms: Some(9), cables: at(node, other) });
         let out = make!(Cables { node: Some(1), one_way: true });
         let out = make!(Fault { kind: FaultKind::Cut, cables: out });
-        let late_again = "heal n1 n3; delay 9ms n1 n3";
-        for (fault, rest, begin, end) in [
+        let delay_reapplied = "heal n1 n3; delay 9ms n1 n3";
+        for (fault, still_active, begin, end) in [
             (cut(1, None), vec![], "cut n1", "heal n1"),
-            (late(1, None), vec![loss.clone()], "delay 9ms n1", "heal n1; lose 5% n1"),
-            (loss, vec![cut(2, None), late(3, Some(1))], "lose 5% n1", late_again),
+            (delay(1, None), vec![loss.clone()], "delay 9ms n1", "heal n1; lose 5% n1"),
+            (loss, vec![cut(2, None), delay(3, Some(1))], "lose 5% n1", delay_reapplied),
             (cut(1, Some(2)), vec![cut(2, None)], "cut n1 n2", ""),
             (cut(1, Some(2)), vec![out], "cut n1 n2", "heal --one-way n2 n1"),
         ] {
-            let commands = network_commands(&fault, &rest.iter().collect::<Vec<_>>(), 3);
+            let commands = network_commands(&fault, &still_active.iter().collect::<Vec<_>>(), 3);
             let commands = [commands.0, commands.1].map(|commands| commands.replace("uo2cb lab ", ""));
             assert_eq!(commands, [begin, end]);
         }

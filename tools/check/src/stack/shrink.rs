@@ -69,8 +69,8 @@ pub(super) fn shrink(
     })?;
     set_progress_line("");
     let faults = remaining.iter().map(|fault| fault.number).collect();
-    let enough = make!(Enough { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule });
-    Ok(sample.map(|sample| Reproducer { faults: remaining, enough, sample }))
+    let record = make!(Enough { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule });
+    Ok(sample.map(|sample| Reproducer { faults: remaining, record, sample }))
 }
 
 /// Whether a violation of the rule `found` reproduces the original violation of `rule`. Besides `rule`
@@ -104,9 +104,9 @@ fn run_trials(
 ) -> Result<(), CommandError> {
     // Use full runs to reproduce the violation of a liveness rule. A trial run would stop before the rule's
     // deadline.
-    let timed =
-        [Rule::Start, Rule::Rest, Rule::Dead, Rule::Survivors].iter().any(|timed| timed.to_string() == rule);
-    let trial = run.trial && !timed;
+    let is_liveness_rule =
+        [Rule::Start, Rule::Rest, Rule::Dead, Rule::Survivors].iter().any(|one| one.to_string() == rule);
+    let trial = run.trial && !is_liveness_rule;
     let runs = sets.zip(0..).map(|(faults, number)| {
         let dir = check.common.output.join(format!("{}-{number}", run.seed));
         Run { seed: run.seed, faults, dir, trial, keep: false }

@@ -21,7 +21,8 @@ use crate::text_format::INDENT;
 /// The smallest set of faults that still caused a violation.
 pub(super) struct Reproducer {
     pub(super) faults: Vec<ScheduledFault>,
-    pub(super) enough: Enough,
+    /// The reproducer's entry in the JSON output.
+    pub(super) record: Enough,
     /// The console lines for one failed run with these faults. The timeline shows the same run.
     pub(super) sample: String,
 }
@@ -50,7 +51,7 @@ pub(super) fn save_sample(
 
 impl Reproducer {
     pub(super) fn title(&self, original: &Run) -> String {
-        let Enough { breaks, of, .. } = self.enough;
+        let Enough { breaks, of, .. } = self.record;
         let faults = match self.faults.len() {
             0 => "no scheduled fault needed".to_owned(),
             remaining => format!("{remaining} of {}", plural(original.faults.len(), "fault")),
@@ -59,7 +60,7 @@ impl Reproducer {
     }
 
     pub(super) fn text(&self, original: &Run, detection_time: Option<Duration>) -> String {
-        let numbers: Vec<_> = self.enough.faults.iter().map(usize::to_string).collect();
+        let numbers: Vec<_> = self.record.faults.iter().map(usize::to_string).collect();
         let rerun = match numbers.is_empty() {
             true => rerun_line(original.seed, Some("none"), None),
             false => rerun_line(original.seed, Some(&numbers.join(",")), detection_time),

@@ -42,7 +42,7 @@ impl Consumer {
             // open, and the region would stay in use.
             let _ = connection.shutdown(Shutdown::Both);
         };
-        Ok(Self { thread: Builder::new().name("hold".into()).spawn(hold)?, stream, slow })
+        Ok(Self { thread: Builder::new().name("consumer".into()).spawn(hold)?, stream, slow })
     }
 
     pub(super) fn has_exited(&self) -> bool {

@@ -14,7 +14,7 @@ use super::resource_agents::Refusal;
 use super::sbd::{SbdMode, watchdog_setting};
 use super::scenario::Scenario;
 use super::scheduler::Placement;
-use super::stopped_resources::{Obstacle, ObstacleFinder, Relaxation};
+use super::stopped_resources::{Obstacle, ObstacleFinder, ObstacleKind};
 use super::verdict::{Rule, Verdict, Violation};
 use super::xml_edit::{Edits, instance_attributes_xml};
 
@@ -36,7 +36,7 @@ pub struct Fix {
 }
 
 /// A function that tests for one cause. It returns `None` if that cause does not apply.
-type Cause<'a> = fn(&Diagnoser<'a>) -> Option<Diagnosis>;
+type Detector<'a> = fn(&Diagnoser<'a>) -> Option<Diagnosis>;
 
 impl ClusterModel {
     /// Returns the most likely diagnosis for a violation, ignoring any whose fix is listed in `tried`.
@@ -44,10 +44,10 @@ impl ClusterModel {
         use Diagnoser as D;
         let cib = self.files.parse().ok()?;
         let diagnoser = Diagnoser { model: self, files: &self.files, cib: &cib, verdict, violation };
-        let quorum: [Cause<'_>; 3] = [D::wait_for_all_disabled, D::ignores_quorum, D::unusual_votes];
-        let causes: Vec<Cause<'_>> = match violation.rule {
+        let quorum: [Detector<'_>; 3] = [D::wait_for_all_disabled, D::ignores_quorum, D::unusual_votes];
+        let detectors: Vec<Detector<'_>> = match violation.rule {
             Rule::SplitBrain => {
-                let own: [Cause<'_>; 6] = [
+                let own: [Detector<'_>; 6] = [
                     D::fencing_disabled,
                     D::stop_on_fail,
                     D::starts_without_fencing,
@@ -61,9 +61,9 @@ impl ClusterModel {
             Rule::UnfencedFileSystem => {
                 vec![D::fencing_disabled, D::leaves_node_running, D::unfenceable, D::two_node_missing]
             }
-            Rule::FencingRace => [D::fencing_race as Cause<'_>].into_iter().chain(quorum).collect(),
+            Rule::FencingRace => [D::fencing_race as Detector<'_>].into_iter().chain(quorum).collect(),
             Rule::FencingLoop | Rule::Minority => {
-                quorum.into_iter().chain([D::fencing_race as Cause<'_>]).collect()
+                quorum.into_iter().chain([D::fencing_race as Detector<'_>]).collect()
             }
             Rule::NoStart if violation.device.is_some() => vec![D::rejected_delay],
             Rule::NoStart => vec![D::no_fence_device, D::refusal, D::unusual_votes, D::placement],
@@ -83,7 +83,7 @@ impl ClusterModel {
             Rule::Unstable => Vec::new(),
         };
         let is_new = |found: &Diagnosis| found.fix.as_ref().is_none_or(|fix| !tried.contains(&fix.text));
-        causes.into_iter().find_map(|cause| cause(&diagnoser).filter(is_new))
+        detectors.into_iter().find_map(|detect| detect(&diagnoser).filter(is_new))
     }
 }
 
@@ -151,7 +151,7 @@ impl<'a> Diagnoser<'a> {
 
     /// Builds a diagnosis whose fix enables fencing and adds a power switch for each node that has no fence
     /// device. In a two-node cluster, a new device for the first node gets a delay to avoid a fencing race.
-    fn fix_by_fencing(&self, why: String) -> Option<Diagnosis> {
+    fn fix_by_fencing(&self, cause: String) -> Option<Diagnosis> {
         let device = |(index, node): (usize, &String)| {
             let mut params = vec![("pcmk_host_list", node.clone())];
             if self.nodes().len() == 2 && index == 0 {
@@ -164,9 +164,8 @@ impl<'a> Diagnoser<'a> {
         let missing =
             self.nodes().iter().enumerate().filter(|(node, _)| self.model.devices_for(*node).is_empty());
         let (new, resources): (String, _) = (missing.map(device).collect(), self.cib.section("resources")?);
-        let remedy =
-            if new.is_empty() { "with fencing enabled" } else { "with a fence device for each node" };
-        self.fix_in_cib(why, remedy, |edits| {
+        let text = if new.is_empty() { "with fencing enabled" } else { "with a fence device for each node" };
+        self.fix_in_cib(cause, text, |edits| {
             for setting in self.cib.properties("stonith-enabled") {
                 edits.change(setting, "true");
             }
@@ -175,10 +174,10 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn fencing_disabled(&self) -> Option<Diagnosis> {
-        self.fencing_disabled_so("")
+        self.fencing_disabled_with_prefix("")
     }
 
-    fn fencing_disabled_so(&self, prefix: &str) -> Option<Diagnosis> {
+    fn fencing_disabled_with_prefix(&self, prefix: &str) -> Option<Diagnosis> {
         let setting = self.cib.property("stonith-enabled", |fencing| {
             fencing.is_false() && !self.model.options.fencing_enabled
         })?;
@@ -187,14 +186,14 @@ impl<'a> Diagnoser<'a> {
 
     fn unrecoverable_stop(&self) -> Option<Diagnosis> {
         self.verdict.injection?.resource?;
-        self.fencing_disabled_so("a resource that fails to stop cannot be recovered because ")
+        self.fencing_disabled_with_prefix("a resource that fails to stop cannot be recovered because ")
     }
 
     fn refusal(&self) -> Option<Diagnosis> {
         let (resource, refusal) =
             self.resources().find_map(|one| Some((&one.name, one.refusals.values().next()?)))?;
         let Refusal::NotClusterAware(fs) = refusal else {
-            return self.fencing_disabled_so(&format!("{resource} refuses to start because "));
+            return self.fencing_disabled_with_prefix(&format!("{resource} refuses to start because "));
         };
         let setting = self.files.quote(self.cib.parameter(resource, "fstype", fs)?);
         without_fix(format!("the Filesystem agent refuses to run {resource} as a clone: {setting}"))
@@ -218,7 +217,7 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn sbd_distrusts_quorum(&self) -> Option<Diagnosis> {
-        without_fix(self.model.sbd.as_ref()?.doubt.clone()?)
+        without_fix(self.model.sbd.as_ref()?.uncertainty.clone()?)
     }
 
     /// Detects a device that reports success although its target keeps running.
@@ -299,7 +298,7 @@ impl<'a> Diagnoser<'a> {
         };
         let is_blocked =
             own.iter().all(|device| device.allowed_on.iter().all(|on| *on == target)) && !own.is_empty();
-        let kinds = [Relaxation::Disabled, Relaxation::Oversight, Relaxation::Pinned];
+        let kinds = [ObstacleKind::Disabled, ObstacleKind::LikelyMistake, ObstacleKind::Pinned];
         if let Some(obstacle) =
             is_blocked.then(|| self.decisive_obstacle(&kinds, &BTreeSet::new(), is_usable)).flatten()
         {
@@ -308,13 +307,15 @@ impl<'a> Diagnoser<'a> {
             return self.fix_by_undoing(cause, &obstacle);
         }
         // The usual cause is a host list that uses a different name for the node.
-        let stray = real()
+        let unmatched = real()
             .filter(|device| self.nodes().iter().all(|node| !device.is_eligible(0, node, self.nodes())));
         let lists = ["pcmk_host_list", "pcmk_host_map", "hostlist", "hostname"];
-        let stray =
-            stray.flat_map(|device| lists.map(|list| self.device_setting(device, 0, list))).flatten().next();
-        let stray = stray.map(|list| format!(": {} matches no cluster node", self.files.quote(list)));
-        let cause = format!("no fence device can fence {node}{}", stray.unwrap_or_default());
+        let unmatched = unmatched
+            .flat_map(|device| lists.map(|list| self.device_setting(device, 0, list)))
+            .flatten()
+            .next();
+        let unmatched = unmatched.map(|list| format!(": {} matches no cluster node", self.files.quote(list)));
+        let cause = format!("no fence device can fence {node}{}", unmatched.unwrap_or_default());
         // Suggest no new device if there are fencing levels. The device would be in no level, and so never be
         // used.
         if self.cib.elements("fencing-level").next().is_some() {
@@ -355,7 +356,7 @@ impl<'a> Diagnoser<'a> {
     /// list that must be undone for a good placement. The last obstacle of that prefix is the result.
     fn decisive_obstacle(
         &self,
-        kinds: &[Relaxation],
+        kinds: &[ObstacleKind],
         down: &BTreeSet<usize>,
         is_good: impl Fn(&Placement) -> bool,
     ) -> Option<Obstacle<'a>> {
@@ -378,7 +379,8 @@ impl<'a> Diagnoser<'a> {
         let down = if self.violation.rule == Rule::NoStart { &BTreeSet::new() } else { &self.verdict.down };
         let role = *self.violation.roles.first()?;
         let runs = |placement: &Placement| self.model.roles(placement).contains_key(&role);
-        let obstacle = self.decisive_obstacle(&[Relaxation::Oversight, Relaxation::Pinned], down, runs)?;
+        let obstacle =
+            self.decisive_obstacle(&[ObstacleKind::LikelyMistake, ObstacleKind::Pinned], down, runs)?;
         let group = |role: &Role| self.model.resources[role.resource].group.as_ref();
         let mut members = self.violation.roles.clone();
         members.retain(|other| *other == role || group(&role).is_some() && group(other) == group(&role));
@@ -406,8 +408,8 @@ impl<'a> Diagnoser<'a> {
         let owner =
             setting.node.ancestors().nth(2).filter(|owner| primitive.ancestors().any(|own| own == *owner));
         let owner = id(owner.unwrap_or(primitive));
-        let why = format!("{owner} starts without waiting for fencing: {}", self.files.quote(setting));
-        self.fix_in_cib(why, "with requires=fencing", |edits| {
+        let cause = format!("{owner} starts without waiting for fencing: {}", self.files.quote(setting));
+        self.fix_in_cib(cause, "with requires=fencing", |edits| {
             all.iter().for_each(|(_, one)| edits.change(*one, "fencing"))
         })
     }
@@ -452,7 +454,7 @@ impl<'a> Diagnoser<'a> {
         let by_priority =
             self.cib.property("priority-fencing-delay", |delay| parse_seconds(delay.value) > 0.0);
         let has_priority = self.cib.all_nvpairs("priority").any(|priority| !priority.is("0"));
-        let why = match by_priority.map(|delay| self.files.quote(delay)) {
+        let cause = match by_priority.map(|delay| self.files.quote(delay)) {
             Some(delay) if !has_priority => {
                 format!("{delay} has no effect because no resource has a priority")
             }
@@ -475,7 +477,7 @@ impl<'a> Diagnoser<'a> {
         let (primitive, delay_max) =
             (self.cib.by_id(&devices[target].name)?, setting(target, "pcmk_delay_max"));
         let instead = if delay_max.is_some() { " instead of pcmk_delay_max" } else { "" };
-        let cause = ignored.filter(|_| delays[0] == delays[1]).unwrap_or(why);
+        let cause = ignored.filter(|_| delays[0] == delays[1]).unwrap_or(cause);
         self.fix_in_cib(
             cause,
             format!("with pcmk_delay_base={value} on {}{instead}", id(primitive)),
@@ -504,14 +506,15 @@ impl<'a> Diagnoser<'a> {
     /// Detects vote settings under which quorum differs from a majority of the nodes.
     fn unusual_votes(&self) -> Option<Diagnosis> {
         let (conf, network) = (&self.files.conf, self.model.network());
-        let odd = |member: &'a Section| member.find("quorum_votes").filter(|(votes, _)| *votes != "1");
-        if let Some(votes) = conf.members().into_iter().find_map(odd) {
+        let unusual_votes =
+            |member: &'a Section| member.find("quorum_votes").filter(|(votes, _)| *votes != "1");
+        if let Some(votes) = conf.members().into_iter().find_map(unusual_votes) {
             return self.fix_by_removing("a node does not have exactly one vote", "quorum_votes", votes);
         }
         let count = network.nodes.len();
-        let is_odd = |votes: usize| votes < count || votes > count && !network.quorum_device;
+        let is_unusual = |votes: usize| votes < count || votes > count && !network.quorum_device;
         let expected =
-            conf.find("quorum expected_votes").filter(|(votes, _)| votes.parse().is_ok_and(is_odd))?;
+            conf.find("quorum expected_votes").filter(|(votes, _)| votes.parse().is_ok_and(is_unusual))?;
         let effect = format!("the expected votes do not match the {count} nodes");
         self.fix_by_removing(&effect, "expected_votes", expected)
     }

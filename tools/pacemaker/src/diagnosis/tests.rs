@@ -9,7 +9,7 @@ use super::*;
 
 /// Diagnoses a violation that involves `shop-fs` and `shop-web` after a fault on `nord`, and returns the
 /// cause and the fix. Asserts that the corrected configuration is valid and no longer has that cause.
-fn explained(rule: Rule, conf: &str, cib: &str) -> String {
+fn cause_and_fix(rule: Rule, conf: &str, cib: &str) -> String {
     let diagnose = |model: &ClusterModel| {
         let scenario = if cib.contains("startup") { Scenario::PartitionedStart } else { Scenario::Partition };
         let (time, resource) = (Duration::ZERO, cib.contains("on-fail").then_some(0));
@@ -70,10 +70,10 @@ fn diagnoses_multiple_active_resources() {
             "nodes that are missing at startup are not fenced: startup-fencing=false (cib.xml:5) / with startup-fencing=true",
         ),
     ] {
-        assert_eq!(explained(Rule::SplitBrain, CONF, &cib_with(&[(parent, &xml)])), expected);
+        assert_eq!(cause_and_fix(Rule::SplitBrain, CONF, &cib_with(&[(parent, &xml)])), expected);
     }
     assert_eq!(
-        explained(Rule::SplitBrain, CONF, &cib_with(&[]).replace("fence_ipmilan", "fence_scsi")),
+        cause_and_fix(Rule::SplitBrain, CONF, &cib_with(&[]).replace("fence_ipmilan", "fence_scsi")),
         "power-nord (fence_scsi, cib.xml:20) only cuts a node off from storage, and leaves its other resources running"
     );
 }
@@ -106,7 +106,7 @@ fn diagnoses_fencing_races_and_loops() {
     ] {
         let [nord, sued] = [nord, sued].map(|settings| nvpairs("", settings));
         let cib = cib_with(&[("power-nord-attributes", &nord), ("power-sued-attributes", &sued)]);
-        assert_eq!(explained(Rule::FencingRace, CONF, &cib), expected);
+        assert_eq!(cause_and_fix(Rule::FencingRace, CONF, &cib), expected);
     }
     for (line, expected) in [
         (
@@ -118,10 +118,10 @@ fn diagnoses_fencing_races_and_loops() {
             "the expected votes do not match the 2 nodes: `expected_votes: 1` (corosync.conf:22) / without `expected_votes: 1`",
         ),
     ] {
-        assert_eq!(explained(Rule::FencingLoop, &quorum(line), &cib_with(&[])), expected);
+        assert_eq!(cause_and_fix(Rule::FencingLoop, &quorum(line), &cib_with(&[])), expected);
     }
     assert_eq!(
-        explained(Rule::WrongNode, &quorum(""), &cib_with(&[]).replace("\"pcmk_host_list\"", "\"ip\"")),
+        cause_and_fix(Rule::WrongNode, &quorum(""), &cib_with(&[]).replace("\"pcmk_host_list\"", "\"ip\"")),
         "power-nord is a BMC that switches one machine, but Pacemaker may use it for nord and sued: it has no pcmk_host_list (cib.xml:20)"
     );
 }
@@ -185,18 +185,18 @@ fn diagnoses_missing_failover() {
             "with `two_node: 1` (corosync.conf:22) and no quorum device, diskless SBD resets a node that has lost its peer: stonith-watchdog-timeout=10 (cib.xml:5)",
         ),
     ] {
-        assert_eq!(explained(Rule::NoFailover, CONF, &cib_with(&[(parent, &xml)])), expected);
+        assert_eq!(cause_and_fix(Rule::NoFailover, CONF, &cib_with(&[(parent, &xml)])), expected);
     }
     assert_eq!(
-        explained(Rule::NoStart, CONF, &cib_with(&[("options", &nvpairs("", "symmetric-cluster=no"))])),
+        cause_and_fix(Rule::NoStart, CONF, &cib_with(&[("options", &nvpairs("", "symmetric-cluster=no"))])),
         "shop may not run on any node, because of symmetric-cluster=no (cib.xml:5)"
     );
     assert_eq!(
-        explained(Rule::NoFailover, &CONF.replace("nord", "nord.example.org"), &cib_with(&[])),
+        cause_and_fix(Rule::NoFailover, &CONF.replace("nord", "nord.example.org"), &cib_with(&[])),
         "no fence device can fence nord.example.org: pcmk_host_list=nord (cib.xml:22) matches no cluster node / with a fence device for each node"
     );
     assert_eq!(
-        explained(Rule::NoFailover, &quorum(""), &cib_with(&[])),
+        cause_and_fix(Rule::NoFailover, &quorum(""), &cib_with(&[])),
         "the surviving node loses quorum because corosync.conf lacks `two_node: 1` / with `two_node: 1`"
     );
 }

@@ -19,7 +19,7 @@ use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
 use super::resource_agents::{is_address, writes_data};
 use super::scenario::Scenario;
-use super::stopped_resources::Excuse;
+use super::stopped_resources::Exemption;
 
 /// A resource that starts this many times on each node after the fault was healed is flapping.
 const FLAPPING_STARTS: usize = 3;
@@ -91,9 +91,9 @@ pub struct Verdict {
     pub violations: Vec<Violation>,
     /// The reasons why the run is inconclusive. A run with any of these cannot pass, even without a
     /// violation.
-    pub doubts: Vec<String>,
+    pub inconclusive_reasons: Vec<String>,
     /// What happened: the fence actions, and where the services went.
-    pub story: String,
+    pub event_summary: String,
     /// The longest time for which a service was unavailable before it failed over.
     pub downtime: Duration,
     /// The number of times that a node was fenced or reset itself.
@@ -105,31 +105,30 @@ pub struct Verdict {
 impl Verdict {
     /// Whether the run has passed.
     pub fn passed(&self) -> bool {
-        self.violations.is_empty() && self.doubts.is_empty()
+        self.violations.is_empty() && self.inconclusive_reasons.is_empty()
     }
 }
 
-/// The function that finds acceptable reasons for roles that did not fail over; see
-/// [`ClusterModel::excuse_lost`].
-pub(crate) type ExcuseLost<'a> =
-    &'a dyn Fn(&BTreeSet<Role>, &BTreeSet<usize>, bool) -> Result<BTreeMap<Role, Excuse>, CommandError>;
+/// The function that finds exemptions for roles that did not fail over; see [`ClusterModel::exempt_lost`].
+pub(crate) type ExemptLost<'a> =
+    &'a dyn Fn(&BTreeSet<Role>, &BTreeSet<usize>, bool) -> Result<BTreeMap<Role, Exemption>, CommandError>;
 
 impl ClusterModel {
     /// The roles that must run in the healthy cluster.
     fn required_roles(&self) -> impl Iterator<Item = Role> {
-        self.all_roles().filter(|role| !self.excuses.contains_key(role))
+        self.all_roles().filter(|role| !self.exemptions.contains_key(role))
     }
 
     /// Returns the reasons why no run of this cluster can pass.
-    pub(crate) fn doubts(&self) -> Vec<String> {
-        let mut doubts = self.describe_excuses(&self.excuses, false, "did not run");
+    pub(crate) fn untestable_reasons(&self) -> Vec<String> {
+        let mut reasons = self.describe_exemptions(&self.exemptions, false, "did not run");
         let dependents = self.required_roles().filter_map(|role| {
             let part = self.resources[role.resource].missing_dependency.as_ref()?;
-            Some((role, Excuse::Untestable(format!("it depends on {part}, which was left out"))))
+            Some((role, Exemption::Untestable(format!("it depends on {part}, which was left out"))))
         });
-        doubts.extend(self.describe_excuses(&dependents.collect(), false, "could not be tested"));
-        doubts.extend(self.sbd.as_ref().and_then(|sbd| sbd.contradiction.clone()));
-        doubts
+        reasons.extend(self.describe_exemptions(&dependents.collect(), false, "could not be tested"));
+        reasons.extend(self.sbd.as_ref().and_then(|sbd| sbd.contradiction.clone()));
+        reasons
     }
 
     /// Fails if no resource is expected to run in the lab, because a scenario would then test nothing.
@@ -137,7 +136,7 @@ impl ClusterModel {
         if self.required_roles().any(|role| !role.promoted) {
             return Ok(());
         }
-        let describe = |intended| self.describe_excuses(&self.excuses, intended, "would not run");
+        let describe = |intended| self.describe_exemptions(&self.exemptions, intended, "would not run");
         let reasons = [false, true].map(describe).concat();
         Err(CommandError::new(format!("nothing can be tested: {}", reasons.join("; "))))
     }
@@ -147,10 +146,10 @@ impl Replay<'_> {
     /// Judges the run. This may run Pacemaker's scheduler, to find out whether a lost service was meant to stop.
     pub fn verdict(self) -> Verdict {
         let model = self.model;
-        self.verdict_with(&|lost, down, others_survived| model.excuse_lost(lost, down, others_survived))
+        self.verdict_with(&|lost, down, others_survived| model.exempt_lost(lost, down, others_survived))
     }
 
-    pub(crate) fn verdict_with(mut self, excuse_lost: ExcuseLost<'_>) -> Verdict {
+    pub(crate) fn verdict_with(mut self, exempt_lost: ExemptLost<'_>) -> Verdict {
         let mut verdict = Verdict {
             injection: self.injection,
             downtime: self.downtime.unwrap_or_default(),
@@ -160,8 +159,8 @@ impl Replay<'_> {
         };
         verdict.violations.extend(self.missing_roles().into_iter().chain(self.device_violations()));
         verdict.violations.extend(self.unfenced_file_system().into_iter().chain(self.flapping()));
-        let mut story = self.describe_fencings();
-        story.extend(self.describe_moves());
+        let mut events = self.describe_fencings();
+        events.extend(self.describe_moves());
 
         let (model, others_survived) = (self.model, self.has_surviving_service(&verdict.down));
         let checker = std::mem::replace(&mut self.checker, Checker::new(Vec::new(), 0));
@@ -177,26 +176,31 @@ impl Replay<'_> {
             if !is_certain || lost.is_empty() {
                 continue;
             }
-            match excuse_lost(&lost, &verdict.down, others_survived) {
-                Ok(mut excuses) => {
+            match exempt_lost(&lost, &verdict.down, others_survived) {
+                Ok(mut exemptions) => {
                     // A node-local resource must run again once its node is back.
                     let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
-                    excuses.retain(|_, excuse| *excuse != Excuse::NodeLocal || back || !must_be_back);
-                    story.extend(model.describe_excuses(&excuses, true, "stopped"));
-                    verdict.doubts.extend(model.describe_excuses(&excuses, false, "did not fail over"));
-                    lost.retain(|role| !excuses.contains_key(role));
+                    exemptions
+                        .retain(|_, exemption| *exemption != Exemption::NodeLocal || back || !must_be_back);
+                    events.extend(model.describe_exemptions(&exemptions, true, "stopped"));
+                    verdict.inconclusive_reasons.extend(model.describe_exemptions(
+                        &exemptions,
+                        false,
+                        "did not fail over",
+                    ));
+                    lost.retain(|role| !exemptions.contains_key(role));
                 }
-                Err(error) => story.push(format!("the loss may be intended ({})", error.message)),
+                Err(error) => events.push(format!("the loss may be intended ({})", error.message)),
             }
             if !lost.is_empty() {
                 verdict.violations.push(self.no_failover(lost.into_iter().collect(), back));
             }
         }
         verdict.violations.sort_by_key(|violation| violation.rule);
-        verdict.doubts.extend(self.missing_evidence());
-        verdict.doubts.extend(self.fencing_doubts());
-        verdict.doubts.extend(model.doubts());
-        verdict.story = story.join("; ");
+        verdict.inconclusive_reasons.extend(self.missing_evidence());
+        verdict.inconclusive_reasons.extend(self.fencing_uncertainties());
+        verdict.inconclusive_reasons.extend(model.untestable_reasons());
+        verdict.event_summary = events.join("; ");
         verdict
     }
 
@@ -303,10 +307,10 @@ impl Replay<'_> {
     /// apart from a cluster that was merely too slow for the time limit.
     fn flapping(&self) -> Option<Violation> {
         let limit = FLAPPING_STARTS * self.model.nodes().len();
-        let often =
+        let flapping =
             self.restarts.iter().filter(|(_, starts)| **starts >= limit && self.stabilized[2] == Some(false));
         let roles: Vec<_> =
-            often.map(|(resource, _)| Role { resource: *resource, promoted: false }).collect();
+            flapping.map(|(resource, _)| Role { resource: *resource, promoted: false }).collect();
         let text = format!("{} kept restarting after the fault was healed", self.model.role_list(&roles));
         let violation = self.violation(Rule::Unstable, text);
         (!roles.is_empty()).then_some(Violation { roles, time: self.end, ..violation })
@@ -413,7 +417,7 @@ impl Replay<'_> {
     }
 
     /// Returns the reasons why the fencing in the lab may have worked better than in the real cluster.
-    fn fencing_doubts(&self) -> BTreeSet<String> {
+    fn fencing_uncertainties(&self) -> BTreeSet<String> {
         let of_device = |fencing: &Fencing| {
             let FenceMethod::Device(index, step) = fencing.method else { return None };
             let (device, node) = (&self.model.devices[index], &self.model.nodes()[fencing.target]);
@@ -425,12 +429,12 @@ impl Replay<'_> {
             }
             // Check all of the node's devices, not only the one that was used, because Pacemaker might
             // have chosen any of them.
-            let is_doubtful = |device: &&FenceDevice| {
+            let is_confusable = |device: &&FenceDevice| {
                 let target = device.targets.get(&fencing.target);
                 target.is_some_and(|target| target.may_be_confused || !target.confused_with.is_empty())
             };
             let name =
-                &self.model.devices.iter().find(is_doubtful).filter(|_| step != FenceStep::Failed)?.name;
+                &self.model.devices.iter().find(is_confusable).filter(|_| step != FenceStep::Failed)?.name;
             Some(format!("{name} may be used both for {node} and for another node; check its host list"))
         };
         // Uncertainty about sbd's settings does not make a crash or a hang inconclusive, because the watchdog
@@ -438,7 +442,7 @@ impl Replay<'_> {
         let needs_sbd = self
             .injection
             .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));
-        let of_sbd = self.model.sbd.as_ref().filter(|_| needs_sbd).and_then(|sbd| sbd.doubt.clone());
+        let of_sbd = self.model.sbd.as_ref().filter(|_| needs_sbd).and_then(|sbd| sbd.uncertainty.clone());
         self.fencings.iter().filter_map(of_device).chain(of_sbd).collect()
     }
 }

@@ -39,12 +39,12 @@ fn example(resources: &str) -> ClusterModel {
     )
 }
 
-/// Judges a history in which each lost role has this excuse.
-fn verdict(model: &ClusterModel, text: &str, excuse: Option<Excuse>) -> Verdict {
+/// Judges a history in which each lost role has this exemption.
+fn verdict(model: &ClusterModel, text: &str, exemption: Option<Exemption>) -> Verdict {
     let mut history = History::new(model);
     history.append(text).unwrap();
     Replay::new(model, &history).verdict_with(&|lost, _, _| {
-        Ok(lost.iter().filter_map(|role| Some((*role, excuse.clone()?))).collect())
+        Ok(lost.iter().filter_map(|role| Some((*role, exemption.clone()?))).collect())
     })
 }
 
@@ -54,10 +54,10 @@ fn result(model: &ClusterModel, text: &str) -> String {
     let verdict = verdict(model, text, None);
     let violations: Vec<_> =
         verdict.violations.iter().map(|one| format!("{}: {}", one.rule.name(), one.text)).collect();
-    match verdict.doubts.first() {
+    match verdict.inconclusive_reasons.first() {
         _ if !violations.is_empty() => violations.join("\n"),
-        Some(doubt) => format!("inconclusive: {doubt}"),
-        None => format!("pass: {}", verdict.story),
+        Some(reason) => format!("inconclusive: {reason}"),
+        None => format!("pass: {}", verdict.event_summary),
     }
 }
 
@@ -139,11 +139,11 @@ fn services_must_run_before_during_and_after_the_fault() {
 fn an_untestable_resource_prevents_a_pass_but_a_disabled_one_does_not() {
     let mut model = example("shop-fs shop-web db");
     let db = Role { resource: 2, promoted: false };
-    model.excuses.insert(db, Excuse::Intended("it is disabled".into()));
+    model.exemptions.insert(db, Exemption::Intended("it is disabled".into()));
     assert!(result(&model, NODE_CRASH).starts_with("pass: "));
-    model.excuses.insert(db, Excuse::Untestable("it is unmanaged".into()));
+    model.exemptions.insert(db, Exemption::Untestable("it is unmanaged".into()));
     assert_eq!(result(&model, NODE_CRASH), "inconclusive: db did not run because it is unmanaged");
-    model.excuses.insert(db, Excuse::Intended("it is disabled".into()));
+    model.exemptions.insert(db, Exemption::Intended("it is disabled".into()));
     model.resources[1].missing_dependency = Some("bundle cache".into());
     assert!(
         result(&model, NODE_CRASH)
@@ -152,24 +152,24 @@ fn an_untestable_resource_prevents_a_pass_but_a_disabled_one_does_not() {
 }
 
 #[test]
-fn a_lost_resource_is_a_violation_unless_it_has_an_excuse() {
+fn a_lost_resource_is_a_violation_unless_it_is_exempt() {
     let model = cluster(2, "web-fs web-ip scratch-elm scratch-oak", &[("fence-elm", "fence_apc", "")]);
     assert_eq!(
         result(&model, LOCAL_RESOURCE),
         "nobody: scratch-elm did not run on any node until a returned"
     );
-    let intended = verdict(&model, LOCAL_RESOURCE, Some(Excuse::NodeLocal));
+    let intended = verdict(&model, LOCAL_RESOURCE, Some(Exemption::NodeLocal));
     assert!(intended.passed(), "{intended:?}");
     assert!(
-        intended.story.ends_with("; scratch-elm stopped because it is local to its node"),
+        intended.event_summary.ends_with("; scratch-elm stopped because it is local to its node"),
         "{intended:?}"
     );
-    let unclear = verdict(&model, LOCAL_RESOURCE, Some(Excuse::Untestable("of a ban".into())));
+    let unclear = verdict(&model, LOCAL_RESOURCE, Some(Exemption::Untestable("of a ban".into())));
     assert_eq!(unclear.violations.len(), 0);
-    assert_eq!(unclear.doubts, ["scratch-elm did not fail over because of a ban"]);
+    assert_eq!(unclear.inconclusive_reasons, ["scratch-elm did not fail over because of a ban"]);
     let never_returns = without(LOCAL_RESOURCE, &["40.96"]);
-    assert!(!verdict(&model, &never_returns, Some(Excuse::NodeLocal)).passed());
-    assert!(verdict(&model, &never_returns, Some(Excuse::Intended("it gives way".into()))).passed());
+    assert!(!verdict(&model, &never_returns, Some(Exemption::NodeLocal)).passed());
+    assert!(verdict(&model, &never_returns, Some(Exemption::Intended("it gives way".into()))).passed());
 }
 
 #[test]

@@ -58,7 +58,7 @@ pub(super) struct Driver<'a> {
     /// The state of the cluster according to `history`.
     replay: Replay<'a>,
     /// Whether fenced nodes are kept off, so that the others have to take over without them.
-    holds_nodes: bool,
+    keeps_nodes_off: bool,
     /// Whether Pacemaker has been ready on at least one node.
     is_up: bool,
     /// Whether a fencing race is expected, because the two nodes have almost the same fencing delay.
@@ -92,7 +92,7 @@ impl<'a> Driver<'a> {
             announced_groups: Vec::new(),
             replay: Replay::new(params.model, &history.history),
             history,
-            holds_nodes: false,
+            keeps_nodes_off: false,
             is_up: false,
             expects_race: false,
             earlier_stalls: 0,
@@ -170,8 +170,8 @@ impl<'a> Driver<'a> {
                 self.poll()?;
             }
         }
-        if self.stabilize()? && self.holds_nodes && !self.off_since.is_empty() {
-            self.holds_nodes = false;
+        if self.stabilize()? && self.keeps_nodes_off && !self.off_since.is_empty() {
+            self.keeps_nodes_off = false;
             self.record("released")?;
             // Shorten the reboots. They were slow only to let the other nodes detect the failure, which has
             // now happened.
@@ -180,7 +180,7 @@ impl<'a> Driver<'a> {
                 self.stabilize()?;
             }
         }
-        self.holds_nodes = false;
+        self.keeps_nodes_off = false;
         let is_decided = self.replay.is_decided();
         if !is_decided {
             self.heal()?;
@@ -318,7 +318,7 @@ impl<'a> Driver<'a> {
     /// fenced node if the fence action was a power-off and not a reboot.
     fn stays_off(&self, node: usize) -> bool {
         let has_marker = |name| self.dir.join(format!("{name}.n{}", lab_number(node))).exists();
-        self.holds_nodes || has_marker("fail/power") || has_marker("off")
+        self.keeps_nodes_off || has_marker("fail/power") || has_marker("off")
     }
 
     /// Converts a violation to an entry for the lab's journal. The entry's time, nodes and resource determine

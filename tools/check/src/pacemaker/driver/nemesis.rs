@@ -52,7 +52,7 @@ impl Driver<'_> {
         let (scenario, target) = (self.params.scenario, self.outcome.target);
         let (number, fault) = (lab_number(target), format!("fault {}", scenario.name()));
         let cables = make!(Cables { node: Some(number) });
-        self.holds_nodes = self.params.common.boot.is_none();
+        self.keeps_nodes_off = self.params.common.boot.is_none();
         self.earlier_stalls = self.count_stalls();
         match scenario {
             Scenario::NodeCrash => {
@@ -115,10 +115,10 @@ impl Driver<'_> {
         self.record("healed").and_then(|()| self.write_marker("healed", ""))?;
         let powered_off =
             self.all_nodes().into_iter().map(|node| self.dir.join(format!("off.n{}", lab_number(node))));
-        for mark in fault_markers(self.dir).into_iter().chain(powered_off) {
-            match fs::remove_file(&mark) {
+        for marker in fault_markers(self.dir).into_iter().chain(powered_off) {
+            match fs::remove_file(&marker) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(CommandError::at(&mark, error));
+                    return Err(CommandError::at(&marker, error));
                 }
                 _ => {}
             }

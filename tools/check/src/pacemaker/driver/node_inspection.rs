@@ -64,9 +64,9 @@ impl Driver<'_> {
 
     /// Counts how often Corosync has reported that it was starved of CPU. A paused node is not counted.
     pub(super) fn count_stalls(&self) -> usize {
-        let is_awake =
+        let is_unpaused =
             |node: &usize| self.params.scenario != Scenario::NodeHang || *node != self.outcome.target;
-        let nodes = self.all_nodes().into_iter().filter(is_awake);
+        let nodes = self.all_nodes().into_iter().filter(is_unpaused);
         nodes.map(|node| self.log(node).matches(status_parser::CPU_STALL_MESSAGE).count()).sum()
     }
 

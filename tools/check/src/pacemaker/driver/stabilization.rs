@@ -49,7 +49,7 @@ impl Driver<'_> {
 
     /// How long a state must last to count as stable. During this time, the sbd watchdog or a vote of the
     /// quorum device could still change the state.
-    fn hold_time(&self) -> Duration {
+    fn min_stable_time(&self) -> Duration {
         let model = self.params.model;
         let sbd = model.sbd.as_ref().filter(|sbd| sbd.resets_running_nodes());
         let watchdog = sbd.map(|sbd| sbd.timeout + Duration::from_secs(2));
@@ -119,7 +119,8 @@ impl Driver<'_> {
             }
             let mut groups = self.groups();
             groups.retain(|group| {
-                !self.replay.is_fault_active() || !group.iter().all(|node| self.replay.is_powerless(*node))
+                !self.replay.is_fault_active()
+                    || !group.iter().all(|node| self.replay.has_lost_storage_race(*node))
             });
             let states = groups
                 .iter()
@@ -134,7 +135,7 @@ impl Driver<'_> {
                 self.transition_graph(group, &[]).is_some_and(|graph| !status_parser::has_actions(&graph))
             };
             let has_given_up = since.elapsed() >= GIVE_UP_PERIOD + self.params.model.transition_delay;
-            if since.elapsed() < self.hold_time() || !has_given_up && !groups.iter().all(has_no_work) {
+            if since.elapsed() < self.min_stable_time() || !has_given_up && !groups.iter().all(has_no_work) {
                 stable = Some((states, since));
             } else if !self.update()? {
                 // The history is unchanged, so Pacemaker has not acted during the queries.

@@ -75,6 +75,6 @@ impl Runner<'_> {
                 Err(error) => report_in_thread(error.to_string()),
             }
         });
-        started.unwrap_or_else(|fail| report(fail.message));
+        started.unwrap_or_else(|error| report(error.message));
     }
 }

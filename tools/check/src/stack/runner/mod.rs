@@ -97,11 +97,11 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
             runner.outcome.error = runner.run_and_verify().err();
             runner.finish()
         }
-        Err(fail) => (RunOutcome { error: Some(fail), ..RunOutcome::default() }, BTreeMap::new()),
+        Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, BTreeMap::new()),
     };
     let cleaned = clean_up(check, run, &mut outcome);
     match outcome.error.take().or(cleaned.err()) {
-        Some(fail) if outcome.violations.is_empty() => Err(fail),
+        Some(error) if outcome.violations.is_empty() => Err(error),
         error => Ok(RunOutcome { error, ..outcome }),
     }
 }
@@ -161,13 +161,13 @@ struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    fn new(check: &'a StackContext<'a>, lab_dir: &Path, run: &'a Run) -> Result<Self, CommandError> {
-        let (state_dir, dir) = (LabDir::open(lab_dir)?, &run.dir);
-        let lab = query_status(&state_dir)?;
+    fn new(check: &'a StackContext<'a>, lab_path: &Path, run: &'a Run) -> Result<Self, CommandError> {
+        let (lab_dir, dir) = (LabDir::open(lab_path)?, &run.dir);
+        let lab = query_status(&lab_dir)?;
         let region = lab.regions.first().map(|region| region.name.clone()).unwrap_or_default();
-        let subscription = Subscription::open(&state_dir, &region, Some(check.boot_time()))?;
+        let subscription = Subscription::open(&lab_dir, &region, Some(check.boot_time()))?;
         let launcher = StackLauncher {
-            lab: state_dir.path().into(),
+            lab: lab_dir.path().into(),
             command: check.config.command.clone(),
             region,
             vm: check.config.vm,
@@ -179,7 +179,7 @@ impl<'a> Runner<'a> {
         // Use whole milliseconds, as the journal does, so that the console and the timeline show the same
         // rounded times.
         let start_time = Time::from(unix_now(None)).unix();
-        record_run_start(&state_dir, start_time)?;
+        record_run_start(&lab_dir, start_time)?;
         Ok(Self {
             check,
             run,
@@ -194,12 +194,12 @@ impl<'a> Runner<'a> {
             crash_loops: None,
             clock_error: Arc::default(),
             outcome: RunOutcome { start_time, ..RunOutcome::default() },
-            lab_dir: state_dir,
+            lab_dir,
         })
     }
 
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
-        self.run().or_else(|fail| fail.map_or(Ok(()), Err))?;
+        self.run().or_else(|error| error.map_or(Ok(()), Err))?;
         let verified = self.verify_volume();
         // An earlier violation still counts even if the volume cannot be read.
         if self.outcome.violations.is_empty() {
@@ -217,7 +217,7 @@ impl<'a> Runner<'a> {
         send_request(&self.lab_dir, LabRequest::Schedule { faults: faults.clone() })?;
         let is_healed = |runner: &Self| {
             runner.snapshot.injected.len() == faults.len()
-                && runner.snapshot.injected.iter().all(|made| made.healed)
+                && runner.snapshot.injected.iter().all(|fault| fault.healed)
         };
         self.run_until(is_healed)?;
         if *trial {
@@ -227,11 +227,11 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Recovery)?;
         let target = 1 + Random(*seed).below(self.check.config.nodes.into()) as u8;
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(target) }) });
-        let death = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT_DOWNTIME };
-        send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![death] })?;
+        let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT_DOWNTIME };
+        send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
         self.await_goal(Goal::Dead(target))?;
-        let killed_at = self.snapshot.injected.last().map(|made| made.time.unix());
+        let killed_at = self.snapshot.injected.last().map(|fault| fault.time.unix());
         let detected_at = self.snapshot.reached.map(Time::unix);
         self.outcome.detection_time =
             detected_at.zip(killed_at).map(|(detected_at, killed_at)| detected_at.saturating_sub(killed_at));
@@ -374,7 +374,7 @@ impl<'a> Runner<'a> {
         let is_enforced = |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.rule);
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
         let injected = self.snapshot.injected.clone();
-        for (index, InjectedFault { number, time, healed: over }) in injected.iter().enumerate() {
+        for (index, InjectedFault { number, time, healed }) in injected.iter().enumerate() {
             let Some(planned) = self.run.faults.iter().find(|planned| planned.number == *number) else {
                 continue;
             };
@@ -384,7 +384,7 @@ impl<'a> Runner<'a> {
                 self.outcome.faults.push((offset, planned.clone()));
                 self.inject(&planned.fault);
             }
-            if *over && known.is_none_or(|known| !known.healed) {
+            if *healed && known.is_none_or(|known| !known.healed) {
                 self.heal(&planned.fault);
             }
         }

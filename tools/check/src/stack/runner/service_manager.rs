@@ -49,10 +49,10 @@ impl Runner<'_> {
                 Some(StackExit::ExecFailed(reason)) if !self.outcome.started => {
                     return Err(CommandError::new(reason));
                 }
-                Some(end) => {
+                Some(exit) => {
                     node.exit = node.stack.as_mut().and_then(StackProcess::own_exit_status);
                     let process = node.stack.take().map_or(0, |stack| stack.node_pid);
-                    if !matches!(end, StackExit::Expected) {
+                    if !matches!(exit, StackExit::Expected) {
                         send_request(&self.lab_dir, LabRequest::StackExited { node: num, process })?;
                     }
                 }
