@@ -150,10 +150,8 @@ impl ClusterModel {
         predicate: &str,
     ) -> Vec<String> {
         let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-        for (role, exemption) in exemptions
-            .iter()
-            .filter(|(_, exemption)| matches!(exemption, Exemption::Untestable(_)) != intended)
-        {
+        let is_selected = |exemption: &Exemption| matches!(exemption, Exemption::Untestable(_)) != intended;
+        for (role, exemption) in exemptions.iter().filter(|(_, exemption)| is_selected(exemption)) {
             let reason = match exemption {
                 Exemption::Intended(reason) | Exemption::Untestable(reason) => reason,
                 Exemption::NodeLocal => "it is local to its node",

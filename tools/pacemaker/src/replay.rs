@@ -177,9 +177,8 @@ impl<'a> Replay<'a> {
             }
             Event::Started(instance) | Event::Promoted(instance) => {
                 let role = Role { resource: instance.service, promoted: matches!(event, Event::Promoted(_)) };
-                if self.storage_fenced.contains(&node)
-                    && self.model.resources[role.resource].needs_shared_disk
-                {
+                let needs_disk = self.model.resources[role.resource].needs_shared_disk;
+                if self.storage_fenced.contains(&node) && needs_disk {
                     return;
                 } else if self.is_fault_active() {
                     self.takeovers.entry(role).or_default().push(node);
@@ -256,10 +255,8 @@ impl<'a> Replay<'a> {
     /// Treats the node's resources that need the shared disks as stopped. All others keep running.
     fn fence_storage(&mut self, time: Duration, node: usize) {
         self.storage_fenced.insert(node);
-        let on_node = self.checker.active().filter(|(on, ..)| node_index(*on) == node);
-        let stopped: Vec<_> = on_node
-            .filter(|(_, instance, _)| self.model.resources[instance.service].needs_shared_disk)
-            .collect();
+        let mut stopped: Vec<_> = self.checker.active().filter(|(on, ..)| node_index(*on) == node).collect();
+        stopped.retain(|(_, instance, _)| self.model.resources[instance.service].needs_shared_disk);
         for (on, instance, _) in stopped {
             self.checker.handle(Instant::at(time), service::Event::Inactive(on, instance));
         }
@@ -289,9 +286,8 @@ impl<'a> Replay<'a> {
         stranded.clone().for_each(|resource| self.checker.set_available(now, num, resource, false));
         self.checker.handle(now, service::Event::Healed);
         stranded.for_each(|resource| self.checker.set_available(now, num, resource, true));
-        if scenario == Scenario::CorosyncCrash
-            && !self.fencings.iter().any(|one| one.fences_storage_of(target))
-        {
+        let has_lost_storage = self.fencings.iter().any(|one| one.fences_storage_of(target));
+        if scenario == Scenario::CorosyncCrash && !has_lost_storage {
             self.absent.remove(&target);
         }
     }

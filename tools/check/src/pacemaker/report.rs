@@ -52,11 +52,8 @@ impl ScenarioResult {
                 verdict.violations.iter().zip(&self.causes).enumerate().map(failure).collect()
             }
             _ if !verdict.passed() => {
-                let reasons: String = verdict
-                    .inconclusive_reasons
-                    .iter()
-                    .map(|reason| format!("{INDENT}reason: {reason}\n"))
-                    .collect();
+                let line = |reason| format!("{INDENT}reason: {reason}\n");
+                let reasons: String = verdict.inconclusive_reasons.iter().map(line).collect();
                 format!("INCONCLUSIVE  {summary}\n{reasons}")
             }
             0 => format!("PASS  {summary}\n"),
@@ -91,11 +88,8 @@ impl ScenarioResult {
 
     /// The reasons why the run is inconclusive. A run with a violation has none.
     fn inconclusive_reasons(&self) -> &[String] {
-        if self.outcome.verdict.violations.is_empty() {
-            &self.outcome.verdict.inconclusive_reasons
-        } else {
-            &[]
-        }
+        let verdict = &self.outcome.verdict;
+        if verdict.violations.is_empty() { &verdict.inconclusive_reasons } else { &[] }
     }
 
     pub(super) fn record(&self, model: &ClusterModel) -> CheckedScenario {
@@ -115,12 +109,12 @@ impl ScenarioResult {
     }
 
     pub(super) fn test_case(&self, model: &ClusterModel) -> TestCase {
+        let reasons = self.inconclusive_reasons();
         TestCase {
             name: self.title(model),
             duration: self.outcome.duration,
             violations: self.violation_records(model),
-            inconclusive_reason: (!self.inconclusive_reasons().is_empty())
-                .then(|| self.inconclusive_reasons().join("; ")),
+            inconclusive_reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
         }
     }
 }

@@ -310,11 +310,9 @@ impl<'a> Diagnoser<'a> {
         let unmatched = real()
             .filter(|device| self.nodes().iter().all(|node| !device.is_eligible(0, node, self.nodes())));
         let lists = ["pcmk_host_list", "pcmk_host_map", "hostlist", "hostname"];
-        let unmatched = unmatched
-            .flat_map(|device| lists.map(|list| self.device_setting(device, 0, list)))
-            .flatten()
-            .next();
-        let unmatched = unmatched.map(|list| format!(": {} matches no cluster node", self.files.quote(list)));
+        let settings = unmatched.flat_map(|device| lists.map(|list| self.device_setting(device, 0, list)));
+        let list = settings.flatten().next();
+        let unmatched = list.map(|list| format!(": {} matches no cluster node", self.files.quote(list)));
         let cause = format!("no fence device can fence {node}{}", unmatched.unwrap_or_default());
         // Suggest no new device if there are fencing levels. The device would be in no level, and so never be
         // used.

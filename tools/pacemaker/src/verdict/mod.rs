@@ -180,14 +180,10 @@ impl Replay<'_> {
                 Ok(mut exemptions) => {
                     // A node-local resource must run again once its node is back.
                     let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
-                    exemptions
-                        .retain(|_, exemption| *exemption != Exemption::NodeLocal || back || !must_be_back);
+                    exemptions.retain(|_, one| *one != Exemption::NodeLocal || back || !must_be_back);
                     events.extend(model.describe_exemptions(&exemptions, true, "stopped"));
-                    verdict.inconclusive_reasons.extend(model.describe_exemptions(
-                        &exemptions,
-                        false,
-                        "did not fail over",
-                    ));
+                    let untestable = model.describe_exemptions(&exemptions, false, "did not fail over");
+                    verdict.inconclusive_reasons.extend(untestable);
                     lost.retain(|role| !exemptions.contains_key(role));
                 }
                 Err(error) => events.push(format!("the loss may be intended ({})", error.message)),
