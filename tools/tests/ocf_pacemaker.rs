@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{User, has_file, is_root, text};
 use uo2cb::protocol::Line;
-use uo2cb_test_support::poll;
+use uo2cb_test_support::poll::until_every;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ocf_pacemaker");
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
@@ -19,17 +19,6 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/pacemaker.s
 
 /// Polling reads the FUSE trees or starts Pacemaker's tools, which is too expensive to do every 10 ms.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-#[track_caller]
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    poll::until(what, || {
-        let holds = condition();
-        if !holds {
-            thread::sleep(POLL_INTERVAL);
-        }
-        holds
-    });
-}
 
 /// A shell on one node of the Pacemaker cluster.
 struct NodeShell {
@@ -106,7 +95,7 @@ impl Cluster {
 
     /// Waits until Pacemaker sees all nodes online and has nothing left to do.
     fn wait_until_all_are_online(&mut self) {
-        until("all nodes are online", || {
+        until_every(POLL_INTERVAL, "all nodes are online", || {
             self.on(1, "crm_mon --one-shot || true").contains("Online: [ n1 n2 n3 ]")
         });
         self.on(1, "crm_resource --wait");
@@ -129,7 +118,7 @@ impl Cluster {
     /// Checks the state of all nodes while the fence agent is blocked, and then lets the fencing proceed.
     #[track_caller]
     fn expect_before_fence(&mut self, what: &str, nodes: [Expected; 3]) {
-        until(&format!("{what}: a fence"), || self.labs.at("delay.asked").exists());
+        until_every(POLL_INTERVAL, &format!("{what}: a fence"), || self.labs.at("delay.asked").exists());
         self.expect_state(what, nodes);
         fs::remove_file(self.labs.at("delay")).unwrap();
     }
@@ -145,7 +134,7 @@ impl Cluster {
     #[track_caller]
     fn expect_state(&mut self, what: &str, nodes: [Expected; 3]) {
         for (num, (links, expected)) in (1..).zip(nodes) {
-            until(&format!("{what}: n{num} receives {expected:?}"), || {
+            until_every(POLL_INTERVAL, &format!("{what}: n{num} receives {expected:?}"), || {
                 let events = self.new_events(num);
                 assert!(
                     expected.starts_with(&events.iter().map(String::as_str).collect::<Vec<_>>()),
@@ -153,7 +142,9 @@ impl Cluster {
                 );
                 events.len() == expected.len()
             });
-            until(&format!("{what}: n{num} has the links {links}"), || self.links(num) == links);
+            until_every(POLL_INTERVAL, &format!("{what}: n{num} has the links {links}"), || {
+                self.links(num) == links
+            });
             self.checked_events[num - 1] += expected.len();
         }
         eprintln!("{:5.1} s {what}", self.begin.elapsed().as_secs_f32());
@@ -254,7 +245,9 @@ fn nodes_leave_and_rejoin() {
     let dc = cluster.on(1, "crmadmin --dc_lookup --quiet");
     let dc = (1..=3).find(|num| dc.contains(&format!("n{num}"))).unwrap();
     cluster.on(dc, "kill -9 $(pidof pacemaker-controld)");
-    until("it is started again", || !cluster.on(dc, "pidof pacemaker-controld || true").is_empty());
+    until_every(POLL_INTERVAL, "it is started again", || {
+        !cluster.on(dc, "pidof pacemaker-controld || true").is_empty()
+    });
     cluster.on(1, "crm_resource --wait");
     cluster.expect_state("a controller was killed", [UNCHANGED, UNCHANGED, UNCHANGED]);
     cluster.on(1, ban);
@@ -265,13 +258,15 @@ fn nodes_leave_and_rejoin() {
 
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update Off");
     cluster.on(1, clear);
-    until("it is refused", || cluster.on(1, "crm_mon --one-shot").contains("fencing is disabled"));
+    until_every(POLL_INTERVAL, "it is refused", || {
+        cluster.on(1, "crm_mon --one-shot").contains("fencing is disabled")
+    });
     let failed = ("n1 n3", &["n2 up", "n2 down"][..]);
     cluster.expect_state("n2 does not start without fencing", [failed, DEAD, failed]);
     cluster.on(1, r#"cibadmin --delete --xml-text '<nvpair id="groups-notify"/>'"#);
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update true");
     cluster.on(1, "crm_resource --cleanup --resource groups --node n2");
-    until("it is refused", || {
+    until_every(POLL_INTERVAL, "it is refused", || {
         cluster.on(1, "crm_mon --one-shot").contains("this resource must be a clone with notify=true")
     });
     cluster.on(1, "crm_resource --wait");

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use uo2cb_test_support::poll::until_every;
 
 use crate::common::labs::Labs;
 use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
@@ -155,18 +156,8 @@ const MAX_DELAY_MS: u64 = 25_000;
 /// program and its libraries again each time the program starts, which is slow.
 const NO_ASLR: &str = "--append norandmaps";
 
-/// Polls only once per second, because each `lab status` queries every guest, which is expensive under
-/// emulation.
-#[track_caller]
-fn poll_lab(what: &str, mut condition: impl FnMut() -> bool) {
-    until(what, || {
-        let holds = condition();
-        if !holds {
-            std::thread::sleep(Duration::from_secs(1));
-        }
-        holds
-    });
-}
+/// Each `lab status` queries every guest, which is expensive under emulation.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serializes the tests with VM labs, which use a lot of CPU.
 static VM_LAB_LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
@@ -203,7 +194,7 @@ fn the_nodes_of_a_lab_are_machines() {
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
     let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3 --kernel-from {}", kernel.display());
     ok(labs.command(&up).current_dir(&inner));
-    poll_lab("all see all", || {
+    until_every(POLL_INTERVAL, "all see all", || {
         (1..=3).all(|node| labs.node(node) == ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]))
     });
     let vms = qemu_pidfds(&labs);
@@ -231,12 +222,12 @@ fn the_nodes_of_a_lab_are_machines() {
     labs.ok("lab wait down n3");
 
     labs.ok("lab cut 2");
-    poll_lab("n2 has restarted", || labs.node(2).0 == "fenced");
+    until_every(POLL_INTERVAL, "n2 has restarted", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
     labs.ok("lab heal");
     labs.ok("lab start 2, 3");
-    poll_lab("they are back", || labs.node(1).1.len() == 3);
+    until_every(POLL_INTERVAL, "they are back", || labs.node(1).1.len() == 3);
 
     let output =
         labs.command("lab run 1 --join -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &").output().unwrap();
@@ -260,7 +251,7 @@ fn the_nodes_of_a_lab_are_machines() {
     assert!(matches!(&broken[..], [one] if one.rule == "kernel" && one.nodes == ["n2"]), "{broken:?}");
     // The VM keeps running when its daemon is killed.
     let _ = labs.command("lab run 3 -- sh -c").arg("kill -9 $(pgrep -of 'mount --report')").output().unwrap();
-    poll_lab("a daemon's death is noticed", || labs.node(3).0 == "failed");
+    until_every(POLL_INTERVAL, "a daemon's death is noticed", || labs.node(3).0 == "failed");
     a_crash_during_a_shutdown_is_reported(&labs);
     labs.ok("lab down");
     assert!(vms.iter().all(has_exited));

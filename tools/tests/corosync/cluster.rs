@@ -7,40 +7,18 @@ use std::thread;
 use std::time::Duration;
 
 use uo2cb::protocol::Line;
-use uo2cb_test_support::poll;
+use uo2cb_test_support::poll::{until_every, until_some_every};
 
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{User, has_file, text};
 
 pub(crate) const ALL_NODES: &str = "n1 n2 n3";
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Each run of corosync-quorumtool makes Corosync set up several connections, with megabytes of shared
 /// memory. As root, Corosync does this work at real-time priority, so frequent polls would starve the
 /// Corosync daemons of other tests.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(300);
-
-/// Like [`poll::until_some`], but with at least `interval` between two calls of `find`.
-#[track_caller]
-fn poll_every<T>(interval: Duration, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    poll::until_some(what, || {
-        let found = find();
-        if found.is_none() {
-            thread::sleep(interval);
-        }
-        found
-    })
-}
-
-#[track_caller]
-fn until_some<T>(what: &str, find: impl FnMut() -> Option<T>) -> T {
-    poll_every(POLL_INTERVAL, what, find)
-}
-
-#[track_caller]
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    until_some(what, || condition().then_some(()));
-}
 
 struct Shell {
     child: Child,
@@ -74,9 +52,9 @@ impl Cluster {
 
     pub(crate) fn wait_for_quorum(&mut self) {
         for node in 1..=3 {
-            poll_every(QUORUM_POLL_INTERVAL, "three nodes in a ring", || {
+            until_every(QUORUM_POLL_INTERVAL, "three nodes in a ring", || {
                 let count = self.on(node, "corosync-quorumtool -s 2>&1 | grep -c 'Total votes:  *3'");
-                (count.trim() == "1").then_some(())
+                count.trim() == "1"
             });
         }
     }
@@ -136,7 +114,8 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
 
     /// Waits until the node is up in region R, and then starts `uo2cb hold` on it.
     pub(crate) fn hold(&mut self, node: usize) {
-        until("up", || self.links(node).split(' ').any(|name| name == format!("n{node}")));
+        let own = format!("n{node}");
+        until_every(POLL_INTERVAL, "up", || self.links(node).split(' ').any(|name| name == own));
         self.start_consumer(node, "hold R");
     }
 
@@ -148,7 +127,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
             program.display()
         );
         self.on(node, &command);
-        until("it follows", || !self.read(&format!("holdn{node}")).is_empty());
+        until_every(POLL_INTERVAL, "it follows", || !self.read(&format!("holdn{node}")).is_empty());
     }
 
     /// The links of R in a node's tree.
@@ -162,7 +141,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     #[track_caller]
     pub(crate) fn wait_for_links(&mut self, nodes: &[usize], links: &str) {
         for node in nodes {
-            until(&format!("n{node} has {links}"), || self.links(*node) == links);
+            until_every(POLL_INTERVAL, &format!("n{node} has {links}"), || self.links(*node) == links);
         }
     }
 
@@ -181,7 +160,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     /// Returns the time of the event's last occurrence.
     #[track_caller]
     pub(crate) fn wait_for_event(&mut self, node: usize, expected: &str) -> u64 {
-        until_some(&format!("the holder on n{node} receives: {expected}"), || {
+        until_some_every(POLL_INTERVAL, &format!("the holder on n{node} receives: {expected}"), || {
             self.events(node).into_iter().rfind(|(event, _)| event == expected).map(|(_, time)| time)
         })
     }
@@ -190,7 +169,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     /// message, which has no timestamp.
     #[track_caller]
     pub(crate) fn wait_for_log(&mut self, node: usize, expected: &str) -> u64 {
-        until_some(&format!("the bridge on n{node} logs: {expected}"), || {
+        until_some_every(POLL_INTERVAL, &format!("the bridge on n{node} logs: {expected}"), || {
             let lines = self.read(&format!("bridgen{node}"));
             lines.lines().rfind(|line| line.contains(expected)).map(|line| {
                 line.split(' ').next().filter(|time| time.ends_with('Z')).map_or(0, ms_since_midnight)

@@ -1,6 +1,8 @@
 //! The bridge reports each error in one line that says how to fix it.
 
-use super::cluster::{Cluster, until};
+use uo2cb_test_support::poll::until_every;
+
+use super::cluster::{Cluster, POLL_INTERVAL};
 use crate::common::json_keys::{self, Keys};
 use crate::common::{AS_NOBODY, TestEnv, User, text};
 
@@ -128,7 +130,7 @@ fn check_daemon_loss(cluster: &mut Cluster) {
         cluster.on(3, start);
         let daemon = cluster.on(3, "uo2cb status --json | grep -o '\"pid\":[0-9]*' | head -1 | cut -d: -f2");
         cluster.start_bridge(3);
-        until("up", || cluster.on(3, "ls /run/tree/cluster/c/heartbeat/R") == "n2\nn3");
+        until_every(POLL_INTERVAL, "up", || cluster.on(3, "ls /run/tree/cluster/c/heartbeat/R") == "n2\nn3");
         cluster.on(3, &format!("kill -{signal} {daemon}"));
         cluster.wait_for_log(3, why);
         assert_eq!(cluster.on(3, "wait $BRIDGE; echo $?"), "1");
@@ -165,7 +167,7 @@ fn check_paused_corosync(cluster: &mut Cluster) {
     cluster.on(3, "kill -CONT $COROSYNC");
     cluster.wait_for_quorum();
     cluster.on(3, &format!("{bridge} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!"));
-    until("up", || cluster.on(3, "ls /run/tree/cluster/c/heartbeat/S") == "n3");
+    until_every(POLL_INTERVAL, "up", || cluster.on(3, "ls /run/tree/cluster/c/heartbeat/S") == "n3");
     cluster.start_consumer(3, "hold S");
     for node in 1..=3 {
         cluster.on(node, "sed -i 's/token: 1000/token: 20000/; s/consensus: .*/consensus: 24000/' /etc/corosync/corosync.conf");
