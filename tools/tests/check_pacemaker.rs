@@ -2,12 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 use std::thread;
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{User, assert_contains_all, has_file, text};
-use uo2cb::protocol::{Checked, CheckedScenario};
+use crate::common::labs::Labs;
+use crate::common::{User, assert_contains_all, expect_exit, fails, has_file, ok, stderr_of, text};
+use uo2cb::protocol::{BrokenRule, Checked, CheckedScenario};
 use uo2cb_test_support::{create_executable, poll};
 
 /// The example cluster: two nodes with one service, and a fence device for each node.
@@ -17,8 +16,8 @@ const CONF: &str = include_str!("../examples/corosync.conf");
 /// Runs the check and returns its exit status, stdout and stderr. The output directory deliberately has a
 /// space in its name.
 fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, String, String) {
-    fs::write(labs.at("corosync.conf"), conf).unwrap();
-    fs::write(labs.at("cib.xml"), cib).unwrap();
+    labs.write("corosync.conf", conf);
+    labs.write("cib.xml", cib);
     let args = format!("lab check --pacemaker cib.xml --corosync corosync.conf {options}");
     // Cluster administrators may have these variables set. They must not affect the check.
     let variables = [("HOSTNAME", "desk"), ("CIB_file", "/nowhere"), ("CIB_shadow", "draft")];
@@ -26,8 +25,14 @@ fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, St
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
+fn cib_without_fencing() -> String {
+    let cib = CIB.replace(r#""stonith-enabled" value="true""#, r#""stonith-enabled" value="false""#);
+    assert_ne!(cib, CIB);
+    cib
+}
+
 fn pacemaker_labs(user: User) -> Option<Labs> {
-    let labs = Labs::of(user).filter(|_| can_unshare(user))?;
+    let labs = Labs::with_namespaces(user)?;
     let all = has_file("/usr/sbin/pacemakerd", "Pacemaker") && has_file("/usr/sbin/corosync", "Corosync");
     all.then_some(labs)
 }
@@ -40,13 +45,10 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
     let [broken] = &checked.broken[..] else { panic!("{output}") };
-    assert_eq!(
-        (&*broken.rule, broken.fault.as_deref(), broken.proved),
-        ("all-dead", Some("cut"), Some(true)),
-        "{output}"
-    );
+    let verdict = (&*broken.rule, broken.fault.as_deref(), broken.proved);
+    assert_eq!(verdict, ("all-dead", Some("cut"), Some(true)), "{output}");
     assert_eq!(broken.why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
-    let page = fs::read_to_string(labs.at("my check/cut/timeline.html")).unwrap();
+    let page = labs.read("my check/cut/timeline.html");
     assert_contains_all(
         &page,
         &["nord fenced sued", "<p>network partition (nord isolated): 20", ">node nord<", ">shop-web<"],
@@ -54,12 +56,12 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     assert_contains_all(&page, &["FAIL: fencing race [all-dead]", "time since fault"]);
     assert_contains_all(&page, &["<td>nord</td><td>shop-web started</td>", "<td>sued fenced by nord</td>"]);
     for word in ["region", "linked", "heartbeat", "o2hb", "the daemon", "mounted on", "Blind faith"] {
-        let page = page.replace(&*labs.at("").to_string_lossy(), "");
+        let page = page.replace(&*labs.path("").to_string_lossy(), "");
         let line = page.lines().find(|line| line.contains(word));
         assert_eq!(line, None, "the page mentions `{word}`, which is internal to the lab");
     }
     assert!(!page.contains("clock jumped back"), "a verdict is written after its moment");
-    let tests = fs::read_to_string(labs.at("tests.xml")).unwrap();
+    let tests = labs.read("tests.xml");
     assert!(tests.contains("tests=\"2\" failures=\"1\"") && tests.contains("node crash on nord"), "{tests}");
     assert!(tests.contains("cause: no fence device has a delay"), "{tests}");
 }
@@ -70,9 +72,9 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn complex_cluster_passes_and_does_not_affect_the_host() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let (alert, ran) = (labs.at("alert"), tempfile::NamedTempFile::new_in("/var/tmp").unwrap());
+    let (alert, ran) = (labs.path("alert"), tempfile::NamedTempFile::new_in("/var/tmp").unwrap());
     fs::write(&alert, format!("#!/bin/sh\necho ran >>{}\n", ran.path().display())).unwrap();
-    for (path, mode) in [(&*alert, 0o755), (ran.path(), 0o666), (&labs.at(""), 0o755)] {
+    for (path, mode) in [(&*alert, 0o755), (ran.path(), 0o666), (&labs.path(""), 0o755)] {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
     }
     let cib =
@@ -90,24 +92,16 @@ fn complex_cluster_passes_and_does_not_affect_the_host() {
         ],
     );
     assert_eq!(fs::read_to_string(ran.path()).unwrap(), "", "no real agent runs");
-    let secrets = Command::new("grep")
-        .args(["-r", "top-secret", "my check"])
-        .current_dir(labs.at(""))
-        .output()
-        .unwrap();
-    assert_eq!(
-        (secrets.status.code(), &*text(&secrets.stdout)),
-        (Some(1), ""),
-        "passwords stay where they are"
-    );
+    let (secrets, _) = expect_exit(labs.external("grep").args(["-r", "top-secret", "my check"]), 1);
+    assert_eq!(secrets, "", "passwords are not copied to the output directory");
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn run_is_repeated_if_the_lab_itself_fails() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let read = |name: &str| fs::read_to_string(labs.at("my check/power").join(name)).unwrap_or_default();
-    let marker = labs.at("my check/power/notes");
+    let read = |name: &str| labs.read_or_empty(&format!("my check/power/{name}"));
+    let marker = labs.path("my check/power/notes");
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-shrink --keep"));
         // Simulate a lab whose switch is starved of CPU, by partitioning the network. Do so before Pacemaker
@@ -117,7 +111,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
         });
         assert!(!checked.is_finished(), "{:?}", checked.join());
         fs::write(&marker, "").unwrap();
-        crate::common::ok(labs.command("lab cut 1").args(["--dir", "my check/power/lab"]));
+        ok(labs.command("lab cut 1").args(["--dir", "my check/power/lab"]));
         checked.join().unwrap()
     });
     assert_eq!(status, Some(0), "{output}{errors}");
@@ -125,7 +119,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     assert!(marker.exists(), "the user's file was removed with the first run");
     let modified = |path| fs::metadata(path).and_then(|found| found.modified()).unwrap();
     assert!(
-        modified(labs.at("my check/power/node.sh")) > modified(marker),
+        modified(labs.path("my check/power/node.sh")) > modified(marker),
         "the first run was not discarded"
     );
     // The directory must hold the repeated run, which had the node crash but not this test's partition.
@@ -137,20 +131,17 @@ fn run_is_repeated_if_the_lab_itself_fails() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn detects_split_brain_without_fencing_as_an_ordinary_user() {
     let Some(labs) = pacemaker_labs(User::Nobody) else { return };
-    let off =
-        CIB.replace("name=\"stonith-enabled\" value=\"true\"", "name=\"stonith-enabled\" value=\"false\"");
-    assert_ne!(off, CIB);
+    let off = cib_without_fencing();
     let (status, output, errors) = check(&labs, [CONF, &off], "--faults cut --no-shrink");
     assert_eq!(status, Some(1), "{output}{errors}");
     assert!(output.starts_with("nord, sued: shop (2 resources), 2 fence devices\n"), "{output}");
-    assert!(
-        output.contains("\nFAIL  split brain [twice]: shop was active on nord and sued for "),
-        "{output}"
-    );
-    assert!(output.contains(" s (risk of data corruption)\n      scenario: network partition ("), "{output}");
-    assert!(
-        output.contains(" isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n"),
-        "{output}"
+    assert_contains_all(
+        &output,
+        &[
+            "\nFAIL  split brain [twice]: shop was active on nord and sued for ",
+            " s (risk of data corruption)\n      scenario: network partition (",
+            " isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n",
+        ],
     );
     assert!(output.ends_with("not tested: the real fence devices, resource agents and disks\n"), "{output}");
 }
@@ -159,8 +150,7 @@ fn detects_split_brain_without_fencing_as_an_ordinary_user() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn quorum_without_fencing_does_not_prevent_split_brain() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let off =
-        CIB.replace("name=\"stonith-enabled\" value=\"true\"", "name=\"stonith-enabled\" value=\"false\"");
+    let off = cib_without_fencing();
     // The node that runs the service loses quorum, and is still stopping the service when the other node
     // starts it.
     let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
@@ -171,9 +161,9 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
         // Create a file that prevents the second scenario from starting. The resulting error must not hide
         // the result of the first scenario.
         poll::until("the first scenario has started", || {
-            checked.is_finished() || labs.at("my check/cut").exists()
+            checked.is_finished() || labs.path("my check/cut").exists()
         });
-        fs::write(labs.at("my check/pause"), "mine").unwrap();
+        labs.write("my check/pause", "mine");
         checked.join().unwrap()
     });
     assert_eq!(status, Some(1), "{output}{errors}");
@@ -201,11 +191,8 @@ fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, Che
 }
 
 fn rules(checked: &Checked) -> Vec<String> {
-    checked
-        .broken
-        .iter()
-        .map(|broken| format!("{} {}", broken.fault.as_deref().unwrap(), broken.rule))
-        .collect()
+    let rule = |broken: &BrokenRule| format!("{} {}", broken.fault.as_deref().unwrap(), broken.rule);
+    checked.broken.iter().map(rule).collect()
 }
 
 /// Inserts `xml` before the end tag of `parent`.
@@ -231,12 +218,8 @@ fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
         runs[3],
         "pass cold nord: nord stayed unclean; nothing started until the partition was healed"
     );
-    assert!(
-        checked
-            .untested
-            .unwrap()
-            .contains(&"the Corosync transport as configured (the lab used no encryption)".into())
-    );
+    let transport = "the Corosync transport as configured (the lab used no encryption)";
+    assert!(checked.untested.unwrap().contains(&transport.into()));
     assert!(checked.hints[0].text.starts_with("if nord or sued loses power, so does its BMC"));
 }
 
@@ -354,12 +337,8 @@ fn storage_fencing_leaves_the_node_running() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn unusable_configurations_are_rejected_early() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    fs::write(labs.at("corosync.conf"), CONF).unwrap();
-    fs::write(
-        labs.at("cib.xml"),
-        "node 1: nord\nprimitive x Dummy\nlocation l x top-secret passwd=top-secret\n",
-    )
-    .unwrap();
+    labs.write("corosync.conf", CONF);
+    labs.write("cib.xml", "node 1: nord\nprimitive x Dummy\nlocation l x top-secret passwd=top-secret\n");
     for (args, why) in [
         ("--pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
         ("--pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
@@ -370,12 +349,8 @@ fn unusable_configurations_are_rejected_early() {
     ] {
         labs.fails(&format!("lab check {args}"), why);
     }
-    assert!(
-        !text(
-            &labs.command("lab check --pacemaker cib.xml --corosync corosync.conf").output().unwrap().stderr
-        )
-        .contains("top-secret")
-    );
+    let errors = stderr_of(&mut labs.command("lab check --pacemaker cib.xml --corosync corosync.conf"));
+    assert!(!errors.contains("top-secret"));
     let token = CONF.replace("version: 2", "token: 5s");
     let maintenance = CIB.replace("stonith-enabled", "maintenance-mode");
     let invalid = CIB.replace("<group id", "<group colour=\"red\" id");
@@ -397,15 +372,11 @@ fn unusable_configurations_are_rejected_early() {
         );
     }
     // Make the boot script of each node fail.
-    fs::write(labs.at("cib.xml"), CIB).unwrap();
-    fs::create_dir(labs.at("bin")).unwrap();
-    create_executable::script(&labs.at("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
-    let path = format!("{}:{}", labs.at("bin").display(), std::env::var("PATH").unwrap());
+    labs.write("cib.xml", CIB);
+    fs::create_dir(labs.path("bin")).unwrap();
+    create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
+    let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
     let mut broken =
         labs.command("lab check --pacemaker cib.xml --corosync corosync.conf --faults cold --within 60m");
-    crate::common::fails(
-        broken.env("PATH", path),
-        3,
-        " exited with status 5: setpriv failed; see check/cold/n",
-    );
+    fails(broken.env("PATH", path), 3, " exited with status 5: setpriv failed; see check/cold/n");
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{AS_NOBODY, PYTHON, User, has_file, is_root, text};
+use crate::common::{AS_NOBODY, PYTHON, User, expect_exit, has_file, is_root, text};
 use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::{BrokenRule, Checked};
 use uo2cb_test_support::create_executable;
@@ -24,6 +24,12 @@ use uo2cb_test_support::poll::until;
 /// The labs are mostly idle, so several can run in parallel.
 const PARALLEL_LABS: usize = 6;
 const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
+
+/// A patch that makes the example stack declare a silent node dead without fencing it.
+const NO_FENCING: &str = r#"
+-    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
++    return True
+"#;
 
 fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
     let next = AtomicUsize::new(0);
@@ -43,13 +49,13 @@ fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
 fn labs_with_example(user: User, patch: &str) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(user))?;
     let stack = fs::read_to_string(EXAMPLE_STACK).unwrap();
-    create_executable::script(&labs.at("stack.py"), &buggy_stacks::apply_patch(stack, patch));
+    create_executable::script(&labs.path("stack.py"), &buggy_stacks::apply_patch(stack, patch));
     Some(labs)
 }
 
 fn labs_with_shell_stack(script: &str) -> Option<Labs> {
-    let labs = Labs::of(User::Current).filter(|_| can_unshare(User::Current))?;
-    create_executable::script(&labs.at("stack.sh"), &format!("#!/bin/sh\n{script}\n"));
+    let labs = Labs::with_namespaces(User::Current)?;
+    create_executable::script(&labs.path("stack.sh"), &format!("#!/bin/sh\n{script}\n"));
     Some(labs)
 }
 
@@ -62,12 +68,9 @@ fn assert_example_passes(user: User, options: &str) {
     };
     assert!(verdict.starts_with("PASS  no violations in 2 runs ("), "{output}");
     assert!(activity.starts_with("stack activity: ") && !activity.contains(": 0 symlinks"), "{output}");
-    assert!(
-        detection_time.starts_with("failure detection time: ")
-            && detection_time.ends_with(" faults lasted longer)"),
-        "{output}"
-    );
-    assert!(!labs.at("check").exists(), "nothing is left");
+    assert!(detection_time.starts_with("failure detection time: "), "{output}");
+    assert!(detection_time.ends_with(" faults lasted longer)"), "{output}");
+    assert!(!labs.path("check").exists(), "nothing is left");
 }
 
 #[test]
@@ -165,13 +168,13 @@ fn wrong_stacks_are_found() {
         let broken = &checked.broken[0];
         let rules = [&buggy.violates[..], &["rest", "dead"]].concat();
         assert!(rules.contains(&broken.rule.as_str()), "{}: {broken:?}", buggy.name);
-        let page = fs::read_to_string(labs.at(&format!("{}/timeline.html", broken.folder))).unwrap();
+        let page = labs.read(&format!("{}/timeline.html", broken.folder));
         assert!(page.contains(&broken.text), "the page shows it");
         assert!(page.contains(&format!("[{}] at ", broken.rule)), "{}: it has a marker", buggy.name);
         let mut printed = Keys::new();
         collect_keys(&mut printed, "", &serde_json::to_value(&checked).unwrap());
         assert!(printed.is_subset(&documented_keys("lab check --json")), "{printed:?}");
-        assert!(fs::read_to_string(labs.at("tests.xml")).unwrap().contains("failures=\"1\""));
+        assert!(labs.read("tests.xml").contains("failures=\"1\""));
     });
 }
 
@@ -196,9 +199,8 @@ for node in $UO2CB_NODES; do until [ -e "$OLDPWD/$node.ready" ]; do sleep 0.1; d
 link "$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    let output = labs.run("lab check --json --seed 1 --only none --within 3s -- ./stack.sh");
-    assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
-    let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
+    let (output, _) = labs.expect_exit("lab check --json --seed 1 --only none --within 3s -- ./stack.sh", 1);
+    let checked: Checked = serde_json::from_str(&output).unwrap();
     assert_eq!(checked.broken[0].rule, "dead", "{checked:?}");
     assert!(labs.read("check/1/timeline.html").contains(&checked.broken[0].text));
 }
@@ -245,15 +247,11 @@ fn stack_exit_with_status_125_is_a_violation() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn verdict_is_written_before_shrinking() {
-    let patch = r#"
--    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
-+    return True
-"#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
     let mut check =
         labs.command("lab check --json --runs 4 --notice 2s --faults cut --junit tests.xml -- ./stack.py");
     let mut check = check.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let read = |name: &str| fs::read_to_string(labs.at(name)).unwrap_or_default();
+    let read = |name: &str| labs.read_or_empty(name);
     let verdict =
         || (1..=4).map(|seed| read(&format!("check/{seed}/broken.json"))).find(|text| !text.is_empty());
     until("a rule is broken", || {
@@ -262,7 +260,7 @@ fn verdict_is_written_before_shrinking() {
     let broken: BrokenRule = serde_json::from_str(&verdict().unwrap()).unwrap();
     assert_eq!(broken.rule, "alive");
     until("runs are replayed", || {
-        let runs = fs::read_dir(labs.at("check")).unwrap().flatten();
+        let runs = fs::read_dir(labs.path("check")).unwrap().flatten();
         runs.into_iter().any(|run| run.file_name().to_string_lossy().contains('-'))
     });
     // The verdict is also printed if the check is terminated by a signal.
@@ -278,8 +276,8 @@ fn verdict_is_written_before_shrinking() {
 fn keep_option_retains_run_directories() {
     let Some(labs) = labs_with_example(User::Current, "") else { return };
     labs.ok("lab check --seed 1 --only none --within 60s --keep -- ./stack.py");
-    let page = fs::read_to_string(labs.at("check/1/timeline.html")).unwrap();
-    assert!(page.contains("killed") && labs.at("check/1/n1.out").exists());
+    let page = labs.read("check/1/timeline.html");
+    assert!(page.contains("killed") && labs.path("check/1/n1.out").exists());
 }
 
 /// A minority that fences the majority is safe but reduces availability, so it causes only a warning.
@@ -291,9 +289,8 @@ fn warns_if_a_minority_fences_the_majority() {
 +    if False:
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    let output = labs.ok("lab check --json --runs 4 --faults cut-in --at-most 1 -- ./stack.py");
-    let checked: Checked = serde_json::from_str(&output).unwrap();
-    assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{output}");
+    let checked: Checked = labs.json("lab check --json --runs 4 --faults cut-in --at-most 1 -- ./stack.py");
+    assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
 }
 
 #[test]
@@ -303,9 +300,8 @@ fn stack_that_does_not_start_is_inconclusive() {
         ("./stack.sh", "n3 is not a member of region R); stack output: no such cluster; see check/1"),
         ("./nothing", "run: ./nothing: No such file or directory"),
     ] {
-        let output = labs.run(&format!("lab check --seed 1 --within 1s -- {command}"));
-        let printed = text(&output.stderr);
-        assert!(output.status.code() == Some(3) && printed.trim_end().ends_with(why), "{printed}");
+        let (_, printed) = labs.expect_exit(&format!("lab check --seed 1 --within 1s -- {command}"), 3);
+        assert!(printed.trim_end().ends_with(why), "{printed}");
         assert!(printed.starts_with("uo2cb: INCONCLUSIVE: "), "{printed}");
     }
 }
@@ -314,7 +310,7 @@ fn stack_that_does_not_start_is_inconclusive() {
 #[test]
 fn inconclusive_check_replaces_stale_results() {
     let Some(labs) = labs_with_shell_stack("") else { return };
-    fs::write(labs.at("file"), "").unwrap();
+    labs.write("file", "");
     for (command, why) in [
         ("-- ./nothing", "run: ./nothing: No such file or directory"),
         ("-- no-such-command", "run: no-such-command: No such file or directory"),
@@ -322,18 +318,18 @@ fn inconclusive_check_replaces_stale_results() {
         ("--output file/check -- ./stack.sh", "file/check: Not a directory"),
         ("--faults clock -- ./stack.sh", "--faults clock requires --vm"),
     ] {
-        fs::write(labs.at("tests.xml"), "<testsuite tests=\"1\" failures=\"0\"/>").unwrap();
-        fs::create_dir_all(labs.at("check/1")).unwrap();
-        fs::write(labs.at("check/1/timeline.html"), "<title>uo2cb: lab check, seed 1").unwrap();
+        labs.write("tests.xml", "<testsuite tests=\"1\" failures=\"0\"/>");
+        fs::create_dir_all(labs.path("check/1")).unwrap();
+        labs.write("check/1/timeline.html", "<title>uo2cb: lab check, seed 1");
         let started_at = Instant::now();
-        let output = labs.run(&format!("lab check --seed 1 --junit tests.xml {command}"));
-        let (printed, usage) = (text(&output.stderr), command.starts_with("--faults"));
-        assert_eq!(output.status.code(), Some(if usage { 2 } else { 3 }), "{printed}");
+        let status = if command.starts_with("--faults") { 2 } else { 3 };
+        let (_, printed) =
+            labs.expect_exit(&format!("lab check --seed 1 --junit tests.xml {command}"), status);
         assert!(printed.trim_end().ends_with(why) && printed.lines().count() == 1, "{printed}");
         assert!(started_at.elapsed() < Duration::from_secs(10), "no lab is needed for that");
-        let tests = fs::read_to_string(labs.at("tests.xml")).unwrap();
+        let tests = labs.read("tests.xml");
         assert!(tests.contains("errors=\"1\"") && tests.contains(why), "{tests}");
-        let still_exists = labs.at("check/1/timeline.html").exists();
+        let still_exists = labs.path("check/1/timeline.html").exists();
         assert_eq!(still_exists, command.starts_with("--output"), "{command}");
     }
     let started_at = Instant::now();
@@ -348,11 +344,9 @@ fn inconclusive_check_replaces_stale_results() {
 fn error_of_a_crashed_stack_is_quoted() {
     let stack = "[ $UO2CB_NODE = n1 ] || { echo waits; exec sleep 60; }\necho it cannot read x.conf\necho ends\nexit 1";
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    let output = labs.run("lab check --seed 1 --within 2s --junit tests.xml -- ./stack.sh");
-    let printed = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(3), "{printed}");
-    assert!(printed.contains("; stack output: it cannot read x.conf; see check/1"), "{printed}");
-    assert!(fs::read_to_string(labs.at("tests.xml")).unwrap().contains("it cannot read x.conf"));
+    let why = "; stack output: it cannot read x.conf; see check/1";
+    labs.expect_error("lab check --seed 1 --within 2s --junit tests.xml -- ./stack.sh", 3, why);
+    assert!(labs.read("tests.xml").contains("it cannot read x.conf"));
 }
 
 /// The check runs in a chroot, where user namespaces cannot be created. The nodes still start, because they
@@ -360,28 +354,19 @@ fn error_of_a_crashed_stack_is_quoted() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {
-    let Some(labs) = labs_with_example(User::Nobody, "").filter(|_| is_root("lab check without namespaces"))
-    else {
-        return;
-    };
-    fs::create_dir(labs.at("root")).unwrap();
+    let what = "lab check without namespaces";
+    let Some(labs) = labs_with_example(User::Nobody, "").filter(|_| is_root(what)) else { return };
+    fs::create_dir(labs.path("root")).unwrap();
     let (dir, nobody) = (labs.env.dir.path().display().to_string(), AS_NOBODY.join(" "));
     let script = format!(
         "mount --make-rprivate /; mount --rbind / root; mount -t tmpfs none root/dev/net; exec chroot root {nobody} \
          sh -c 'cd {dir}; exec ./uo2cb lab check --seed 1 --faults kill --within 600s --junit tests.xml -- ./stack.py'"
     );
     let started_at = Instant::now();
-    let output = labs.external("unshare").args(["--mount", "sh", "-ec", &script]).output().unwrap();
-    let printed = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(3), "{printed}");
-    assert!(
-        printed.contains("cannot create namespaces") && !printed.contains("cluster did not form"),
-        "{printed}"
-    );
+    let (_, printed) = expect_exit(labs.external("unshare").args(["--mount", "sh", "-ec", &script]), 3);
+    assert!(printed.contains("cannot create namespaces"), "{printed}");
+    assert!(!printed.contains("cluster did not form"), "{printed}");
     // If the check had started the stack, it would have waited for the whole `--within` time.
-    assert!(
-        started_at.elapsed() < Duration::from_secs(500),
-        "the stack is not even started: {:?}",
-        started_at.elapsed()
-    );
+    let elapsed = started_at.elapsed();
+    assert!(elapsed < Duration::from_secs(500), "the stack is not even started: {elapsed:?}");
 }

@@ -9,8 +9,8 @@ use std::process::Command;
 
 use crate::common::labs::can_unshare;
 use crate::common::{
-    AS_NOBODY, PYTHON, TestEnv, User, can_mount, has_file, mounts_below, nobody_can_mount, program, skip,
-    text,
+    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, has_file, mounts_below,
+    nobody_can_mount, program, skip, stdout_of, succeeds,
 };
 use uo2cb::lab::Lab;
 use uo2cb::protocol::LabNodeState;
@@ -39,10 +39,6 @@ fn the_example_with_a_lab_in_rust() -> Result<(), Box<dyn Error>> {
     #[path = "../examples/ci/lab.rs"]
     mod example;
     example::a_node_dies_and_returns()
-}
-
-fn succeeds(command: &[&str]) -> bool {
-    Command::new(command[0]).args(&command[1..]).output().is_ok_and(|output| output.status.success())
 }
 
 fn copy_examples(env: &TestEnv) -> PathBuf {
@@ -83,11 +79,10 @@ fn run_job(wrapper: &[&str], job: &[&str]) {
     // same port, so the subnet is unique.
     let [high, low] = uo2cb_test_support::port::reserve().to_be_bytes();
     let net = format!("127.{high}.{low}");
-    let path = format!("{}:/usr/bin:/bin", env.dir.path().display());
+    let path = env.search_path();
     let environment = [("PATH", path.as_str()), ("JOB_NET", &net), ("TMPDIR", deep.to_str().unwrap())];
-    let output = command.current_dir(job_dir).env_clear().envs(environment).output().unwrap();
-    let printed = text(&output.stdout) + &text(&output.stderr);
-    assert!(output.status.success(), "{job:?}: {printed}");
+    let (out, err) = expect_exit(command.current_dir(job_dir).env_clear().envs(environment), 0);
+    let printed = out + &err;
     assert!(printed.contains("passed") || printed.contains("\nOK\n"), "{job:?}: {printed}");
     assert!(!printed.contains(" 0 passed") && !printed.contains("skipped"), "{job:?}: {printed}");
     assert_eq!(mounts_below(job_dir), Vec::<PathBuf>::new());
@@ -162,10 +157,7 @@ fn lab_can_be_controlled_from_rust() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn violation_fails_a_pytest_test() {
-    if !can_mount() || !has_pytest() {
-        return;
-    }
-    let env = TestEnv::new();
+    let Some(env) = TestEnv::mountable().filter(|_| has_pytest()) else { return };
     let dir = copy_examples(&env);
     let test = format!(
         "import pytest, subprocess\n\n@pytest.mark.lab('--nodes 2 --mode user')\ndef test_wrong(lab):\n    \
@@ -173,10 +165,9 @@ fn violation_fails_a_pytest_test() {
          lab.call('{EVICT_LIVE_NODE}')\n"
     );
     fs::write(dir.join("test_wrong.py"), test).unwrap();
-    let path = format!("{}:/usr/bin:/bin", program().parent().unwrap().display());
     let mut pytest = env.external(PYTHON);
-    pytest.args([&PYTEST[1..], &["test_wrong.py"]].concat()).current_dir(&dir).env("PATH", path);
-    let stdout = text(&pytest.env("TMPDIR", &dir).output().unwrap().stdout);
+    pytest.args(&PYTEST[1..]).arg("test_wrong.py").current_dir(&dir).env("PATH", env.search_path());
+    let stdout = stdout_of(pytest.env("TMPDIR", &dir));
     assert!(stdout.contains("\nFAIL  live node evicted [alive]: n1 removed n2 from region R"), "{stdout}");
     assert!(stdout.contains("= 1 failed in "), "{stdout}");
 }
@@ -199,7 +190,7 @@ fn conftest_ignores_pytest_items_without_fixtures() {
     fs::copy(Path::new(EXAMPLES).join("conftest.py"), dir.path().join("conftest.py")).unwrap();
     let mut pytest = Command::new(PYTHON);
     pytest.args(&PYTEST[1..]).args(["-p", "plugin", "--doctest-modules"]).current_dir(dir.path());
-    let stdout = text(&pytest.env("PYTHONDONTWRITEBYTECODE", "1").output().unwrap().stdout);
+    let stdout = stdout_of(pytest.env("PYTHONDONTWRITEBYTECODE", "1"));
     assert!(stdout.contains("= 2 passed in "), "{stdout}");
 }
 
@@ -207,21 +198,12 @@ fn conftest_ignores_pytest_items_without_fixtures() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn missing_stack_fails_its_test_immediately() {
-    if !can_mount() || !has_pytest() {
-        return;
-    }
-    let env = TestEnv::new();
+    let Some(env) = TestEnv::mountable().filter(|_| has_pytest()) else { return };
     for name in ["conftest.py", "test_lab.py"] {
-        fs::write(env.path(name), env.ok(&format!("examples ci/{name}"))).unwrap();
+        env.write(name, env.ok(&format!("examples ci/{name}")));
     }
-    let path = format!("{}:/usr/bin:/bin", program().parent().unwrap().display());
-    let mut pytest = env.external(PYTHON);
-    pytest.args(&PYTEST[1..]).current_dir(env.dir.path()).env("PATH", path);
-    let stdout = text(&pytest.output().unwrap().stdout);
-    assert!(
-        stdout.contains("the stack is missing or not executable") && stdout.contains("= 1 failed in "),
-        "{stdout}"
-    );
+    let stdout = stdout_of(env.external(PYTHON).args(&PYTEST[1..]).env("PATH", env.search_path()));
+    assert_contains_all(&stdout, &["the stack is missing or not executable", "= 1 failed in "]);
 }
 
 /// Runs the `lab check` command lines of the GitHub and GitLab jobs, which expect uo2cb in a subdirectory of
@@ -237,7 +219,7 @@ fn lab_check_commands_of_the_ci_jobs_pass() {
         let job = fs::read_to_string(Path::new(EXAMPLES).join(name)).unwrap();
         let check = job.lines().find_map(|line| line.split_once("uo2cb lab check ")).unwrap().1;
         env.ok(&format!("lab check --seed 1 --only none {check}"));
-        let tests = fs::read_to_string(env.path("stack.xml")).unwrap();
+        let tests = env.read("stack.xml");
         assert!(tests.contains("failures=\"0\" errors=\"0\""), "{tests}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -14,12 +14,11 @@ use crate::common::processes::marked;
 use crate::common::random_kill::MARKER_VAR;
 use crate::common::terminal::Terminal;
 use crate::common::{
-    Daemon, TestEnv, assert_contains_all, can_mount, configfs_setup, fails, has_terminated, kill, ok,
-    program, skip, text, until,
+    Daemon, TestEnv, assert_contains_all, can_mount, configfs_setup, fails, kill, ok, program, skip,
+    stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
 };
 use uo2cb::mountpoint;
 use uo2cb::protocol::{Line, View};
-use uo2cb_test_support::poll::until_some;
 use uo2cb_test_support::port::reserve;
 
 #[test]
@@ -41,7 +40,7 @@ fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
     assert_eq!(env.ok("umount config/"), "");
     assert!(!mountpoint::ours(&env.mount));
     assert!(!socket.exists());
-    until("the process has exited", || has_terminated(pid));
+    wait_for_termination(pid);
     let log = env.log(pid);
     assert!(log.lines().last().unwrap().ends_with("INFO  stopped"), "{log}");
     env.fails("umount config", 1, "no uo2cb node of this user is mounted there");
@@ -51,9 +50,9 @@ fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
 #[test]
 fn bad_mount_points() {
     let env = TestEnv::new();
-    fs::write(env.path("file"), "").unwrap();
+    env.write("file", "");
     fs::create_dir(env.path("full")).unwrap();
-    fs::write(env.path("full/file"), "").unwrap();
+    env.write("full/file", "");
     env.fails("mount none", 1, "none: no such directory");
     env.fails("umount none", 1, "none: no such directory");
     if can_mount() {
@@ -73,13 +72,9 @@ fn usage_errors_exit_with_2() {
     env.fails("mount config --log -", 2, "--log - requires `uo2cb mount --foreground`");
     env.fails("mount config --mainline --heartbeat-mode user", 2, "--mainline");
     for line in ["mount config --like 5.10", "run --like 7.3.4-1 -- true", "lab up --like 7.4"] {
-        let output = env.run(line);
-        assert_eq!(output.status.code(), Some(2), "{line}");
-        let first = text(&output.stderr).lines().next().map(str::to_owned);
-        assert!(
-            first.is_some_and(|first| first.contains("expected a kernel version from 6.1 to 7.3")),
-            "{line}"
-        );
+        let (_, err) = env.expect_exit(line, 2);
+        let first = err.lines().next().unwrap();
+        assert!(first.contains("expected a kernel version from 6.1 to 7.3"), "{line}");
     }
     for line in [
         "",
@@ -96,7 +91,7 @@ fn usage_errors_exit_with_2() {
         "wait up n --timeout x",
         "completions tcsh",
     ] {
-        assert_eq!(env.run(line).status.code(), Some(2), "{line}");
+        env.expect_exit(line, 2);
     }
 }
 
@@ -127,16 +122,14 @@ fn format_writes_every_byte() {
 #[test]
 fn unmounting_one_tree_stops_the_node() {
     let Some(env) = TestEnv::mountable() else { return };
-    for dir in ["sys", "debug"] {
-        fs::create_dir(env.path(dir)).unwrap();
-    }
+    env.create_dirs(&["sys", "debug"]);
     env.ok("mount config --sysfs sys --debugfs debug");
     let pid = env.pid();
     let debug = env.mount.with_file_name("debug");
     assert_eq!(fs::read_to_string(debug.join("o2hb/livenodes")).unwrap(), "\n");
     env.fails("mount debug", 1, &format!("already mounted there (pid {pid})"));
     mountpoint::detach(&debug).unwrap();
-    until("the process has exited", || has_terminated(pid));
+    wait_for_termination(pid);
     assert!(!mountpoint::ours(&env.mount));
     assert!(env.log(pid).contains("debug was unmounted"));
     assert!(!env.run_dir().join(format!("{pid}.sock")).exists());
@@ -144,11 +137,8 @@ fn unmounting_one_tree_stops_the_node() {
 
 #[test]
 fn shutdown_is_clean_under_load() {
-    if !can_mount() {
-        return;
-    }
     for signal in [None, Some(libc::SIGTERM), Some(libc::SIGINT), None, Some(libc::SIGTERM)] {
-        let env = TestEnv::new();
+        let Some(env) = TestEnv::mountable() else { return };
         let pid = env.mount();
         env.create_cluster();
         let _watch = env.subscribe("watch");
@@ -168,7 +158,7 @@ fn shutdown_is_clean_under_load() {
                 Some(signal) => kill(pid, signal),
             }
         });
-        until("the process has exited", || has_terminated(pid));
+        wait_for_termination(pid);
         assert!(!mountpoint::ours(&env.mount));
         let log = env.log(pid);
         assert!(!log.contains("left unanswered") && log.contains("INFO  stopped"), "{log}");
@@ -265,7 +255,7 @@ fn interrupted_demo_cleans_up() {
         let env = TestEnv::new();
         // The disk demo waits for heartbeats, so it is still running when it is interrupted.
         let mut child = demo(&env, "--disk").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        let mut lines = stdout_lines(&mut child);
         assert!(lines.any(|line| line.starts_with(after_line)));
         match how {
             "Ctrl-C" => kill(child.id() as i32, libc::SIGINT),
@@ -322,14 +312,12 @@ fn watch_and_hold_exit_when_their_pipe_is_closed() {
     let Some(env) = TestEnv::mounted("") else { return };
     for args in ["watch", "hold R", "watch --json"] {
         let mut child = env.command(args).stdout(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(child.stdout.take().unwrap());
-        let mut line = String::new();
-        lines.read_line(&mut line).unwrap();
+        let mut lines = stdout_lines(&mut child);
+        let line = lines.next().unwrap();
         assert!(line.contains("up"), "{line}");
         drop(lines);
         // The command must exit even though no further event arrives.
-        let status = until_some("the process has exited", || child.try_wait().unwrap());
-        assert!(status.success(), "{args}");
+        assert!(wait_for_exit(&mut child).success(), "{args}");
     }
     until("released", || env.status().regions[0].holds == 0);
     assert_eq!(env.status().consumers, 0);
@@ -404,11 +392,10 @@ const SHELLS: [(&str, &str); 3] = [
 
 /// Returns the shell's completions for `line`. The zsh script waits until `wanted` appears on the terminal.
 fn shell_completions(env: &TestEnv, (shell, script): (&str, &str), line: &str, wanted: &str) -> String {
-    let path = format!("{}:/usr/bin:/bin", program().parent().unwrap().display());
     let script = script.replace("@LINE@", line).replace("@WANTED@", wanted);
     let mut command = env.external(shell);
-    command.args(["-c", &script]).env("PATH", path).env("HOME", env.dir.path()).env("TERM", "dumb");
-    text(&command.output().unwrap().stdout)
+    command.args(["-c", &script]).env("PATH", env.search_path());
+    stdout_of(command.env("HOME", env.dir.path()).env("TERM", "dumb"))
 }
 
 fn completes_options_regions_and_mounts(shell: &str) {
@@ -416,7 +403,7 @@ fn completes_options_regions_and_mounts(shell: &str) {
     if env.external(shell).arg("--version").output().is_err() {
         return skip(&format!("completions in {shell}: it is not installed"));
     }
-    fs::write(env.path("script"), env.ok(&format!("completions {shell}"))).unwrap();
+    env.write("script", env.ok(&format!("completions {shell}")));
     fs::create_dir(env.at("cluster/c/heartbeat/8F3C0D9A")).unwrap();
     let mount = env.mount.to_str().unwrap();
     let shell = SHELLS.into_iter().find(|(name, _)| *name == shell).unwrap();
@@ -458,10 +445,8 @@ fn help_pages_use_the_pager_on_a_terminal() {
     let env = TestEnv::new();
     assert_eq!(env.ok("help LAB"), env.ok("help labs"));
     for name in ["tools", "RUN", "RUN.md"] {
-        let mut terminal = Terminal::new(
-            &env,
-            &format!("PAGER=\"sed 's/^/paged: /'\" '{}' help {name}", program().display()),
-        );
+        let line = format!("PAGER=\"sed 's/^/paged: /'\" '{}' help {name}", program().display());
+        let mut terminal = Terminal::new(&env, &line);
         terminal.wait("paged: # ");
         terminal.wait_for_exit();
     }
@@ -491,10 +476,8 @@ fn node_notifies_systemd_and_exports_metrics() {
         fs::create_dir(daemon.env.at("cluster/d")).unwrap_err();
         let metrics = daemon.env.ok("metrics");
         assert_contains_all(&metrics, &["\nuo2cb_events_total 1\n", "\nuo2cb_refusals_total 1\n"]);
-        assert_contains_all(
-            &metrics,
-            &["\nuo2cb_node_up{node=\"n1\"} 1\n", "\nuo2cb_region_nodes{region=\"R\"} 1\n"],
-        );
+        assert_contains_all(&metrics, &["\nuo2cb_node_up{node=\"n1\"} 1\n"]);
+        assert_contains_all(&metrics, &["\nuo2cb_region_nodes{region=\"R\"} 1\n"]);
     }
 }
 
@@ -502,17 +485,13 @@ fn node_notifies_systemd_and_exports_metrics() {
 #[test]
 fn metrics_report_a_dead_or_unstarted_node_as_down() {
     let Some(env) = TestEnv::mountable() else { return };
-    for name in ["a", "b"] {
-        fs::create_dir(env.path(name)).unwrap();
-    }
+    env.create_dirs(&["a", "b"]);
     let write = |name: &str| {
-        env.ok(&format!("metrics --mount {name} --output {name}.prom"));
+        let file = format!("{name}.prom");
+        env.ok(&format!("metrics --mount {name} --output {file}"));
         // The exporter runs as another user, so the file must be world-readable.
-        assert_eq!(
-            fs::metadata(env.path(format!("{name}.prom"))).unwrap().permissions().mode() & 0o777,
-            0o644
-        );
-        env.read(&format!("{name}.prom"))
+        assert_eq!(fs::metadata(env.path(&file)).unwrap().permissions().mode() & 0o777, 0o644);
+        env.read(&file)
     };
     let up = |name: &str, value: u8| format!("uo2cb_up{{mount=\"{}\"}} {value}\n", env.path(name).display());
     assert!(write("a").ends_with(&up("a", 0)));

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use crate::common::{TestEnv, can_mount, fails, has_terminated, ok, skip, text, until};
+use crate::common::{TestEnv, can_mount, expect_exit, fails, has_terminated, ok, skip, text, until};
 use uo2cb::protocol::RegionPhase;
 use uo2cb::setup::{Cluster, Conf};
 use uo2cb_test_support::port::reserve;
@@ -36,7 +36,7 @@ fn an_ordinary_user_has_a_steady_region_when_mount_returns() {
 #[test]
 fn failed_setup_leaves_nothing_mounted() {
     let Some(env) = TestEnv::mountable() else { return };
-    fs::write(env.path("bad.conf"), "cluster:\n\tname = c\n\nnode:\n\tcluster = c\n").unwrap();
+    env.write("bad.conf", "cluster:\n\tname = c\n\nnode:\n\tcluster = c\n");
     let n1 = format!("--nodes n1=127.0.0.1:{} --local", reserve());
     let no_address = "node n1 cannot listen: 192.0.2.1 is not an address of this host (EADDRNOTAVAIL)";
     for (options, status, why) in [
@@ -60,10 +60,7 @@ fn failed_setup_leaves_nothing_mounted() {
         ("--cluster-conf bad.conf", 1, "uo2cb: bad.conf:4: this node stanza has no ip_port"),
         ("--local n1", 2, "--nodes"),
     ] {
-        let output = env.run(&format!("mount config {options}"));
-        let error = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{options}: {error}");
-        assert!(error.contains(why), "{options}: {error}");
+        env.expect_error(&format!("mount config {options}"), status, why);
         assert!(env.mounts().is_empty(), "{options}");
         let leftovers = fs::read_dir(env.run_dir()).into_iter().flatten().count();
         assert_eq!(leftovers, 0, "{options}");
@@ -164,26 +161,24 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
         lines.sort();
         lines
     };
+    let warns = |conf: &Conf| conf.warnings.iter().any(|warning| warning.what.contains("would reject"));
     let mut count = 0;
     for (from, to) in edits.iter().flat_map(|(from, to)| to.iter().map(move |to| (*from, *to))) {
         count += 1;
         assert!(VALID.contains(from), "{from}");
         let edited = if from.is_empty() { VALID.to_owned() } else { VALID.replace(from, to) };
-        fs::write(env.path("cluster.conf"), &edited).unwrap();
+        env.write("cluster.conf", &edited);
         let theirs = o2cb.output().unwrap();
         let ours = Conf::read(edited.as_bytes(), Some("web"));
         let context = || format!("{edited:?}\nthe tool: {theirs:?}\nhere: {ours:?}");
         if !theirs.status.success() {
             refused += 1;
-            let output = ours
-                .as_ref()
-                .map_or(true, |conf| conf.warnings.iter().any(|one| one.what.contains("would reject")));
-            assert!(output, "{}", context());
+            assert!(ours.as_ref().map_or(true, warns), "{}", context());
             continue;
         }
         let conf = ours.as_ref().unwrap_or_else(|_| panic!("{}", context()));
-        assert!(!conf.warnings.iter().any(|one| one.what.contains("would reject")), "{}", context());
-        fs::write(env.path("cluster.conf"), conf.cluster.to_conf()).unwrap();
+        assert!(!warns(conf), "{}", context());
+        env.write("cluster.conf", conf.cluster.to_conf());
         assert_eq!(normalize(&ok(&mut o2cb)), normalize(&text(&theirs.stdout)), "{}", context());
     }
     assert!((20..count - 20).contains(&refused), "{refused} of {count}");
@@ -201,18 +196,17 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
          node:\r\n\tname = n1\r\n\tcluster = web\r\n\tnumber = 7\r\n\tip_address = 127.0.0.1\r\n\tip_port = {}\r\n",
         reserve()
     );
-    fs::write(env.path("web.conf"), &conf).unwrap();
+    env.write("web.conf", &conf);
     let through_pipe = |command: &str| {
-        let output = env.shell(&format!("cat web.conf | \"$0\" {command}")).output().unwrap();
-        assert!(output.status.success(), "{command}: {}", text(&output.stderr));
+        let (out, err) = expect_exit(&mut env.shell(&format!("cat web.conf | \"$0\" {command}")), 0);
         let expected = [
             "uo2cb: warning: /dev/stdin:1: the line ends with a carriage return (Windows line ending); \
              ocfs2-tools would reject this file (and 4 more lines)"
                 .to_owned(),
             format!("uo2cb: region {region} was not started; add --region {region}=DEVICE to start it"),
         ];
-        assert_eq!(text(&output.stderr).lines().collect::<Vec<_>>(), expected, "{command}");
-        output.stdout
+        assert_eq!(err.lines().collect::<Vec<_>>(), expected, "{command}");
+        out
     };
     through_pipe("mount config --cluster-conf /dev/stdin --local n1");
     assert_eq!(fs::read_to_string(env.at("cluster/web/node/n1/num")).unwrap(), "7\n");
@@ -220,7 +214,7 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
     // ocfs2-tools would match this host name with the node n1.
     let show = "cat /etc/ocfs2/cluster.conf /sys/kernel/config/cluster/web/node/n1/local";
     let stdout = through_pipe(&format!("run --cluster-conf /dev/stdin --hostname N1.example.com -- {show}"));
-    assert_eq!(text(&stdout), format!("{conf}1\n"));
+    assert_eq!(stdout, format!("{conf}1\n"));
 }
 
 #[test]
@@ -243,7 +237,7 @@ fn local_node_is_chosen_as_by_ocfs2_tools() {
         let [one, two] = nodes;
         let port = reserve();
         let members = format!("{one}=127.0.0.1:{port},{two}=127.0.0.2:{port}").parse::<Cluster>().unwrap();
-        fs::write(env.path("cluster.conf"), Cluster { name: "web".into(), ..members }.to_conf()).unwrap();
+        env.write("cluster.conf", Cluster { name: "web".into(), ..members }.to_conf());
         let theirs = env.command(&format!("run --hostname {host} -- sh -c")).arg(&register).output().unwrap();
         assert_eq!(text(&theirs.stdout), found, "{host} {nodes:?}: {theirs:?}");
         let mut ours = env.command(&format!("run --hostname {host} --cluster-conf cluster.conf -- sh -c"));

@@ -70,7 +70,7 @@ impl Shell {
         let env = TestEnv::mountable().filter(|_| has_file(self.requires, "completions in a shell"))?;
         env.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
         install_recorder(&env);
-        fs::write(env.path(self.name), env.ok(&format!("completions {}", self.name))).unwrap();
+        env.write(self.name, env.ok(&format!("completions {}", self.name)));
         let path = format!("{}:/usr/bin:/bin", env.path("bin").display());
         let environment =
             format!("HOME='{}' PATH='{path}' LC_ALL=C.UTF-8 HISTFILE=", env.dir.path().display());
@@ -122,12 +122,8 @@ fn assert_completions_are_quoted(shell: &Shell) {
             }
             let what = format!("{shell}: uo2cb hold -- {quote}<Tab> for {}", name.escape_ascii());
             terminal.press(&format!("uo2cb hold -- {quote}\t\r"));
-            let wanted = [b"hold\0--\0", name, b"\0"].concat();
-            assert_eq!(
-                recorded_args(&env, &what).escape_ascii().to_string(),
-                wanted.escape_ascii().to_string(),
-                "{what}"
-            );
+            let (args, wanted) = (recorded_args(&env, &what), [b"hold\0--\0", name, b"\0"].concat());
+            assert_eq!(args.escape_ascii().to_string(), wanted.escape_ascii().to_string(), "{what}");
             assert!(!env.path("made").exists(), "{what}: something was run");
         }
         fs::remove_dir(&region).unwrap();

@@ -1,12 +1,12 @@
 //! Tests of `uo2cb watch`, `uo2cb hold` and other clients of the control socket.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{TestEnv, kill, receive_response, send_request, until};
+use crate::common::{TestEnv, kill, receive_response, send_request, stdout_lines, until};
 use serde_json::{Value, json};
 use uo2cb::control::Failure;
 use uo2cb::protocol::{Edge, Word};
@@ -49,9 +49,9 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
         assert!(hold.lines()[1].contains("n1 (1) down, unlinked by pid"));
         assert_eq!(fs::remove_dir(&region).unwrap_err().raw_os_error(), Some(libc::EBUSY));
         hold.signal(signal);
-        let status = hold.child.wait().unwrap();
+        let code = hold.wait_for_exit();
         if signal == libc::SIGTERM {
-            assert!(status.success());
+            assert_eq!(code, Some(0));
             assert_eq!(hold.lines()[2], "hold R: released");
         }
         until("released", || env.status().regions[0].holds == 0);
@@ -82,10 +82,8 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     let messages = stopped.messages();
     assert_eq!(messages[1].event.as_ref().map(|event| event.number), Some(0));
     let last = &messages[2];
-    assert_eq!(
-        last.ended.as_deref(),
-        Some("expelled: disconnected for not acknowledging an event within 4s")
-    );
+    let why = "expelled: disconnected for not acknowledging an event within 4s";
+    assert_eq!(last.ended.as_deref(), Some(why));
     assert_eq!(last.what.as_deref(), Some("expelled"));
 }
 
@@ -143,7 +141,7 @@ fn nohup_keeps_a_hold() {
     let Some(env) = TestEnv::mounted("") else { return };
     let mut shell = env.shell("trap '' HUP; exec \"$0\" hold R");
     let mut hold = shell.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(hold.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut lines = stdout_lines(&mut hold);
     assert_eq!(lines.next().unwrap(), "hold R: holding, up: none");
     kill(hold.id() as i32, libc::SIGHUP);
     env.link("n1");
@@ -154,7 +152,6 @@ fn nohup_keeps_a_hold() {
 
 /// A Perl client that sends its arguments as requests, prints the responses and then stays silent.
 const SILENT_CLIENT: &str = r#"
-use IO::Socket::UNIX;
 $| = 1;
 my $client = IO::Socket::UNIX->new(Peer => shift) or die $!;
 for my $line (@ARGV) {
@@ -168,11 +165,11 @@ fn spawn_silent_client(env: &TestEnv, lines: &[&str]) -> Child {
     let mut client = env.external("perl");
     client.args(["-e", SILENT_CLIENT]).arg(env.socket().unwrap()).args(lines).stdout(Stdio::piped());
     let mut client = client.spawn().unwrap();
-    let mut answers = BufReader::new(client.stdout.take().unwrap()).lines();
+    let mut answers = stdout_lines(&mut client);
     // Do not wait for the response to `expect`, because the node may kill the client before it prints that
     // line.
     for line in lines.iter().filter(|line| !line.contains("expect")) {
-        let answer = answers.next().unwrap().unwrap();
+        let answer = answers.next().unwrap();
         assert!(!answer.starts_with("{\"error\""), "{line}: {answer}");
     }
     client
@@ -186,10 +183,8 @@ fn ephemeral_links_are_removed_with_their_client() {
     env.link("n1");
     env.link("n2");
 
-    let mut killed = spawn_silent_client(
-        &env,
-        &[&tie("n1"), &tie("missing"), &tie("n2"), &tie("n2").replace("tie", "untie")],
-    );
+    let untie = tie("n2").replace("tie", "untie");
+    let mut killed = spawn_silent_client(&env, &[&tie("n1"), &tie("missing"), &tie("n2"), &untie]);
     killed.kill().unwrap();
     killed.wait().unwrap();
     until("n1 is down", || hold.events().len() == 3);
@@ -270,10 +265,8 @@ fn tie_accepts_only_valid_link_paths() {
     // A client that has reached its limit of ephemeral links stays usable.
     let mut other = env.client();
     let mut ask_for = |request: &str, region: usize| {
-        send_request(
-            &mut other,
-            json!({"request": request, "link": format!("cluster/c/heartbeat/R{region}/n1")}),
-        )
+        let link = format!("cluster/c/heartbeat/R{region}/n1");
+        send_request(&mut other, json!({"request": request, "link": link}))
     };
     assert!((0..1024).all(|region| ask_for("tie", region)["linked"] == false));
     assert_eq!(ask_for("tie", 1024)["error"], "a client can tie at most 1024 links");

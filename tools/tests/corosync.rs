@@ -8,7 +8,7 @@ mod errors;
 use std::process::Command;
 
 use crate::common::labs::Labs;
-use crate::common::{User, text};
+use crate::common::{User, stdout_of, text};
 use cluster::{ALL_NODES, Cluster, elapsed_ms};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/corosync.sh");
@@ -27,11 +27,7 @@ impl Cluster {
         let died = self.wait_for_log(1, "n3 is dead or unreachable");
         self.wait_for_log(2, "n3 is dead or unreachable");
         if self.fence == "confirm" {
-            assert_eq!(
-                (self.links(1).as_str(), self.links(2).as_str()),
-                (ALL_NODES, ALL_NODES),
-                "{why}: not before its fence"
-            );
+            assert_eq!([1, 2].map(|node| self.links(node)), [ALL_NODES; 2], "{why}: unlinked before fencing");
             self.on(1, "uo2cb bridge fenced n3");
             self.on(2, "uo2cb bridge fenced n3");
         }
@@ -46,10 +42,8 @@ impl Cluster {
         for node in [1, 2] {
             let events = self.events(node);
             let expected = ["down n3", "up n3"].into_iter().cycle().take(events.len());
-            assert!(
-                events.iter().map(|(events, _)| events).eq(expected) && events.len() % 2 == 1,
-                "{why}: {events:?}"
-            );
+            assert!(events.iter().map(|(event, _)| event).eq(expected), "{why}: {events:?}");
+            assert_eq!(events.len() % 2, 1, "{why}: {events:?}");
             self.clear_log(node);
         }
         match state {
@@ -85,7 +79,7 @@ impl Cluster {
         assert_eq!(self.links(3), "n1 n2", "{why}");
         let events = self.events(3);
         assert!(
-            !events.iter().any(|(events, _)| events == "down n1" || events == "down n2"),
+            !events.iter().any(|(event, _)| event == "down n1" || event == "down n2"),
             "{why}: {events:?}"
         );
     }
@@ -110,11 +104,8 @@ fn check_clean_leave(cluster: &mut Cluster) {
         let last = [1, 2].map(|node| elapsed_ms(left, cluster.wait_for_event(node, "down n3")));
         fastest = fastest.min(last[0].max(last[1]));
         cluster.on(3, "kill $HOLDER; wait $HOLDER; uo2cb bridge join R");
-        assert_eq!(
-            [1, 2, 3].map(|node| cluster.links(node)),
-            [ALL_NODES; 3],
-            "join returns when all have linked it"
-        );
+        let links = [1, 2, 3].map(|node| cluster.links(node));
+        assert_eq!(links, [ALL_NODES; 3], "`join` returns only when all nodes have linked n3");
         cluster.hold(3);
     }
     println!("clean leave: {fastest} ms from the local holder to the last of the others");
@@ -218,11 +209,9 @@ fn check_node_replacement(cluster: &mut Cluster) {
     cluster.on(3, "kill $COROSYNC; wait $COROSYNC");
     for change in ["/node {/{N;/n3/{N;N;N;d}}", "s/nodeid: 3/nodeid: 5/"] {
         let list = "/etc/corosync/corosync.conf";
+        let edit = format!("[ -e /run/list ] || cp {list} /run/list; sed '{change}' /run/list >{list}");
         for node in 1..=3 {
-            cluster.on(
-                node,
-                &format!("[ -e /run/list ] || cp {list} /run/list; sed '{change}' /run/list >{list}"),
-            );
+            cluster.on(node, &edit);
         }
         cluster.on(1, "corosync-cfgtool -R");
     }
@@ -266,8 +255,8 @@ fn bridge_example_passes_the_stack_check() {
         let output = labs.command(&check).output().unwrap();
         // The verdict does not give the cause, so show the output of the nodes.
         let why = || {
-            let logs = (1..=3).map(|node| labs.at(&format!("check/1/n{node}.out")));
-            text(&Command::new("tail").args(["-n", "60"]).args(logs).output().unwrap().stdout)
+            let logs = (1..=3).map(|node| labs.path(format!("check/1/n{node}.out")));
+            stdout_of(Command::new("tail").args(["-n", "60"]).args(logs))
         };
         assert!(output.status.success(), "{}{}{}", text(&output.stdout), text(&output.stderr), why());
     }

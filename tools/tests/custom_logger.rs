@@ -15,16 +15,16 @@ use serde_json::Value;
 use slog::{Drain, Logger, Never, OwnedKVList, Record, o};
 use uo2cb::{LogFormat, LogTarget, Node};
 
+use crate::common::{expect_exit, ok};
+
 /// Set in the child process of a test.
 const CHILD_VAR: &str = "UO2CB_TEST_INSIDE";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn rerun_in_child(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command
-        .args(["--exact", &format!("custom_logger::{test}"), "--nocapture"])
-        .env(CHILD_VAR, "1")
-        .stdin(Stdio::null());
+    command.args(["--exact", &format!("custom_logger::{test}"), "--nocapture"]);
+    command.env(CHILD_VAR, "1").stdin(Stdio::null());
     command
 }
 
@@ -33,9 +33,7 @@ fn the_example_prints_json_with_its_own_keys() {
     if env::var_os(CHILD_VAR).is_some() {
         return example::main().unwrap();
     }
-    let output = rerun_in_child("the_example_prints_json_with_its_own_keys").output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let lines = String::from_utf8(output.stdout).unwrap();
+    let lines = ok(&mut rerun_in_child("the_example_prints_json_with_its_own_keys"));
     assert!(lines.contains("1 passed"), "{lines}");
     let lines: Vec<Value> = lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let with = |key: &str, value: &str| {
@@ -136,9 +134,8 @@ fn a_fence_does_not_wait_for_a_logger() {
         unreachable!("the node has terminated the process");
     }
     let started_at = Instant::now();
-    let output = rerun_in_child("a_fence_does_not_wait_for_a_logger").output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(uo2cb::CRASH_STATUS), "{stderr}");
+    let mut child = rerun_in_child("a_fence_does_not_wait_for_a_logger");
+    let (_, stderr) = expect_exit(&mut child, uo2cb::CRASH_STATUS);
     assert!(stderr.lines().any(|line| line.starts_with("told: ") && line.contains("on purpose")), "{stderr}");
     assert!(started_at.elapsed() < TIMEOUT, "{:?}", started_at.elapsed());
 }

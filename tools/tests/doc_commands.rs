@@ -10,7 +10,8 @@ use std::process::Command;
 
 use crate::common::labs::can_unshare;
 use crate::common::{
-    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, for_each_user, has_file, is_root, text,
+    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, for_each_user, has_file,
+    is_root,
 };
 
 fn repository(path: &str) -> PathBuf {
@@ -158,12 +159,9 @@ fn run_sections(page: &str, files: &[&str]) {
 
 /// All commands must succeed and leave nothing mounted.
 fn run(env: &TestEnv, mut shell: Command, commands: &str, title: &str) -> String {
-    let program = env.program();
-    let path = format!("{}:/usr/bin:/bin:/usr/sbin:/sbin", program.parent().unwrap().display());
+    let path = format!("{}:/usr/sbin:/sbin", env.search_path());
     shell.args(["-euxc", &format!("mkdir work; cd work\n{commands}")]).env("PATH", path);
-    let output = shell.output().unwrap();
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{title}: {out}{err}");
+    let (out, err) = expect_exit(&mut shell, 0);
     // Commands in the background may have failed without any effect on the exit status.
     assert!(!err.contains("rror") && !err.contains("denied"), "{title}: {out}{err}");
     assert!(!env.has_mounts(), "{title}: left mounted");

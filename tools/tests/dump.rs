@@ -5,15 +5,13 @@ use std::os::unix::fs::FileExt;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, SystemTime};
 
-use crate::common::TestEnv;
+use crate::common::{TestEnv, encode_slot};
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::poll::until_some;
 
 fn slot(seq: u64, node: u8, generation: u64) -> [u8; 512] {
-    let mut slot = [0; 512];
-    Block { seq, node, generation, dead_ms: 62_000 }.encode(&mut slot);
-    slot
+    encode_slot(Block { seq, node, generation, dead_ms: 62_000 })
 }
 
 /// A node is alive if its slot changes. Whether its sequence number is close to the local clock is
@@ -65,14 +63,13 @@ fn dump_samples_twice_and_ignores_clocks() {
 #[test]
 fn dump_rejects_files_that_are_not_heartbeat_disks() {
     let env = TestEnv::new();
-    let file = |name: &str, bytes: &[u8]| fs::write(env.path(name), bytes).unwrap();
     env.ok("format made --slots 3");
     assert_eq!(env.ok("dump made"), "no slot has been written\n");
     // The slot size is detected from the contents.
     for size in [512, 1024, 2048, 4096] {
         let mut bytes = vec![0; size * 9];
         Block { seq: 1, node: 3, generation: 7, dead_ms: 62_000 }.encode(&mut bytes[size * 4..size * 5]);
-        file("sized", &bytes);
+        env.write("sized", &bytes);
         let dump: Dump = env.json("dump sized --json --once");
         assert_eq!((dump.block_bytes as usize, dump.slots[0].slot, dump.slots[0].node), (size, 3, 3));
     }
@@ -81,7 +78,7 @@ fn dump_rejects_files_that_are_not_heartbeat_disks() {
     // A torn write must not be mistaken for foreign data.
     let mut torn = vec![0; 9 * 512];
     torn[512..][..9].fill(7);
-    file("torn", &torn);
+    env.write("torn", &torn);
     env.ok("dump torn --once");
     // Nodes 3 to 6 used this disk before foreign data was written to it, and their slots are still intact.
     let mut reused = vec![0; 1 << 20];
@@ -89,7 +86,7 @@ fn dump_rejects_files_that_are_not_heartbeat_disks() {
         reused[512 * (1 + usize::from(node))..][..512].copy_from_slice(&slot(9, node, 1));
     }
     reused[512 * 9..][..9].fill(7);
-    file("reused", &reused);
+    env.write("reused", &reused);
     env.ok("dump reused --once");
     reused[512 * 8..][..40].copy_from_slice(b"metadata of another kind, 512 bytes long");
     let mut mixed = b"other data ".repeat(4000);
@@ -102,7 +99,7 @@ fn dump_rejects_files_that_are_not_heartbeat_disks() {
         ("short", &[0; 511]),
         ("noise", &noise),
     ] {
-        file(name, content);
+        env.write(name, content);
         let expected = "not an ocfs2 volume or a file created by `uo2cb format`; if it does contain slots, give \
              their first block with --start-block N";
         env.fails(&format!("dump {name}"), 1, &format!("uo2cb: {name}: {expected}\n"));
@@ -110,7 +107,7 @@ fn dump_rejects_files_that_are_not_heartbeat_disks() {
     let mut volume = noise;
     volume[8192..8200].copy_from_slice(b"OCFSV2\0\0");
     volume[8192 + 0xf8..][..8].copy_from_slice(&[12, 0, 0, 0, 12, 0, 0, 0]);
-    file("volume", &volume);
+    env.write("volume", &volume);
     for (name, options, status, why) in [
         ("none", "", 1, "none: No such file or directory"),
         (".", "", 1, "not a regular file or block device"),

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::common::{TestEnv, fails, ok};
+use crate::common::{TestEnv, fails, ok, stderr_of};
 use uo2cb_test_support::port::reserve;
 
 /// Region names: the raw bytes, the form in `status --json`, and the form in text output.
@@ -28,11 +28,8 @@ fn all_commands_resolve_unusual_names() {
     for (name, listed, escaped) in NAMES {
         let name = OsStr::from_bytes(name);
         for name in [name, OsStr::new(listed)] {
-            fails(
-                env.command("wait steady --timeout 0").arg(name),
-                1,
-                &format!("region {escaped} does not exist"),
-            );
+            let no_region = format!("region {escaped} does not exist");
+            fails(env.command("wait steady --timeout 0").arg(name), 1, &no_region);
             fails(env.command("wait --timeout 0 up").arg(name), 1, &format!("node {escaped} does not exist"));
             fails(env.command("hold").arg(name), 1, &format!("hold {escaped}: no such region"));
         }
@@ -75,10 +72,8 @@ fn control_characters_are_escaped_in_all_output() {
         let label = format!("region=\"{}\"", escaped.replace('\\', "\\\\"));
         assert!(env.ok("metrics").contains(&label), "{label}");
     }
-    let failed = env.run("hold none\u{202e}\u{9b}");
-    for text in
-        [json, env.ok("status"), env.ok("metrics"), env.read("log"), crate::common::text(&failed.stderr)]
-    {
+    let error = stderr_of(&mut env.command("hold none\u{202e}\u{9b}"));
+    for text in [json, env.ok("status"), env.ok("metrics"), env.read("log"), error] {
         let hidden =
             text.chars().find(|letter| matches!(letter, '\u{202e}' | '\u{2028}' | '\u{80}'..='\u{9f}'));
         assert_eq!(hidden, None, "{text}");
@@ -101,15 +96,14 @@ fn disk_name_cannot_forge_an_output_line() {
     let listed = env.status().regions.remove(0).disk.unwrap();
     assert_eq!(listed.device, "a\\\\b\\nforged");
     assert!(listed.path.unwrap().ends_with("/a\\\\b\\nforged"));
-    let again = env.command("start R").arg(disk).output().unwrap();
-    let same_slots = env.command("start S").arg(disk).output().unwrap();
+    let again = stderr_of(env.command("start R").arg(disk));
+    let same_slots = stderr_of(env.command("start S").arg(disk));
     // A second `mount` on the same disk must find the node that already uses it, although that node's status
     // shows the disk's path in escaped form.
     fs::create_dir(env.path("other")).unwrap();
-    let other = mount("other", "n2").output().unwrap();
-    assert!(crate::common::text(&other.stderr).contains("is at 127.0.0.1:"), "{other:?}");
-    let refused = [again, same_slots, other].map(|output| crate::common::text(&output.stderr));
-    for text in refused.into_iter().chain([env.ok("status"), env.read("log")]) {
+    let other = stderr_of(&mut mount("other", "n2"));
+    assert!(other.contains("is at 127.0.0.1:"), "{other}");
+    for text in [again, same_slots, other, env.ok("status"), env.read("log")] {
         assert!(text.contains("\\nforged") && !text.contains("\nforged"), "{text}");
     }
 }

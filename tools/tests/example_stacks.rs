@@ -1,12 +1,11 @@
 //! Runs two cluster stacks, each on a three-node lab in which one node is killed.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{User, for_each_user, has_file, is_root, kill, ok};
+use crate::common::labs::Labs;
+use crate::common::{User, for_each_user, has_file, is_root, kill, ok, stdout_lines};
 use uo2cb_test_support::create_executable;
 
 /// A region name in the format of an OCFS2 volume UUID.
@@ -14,11 +13,9 @@ const UUID: &str = "8F3C0D9A4B7E4C21A6D55E0B9C1F7A32";
 
 /// Runs the unchanged example `agent.sh`, which is the starting point for stack authors.
 fn minimal_example_agent_manages_links(user: User) {
-    let Some(labs) = Labs::of(user).filter(|_| can_unshare(user)) else { return };
-    create_executable::copy(
-        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/agent.sh")),
-        &labs.at("agent.sh"),
-    );
+    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let agent = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/agent.sh");
+    create_executable::copy(Path::new(agent), &labs.path("agent.sh"));
     labs.ok("lab up --mode user");
     let run = |node: u8, what: &str| format!("lab run {node} -- ./agent.sh {what}");
     let members = |nodes: &[u8], members: &str| {
@@ -29,7 +26,7 @@ fn minimal_example_agent_manages_links(user: User) {
     members(&[1, 2, 3], "n1 n2 n3");
     let hold = format!("lab run 1 --plain -- {} hold {UUID}", labs.program().display());
     let mut holder = labs.command(&hold).stdout(Stdio::piped()).spawn().unwrap();
-    let mut events = BufReader::new(holder.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut events = stdout_lines(&mut holder);
     assert!(events.next().unwrap().contains("n1 (1), n2 (2), n3 (3)"));
     labs.fails(&run(1, &format!("leave {UUID}")), "is in use: unmount first");
     labs.fails(&run(1, &format!("members {UUID} n2 n3")), "n1 is not among the members (n2 n3)");
@@ -44,7 +41,7 @@ fn minimal_example_agent_manages_links(user: User) {
     holder.wait().unwrap();
     labs.ok(&run(1, &format!("leave {UUID}")));
     labs.ok(&run(1, &format!("leave {UUID}")));
-    assert!(!labs.at("lab/n1/cluster/c/heartbeat").join(UUID).exists());
+    assert!(!labs.path("lab/n1/cluster/c/heartbeat").join(UUID).exists());
 }
 for_each_user!(minimal_example_agent_manages_links);
 
@@ -56,7 +53,7 @@ fn ocfs2_hb_ctl_starts_a_disk_heartbeat() {
         return;
     }
     let Some(labs) = Labs::of(User::Current) else { return };
-    fs::File::create(labs.at("volume")).unwrap().set_len(64 << 20).unwrap();
+    fs::File::create(labs.path("volume")).unwrap().set_len(64 << 20).unwrap();
     labs.ok("lab up --set dead_threshold=4");
     let run = |node: u8| format!("lab run {node} --device volume=sdx -- ");
     labs.ok(&(run(1)
@@ -65,7 +62,7 @@ fn ocfs2_hb_ctl_starts_a_disk_heartbeat() {
     for mut starting in [1, 2, 3].map(start) {
         assert!(starting.wait().unwrap().success());
     }
-    let regions = fs::read_dir(labs.at("lab/n1/cluster/c/heartbeat")).unwrap();
+    let regions = fs::read_dir(labs.path("lab/n1/cluster/c/heartbeat")).unwrap();
     let names = regions.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let uuid = names.into_iter().find(|name| name.len() == UUID.len()).unwrap();
     for node in ["n2", "n3"] {

@@ -7,20 +7,25 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Duration;
 
+use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::lab::Lab;
 use uo2cb::protocol::{LabNodeState, Waited};
 use uo2cb::{FastClock, FenceAction, Node};
+use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::port::reserve;
 
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{TestEnv, User, assert_contains_all, can_mount, for_each_user, has_file, ok, program};
+use crate::common::{
+    TestEnv, User, assert_contains_all, can_mount, encode_slot, for_each_user, has_file, kill, ok, program,
+    until,
+};
 
 const O2CB_TIMEOUTS: &str = "--set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000";
 const OTHER_CLOCK: &str = "in use by a node on another clock";
 
 /// Starts three connected nodes.
 fn start_lab(user: User) -> Option<Labs> {
-    let labs = Labs::of(user).filter(|_| can_unshare(user))?;
+    let labs = Labs::with_namespaces(user)?;
     labs.ok(&format!("lab up --fast --net namespaces {O2CB_TIMEOUTS}"));
     for node in 1..=3 {
         labs.ok(&format!("lab wait connected {node}"));
@@ -209,7 +214,7 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
 
 #[test]
 fn lab_sleep_and_wait_fenced_also_work_in_real_time() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| can_unshare(User::Current)) else { return };
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     labs.ok("lab up --mode user");
     let start = std::time::Instant::now();
     labs.ok("lab sleep 300ms");
@@ -227,7 +232,7 @@ fn mount(node: &str, port: u16, options: &str) -> String {
 fn env_with_disk() -> Option<TestEnv> {
     let env = TestEnv::mountable()?;
     env.ok("format disk");
-    ["n1", "n2", "n3"].iter().for_each(|dir| fs::create_dir(env.path(dir)).unwrap());
+    env.create_dirs(&["n1", "n2", "n3"]);
     Some(env)
 }
 
@@ -243,7 +248,7 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     env.fails("run --device disk -- true", 125, OTHER_CLOCK);
     env.ok("wait connected n2 --mount n1");
     assert!(env.ok("dump disk").lines().any(|line| line.contains("2 ") && line.contains("alive")));
-    crate::common::processes::kill(env.pid_at("n2"), libc::SIGKILL);
+    kill(env.pid_at("n2"), libc::SIGKILL);
     let waited: Waited = env.json("wait down n2 --mount n1 --json");
     assert!(waited.after_ms > 30_000, "{waited:?}");
     assert!(env.status_at("n1").clock.unwrap().skipped_ms > 0);
@@ -255,14 +260,8 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
 #[test]
 fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
     let Some(env) = env_with_disk() else { return };
-    let block = |seq| {
-        let mut slot = [0; 512];
-        uo2cb::core::heartbeat::disk::Block { seq, node: 2, generation: 1, dead_ms: 62_000 }
-            .encode(&mut slot);
-        slot
-    };
-    let _peer =
-        uo2cb_test_support::heartbeat_peer::FakePeer::on([env.path("disk").as_path()], 3, block).unwrap();
+    let block = |seq| encode_slot(Block { seq, node: 2, generation: 1, dead_ms: 62_000 });
+    let _peer = FakePeer::on([env.path("disk")], 3, block).unwrap();
     env.fails(&mount("n1", reserve(), "--fast"), 1, OTHER_CLOCK);
 }
 
@@ -274,7 +273,7 @@ fn a_blocked_write_to_dev_skips_time_and_the_own_clock_is_removed() {
     let clock = env.status().clock.unwrap();
     assert!(clock.skipped_ms > 0, "{clock:?}");
     env.ok("umount config");
-    crate::common::until("the clock is removed", || fs::metadata(clock.file.as_ref().unwrap()).is_err());
+    until("the clock is removed", || fs::metadata(clock.file.as_ref().unwrap()).is_err());
 }
 
 #[test]
@@ -295,7 +294,7 @@ fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
 #[test]
 fn real_time_is_rejected_with_the_reason() {
     let Some(env) = env_with_disk() else { return };
-    fs::write(env.path("notes"), "text").unwrap();
+    env.write("notes", "text");
     for (command, status, why) in [
         ("lab up --fast --vm", 2, "a real kernel keeps real time"),
         ("lab up --fast --mode user", 2, "a cluster stack keeps real time"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys, section};
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{TestEnv, User, can_mount, has_file, is_root, ok, text, until};
+use crate::common::{TestEnv, User, can_mount, encode_slot, has_file, is_root, ok, text, until};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use uo2cb::core::heartbeat::disk::Block;
@@ -71,9 +71,7 @@ const MKFS: &str = "/usr/sbin/mkfs.ocfs2";
 /// Collects the keys that a node with user heartbeat prints, and those of the commands that need no disk.
 fn collect_user_heartbeat(printed: &mut Printed) {
     let env = TestEnv::new();
-    for dir in ["sys", "debug"] {
-        fs::create_dir(env.path(dir)).unwrap();
-    }
+    env.create_dirs(&["sys", "debug"]);
     let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", reserve());
     let cluster = format!("--heartbeat-mode user --nodes {nodes} --local n1 --region R");
     let log = "--log log --log-format json";
@@ -169,8 +167,7 @@ fn collect_disk_problems() -> Printed {
     let mut disturb = || {
         seq += 1;
         for node in [2_u8, 2, 9] {
-            let mut slot = [0; 512];
-            Block { seq, node, generation: 7, dead_ms: 8_000 }.encode(&mut slot);
+            let slot = encode_slot(Block { seq, node, generation: 7, dead_ms: 8_000 });
             disk.write_all_at(&slot, 512 * (1 + u64::from(node))).unwrap();
         }
         disk.write_all_at(&[0; 512], 512 * 2).unwrap();
@@ -187,17 +184,10 @@ fn collect_disk_problems() -> Printed {
     printed.add_lines("dump --json", env.ok("dump shared --json --once"));
     let region = env.status().regions.remove(0);
     let disk_status = region.disk.unwrap();
-    assert_eq!(
-        (&disk_status.strangers[..], disk_status.other_dead_ms[0].dead_ms),
-        (&[2][..], 8000),
-        "{disk_status:?}"
-    );
-    assert!(
-        disk_status
-            .warnings
-            .iter()
-            .any(|one| one.contains("node 2 is heartbeating in this region but is not configured"))
-    );
+    assert_eq!(disk_status.strangers, [2], "{disk_status:?}");
+    assert_eq!(disk_status.other_dead_ms[0].dead_ms, 8000, "{disk_status:?}");
+    let unconfigured = "node 2 is heartbeating in this region but is not configured";
+    assert!(disk_status.warnings.iter().any(|warning| warning.contains(unconfigured)));
     assert!(region.up.iter().any(|node| node.name == "n9" && !node.configured), "{:?}", region.up);
     // Block the region's final write until the status has shown the region as stopping.
     let mut client = env.client();
@@ -231,8 +221,8 @@ fn collect_volume(printed: &mut Printed) {
 fn keys_of_a_lab_match_the_documentation() {
     // The test needs root. If an ordinary user starts a lab with network namespaces, its trees are mounted
     // where `cause_observation_gap` cannot reach them.
-    let able = |_: &Labs| is_root("the keys of a lab") && can_unshare(User::Current);
-    let Some(labs) = Labs::of(User::Current).filter(able) else { return };
+    let what = "the keys of a lab";
+    let Some(labs) = Labs::with_namespaces(User::Current).filter(|_| is_root(what)) else { return };
     let mut printed = Printed::default();
     ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_PATIENCE", "3s"));
     for fault in ["cut", "delay 5ms", "lose 5%"] {

@@ -18,11 +18,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::labs::{Labs, can_unshare};
+use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
 use crate::common::{
-    User, assert_contains_all, for_each_user, has_file, has_terminated, is_root, kill, ok, processes,
-    send_request, text, until,
+    User, assert_contains_all, for_each_user, has_terminated, kill, ok, processes, send_request, text, until,
 };
 use serde_json::json;
 use uo2cb::protocol::LabNodeState;
@@ -41,7 +40,7 @@ fn wait_until_n2_is_fenced(labs: &Labs) {
 
 #[test]
 fn the_higher_of_two_partitioned_nodes_is_fenced() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| can_unshare(User::Current)) else { return };
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
     labs.ok("lab wait connected n2 --on 1");
     labs.ok("lab wait connected n1 --on 2");
@@ -72,8 +71,8 @@ fn one_node_is_killed_and_another_is_isolated() {
     labs.ok("lab start n2");
     until("n1 sees both", || labs.node(1) == ("up".into(), vec!["n1".into(), "n2".into()]));
     labs.ok("lab down --timeline page.html");
-    assert!(!labs.at("lab").exists());
-    let page = fs::read_to_string(labs.at("page.html")).unwrap();
+    assert!(!labs.path("lab").exists());
+    let page = labs.read("page.html");
     assert_contains_all(&page, &["n3 killed", "cut n2 &lt;-&gt; all", "include the lowest active node"]);
     assert!(!page.contains("Skipped "), "all of their logs is understood");
 }
@@ -101,10 +100,10 @@ fn links_control_membership(user: User) {
     let status = labs.ok("lab status");
     let violation = "\nFAIL  live node evicted [alive]: n1 removed n2 from region R while n2 was still a live member (at 20";
     assert!(status.contains(violation), "{status}");
-    assert_eq!(labs.run("lab run 1 -- false").status.code(), Some(1));
-    assert_eq!(labs.run("lab run 1 --plain -- /none").status.code(), Some(127));
+    labs.expect_exit("lab run 1 -- false", 1);
+    labs.expect_exit("lab run 1 --plain -- /none", 127);
     let plain = labs.ok("lab run 2 --plain -- env");
-    assert!(plain.contains(&format!("UO2CB_MOUNT={}", labs.at("lab/n2").display())), "{plain}");
+    assert!(plain.contains(&format!("UO2CB_MOUNT={}", labs.path("lab/n2").display())), "{plain}");
     labs.ok("lab down");
 }
 for_each_user!(links_control_membership);
@@ -140,8 +139,7 @@ fn commands_are_killed_with_their_node() {
     }
     // `lab start` reports an error if the node is killed while it starts.
     labs.ok("lab kill 1");
-    let mut starting = labs.command("lab start 1");
-    let starting = starting.stderr(Stdio::piped()).spawn().unwrap();
+    let starting = labs.command("lab start 1").stderr(Stdio::piped()).spawn().unwrap();
     until("it starts", || labs.node(1).0 == "starting" || labs.node(1).0 == "up");
     let killed = labs.run("lab kill 1");
     let output = starting.wait_with_output().unwrap();
@@ -167,13 +165,13 @@ fn labs_run_in_parallel() {
     labs.ok("lab --dir a down");
     assert_eq!(labs.status("b").nodes[2].lab.state, LabNodeState::Up);
     labs.ok("lab --dir b down --keep");
-    assert!(labs.at("b/n1.log").exists());
-    fs::write(labs.at("b/R.disk"), "").unwrap();
+    assert!(labs.path("b/n1.log").exists());
+    labs.write("b/R.disk", "");
     let why = "b/R.disk: `lab up` would delete this file as a leftover of the previous lab";
     labs.fails("lab --dir b up --disk b/R.disk", why);
     labs.fails("lab --dir c down --timeline c/n9.log", "c/n9.log: this file would be removed with the lab");
     labs.ok("lab --dir b up --mode user --nodes 1");
-    assert!(!labs.at("b/n2.log").exists(), "removed by the next one");
+    assert!(!labs.path("b/n2.log").exists(), "removed by the next one");
 }
 
 #[test]
@@ -204,7 +202,7 @@ fn lab_stops_when_its_directory_is_removed() {
 fn injected_disk_hang_fences_only_that_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --nodes 2 --set dead_threshold=4");
-    assert_eq!(labs.run("lab disk 2 hanging").status.code(), Some(2));
+    labs.expect_exit("lab disk 2 hanging", 2);
     labs.ok("lab disk 2 delay=1ms");
     labs.ok("lab disk 2 none");
     labs.ok("lab disk 2 hang");
@@ -219,7 +217,7 @@ fn injected_disk_hang_fences_only_that_node() {
 fn pausing_a_node_pauses_its_commands() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
-    let file = |name: &str| fs::read_to_string(labs.at(name)).unwrap_or_default().len();
+    let file = |name: &str| labs.read_or_empty(name).len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
     // The script for `--plain` runs its loop in the foreground, because the node then controls only the
     // command itself and not its children.
@@ -249,7 +247,7 @@ fn pausing_a_node_pauses_its_commands() {
 /// Each fault is healed before any node has to self-fence.
 #[test]
 fn faults_can_be_injected_and_healed() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| can_unshare(User::Current)) else { return };
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     labs.ok("lab up --nodes 2 --net namespaces --disks 2 --set dead_threshold=31,idle_timeout_ms=3000");
     let status = labs.status("lab").nodes.swap_remove(0).status.unwrap();
     assert!(status.regions.iter().map(|region| &*region.name).eq(["R", "R2"]));
@@ -279,16 +277,15 @@ fn errors_are_reported_in_one_line() {
     labs.fails("lab --dir . up", "directory is not empty");
     labs.fails("lab up --disk none", "none: no such file; create it with: uo2cb format none");
     // An interrupted `lab up` may leave `lab.json.new` behind. That file does not count as a lab.
-    fs::create_dir_all(labs.at("begun")).unwrap();
-    fs::write(labs.at("begun/lab.json.new"), "{").unwrap();
-    let before = fs::metadata(labs.at("begun")).unwrap().permissions().mode() & 0o7777;
+    fs::create_dir_all(labs.path("begun")).unwrap();
+    labs.write("begun/lab.json.new", "{");
+    let mode = |dir: &str| fs::metadata(labs.path(dir)).unwrap().permissions().mode() & 0o7777;
+    let before = mode("begun");
     labs.ok("lab --dir begun up --mode user --nodes 1");
-    let mode = fs::metadata(labs.at("begun")).unwrap().permissions().mode();
-    assert_eq!(mode & 0o777, 0o700, "other users cannot enter the trees or lock the directory");
+    assert_eq!(mode("begun") & 0o777, 0o700, "other users cannot enter the trees or lock the directory");
     labs.ok("lab --dir begun down --keep");
-    let mode = |dir: &str| fs::metadata(labs.at(dir)).unwrap().permissions().mode() & 0o7777;
     assert_eq!(mode("begun"), before, "the directory's mode is restored");
-    fs::set_permissions(labs.at("begun"), Permissions::from_mode(0o2750)).unwrap();
+    fs::set_permissions(labs.path("begun"), Permissions::from_mode(0o2750)).unwrap();
     labs.ok("lab --dir begun up --mode user --nodes 1");
     assert_eq!(mode("begun"), 0o700);
     // The directory's original mode is restored even after the supervisor is killed.
@@ -297,13 +294,13 @@ fn errors_are_reported_in_one_line() {
     labs.ok("lab --dir begun up --mode user --nodes 1");
     labs.ok("lab --dir begun down");
     assert_eq!(mode("begun"), 0o2750);
-    fs::create_dir_all(labs.at("mine/run")).unwrap();
-    fs::write(labs.at("mine/lab.json"), "").unwrap();
-    fs::write(labs.at("mine/run/precious"), "").unwrap();
+    fs::create_dir_all(labs.path("mine/run")).unwrap();
+    labs.write("mine/lab.json", "");
+    labs.write("mine/run/precious", "");
     labs.fails("lab --dir mine down", "mine: no lab found");
     labs.fails("lab --dir mine up", "directory is not empty");
-    assert!(labs.at("mine/run/precious").exists());
-    fs::write(labs.at("text"), "no disk").unwrap();
+    assert!(labs.path("mine/run/precious").exists());
+    labs.write("text", "no disk");
     labs.fails("lab up --disk text --nodes 1", "n1 failed to start: ");
     assert!(labs.processes("lab").is_empty());
     labs.ok("lab up --mode user");
@@ -340,25 +337,19 @@ fn errors_are_reported_in_one_line() {
 #[test]
 #[ignore = "host tier: needs root, to create files of another user"]
 fn the_directory_of_another_user_is_refused() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| is_root("a lab directory of another user")) else {
-        return;
-    };
-    fs::create_dir(labs.at("theirs")).unwrap();
-    std::os::unix::fs::chown(labs.at("theirs"), Some(65_534), None).unwrap();
+    let Some(labs) = Labs::for_root("a lab directory of another user") else { return };
+    fs::create_dir(labs.path("theirs")).unwrap();
+    std::os::unix::fs::chown(labs.path("theirs"), Some(65_534), None).unwrap();
     labs.fails("lab --dir theirs up", "theirs: belongs to another user (UID 65534)");
     // Root must not shut down another user's lab, because that user could swap the lab's directory for
     // another one while root deletes its contents.
-    fs::write(labs.at("theirs/lab.json"), r#"{"made":true}"#).unwrap();
+    labs.write("theirs/lab.json", r#"{"made":true}"#);
     labs.fails("lab --dir theirs down", "theirs: this lab belongs to another user (UID 65534)");
 }
 
 #[test]
 fn slow_commands_show_progress_on_a_terminal() {
-    let Some(labs) =
-        Labs::of(User::Current).filter(|_| has_file("/usr/bin/script", "commands on a terminal"))
-    else {
-        return;
-    };
+    let Some(labs) = Labs::requiring("/usr/bin/script", "commands on a terminal") else { return };
     labs.ok("format shared");
     let program = labs.program().display().to_string();
     let node = format!("mount config --nodes n=127.0.0.1:{} --local n --region R=shared", reserve());
@@ -401,5 +392,5 @@ fn commands_on_a_node_share_its_state() {
     assert!(stops.iter_mut().any(|stop| stop.wait().unwrap().success()));
     assert_eq!(labs.node(1).0, "stopped");
     labs.ok("lab --dir global up --nodes 1 --set mode=global");
-    assert!(fs::read_to_string(labs.at("global/cluster.conf")).unwrap().contains("heartbeat_mode = global"));
+    assert!(labs.read("global/cluster.conf").contains("heartbeat_mode = global"));
 }

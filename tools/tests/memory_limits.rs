@@ -11,13 +11,10 @@ use uo2cb_test_support::port::reserve;
 
 #[test]
 fn mount_succeeds_only_with_enough_memory() {
-    if !can_mount() {
-        return;
-    }
+    let Some(env) = TestEnv::mountable() else { return };
     let (mut served, mut refused) = (0, 0);
     let limit = |megabytes: u32| format!("ulimit -v {}; exec \"$0\"", megabytes << 10);
     // Find the lowest limit at which the binary can be loaded. Below it, no error message is possible.
-    let env = TestEnv::new();
     let version = |megabytes: u32| env.shell(&format!("{} --version", limit(megabytes))).output().unwrap();
     let least = (10..64).find(|megabytes| version(*megabytes).status.success());
     // A daemon needs about 42 MB more memory than `uo2cb --version`. The tested limits must range from too
@@ -68,11 +65,8 @@ fn start_heartbeating_node(wrapper: &str) -> TestEnv {
     env.ok("format disk");
     let nodes = format!("n1=127.0.0.1:{}", reserve());
     let mut mount = env.external("env");
-    mount
-        .args(wrapper.split_whitespace())
-        .arg(crate::common::program())
-        .args(["mount", "config", "--nodes", &nodes]);
-    ok(mount.args(["--local", "n1", "--region", "R=disk"]));
+    mount.args(wrapper.split_whitespace()).arg(env.program());
+    ok(mount.args(["mount", "config", "--nodes", &nodes, "--local", "n1", "--region", "R=disk"]));
     env
 }
 

@@ -13,7 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{TestEnv, assert_contains_all, fails, has_terminated, kill, ok, skip, text, until};
+use crate::common::{
+    TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, skip, text,
+    wait_for_termination,
+};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use uo2cb::mountpoint;
@@ -167,11 +170,10 @@ fn two_nodes_at_one_path_are_distinguished() {
     assert_ne!(over, under);
     env.fails("status", 1, &format!("(pid {under})"));
     env.ok("umount config");
-    until("the process has exited", || has_terminated(over));
+    wait_for_termination(over);
     assert!(!has_terminated(under));
     // The hidden mount cannot be unmounted, and nothing else may be unmounted in its place.
-    kill(under, libc::SIGTERM);
-    until("the process has exited", || has_terminated(under));
+    kill_and_wait(under, libc::SIGTERM);
     assert!(env.log(under).contains("cannot unmount"));
     const TMPFS: i64 = 0x0102_1994;
     assert_eq!(rustix::fs::statfs(&env.mount).unwrap().f_type, TMPFS, "the other mount stays");
@@ -203,11 +205,10 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
     let second = env.pid_at("config");
     assert_ne!(first, second);
     // Stopping the first node must not unmount the second.
-    kill(first, libc::SIGTERM);
-    until("the process has exited", || has_terminated(first));
+    kill_and_wait(first, libc::SIGTERM);
     assert_eq!(env.pid_at("config"), second);
     env.ok("umount config");
-    until("the process has exited", || has_terminated(second));
+    wait_for_termination(second);
     holder.kill().unwrap();
     holder.wait().unwrap();
 }
@@ -225,8 +226,7 @@ fn stopping_node_unmounts_only_its_own_mount() {
     mount("none", deep.join("config"), "tmpfs", MountFlags::empty(), None).unwrap();
     fs::write(deep.join("config/precious"), "").unwrap();
     assert_eq!(env.pid_at("renamed/config/cluster"), pid);
-    kill(pid, libc::SIGTERM);
-    until("the process has exited", || has_terminated(pid));
+    kill_and_wait(pid, libc::SIGTERM);
     assert!(env.mounts().is_empty());
     assert!(deep.join("config/precious").exists());
     unmount(deep.join("config"), UnmountFlags::DETACH).unwrap();
@@ -286,8 +286,7 @@ fn mounts_on_the_current_directory() {
     let mut shell = env.shell("read line; \"$0\" mount . 2>&1");
     let mut shell =
         shell.current_dir(&env.mount).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    kill(pid, libc::SIGKILL);
-    until("dead", || has_terminated(pid));
+    kill_and_wait(pid, libc::SIGKILL);
     drop(shell.stdin.take());
     let stdout = text(&shell.wait_with_output().unwrap().stdout);
     assert!(stdout.contains("change directory, for example with"), "{stdout}");
@@ -350,8 +349,7 @@ fn umount_accepts_several_directories_and_all() {
     let [.., killed] = env.mount_at(["a", "b", "c", "d"]);
     env.fails("umount a config b", 1, "config: no uo2cb node of this user is mounted there");
     assert_eq!(below(), 2);
-    kill(killed, libc::SIGKILL);
-    until("dead", || has_terminated(killed));
+    kill_and_wait(killed, libc::SIGKILL);
     // The exit status is not checked, because the host may have unrelated stale mounts.
     let out = text(&umount_all(&env).stdout);
     assert!(out.contains("/d: removed a stale mount left by a killed daemon"), "{out}");
@@ -367,8 +365,7 @@ fn umount_accepts_several_directories_and_all() {
 fn every_command_reports_a_stale_mount() {
     let Some(env) = TestEnv::mounted("") else { return };
     let pid = env.pid();
-    kill(pid, libc::SIGKILL);
-    until("dead", || has_terminated(pid));
+    kill_and_wait(pid, libc::SIGKILL);
     let stale = ": stale mount left by a killed daemon; remove it with `uo2cb umount ";
     env.fails("status", 1, stale);
     env.fails("status", 1, &format!("(searched {})", env.run_dir().display()));
@@ -383,8 +380,7 @@ fn every_command_reports_a_stale_mount() {
     let again = env.mount();
     assert!(env.log(again).contains("removed a stale mount left by a killed daemon"));
     assert!(env.at("cluster").exists());
-    kill(again, libc::SIGKILL);
-    until("dead", || has_terminated(again));
+    kill_and_wait(again, libc::SIGKILL);
     assert!(env.ok("umount config").contains("removed a stale mount left by a killed daemon"));
     assert!(env.mounts().is_empty() && fs::read_dir(&env.mount).unwrap().count() == 0);
 }
@@ -399,7 +395,7 @@ fn second_signal_still_unmounts() {
         for signal in [libc::SIGSTOP, libc::SIGTERM, libc::SIGINT, libc::SIGCONT] {
             kill(pid, signal);
         }
-        until("the process has exited", || has_terminated(pid));
+        wait_for_termination(pid);
         assert!(env.mounts().is_empty());
     }
 }

@@ -19,12 +19,17 @@ use uo2cb::control::Client;
 use uo2cb::core::Errno;
 use uo2cb::protocol::{Edge, Event, Request};
 use uo2cb::setup::Cluster;
-use uo2cb::{Error, Node, Subscription};
+use uo2cb::{Builder, Error, Node, Subscription};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn start_node() -> Node {
-    let node = Node::builder().user_heartbeat().start().unwrap();
+    start_node_with(Node::builder())
+}
+
+/// Starts n1 of a two-node cluster with user heartbeat and the region R.
+fn start_node_with(builder: Builder) -> Node {
+    let node = builder.user_heartbeat().start().unwrap();
     let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
     nodes.parse::<Cluster>().unwrap().apply(&node, "n1").unwrap();
     node.mkdir("cluster/c/heartbeat/R").unwrap();
@@ -105,10 +110,7 @@ fn a_subscription_pins_its_region_and_the_local_node() {
 fn library_and_control_socket_report_the_same() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("socket");
-    let node = Node::builder().user_heartbeat().control(&socket).start().unwrap();
-    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
-    nodes.parse::<Cluster>().unwrap().apply(&node, "n1").unwrap();
-    node.mkdir("cluster/c/heartbeat/R").unwrap();
+    let node = start_node_with(Node::builder().control(&socket));
     link(&node, "n1");
     errno(node.rmdir("cluster/c/heartbeat/R"));
     let (send, received) = unbounded();

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{TestEnv, assert_contains_all, can_mount, has_file, is_root, ok, text};
+use crate::common::{TestEnv, assert_contains_all, has_file, is_root, ok, text};
 use uo2cb_test_support::create_executable;
 
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
@@ -25,30 +25,28 @@ struct Node {
 
 impl Node {
     fn new() -> Option<Self> {
-        (has_file(OCF_SHELLFUNCS, "the resource agent") && can_mount()).then(|| {
-            let env = TestEnv::new();
-            let port = uo2cb_test_support::port::reserve();
-            let nodes = format!("n1=127.0.0.1:{port},n2=127.0.0.2:{port},n3=127.0.0.3:{port}");
-            env.ok(&format!("mount config --heartbeat-mode user --nodes {nodes} --local n1"));
-            // These mocks of Pacemaker's tools report whether fencing is enabled, and on which nodes the
-            // resource runs.
-            fs::create_dir(env.path("tools")).unwrap();
-            for name in ["crm_mon", "crmadmin", "crm_attribute", "cibadmin"] {
-                create_executable::copy(&Path::new(MOCK_TOOLS).join(name), &env.path("tools").join(name));
-            }
-            // `attrd_updater` reports which incarnation of n3 runs the resource; see `life` in the agent.
-            for (name, reply) in [
-                ("crm_resource", "$RUNS"),
-                // `crm_node` reports quorum only if a test sets `QUORUM`. Only with quorum does the agent's
-                // monitor action ask Pacemaker where the resource runs.
-                ("crm_node", "${QUORUM:-0}"),
-                ("attrd_updater", "name=\\\"x\\\" host=\\\"n3\\\" value=\\\"$LIFE\\\""),
-            ] {
-                let text = format!("#!/bin/sh\necho \"$@\" >>$0.asked\necho \"{reply}\"\n");
-                create_executable::script(&env.path("tools").join(name), &text);
-            }
-            Self { env }
-        })
+        let env = TestEnv::mountable().filter(|_| has_file(OCF_SHELLFUNCS, "the resource agent"))?;
+        let port = uo2cb_test_support::port::reserve();
+        let nodes = format!("n1=127.0.0.1:{port},n2=127.0.0.2:{port},n3=127.0.0.3:{port}");
+        env.ok(&format!("mount config --heartbeat-mode user --nodes {nodes} --local n1"));
+        // These mocks of Pacemaker's tools report whether fencing is enabled, and on which nodes the
+        // resource runs.
+        fs::create_dir(env.path("tools")).unwrap();
+        for name in ["crm_mon", "crmadmin", "crm_attribute", "cibadmin"] {
+            create_executable::copy(&Path::new(MOCK_TOOLS).join(name), &env.path("tools").join(name));
+        }
+        // `attrd_updater` reports which incarnation of n3 runs the resource; see `life` in the agent.
+        for (name, reply) in [
+            ("crm_resource", "$RUNS"),
+            // `crm_node` reports quorum only if a test sets `QUORUM`. Only with quorum does the agent's
+            // monitor action ask Pacemaker where the resource runs.
+            ("crm_node", "${QUORUM:-0}"),
+            ("attrd_updater", "name=\\\"x\\\" host=\\\"n3\\\" value=\\\"$LIFE\\\""),
+        ] {
+            let text = format!("#!/bin/sh\necho \"$@\" >>$0.asked\necho \"{reply}\"\n");
+            create_executable::script(&env.path("tools").join(name), &text);
+        }
+        Some(Self { env })
     }
 
     /// Returns the agent's exit status and log output. `vars` are added to its environment.
@@ -315,11 +313,8 @@ fn output_of_all_pacemaker_versions_is_parsed() {
         let asks = [version, RECURRING, ("QUORUM", "1"), ("RUNS", "n1 n2")];
         let monitor = |vars: &[(&str, &str)]| node.call("monitor", &[&asks[..], vars].concat());
         for unclear in [("STATE", "S_TRANSITION_ENGINE"), ("STONITH", "false"), ("STONITH", ""), ("DC", "")] {
-            assert_eq!(
-                (monitor(&[unclear]).0, node.links().as_str()),
-                (OCF_SUCCESS, "n1 n2 n3"),
-                "{unclear:?}"
-            );
+            assert_eq!(monitor(&[unclear]).0, OCF_SUCCESS, "{unclear:?}");
+            assert_eq!(node.links(), "n1 n2 n3", "{unclear:?}");
         }
         let (status, log) = monitor(&[]);
         assert_eq!(status, OCF_SUCCESS, "{version:?}: {log}");
@@ -395,11 +390,10 @@ fn booleans_are_parsed_as_by_pacemaker() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn regions_of_disk_heartbeat_are_left_alone() {
-    let Some(Node { env }) = Node::new() else { return };
-    env.ok("umount config");
-    env.ok("mount config");
-    env.create_disk_region().unwrap();
-    let node = Node { env };
+    let Some(node) = Node::new() else { return };
+    node.env.ok("umount config");
+    node.env.ok("mount config");
+    node.env.create_disk_region().unwrap();
     node.fails("start", &[], OCF_ERR_INSTALLED, "(heartbeat_mode: disk)");
     node.ok("stop", &[]);
     assert!(node.env.at("cluster/c/heartbeat/R/blocks").exists());
@@ -457,12 +451,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     // region until it is fenced.
     let start =
         and(&[(ACTIVE, "n2 n3"), (START, "n1"), (STOP, " "), ("OCF_RESKEY_CRM_meta_timeout", "1250")]);
-    node.fails(
-        "start",
-        &[&start[..], &[("RUNS", "n2 n3")]].concat(),
-        OCF_ERR_GENERIC,
-        "n3 runs this resource, but",
-    );
+    let with_n3 = [&start[..], &[("RUNS", "n2 n3")]].concat();
+    node.fails("start", &with_n3, OCF_ERR_GENERIC, "n3 runs this resource, but");
     // If the state file cannot be written, the node must not count as joined.
     let joined = fs::read_dir(at("state")).unwrap().next().unwrap().unwrap().path();
     fs::remove_file(&joined).unwrap();
@@ -491,10 +481,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     node.env.link("n2");
     let (status, message) =
         node.call("notify", &and(&[(TYPE, "pre"), (OPERATION, "start"), (START, "n2"), ("RUNS", "n1")]));
-    assert!(
-        status == OCF_SUCCESS && message.contains("n2 no longer runs this resource"),
-        "{status}: {message}"
-    );
+    assert_eq!(status, OCF_SUCCESS, "{message}");
+    assert_contains_all(&message, &["n2 no longer runs this resource"]);
     fs::write(at("why"), "no bridge is running").unwrap();
     // The notification fails if a node cannot be reported as down.
     let (status, message) = node.call("notify", &and(&[stopped[0], stopped[1], (STOP, "n3"), stopped[3]]));

@@ -8,8 +8,8 @@ use std::process::{Child, ChildStdout, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{User, has_file, is_root, text};
+use crate::common::labs::Labs;
+use crate::common::{User, has_file, is_root};
 use uo2cb::protocol::Line;
 use uo2cb_test_support::poll::until_every;
 
@@ -34,8 +34,8 @@ impl NodeShell {
         let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", program.parent().unwrap().display());
         command.env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let answers = BufReader::new(child.stdout.take().unwrap());
-        Self { child, stdout: answers }
+        let stdout = BufReader::new(child.stdout.take().unwrap());
+        Self { child, stdout }
     }
 
     #[track_caller]
@@ -44,11 +44,8 @@ impl NodeShell {
         let mut output = String::new();
         loop {
             let mut line = String::new();
-            assert_ne!(
-                self.stdout.read_line(&mut line).unwrap(),
-                0,
-                "{command}: the node has exited: {output}"
-            );
+            let length = self.stdout.read_line(&mut line).unwrap();
+            assert_ne!(length, 0, "{command}: the node has exited: {output}");
             match line.strip_prefix("status ") {
                 Some(status) => {
                     assert_eq!(status, "0\n", "{command}: {output}");
@@ -76,9 +73,9 @@ impl Cluster {
             let path = file.unwrap().path();
             let dir = labs.dir.path().to_str().unwrap();
             let content = fs::read_to_string(&path).unwrap().replace("FOLDER", dir).replace("MODE", mode);
-            fs::write(labs.at(path.file_name().unwrap().to_str().unwrap()), content).unwrap();
+            fs::write(labs.path(path.file_name().unwrap().to_str().unwrap()), content).unwrap();
         }
-        fs::copy(AGENT, labs.at("group")).unwrap();
+        fs::copy(AGENT, labs.path("group")).unwrap();
         labs.ok("lab up --mode user --net namespaces");
         let shells = (1..=3).map(|num| NodeShell::new(&labs, num, mode)).collect();
         Self { mode, shells, checked_events: [0; 3], labs, begin: Instant::now() }
@@ -102,7 +99,7 @@ impl Cluster {
     }
 
     fn links(&self, num: usize) -> String {
-        let region = self.labs.at(&format!("lab/n{num}/cluster/c/heartbeat/R"));
+        let region = self.labs.path(format!("lab/n{num}/cluster/c/heartbeat/R"));
         let entries = fs::read_dir(region).into_iter().flatten().flatten();
         let mut names: Vec<_> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
         names.sort();
@@ -111,21 +108,21 @@ impl Cluster {
 
     /// Makes the fence agent block until the file `delay` is removed.
     fn delay_fences(&self) {
-        let _ = fs::remove_file(self.labs.at("delay.asked"));
-        fs::write(self.labs.at("delay"), "").unwrap();
+        let _ = fs::remove_file(self.labs.path("delay.asked"));
+        self.labs.write("delay", "");
     }
 
     /// Checks the state of all nodes while the fence agent is blocked, and then lets the fencing proceed.
     #[track_caller]
     fn expect_before_fence(&mut self, what: &str, nodes: [Expected; 3]) {
-        until_every(POLL_INTERVAL, &format!("{what}: a fence"), || self.labs.at("delay.asked").exists());
+        until_every(POLL_INTERVAL, &format!("{what}: a fence"), || self.labs.path("delay.asked").exists());
         self.expect_state(what, nodes);
-        fs::remove_file(self.labs.at("delay")).unwrap();
+        fs::remove_file(self.labs.path("delay")).unwrap();
     }
 
     /// The events that a node's mock file system has received since the last check.
     fn new_events(&self, num: usize) -> Vec<String> {
-        let recorded = fs::read_to_string(self.labs.at(&format!("n{num}.told"))).unwrap_or_default();
+        let recorded = self.labs.read_or_empty(&format!("n{num}.told"));
         let lines = recorded.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
         lines.filter_map(summarize).skip(self.checked_events[num - 1]).collect()
     }
@@ -136,10 +133,8 @@ impl Cluster {
         for (num, (links, expected)) in (1..).zip(nodes) {
             until_every(POLL_INTERVAL, &format!("{what}: n{num} receives {expected:?}"), || {
                 let events = self.new_events(num);
-                assert!(
-                    expected.starts_with(&events.iter().map(String::as_str).collect::<Vec<_>>()),
-                    "{what}: n{num}: {events:?}"
-                );
+                let events: Vec<_> = events.iter().map(String::as_str).collect();
+                assert!(expected.starts_with(&events), "{what}: n{num}: {events:?}");
                 events.len() == expected.len()
             });
             until_every(POLL_INTERVAL, &format!("{what}: n{num} has the links {links}"), || {
@@ -157,7 +152,7 @@ impl Drop for Cluster {
             let patterns = ["notice:", "warning:", "error:", "notify", "group(group)", " R: ", "uo2cb: "];
             for log in ["n1.pacemaker", "n2.pacemaker", "n3.pacemaker", "n1.bridge", "n2.bridge", "n3.bridge"]
             {
-                let lines = text(&fs::read(self.labs.at(log)).unwrap_or_default());
+                let lines = self.labs.read_or_empty(log);
                 let lines = lines.lines().filter(|line| patterns.iter().any(|kind| line.contains(kind)));
                 lines.for_each(|line| eprintln!("{log}: {line}"));
             }
@@ -188,7 +183,7 @@ fn pacemaker_labs() -> Option<Labs> {
     if !has_file("/usr/sbin/pacemakerd", what) || !has_file("/usr/sbin/corosync", what) || !is_root(what) {
         return None;
     }
-    Labs::of(User::Current).filter(|_| can_unshare(User::Current))
+    Labs::with_namespaces(User::Current)
 }
 
 fn start_cluster(mode: &'static str) -> Option<Cluster> {

@@ -17,12 +17,14 @@ mod system_config;
 mod terminal;
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output, Stdio};
 
 use crate::common::labs::can_unshare;
-use crate::common::{TestEnv, User, for_each_user, has_file, has_terminated, is_root, ok, text, until};
+use crate::common::{
+    TestEnv, User, collapse_whitespace, expect_error, expect_exit, for_each_user, has_file, is_root, kill,
+    ok, stdout_lines, text, until, wait_for_termination,
+};
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::create_executable;
 
@@ -59,6 +61,12 @@ impl User {
         let (_env, mut command) = self.command(arguments);
         command.output().unwrap()
     }
+
+    #[track_caller]
+    fn expect_error(self, arguments: &[&str], status: i32, with: &str) {
+        let (_env, mut command) = self.command(arguments);
+        expect_error(&mut command, status, with);
+    }
 }
 
 /// The ASCII record separator. It follows the output of each script and precedes its exit status.
@@ -69,9 +77,7 @@ const SEPARATOR: char = '\u{1e}';
 fn run_scripts<'a>(mut command: Command, scripts: impl Iterator<Item = &'a str>) -> Vec<(String, bool)> {
     let scripts: Vec<_> = scripts.map(|script| format!("( {script}\n)\nprintf '\\036%d\\n' $?\n")).collect();
     let script = format!("exec 2>&1 </dev/null\n{}", scripts.concat());
-    let output = command.args(["--", "sh", "-c", &script]).output().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
+    let (out, err) = expect_exit(command.args(["--", "sh", "-c", &script]), 0);
     let mut rest = out.as_str();
     let mut results = Vec::new();
     while let Some((printed, (status, next))) =
@@ -115,14 +121,29 @@ sysctl -n fs.file-max | grep -c [0-9]; sysctl -a 2>/dev/null | grep -c ^fs.inoti
 ps -e -o comm= | grep -v -E '^(ps|grep|sort|sh)$' | sort => uo2cb uo2cb
 "#;
 
-/// Runs the `SCRIPT => OUTPUT` rows of `table` in one sandbox, and compares the output, ignoring white space.
+/// Splits `SCRIPT => OUTPUT` rows.
+fn parse_table(table: &str) -> Vec<(&str, &str)> {
+    table.lines().filter_map(|row| row.split_once(" => ")).collect()
+}
+
+/// Compares the output of each row's script with the expected one, ignoring white space.
+#[track_caller]
+fn assert_outputs(rows: &[(&str, &str)], outputs: impl Iterator<Item = impl AsRef<str>>) {
+    for ((script, expected), output) in rows.iter().zip(outputs) {
+        assert_eq!(collapse_whitespace(output.as_ref()), *expected, "{script}");
+    }
+}
+
+/// Runs the script of each row in one sandbox, and checks its output.
+#[track_caller]
+fn check_rows(command: Command, rows: &[(&str, &str)]) {
+    let results = run_scripts(command, rows.iter().map(|(script, _)| *script));
+    assert_outputs(rows, results.iter().map(|(output, _)| output));
+}
+
 #[track_caller]
 fn check_table(command: Command, table: &str) {
-    let rows: Vec<_> = table.lines().filter_map(|row| row.split_once(" => ")).collect();
-    let outputs = run_scripts(command, rows.iter().map(|(script, _)| *script));
-    for ((script, expected), (output, _)) in rows.iter().zip(outputs) {
-        assert_eq!(output.split_whitespace().collect::<Vec<_>>().join(" "), *expected, "{script}");
-    }
+    check_rows(command, &parse_table(table));
 }
 
 fn procps_sees_the_sandbox(user: User) {
@@ -183,10 +204,7 @@ fn exit_status_is_propagated(user: User) {
         (&["--", "uo2cb", "run", "--", "true"], 125, "a seccomp listener is already installed"),
         (&["--", "sh", "-c", "uo2cb umount /sys/kernel/config; sleep 1000"], 125, "it was stopped"),
     ] {
-        let output = user.run(arguments);
-        let err = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{user:?} {arguments:?}: {err}");
-        assert!(err.contains(message), "{user:?} {arguments:?}: {err}");
+        user.expect_error(arguments, status, message);
     }
     let output = user.run(&["--", "sh", "-c", "kill -USR1 $$"]);
     assert_eq!(output.status.signal(), Some(libc::SIGUSR1), "{user:?}");
@@ -204,15 +222,10 @@ fn rejected_devices_are_not_modified(user: User) {
         fs::write(image, "something").unwrap();
     }
     let devices = images.each_ref().map(|image| format!("--device={}", image.display()));
-    let output = user.run(&[&devices[0], &devices[1], "--", "true"]);
-    assert_eq!(output.status.code(), Some(2), "{user:?}: {}", text(&output.stderr));
-    assert!(text(&output.stderr).contains("two disks are named disk.img"));
+    user.expect_error(&[&devices[0], &devices[1], "--", "true"], 2, "two disks are named disk.img");
     let output = user.run(&["--device", &format!("{}=fuse", images[0].display()), "--", "true"]);
-    assert!(
-        text(&output.stderr).contains("/dev/fuse is already used for something other than a disk"),
-        "{user:?}: {}",
-        text(&output.stderr)
-    );
+    let err = text(&output.stderr);
+    assert!(err.contains("/dev/fuse is already used for something other than a disk"), "{err}");
     assert!(images.iter().all(|image| fs::read_to_string(image).unwrap() == "something"));
 }
 for_each_user!(rejected_devices_are_not_modified);
@@ -291,11 +304,7 @@ fn disk_appears_under_its_given_name(user: User) {
     ];
     let (env, command) = user.command(&["--device", "disk=sdx"]);
     create_disk(&env, user, 2 << 20);
-    for ((step, expected), (output, _)) in
-        steps.iter().zip(run_scripts(command, steps.iter().map(|(step, _)| *step)))
-    {
-        assert_eq!(output.split_whitespace().collect::<Vec<_>>().join(" "), *expected, "{user:?} {step}");
-    }
+    check_rows(command, &steps);
 }
 for_each_user!(disk_appears_under_its_given_name);
 
@@ -312,10 +321,7 @@ fn a_missing_interpreter_is_named(user: User) {
     ] {
         let program = env.path("program");
         create_executable::script(&program, content);
-        let output = user.run(&["--", program.to_str().unwrap()]);
-        let err = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(127), "{user:?} {content:?}: {err}");
-        assert!(err.contains(why), "{user:?} {content:?}: {err}");
+        user.expect_error(&["--", program.to_str().unwrap()], 127, why);
     }
 }
 for_each_user!(a_missing_interpreter_is_named);
@@ -351,10 +357,8 @@ fn root_without_capabilities_gets_useful_advice() {
         let output = wrap_in_shell(script, &env.command(args)).output().unwrap();
         // Search both streams, because `uo2cb demo` does not separate errors from other output.
         let err = text(&output.stdout) + &text(&output.stderr);
-        assert!(
-            !output.status.success() && err.contains("allow the container to create namespaces"),
-            "{args}: {err}"
-        );
+        assert!(!output.status.success(), "{args}: {err}");
+        assert!(err.contains("allow the container to create namespaces"), "{args}: {err}");
         assert!(!err.contains("as root") && !err.contains("install"), "{args}: {err}");
     }
 }
@@ -370,8 +374,7 @@ fn node_leaves_cleanly_if_its_command_does_not_exist() {
     let (env, mut command) =
         user.command(&["--nodes", "n1=127.0.0.1", "--local", "n1", "--region", "R=shared", "--", "typo"]);
     env.ok("format shared");
-    let output = command.output().unwrap();
-    assert_eq!(output.status.code(), Some(127), "{}", text(&output.stderr));
+    expect_exit(&mut command, 127);
     let dump: Dump = env.json("dump --once --json shared");
     assert_eq!(dump.slots[0].state, "left", "{dump:?}");
 }
@@ -383,9 +386,9 @@ fn signals_reach_the_command(user: User) {
     let script = "trap 'exit 9' TERM; echo ready; while :; do sleep 0.05; done";
     let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
     let mut run = command.stdout(Stdio::piped()).spawn().unwrap();
-    let mut out = BufReader::new(run.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut out = stdout_lines(&mut run);
     assert_eq!(out.next().unwrap(), "ready");
-    crate::common::kill(run.id() as i32, libc::SIGTERM);
+    kill(run.id() as i32, libc::SIGTERM);
     assert_eq!(run.wait().unwrap().code(), Some(9), "{user:?}");
 }
 for_each_user!(signals_reach_the_command);
@@ -397,8 +400,7 @@ fn inherited_signal_settings_do_not_prevent_a_clean_stop(user: User) {
     }
     let (env, command) = user.command(&["--log", "log", "--", "sh", "-c", "exit 7"]);
     let mut odd = wrap_in_shell("exec env --ignore-signal=CHLD --block-signal=TERM \"$@\"", &command);
-    let output = odd.output().unwrap();
-    assert_eq!(output.status.code(), Some(7), "{user:?}: {}", text(&output.stderr));
+    expect_exit(&mut odd, 7);
     let log = env.read("log");
     assert!(log.contains("stopping: received a signal") && log.ends_with("stopped\n"), "{user:?}: {log}");
 }
@@ -458,12 +460,12 @@ fn sandbox_exits_with_its_parent(user: User) {
     let (_env, command) = user.command(&["--", "sh", "-c", "sleep 1000 & echo $$; wait"]);
     // The job's shell gets SIGKILL, so it cannot forward a signal.
     let mut job = wrap_in_shell("\"$@\" & echo $!; wait", &command).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(job.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut lines = stdout_lines(&mut job);
     let run: i32 = lines.next().unwrap().parse().unwrap();
     lines.next().unwrap();
     job.kill().unwrap();
     job.wait().unwrap();
-    until("the process has exited", || has_terminated(run));
+    wait_for_termination(run);
     // EOF shows that every process of the sandbox has exited.
     assert_eq!(lines.next(), None, "{user:?}");
 }
@@ -487,7 +489,7 @@ fn other_subsystems_stay_visible(user: User) {
     let (_env, command) =
         user.command(&["--mainline", "--share=/sys/kernel/config/target", "--", "sh", "-c", script]);
     let output = wrap_in_shell(host, &command).output().unwrap();
-    let out = text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    let out = collapse_whitespace(&text(&output.stdout));
     let expected =
         "/sys/kernel/config: cluster nvmet target /sys/kernel/config/cluster: 62656570 3 refused iscsi new";
     assert_eq!(out, expected, "{user:?}: {}", text(&output.stderr));
@@ -509,9 +511,8 @@ fn user_without_a_passwd_entry_needs_no_writable_directory() {
         program=$PWD/uo2cb; cd empty
         exec env -u HOME -u TMPDIR setpriv --reuid=12345 --regid=12345 --clear-groups "$program" "$@"' sh "$@""#;
     let script = "pwd; ls /sys/kernel/config; echo x >/etc/default/o2cb; cat /etc/default/o2cb";
-    let (_env, mut command) = User::Nobody.command(&[]);
-    command = wrap_in_shell(&format!("set -- run -- sh -c '{script}'; {host}"), &command);
-    let out = ok(&mut command);
+    let (_env, command) = User::Nobody.command(&[]);
+    let out = ok(&mut wrap_in_shell(&format!("set -- run -- sh -c '{script}'; {host}"), &command));
     assert!(out.ends_with("/empty\ncluster\nx\n"), "{out}");
 }
 
@@ -567,7 +568,7 @@ fn mounts_below_etc_stay_visible(user: User) {
     let script = "getent hosts inside; chroot && echo true; modprobe ocfs2 && echo loaded";
     let (_env, command) = user.command(&["--", "sh", "-c", &format!("PATH=$PATH:/usr/sbin; {script}")]);
     let output = wrap_in_shell(container, &command).output().unwrap();
-    let out = text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    let out = collapse_whitespace(&text(&output.stdout));
     assert_eq!(out, "127.0.0.9 inside true loaded", "{user:?}: {}", text(&output.stderr));
 }
 for_each_user!(

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use crate::common::labs::can_unshare;
 use crate::common::{
-    Daemon, TestEnv, User, assert_contains_all, can_mount, kill, nobody_can_mount, ok, processes, skip, text,
-    until,
+    Daemon, TestEnv, User, assert_contains_all, can_mount, configfs_setup, expect_error, kill, ok, processes,
+    skip, stderr_of, text, until,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use uo2cb::mountpoint;
@@ -136,11 +136,8 @@ fn a_fence_unmounts_when_the_file_of_standard_error_hangs() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn hung_directory_in_path_does_not_delay_a_fence() {
-    if !nobody_can_mount("a PATH that hangs while a node is fenced") {
-        return;
-    }
-    let (other, env, third) =
-        (TestEnv::owned_by_nobody(), TestEnv::owned_by_nobody(), TestEnv::owned_by_nobody());
+    let Some(env) = TestEnv::for_nobody("a PATH that hangs while a node is fenced") else { return };
+    let (other, third) = (TestEnv::owned_by_nobody(), TestEnv::owned_by_nobody());
     other.ok("mount config");
     let stopped = other.pid();
     write_fence_program(&env.path("fenced"), &env.path("result"), "");
@@ -229,12 +226,10 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", &format!("self_fencing::{test}"), "--include-ignored", "--nocapture"]);
     // All threads share one heap, as in the daemon.
-    let output = command.env(CHILD_MOUNT, &env.mount).env("MALLOC_ARENA_MAX", "1").output().unwrap();
-    let stderr = text(&output.stderr);
+    command.env(CHILD_MOUNT, &env.mount).env("MALLOC_ARENA_MAX", "1");
     // If `test` names no test, the child exits with 0, so this assertion also catches a wrong name.
-    assert_eq!(output.status.code(), Some(uo2cb::CRASH_STATUS), "{stderr}");
+    let stderr = expect_error(&mut command, uo2cb::CRASH_STATUS, reason);
     assert_unmounted(&env.mount, &stderr);
-    assert!(stderr.contains(reason), "{stderr}");
 }
 
 #[test]
@@ -397,8 +392,7 @@ fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     env.ok("format disk");
     fs::create_dir(env.at("cluster/c")).unwrap();
     fs::write(env.at("cluster/c/heartbeat/dead_threshold"), "3").unwrap();
-    crate::common::configfs_setup::node(&env.at("cluster/c/node/n0"), 0, "127.0.0.1", reserve(), true)
-        .unwrap();
+    configfs_setup::node(&env.at("cluster/c/node/n0"), 0, "127.0.0.1", reserve(), true).unwrap();
     let mut watch = env.subscribe("watch --json");
     env.ok("start R disk");
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
@@ -422,7 +416,7 @@ fn write_timeout_runs_the_fence_program_and_is_reported_later() {
         (".", "status", false),
         (".", "status --mount nowhere", false),
     ] {
-        let stderr = text(&env.command(args).current_dir(env.path(dir)).output().unwrap().stderr);
+        let stderr = stderr_of(env.command(args).current_dir(env.path(dir)));
         assert_eq!(stderr.contains("was fenced at"), is_reported, "{args} in {dir}: {stderr}");
     }
     for _ in 0..2 {
@@ -440,11 +434,8 @@ fn write_timeout_runs_the_fence_program_and_is_reported_later() {
 
 #[test]
 fn daemon_does_not_wait_for_the_fence_program() {
-    let Some(mut daemon) =
-        start_with_fence_program(PANIC_ON_SIGTERM, "echo $$ >pid.new; mv pid.new pid; exec sleep 1000")
-    else {
-        return;
-    };
+    let then = "echo $$ >pid.new; mv pid.new pid; exec sleep 1000";
+    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, then) else { return };
     daemon.trigger_fence();
     until("it runs", || daemon.env.path("pid").exists());
     // The program outlives the daemon, in a session of its own.
@@ -538,7 +529,7 @@ fn unusable_fence_actions_are_rejected_at_startup() {
         ("empty", "", 0o755),
         ("lost", "#!/no/such/interpreter -x\n", 0o755),
     ] {
-        fs::write(env.path(name), content).unwrap();
+        env.write(name, content);
         fs::set_permissions(env.path(name), Permissions::from_mode(mode)).unwrap();
     }
     let unknown = "not an ELF executable or a script that starts with #!";
@@ -564,9 +555,7 @@ fn unusable_fence_actions_are_rejected_at_startup() {
         }
     }
     for action in ["reboot", "exec=", "watchdog=", "machine=1"] {
-        let output = env.run(&format!("mount config --fence {action}"));
-        let stderr = text(&output.stderr);
-        assert!(output.status.code() == Some(2) && stderr.contains("--fence"), "{action}: {stderr}");
+        env.expect_error(&format!("mount config --fence {action}"), 2, "--fence");
     }
 }
 

@@ -125,10 +125,8 @@ fn log_on_a_descriptor_is_not_reopened() {
 #[test]
 fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
     let Some(env) = TestEnv::mountable() else { return };
-    let mut terminal = Terminal::new(
-        &env,
-        &format!("{} mount config --foreground --log log", crate::common::program().display()),
-    );
+    let line = format!("{} mount config --foreground --log log", env.program().display());
+    let mut terminal = Terminal::new(&env, &line);
     until("mounted", || env.socket().is_some() && env.run("status").status.success());
     let pid = env.pid();
     fs::rename(env.path("log"), env.path("old")).unwrap();
@@ -152,7 +150,7 @@ fn hold_and_supervisor_survive_nonfatal_signals() {
     for signal in
         nonfatal_signals().filter(|signal| ![libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU].contains(signal))
     {
-        send(hold.child.id() as i32, signal);
+        send(hold.pid(), signal);
         send(supervisor, signal);
     }
     env.link("n1");

@@ -6,9 +6,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
-use crate::common::{TestEnv, User, configfs_setup, for_each_user, kill, ok, skip, text, until};
+use crate::common::{
+    TestEnv, User, assert_contains_all, configfs_setup, expect_exit, for_each_user, kill, ok, text, until,
+};
 use uo2cb::protocol::{Dump, RegionPhase, Started, Status};
 use uo2cb_test_support::port::reserve;
+
+const MKFS: &str = "mkfs.ocfs2 -q -x -F -J size=4M -N 2";
 
 fn mount_node(num: u8) -> Option<TestEnv> {
     let env = TestEnv::mountable()?;
@@ -16,17 +20,6 @@ fn mount_node(num: u8) -> Option<TestEnv> {
     let nodes = format!("n:{num}=127.0.0.1:{}", reserve());
     env.ok(&format!("mount config --nodes {nodes} --local n"));
     Some(env)
-}
-
-fn create_file_system(env: &TestEnv, name: &str, program: &str, options: &[&str]) -> bool {
-    fs::File::create(env.path(name)).unwrap().set_len(64 << 20).unwrap();
-    let mut mkfs = env.external(program);
-    mkfs.env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").args(options).arg(name);
-    let made = crate::common::was_installed(mkfs.output());
-    if !made {
-        skip(&format!("regions on existing file systems: there is no {program}"));
-    }
-    made
 }
 
 fn has_region_in(status: &Status, phase: RegionPhase) -> bool {
@@ -49,13 +42,9 @@ fn start_shows_progress_and_returns_when_steady() {
     // A second node with the same number must be rejected, because the two would overwrite each other's slot.
     let other = mount_node(8).unwrap();
     let shared = env.path("shared");
-    let output = other.run(&format!("start S {} --json", shared.display()));
-    assert_eq!(output.status.code(), Some(1));
-    let why = serde_json::from_slice::<Started>(&output.stdout).unwrap().text;
-    assert!(
-        why.contains("this node's slot is in use by another node") && why.contains("(last heartbeat at "),
-        "{why}"
-    );
+    let (output, _) = other.expect_exit(&format!("start S {} --json", shared.display()), 1);
+    let why = serde_json::from_str::<Started>(&output).unwrap().text;
+    assert_contains_all(&why, &["this node's slot is in use by another node", "(last heartbeat at "]);
 }
 
 /// Two regions of one node in the same slots would overwrite each other until the node self-fences. The
@@ -77,13 +66,11 @@ fn overlapping_regions_are_rejected() {
         mount.args(regions.iter().flat_map(|region| ["--region".as_ref(), *region]));
         mount
     };
-    let output = mount(&[&region(b"R"), "S=again".as_ref()]).output().unwrap();
+    let (_, message) = expect_exit(&mut mount(&[&region(b"R"), "S=again".as_ref()]), 1);
     // Each region opens its device in its own thread, so either region can claim the slots first. The error
     // names the region that won. It also names that region's device, but only if the device is already open.
-    let message = text(&output.stderr);
     let r_lost = "uo2cb: region R: the slots overlap another region on this node: S";
     let expected = [(TAKEN, ""), (TAKEN, ON), (r_lost, ""), (r_lost, " on again")];
-    assert_eq!(output.status.code(), Some(1), "{message}");
     assert!(
         expected.iter().any(|(cause, device)| message == format!("{cause}{device} (EBUSY)\n")),
         "{message}"
@@ -92,8 +79,8 @@ fn overlapping_regions_are_rejected() {
     // Enlarge the file, so that it would have room for a second region.
     fs::File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
     for path in [odd, "again".as_ref()] {
-        let output = env.command("start S").arg(path).output().unwrap();
-        assert_eq!((output.status.code(), text(&output.stderr)), (Some(1), format!("{TAKEN}{ON} (EBUSY)\n")));
+        let (_, message) = expect_exit(env.command("start S").arg(path), 1);
+        assert_eq!(message, format!("{TAKEN}{ON} (EBUSY)\n"));
         assert!(!env.at("cluster/c/heartbeat/S").exists());
     }
 }
@@ -104,13 +91,10 @@ fn overlapping_regions_are_rejected() {
 fn region_named_after_a_uuid_starts_only_on_that_volume() {
     let Some(env) = mount_node(1) else { return };
     let uuid = |name: &str| {
-        let volume =
-            create_file_system(&env, name, "mkfs.ocfs2", &["-q", "-x", "-F", "-J", "size=4M", "-N", "2"]);
+        let volume = env.create_file_system(name, MKFS);
         volume.then(|| env.json::<Dump>(&format!("dump {name} --json")).ocfs2.unwrap().uuid)
     };
-    let (Some(ours), Some(theirs)) = (uuid("ours"), uuid("theirs")) else {
-        return;
-    };
+    let (Some(ours), Some(theirs)) = (uuid("ours"), uuid("theirs")) else { return };
     let lower = ours.to_lowercase();
     let as_blkid = [&lower[..8], &lower[8..12], &lower[12..16], &lower[16..20], &lower[20..]].join("-");
     let why = "the region name does not match the UUID of the ocfs2 volume on the device";
@@ -148,7 +132,7 @@ fn errors_are_explained() {
 #[ignore = "host tier: needs e2fsprogs and ocfs2-tools"]
 fn other_data_is_not_overwritten() {
     let Some(env) = mount_node(1) else { return };
-    if !create_file_system(&env, "ext4", "mkfs.ext4", &["-q"]) {
+    if !env.create_file_system("ext4", "mkfs.ext4 -q") {
         return;
     }
     let before = fs::read(env.path("ext4")).unwrap();
@@ -161,7 +145,7 @@ fn other_data_is_not_overwritten() {
     configfs_setup::region(&env.at("cluster/c/heartbeat/R"), 9).unwrap();
     env.fails("start R ext4", 1, "the slot area starting at block 1 contains other data");
     assert!(fs::read(env.path("ext4")).unwrap() == before);
-    if create_file_system(&env, "volume", "mkfs.ocfs2", &["-q", "-x", "-F", "-J", "size=4M", "-N", "2"]) {
+    if env.create_file_system("volume", MKFS) {
         env.fails("start R volume", 1, "the volume's heartbeat area starts at block ");
     }
 }
@@ -170,8 +154,7 @@ fn signal_aborts_the_start(user: User) {
     let Some(env) = TestEnv::for_user(user) else { return };
     env.ok("format shared");
     env.ok(&format!("mount config --nodes n=127.0.0.1:{} --local n", reserve()));
-    let mut start = env.command("start R shared");
-    let mut start = start.stderr(Stdio::null()).spawn().unwrap();
+    let mut start = env.command("start R shared").stderr(Stdio::null()).spawn().unwrap();
     until("it starts", || has_region_in(&env.status(), RegionPhase::Starting));
     kill(start.id() as i32, libc::SIGINT);
     assert_eq!(start.wait().unwrap().signal(), Some(libc::SIGINT));

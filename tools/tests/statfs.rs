@@ -5,7 +5,6 @@ mod paths;
 mod stopped_daemon;
 mod users;
 
-use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread::{self, JoinHandle};
@@ -38,9 +37,7 @@ impl Fixture {
     fn without_python() -> Option<Self> {
         let env = TestEnv::mountable()?;
         create_executable::copy(Path::new(PROBE), &env.path("ask"));
-        for view in ["sysfs", "debugfs"] {
-            fs::create_dir(env.path(view)).unwrap();
-        }
+        env.create_dirs(&["sysfs", "debugfs"]);
         env.ok("mount config --heartbeat-mode user --sysfs sysfs --debugfs debugfs");
         env.create_cluster();
         let dir = env.mount.parent().unwrap();

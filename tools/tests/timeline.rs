@@ -8,7 +8,7 @@ use std::io::{Seek, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::common::{TestEnv, assert_contains_all, fails, ok, skip, until};
+use crate::common::{TestEnv, assert_contains_all, fails, ok, skip, wait_for_exit};
 use serde::Deserialize;
 use serde_json::json;
 use uo2cb::protocol::LogLine;
@@ -38,8 +38,8 @@ fn page_shows_the_events_of_a_log_or_watch() {
     env.unlink("n2");
     fs::write(env.at("cluster/c/idle_timeout_ms"), "soon").unwrap_err();
     env.ok("umount config");
-    watch.child.wait().unwrap();
-    fs::write(env.path("watch"), watch.lines().join("\n")).unwrap();
+    watch.wait_for_exit();
+    env.write("watch", watch.lines().join("\n"));
     for log in ["log", "watch"] {
         env.ok(&format!("timeline {log} -o page.html"));
         let page = env.read("page.html");
@@ -283,7 +283,7 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
         skip("the page of uo2cb timeline in a browser: there is no chromium");
         return None;
     };
-    until("the browser has exited", || browser.try_wait().unwrap().is_some());
+    wait_for_exit(&mut browser);
     let dom = fs::read_to_string(at("dom")).unwrap();
     let report = dom.split_once("<pre>").and_then(|(_, rest)| rest.split_once("</pre>"));
     let report: LayoutReport = serde_json::from_str(report.unwrap_or_else(|| panic!("{dom}")).0).unwrap();
@@ -309,11 +309,7 @@ fn in_a_browser_nothing_overlaps() {
         ] {
             assert!(report.texts.iter().any(|text| text.starts_with(wanted)), "{width}: no {wanted}");
         }
-        assert!(
-            report.marks >= 3 && report.rows > 40,
-            "{width}: {} marks, {} rows",
-            report.marks,
-            report.rows
-        );
+        let LayoutReport { marks, rows, .. } = report;
+        assert!(marks >= 3 && rows > 40, "{width}: {marks} marks, {rows} rows");
     }
 }

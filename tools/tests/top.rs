@@ -2,15 +2,13 @@
 
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, User, assert_contains_all, can_mount, has_file, kill, program, text, until};
+use crate::common::{TestEnv, assert_contains_all, can_mount, has_file, kill, program, text, until};
 
 /// Starts `uo2cb top`, and records the terminal settings before and after it runs.
 fn top(env: &TestEnv, arguments: &str) -> Terminal {
     let top = format!("sh -c 'echo $$ >pid; exec {} top {arguments}'", program().display());
-    Terminal::new(
-        env,
-        &format!("stty rows 24 cols 80; stty -a >before; {top}; echo $? >code; stty -a >after"),
-    )
+    let line = format!("stty rows 24 cols 80; stty -a >before; {top}; echo $? >code; stty -a >after");
+    Terminal::new(env, &line)
 }
 
 #[track_caller]
@@ -92,10 +90,7 @@ fn top_shows_nodes_and_restores_the_terminal() {
 
 #[test]
 fn commands_for_single_nodes_find_a_lab() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| has_file("/usr/bin/script", "top in a terminal"))
-    else {
-        return;
-    };
+    let Some(labs) = Labs::requiring("/usr/bin/script", "top in a terminal") else { return };
     labs.ok("lab --dir other up --mode user --nodes 1");
     for arguments in ["", "--mount other/n1"] {
         let mut terminal = top(&labs, arguments);
@@ -103,7 +98,7 @@ fn commands_for_single_nodes_find_a_lab() {
         terminal.press("q");
         assert_clean_exit(&labs, terminal);
     }
-    let command = format!("`uo2cb lab --dir {} ", labs.at("other").canonicalize().unwrap().display());
+    let command = format!("`uo2cb lab --dir {} ", labs.path("other").canonicalize().unwrap().display());
     for args in
         ["status", "watch", "hold R", "wait up n1 --timeout 0", "status --mount other", "umount other"]
     {

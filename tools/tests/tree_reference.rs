@@ -9,7 +9,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{io, thread};
 
-use crate::common::{Subscriber, TestEnv, can_mount, until};
+use crate::common::{Subscriber, TestEnv, can_mount, collapse_whitespace, until};
 use uo2cb::core::Errno;
 use uo2cb_test_support::port::reserve;
 
@@ -70,9 +70,7 @@ struct Fixture {
 impl Fixture {
     fn new(section: &Section, method: &str) -> Self {
         let env = TestEnv::new();
-        for name in ["sys", "debug"] {
-            fs::create_dir(env.path(name)).unwrap();
-        }
+        env.create_dirs(&["sys", "debug"]);
         env.ok(&format!("mount config --sysfs sys --debugfs debug --heartbeat-mode {method}"));
         for dir in [CLUSTER_DIR, NODE_DIR, REGION_DIR] {
             fs::create_dir(env.path(dir)).unwrap();
@@ -181,7 +179,7 @@ fn collect(dir: &Path, found: &mut Attributes) {
             assert_eq!(mode, "0755", "{}", path.display());
             collect(&path, found);
         } else {
-            let content = fs::read_to_string(&path).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+            let content = collapse_whitespace(&fs::read_to_string(&path).unwrap());
             found.insert(path, (mode, content));
         }
     }

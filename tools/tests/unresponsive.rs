@@ -10,11 +10,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::random_kill::{MARKER_VAR, MarkedProcesses};
-use crate::common::{TestEnv, can_mount, fails, has_terminated, kill, send_request, text, until};
+use crate::common::{TestEnv, fails, kill, kill_and_wait, send_request, text, until, wait_for_exit};
 use crate::mount_identity::umount_all;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
 use serde_json::json;
 use uo2cb::control::Client;
 use uo2cb::{Error, Node};
@@ -86,8 +86,7 @@ fn hung_node_with_a_full_backlog_is_still_found() {
     // A closed connection still occupies its slot in the backlog.
     let full = || {
         let client =
-            rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-                .unwrap();
+            socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();
         set_socket_timeout(&client, Timeout::Send, Some(limit)).unwrap();
         rustix::net::connect(&client, &SocketAddrUnix::new(&socket).unwrap()).is_err()
     };
@@ -122,8 +121,7 @@ fn unresponsive_mounts_are_probed_in_parallel() {
     // Stop the daemons before any assertion, because the cleanup cannot find them without their sockets.
     for pid in &stopped {
         kill(*pid, libc::SIGCONT);
-        kill(*pid, libc::SIGTERM);
-        until("the process has exited", || has_terminated(*pid));
+        kill_and_wait(*pid, libc::SIGTERM);
     }
     assert!(text(&status.stderr).contains("no uo2cb node is running"), "{}", text(&status.stderr));
     // Each probe takes 3 s, so five sequential probes would exceed this limit.
@@ -134,10 +132,8 @@ fn unresponsive_mounts_are_probed_in_parallel() {
 #[test]
 #[ignore = "host tier: keeps all CPUs busy"]
 fn hung_directory_times_out_on_a_busy_host() {
-    if !can_mount() {
-        return;
-    }
-    let (env, other) = (TestEnv::new(), TestEnv::new());
+    let Some(env) = TestEnv::mountable() else { return };
+    let other = TestEnv::new();
     other.ok("mount config");
     let stopped = other.pid();
     kill(stopped, libc::SIGSTOP);
@@ -301,8 +297,7 @@ fn mount_does_not_wait_for_a_log_without_a_reader() {
     let pipe = env.path("pipe");
     rustix::fs::mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let mut child = env.command("mount config --log pipe").spawn().unwrap();
-    until("given up", || child.try_wait().unwrap().is_some());
-    assert_eq!(child.wait().unwrap().code(), Some(1));
+    assert_eq!(wait_for_exit(&mut child).code(), Some(1));
     assert!(env.mounts().is_empty());
 }
 

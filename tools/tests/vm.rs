@@ -6,7 +6,6 @@ mod mock_qemu;
 mod ssh_replacement;
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -15,12 +14,14 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until_every;
 
 use crate::common::labs::Labs;
 use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
 use crate::common::{
-    TestEnv, User, assert_contains_all, has_file, has_terminated, kernel, kill, ok, text, until,
+    TestEnv, User, assert_contains_all, expect_exit, has_file, has_terminated, kernel, kill, ok,
+    stdout_lines, text, until,
 };
 
 /// A shell command that panics a guest's kernel. It checks the boot ID first, so that it can never panic the
@@ -65,10 +66,8 @@ fn command_sees_host_files_on_the_guest_kernel() {
         vm.wait_with_output().unwrap()
     });
     let release = uo2cb::vm::Kernel::below(&kernel).unwrap().release().to_owned();
-    assert_eq!(
-        without_boot_notices(&text(&output.stderr)),
-        format!("{release}\ntree\nx86-64-v2 (supported\n")
-    );
+    let stderr = without_boot_notices(&text(&output.stderr));
+    assert_eq!(stderr, format!("{release}\ntree\nx86-64-v2 (supported\n"));
     assert!(output.stdout == sent, "{} bytes came back", output.stdout.len());
     assert_eq!(output.status.code(), Some(7));
     assert_eq!(env.read("made"), "made there\n");
@@ -79,8 +78,8 @@ fn command_sees_host_files_on_the_guest_kernel() {
 fn vm_options_take_effect() {
     let Some(kernel) = kernel() else { return };
     let env = TestEnv::owned_by_nobody();
-    fs::write(env.path("online.sh"), include_str!("run/dlm/online.sh")).unwrap();
-    fs::write(env.path("probe.pl"), include_str!("run/dlm/probe.pl")).unwrap();
+    env.write("online.sh", include_str!("run/dlm/online.sh"));
+    env.write("probe.pl", include_str!("run/dlm/probe.pl"));
     fs::write(env.path("disk"), vec![0; 1 << 20]).unwrap();
     std::os::unix::fs::chown(env.path("disk"), Some(65534), Some(65534)).unwrap();
     let options = "--cpus 2 --memory 300M --append one=1 --append two --disk disk --cache";
@@ -115,11 +114,11 @@ fn signals_reach_the_command_and_nothing_outlives_its_caller() {
     let env = TestEnv::owned_by_nobody();
     let script = "trap 'echo got it' USR1; echo up; while :; do sleep 0.1; done";
     let mut vm = start(&env, &kernel, script);
-    let mut lines = BufReader::new(vm.stdout.take().unwrap()).lines();
-    assert_eq!(lines.next().unwrap().unwrap(), "up");
+    let mut lines = stdout_lines(&mut vm);
+    assert_eq!(lines.next().unwrap(), "up");
     let pid = i32::try_from(vm.id()).unwrap();
     kill(pid, libc::SIGUSR1);
-    assert_eq!(lines.next().unwrap().unwrap(), "got it");
+    assert_eq!(lines.next().unwrap(), "got it");
     let children = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let children = children.map(|task| fs::read_to_string(task.path().join("children")).unwrap());
     let qemu: i32 = children.collect::<String>().trim().parse().unwrap();
@@ -189,7 +188,7 @@ fn the_nodes_of_a_lab_are_machines() {
     let Some(kernel) = kernel() else { return };
     let Some(labs) = Labs::of(User::Nobody) else { return };
     let _turn = VM_LAB_LOCK.lock();
-    let inner = labs.at("inner");
+    let inner = labs.path("inner");
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
     let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3 --kernel-from {}", kernel.display());
@@ -229,22 +228,15 @@ fn the_nodes_of_a_lab_are_machines() {
     labs.ok("lab start 2, 3");
     until_every(POLL_INTERVAL, "they are back", || labs.node(1).1.len() == 3);
 
-    let output =
-        labs.command("lab run 1 --join -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &").output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    ok(labs.command("lab run 1 --join -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &"));
     labs.ok("lab run 1 -- pgrep -x sleep");
     labs.ok("lab stop 1");
     labs.ok("lab wait down n1 --on 2,3");
-    let console = fs::read(labs.at("lab/n2.console")).unwrap();
-    assert!(text(&console).contains("sysrq: Resetting"));
-    let output =
-        labs.command("lab run 2 -- sh -c").arg(format!("{}; sleep 60", panic_command())).output().unwrap();
+    assert!(labs.read("lab/n2.console").contains("sysrq: Resetting"));
+    let script = format!("{}; sleep 60", panic_command());
+    let (_, printed) = expect_exit(labs.command("lab run 2 -- sh -c").arg(script), 137);
     let crash = "kernel crashed: Kernel panic - not syncing: sysrq triggered crash; see ";
-    let printed = text(&output.stderr);
-    assert!(
-        output.status.code() == Some(137) && printed.contains(crash) && printed.contains("n2.console"),
-        "{printed}"
-    );
+    assert_contains_all(&printed, &[crash, "n2.console"]);
     let status = labs.status("lab");
     assert!(status.nodes[1].lab.why.starts_with(crash), "{status:?}");
     let broken = status.broken;
@@ -285,10 +277,7 @@ fn the_data_directory_supports_shared_mappings(labs: &Labs) {
 /// Restarts n1 and n3, and makes their kernels panic when a shutdown unmounts the volumes.
 fn a_crash_during_a_shutdown_is_reported(labs: &Labs) {
     labs.ok("lab start 1,3");
-    uo2cb_test_support::create_executable::script(
-        &labs.at("umount"),
-        &format!("#!/bin/sh\n{}\n", panic_command()),
-    );
+    create_executable::script(&labs.path("umount"), &format!("#!/bin/sh\n{}\n", panic_command()));
     labs.ok("lab run 1,3 -- mount --bind umount /usr/bin/umount");
     labs.fails("lab stop 1", "kernel crashed: Kernel panic");
     let broken = labs.status("lab").broken;
@@ -320,8 +309,8 @@ fn changed_programs_are_not_served_from_cache(labs: &Labs) {
 fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     // A working directory in /dev/shm is a special case, because guests have their own /dev.
     let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();
-    let (outer, lab) = (labs.env.dir.path(), fs::canonicalize(labs.at("lab")).unwrap());
-    let later = labs.at("later");
+    let (outer, lab) = (labs.env.dir.path(), fs::canonicalize(labs.path("lab")).unwrap());
+    let later = labs.path("later");
     fs::create_dir(&later).unwrap();
     for dir in [&later, in_memory.path()] {
         std::os::unix::fs::chown(dir, Some(65534), Some(65534)).unwrap();
@@ -331,10 +320,8 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     for dir in [inner, &later, in_memory.path(), outer] {
         let mut command = labs.command(&format!("lab --dir {} run 2 -- sh -c", lab.display()));
         let output = ok(command.arg("echo $UO2CB_NODE >made; ls $UO2CB_MOUNT").current_dir(dir));
-        assert_eq!(
-            (output, fs::read_to_string(dir.join("made")).unwrap()),
-            ("cluster\n".into(), "n2\n".into())
-        );
+        assert_eq!(output, "cluster\n");
+        assert_eq!(fs::read_to_string(dir.join("made")).unwrap(), "n2\n");
     }
 }
 
@@ -354,7 +341,7 @@ fn a_stack_that_does_not_fence_loses_files() {
         assert_eq!(stack.matches(from).count(), 1, "{from}");
         stack = stack.replace(from, to);
     }
-    fs::write(labs.at("stack.py"), stack).unwrap();
+    labs.write("stack.py", stack);
     let mut check = labs
         .command(&format!("lab check --vm {NO_ASLR} --nodes 2 --seed 2 --notice 4s --faults cut --only 6"));
     // The check copies the files out of the volume to find lost data. That must also work if the output

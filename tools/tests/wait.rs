@@ -42,8 +42,7 @@ fn waits_for_nodes_to_go_up_and_down() {
     // warning.
     let warning = "uo2cb: warning: region r does not exist (regions: R), so n2 counts as down\n";
     for (condition, stderr) in [("down n2 r", warning), ("down n2 r --json", warning), ("down n1 R", "")] {
-        let output = env.run(&format!("wait {condition}"));
-        assert_eq!((output.status.code(), &*text(&output.stderr)), (Some(0), stderr), "{condition}");
+        assert_eq!(env.expect_exit(&format!("wait {condition}"), 0).1, stderr, "{condition}");
     }
 
     let waiting =

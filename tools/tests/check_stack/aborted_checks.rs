@@ -2,14 +2,14 @@
 //! or its output cannot be written.
 
 use std::fs::{self, File};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::Checked;
 use uo2cb_test_support::poll::until;
 
 use super::labs_with_shell_stack;
-use crate::common::{assert_contains_all, is_root, text};
+use crate::common::{KillOnDrop, assert_contains_all, expect_exit, is_root};
 
 /// A stack for two nodes that passes a run without faults. It detects the death of its peer through a file lock.
 const STACK: &str = r#"[ "$UO2CB_NODE" = n1 ] && peer=n2 || peer=n1
@@ -24,30 +24,20 @@ flock "$UO2CB_LAB/$peer.data/lock" true
 uo2cb lab kill $peer && rm heartbeat/R/$peer
 exec sleep 1000"#;
 
-/// A running `uo2cb lab check`. Dropping it kills the check and thereby its labs, so a failed test leaves
-/// nothing running.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 #[test]
 fn a_crash_loop_is_reported_long_before_the_deadline() {
     let Some(labs) = labs_with_shell_stack("echo cannot read x.conf; exit 7") else { return };
-    let output = labs.run("lab check --nodes 2 --within 60m --output=-out --json --junit=-x -- ./stack.sh");
-    let errors = text(&output.stderr);
-    assert_eq!((output.status.code(), errors.lines().count()), (Some(3), 1), "{errors}");
-    let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
+    let args = "lab check --nodes 2 --within 60m --output=-out --json --junit=-x -- ./stack.sh";
+    let (output, errors) = labs.expect_exit(args, 3);
+    assert_eq!(errors.lines().count(), 1, "{errors}");
+    let checked: Checked = serde_json::from_str(&output).unwrap();
     for report in [errors, checked.error.unwrap(), labs.read("-x")] {
         assert_contains_all(
             &report,
             &[" times, last with status 7; ", "; stack output: cannot read x.conf; see ./-out/1"],
         );
     }
-    assert!(labs.at("-out/1/timeline.html").exists());
+    assert!(labs.path("-out/1/timeline.html").exists());
 }
 
 #[test]
@@ -59,9 +49,10 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
     let options = "--nodes 2 --seed 1 --only none --runs 2 --jobs 1 --within 60m --junit check/tests.xml";
     let start = |command: &str| {
         let mut check = labs.command(&format!("lab check {options} -- {command}"));
-        Running(check.stdout(File::create(labs.at("out")).unwrap()).stderr(Stdio::null()).spawn().unwrap())
+        check.stdout(File::create(labs.path("out")).unwrap()).stderr(Stdio::null());
+        KillOnDrop(check.spawn().unwrap())
     };
-    let read = |name| fs::read_to_string(labs.at(name)).unwrap_or_default();
+    let read = |name| labs.read_or_empty(name);
     let mut check = start("./stack.sh");
     until("the first run is reported and the second has started", || {
         assert_eq!(check.0.try_wait().unwrap(), None, "{}", read("check/tests.xml"));
@@ -83,7 +74,7 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
         &["tests=\"2\" failures=\"0\" errors=\"1\"", "interrupted by a signal"],
     );
 
-    for name in ["check/1-2/notes", "check/1-mine/n1.out"].map(|name| labs.at(name)) {
+    for name in ["check/1-2/notes", "check/1-mine/n1.out"].map(|name| labs.path(name)) {
         fs::create_dir_all(name.parent().unwrap()).and_then(|()| fs::write(name, "mine")).unwrap();
     }
     let killed = start("./stack.sh hang");
@@ -92,17 +83,16 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
     });
     drop(killed);
     labs.fails(&format!("lab check {options} -- ./nothing"), "./nothing: No such file or directory");
-    assert!(!labs.at("check/1").exists(), "the files of the killed check are removed");
-    assert_eq!(labs.at("check/1-2").read_dir().unwrap().count(), 1);
+    assert!(!labs.path("check/1").exists(), "the files of the killed check are removed");
+    assert_eq!(labs.path("check/1-2").read_dir().unwrap().count(), 1);
     assert_eq!([read("check/1-2/notes"), read("check/1-mine/n1.out")], ["mine", "mine"]);
 }
 
 #[test]
 fn command_line_mistakes_are_reported_before_any_run() {
     let Some(labs) = labs_with_shell_stack("touch started") else { return };
-    fs::create_dir_all(labs.at("check/20"))
-        .and_then(|()| fs::write(labs.at("check/20/n1.out"), "mine"))
-        .unwrap();
+    fs::create_dir_all(labs.path("check/20")).unwrap();
+    labs.write("check/20/n1.out", "mine");
     for (arguments, status, message) in [
         ("./stack.sh", 2, "put `--` before the command: uo2cb lab check -- ./stack.sh\n"),
         ("--runs 2 sh -e ./stack.sh --port 1", 2, ": uo2cb lab check -- sh -e ./stack.sh --port 1\n"),
@@ -112,11 +102,9 @@ fn command_line_mistakes_are_reported_before_any_run() {
         ("--junit check -- ./stack.sh", 3, "check: Is a directory\n"),
         ("-- ./stack.sh", 3, "check/20/n1.out: not created by a check"),
     ] {
-        let output = labs.run(&format!("lab check {arguments}"));
-        let errors = text(&output.stderr);
-        assert!(output.status.code() == Some(status) && errors.contains(message), "{arguments}: {errors}");
+        labs.expect_error(&format!("lab check {arguments}"), status, message);
     }
-    assert!(!labs.at("started").exists());
+    assert!(!labs.path("started").exists());
     assert_eq!(labs.read("check/20/n1.out"), "mine");
 }
 
@@ -133,10 +121,8 @@ starts=$(wc -l <"$UO2CB_DATA/starts")
 {STACK}"#
     );
     let Some(labs) = labs_with_shell_stack(&stack) else { return };
-    let output =
-        labs.run("lab check --json --nodes 2 --seed 1 --faults kill --only 1 --notice 1s -- ./stack.sh");
-    assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
-    let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
+    let args = "lab check --json --nodes 2 --seed 1 --faults kill --only 1 --notice 1s -- ./stack.sh";
+    let checked: Checked = serde_json::from_str(&labs.expect_exit(args, 1).0).unwrap();
     assert_eq!(checked.broken[0].rule, "rest", "{checked:?}");
     let mut causes = checked.broken[0].why.iter().flatten();
     let suffix = " times, last with status 9; stack output: cannot parse the state file";
@@ -154,15 +140,14 @@ cd /sys/kernel/config/cluster/c
 ln -s "$PWD/node/$UO2CB_NODE" "heartbeat/R/$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    let output = labs.run("lab check --nodes 2 --seed 1 --notice 1s --jobs 1 --within 60m -- ./stack.sh");
-    let errors = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{errors}");
-    assert_contains_all(&text(&output.stdout), &["FAIL  premature join [unknown]: "]);
+    let args = "lab check --nodes 2 --seed 1 --notice 1s --jobs 1 --within 60m -- ./stack.sh";
+    let (output, errors) = labs.expect_exit(args, 1);
+    assert_contains_all(&output, &["FAIL  premature join [unknown]: "]);
     assert_contains_all(
         &errors,
         &["minimization stopped: the stack no longer starts: ", "status 7; ", "cannot read x.conf"],
     );
-    assert_eq!(labs.at("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
+    assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
 }
 
 #[test]
@@ -174,7 +159,7 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
     let Some(labs) = labs_with_shell_stack(&stack).filter(|_| is_root("a check on a full disk")) else {
         return;
     };
-    fs::create_dir(labs.at("check")).unwrap();
+    fs::create_dir(labs.path("check")).unwrap();
     let check = format!("{} lab check --nodes 2 --seed 1 --only none", labs.program().display());
     for (script, message) in [
         (format!("{check} --junit /dev/full -- ./stack.sh"), "/dev/full: No space left"),
@@ -184,10 +169,10 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
         ),
         (format!("mount -t tmpfs -o size=8m none check; touch fill; {check} -- ./stack.sh"), "No space left"),
     ] {
-        let output = labs.external("unshare").args(["--mount", "sh", "-ec", &script]).output().unwrap();
-        let errors = text(&output.stderr);
-        assert!(output.status.code() == Some(3) && errors.contains(message), "{script}: {errors}");
-        assert!(!text(&output.stdout).contains("PASS  no violations"), "{script}");
+        let (output, errors) =
+            expect_exit(labs.external("unshare").args(["--mount", "sh", "-ec", &script]), 3);
+        assert!(errors.contains(message), "{script}: {errors}");
+        assert!(!output.contains("PASS  no violations"), "{script}");
     }
     assert_contains_all(&labs.read("tests.xml"), &["errors=\"1\""]);
 }

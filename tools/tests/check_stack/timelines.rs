@@ -1,6 +1,6 @@
 //! The timelines of a failed check agree with its console output.
 
-use super::labs_with_example;
+use super::{NO_FENCING, labs_with_example};
 use crate::common::{User, assert_contains_all, text};
 
 /// Asserts that a block of console output gives the same faults and times as the timeline that it names.
@@ -12,10 +12,8 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
         let label = fault.replace('<', "&lt;").replace('>', "&gt;");
         let (name, times) = label.split_once(", ").unwrap();
         let start = times.split(" to ").next().unwrap();
-        assert_contains_all(
-            &page,
-            &[&format!(">{label}<"), &format!("<td>{start}</td><td>lab</td><td>fault injected: {name}<")],
-        );
+        let row = format!("<td>{start}</td><td>lab</td><td>fault injected: {name}<");
+        assert_contains_all(&page, &[&format!(">{label}<"), &row]);
     }
     let row = format!("<td>{violation_time}</td><td>lab</td><td>FAIL: live node evicted [alive]: ");
     assert_contains_all(&page, &[&format!(">live node evicted [alive] at {violation_time}<"), &row]);
@@ -25,11 +23,7 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
-    let patch = r#"
--    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
-+    return True
-"#;
-    let Some(labs) = labs_with_example(User::Current, patch) else { return };
+    let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
     let output = labs.run("lab check --seed 2 --notice 3s --faults cut --at-most 1 -- ./stack.py");
     let (printed, errors) = (text(&output.stdout), text(&output.stderr));
     assert!(errors.starts_with("uo2cb: FAIL: violations in 1 of 1 run "), "{printed}{errors}");
@@ -52,10 +46,10 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     assert_contains_all(&page, &["seed 2, minimal reproducer", "<a href=\"timeline-full.html\">"]);
     let numbers = minimal.split_once("--only ").unwrap().1.split(' ').next().unwrap();
     assert!(page.matches("fault injected: ").count() <= numbers.split(',').count(), "{printed}");
-    assert!(labs.at("check/2/minimal/n1.out").exists() && labs.at("check/2/lab/n1.log").exists());
-    assert_eq!(labs.at("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
+    assert!(labs.path("check/2/minimal/n1.out").exists() && labs.path("check/2/lab/n1.log").exists());
+    assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the trial runs are removed");
 
     // A later check in the same output directory must remove the reproducer of the earlier check.
     labs.run("lab check --seed 2 -- ./nothing");
-    assert!(!labs.at("check/2/minimal").exists() && !labs.at("check/2/timeline-full.html").exists());
+    assert!(!labs.path("check/2/minimal").exists() && !labs.path("check/2/timeline-full.html").exists());
 }

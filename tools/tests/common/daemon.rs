@@ -4,7 +4,7 @@ use std::fs::File;
 use std::process::{Child, Command, ExitStatus};
 
 use uo2cb::mountpoint;
-use uo2cb_test_support::poll::{until, until_some};
+use uo2cb_test_support::poll::until;
 
 use super::TestEnv;
 
@@ -46,7 +46,7 @@ impl Daemon {
 
     #[track_caller]
     pub fn wait_for_exit(&mut self) -> ExitStatus {
-        until_some("the process has exited", || self.child.try_wait().unwrap())
+        super::wait_for_exit(&mut self.child)
     }
 }
 

@@ -8,8 +8,8 @@ use serde_json::Value;
 pub type Keys = BTreeSet<String>;
 
 pub fn section(title: &str) -> String {
-    let text = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/control-socket-and-json.md"))
-        .unwrap();
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/control-socket-and-json.md");
+    let text = fs::read_to_string(page).unwrap();
     let mut sections = text.split("\n## ");
     sections.find(|section| section.lines().next().unwrap().contains(title)).unwrap().to_owned()
 }
@@ -29,11 +29,8 @@ pub fn collect_keys(keys: &mut Keys, prefix: &str, value: &Value) {
             for (name, value) in members {
                 let trees = ["mounts", "devices", "hidden"].contains(&prefix);
                 let name = if trees { "TREE" } else { name };
-                collect_keys(
-                    keys,
-                    &if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") },
-                    value,
-                );
+                let path = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") };
+                collect_keys(keys, &path, value);
             }
         }
         Value::Array(elements) => {

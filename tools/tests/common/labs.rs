@@ -3,13 +3,11 @@
 use std::fs;
 use std::ops::Deref;
 use std::os::unix::fs::{MetadataExt, symlink};
-use std::path::PathBuf;
-use std::process::Command;
 
 use serde::Deserialize;
 use uo2cb::protocol::{Lab, LabNode, Status};
 
-use super::{TestEnv, User, ok, processes, skip, text, until};
+use super::{TestEnv, User, has_file, is_root, ok, processes, skip, succeeds, text, until};
 
 /// `status` is `None` unless the node is running.
 #[derive(Debug, Default, Deserialize)]
@@ -29,6 +27,20 @@ impl Labs {
     /// Returns `None` and reports a skip if `user` cannot mount or cannot create namespaces.
     pub fn of(user: User) -> Option<Self> {
         TestEnv::for_user(user).filter(|_| user.is_root() || can_unshare(user)).map(|env| Self { env })
+    }
+
+    /// Like [`Self::of`], but also skips if root cannot create namespaces.
+    pub fn with_namespaces(user: User) -> Option<Self> {
+        Self::of(user).filter(|_| can_unshare(user))
+    }
+
+    pub fn for_root(what: &str) -> Option<Self> {
+        Self::of(User::Current).filter(|_| is_root(what))
+    }
+
+    /// Labs of the current user, if `file` exists.
+    pub fn requiring(file: &str, what: &str) -> Option<Self> {
+        Self::of(User::Current).filter(|_| has_file(file, what))
     }
 
     /// Runs a shell script on a node, in the cluster's configfs directory, and returns its stdout.
@@ -71,7 +83,7 @@ impl Labs {
         let supervisor = self.supervisor_pid();
         processes::kill(supervisor, libc::SIGSTOP);
         // `lab run` needs the supervisor, so access the tree directly.
-        let tree = self.at("lab/n1/cluster/c");
+        let tree = self.path("lab/n1/cluster/c");
         symlink(tree.join("node/n2"), tree.join("heartbeat/R/n2")).unwrap();
         processes::kill(supervisor, libc::SIGCONT);
         until(
@@ -80,13 +92,9 @@ impl Labs {
         );
     }
 
-    pub fn at(&self, path: &str) -> PathBuf {
-        self.env.path(path)
-    }
-
     /// All processes of a lab have the lab's directory as standard input.
     pub fn processes(&self, dir: &str) -> Vec<i32> {
-        let lab_dir = fs::metadata(self.at(dir)).unwrap();
+        let lab_dir = fs::metadata(self.path(dir)).unwrap();
         let input = |pid: &i32| fs::metadata(format!("/proc/{pid}/fd/0"));
         let is_here = |at: fs::Metadata| (at.dev(), at.ino()) == (lab_dir.dev(), lab_dir.ino());
         processes::all().filter(|pid| input(pid).is_ok_and(is_here)).collect()
@@ -113,7 +121,7 @@ impl Drop for Labs {
 /// Whether `user` can create user and network namespaces. Reports a skip if not.
 pub fn can_unshare(user: User) -> bool {
     let args = [user.prefix(), &["unshare", "--user", "--map-root-user", "--net", "true"]].concat();
-    let able = Command::new(args[0]).args(&args[1..]).output().is_ok_and(|output| output.status.success());
+    let able = succeeds(&args);
     if !able {
         skip("labs and the sandbox: this user cannot create user and network namespaces");
     }

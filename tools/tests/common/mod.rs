@@ -3,7 +3,7 @@
 //!
 //! Helpers that check a precondition report the test as skipped if it is not met, and return `false` or
 //! `None`. Their argument `what` describes the test in that report.
-#![allow(clippy::unwrap_used, dead_code, unreachable_pub, missing_docs)]
+#![allow(unreachable_pub)]
 
 mod daemon;
 pub mod json_keys;
@@ -15,7 +15,7 @@ mod user;
 
 use std::ffi::OsStr;
 use std::fs::{self, Permissions};
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -23,18 +23,16 @@ use std::process::{Child, Command, Output, Stdio};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
-#[allow(unused_imports)]
 pub use daemon::Daemon;
-#[allow(unused_imports)]
-pub use processes::{has_terminated, kill};
+pub use processes::{KillOnDrop, has_terminated, kill, kill_and_wait, wait_for_exit, wait_for_termination};
 pub use uo2cb_test_support::poll::until;
 pub use uo2cb_test_support::{configfs_setup, skip};
 pub use user::User;
-#[allow(unused_imports)]
 pub(crate) use user::for_each_user;
 
 use serde_json::{Value, json};
 use uo2cb::control::{Client, Failure};
+use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::{Event, Line, Status};
 use uo2cb_test_support::port::reserve;
 
@@ -100,32 +98,53 @@ pub fn kernel() -> Option<PathBuf> {
     None
 }
 
-/// Whether the program that produced `result` is installed. Panics if it is installed but failed.
+/// Whether the command can be started and succeeds.
+pub fn succeeds(command: &[&str]) -> bool {
+    Command::new(command[0]).args(&command[1..]).output().is_ok_and(|output| output.status.success())
+}
+
+/// Asserts that the command exits with `status`. Returns its stdout and stderr.
 #[track_caller]
-pub fn was_installed(result: io::Result<Output>) -> bool {
-    if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-        return false;
-    }
-    let output = result.unwrap();
-    assert!(output.status.success(), "{output:?}");
-    true
+pub fn expect_exit(command: &mut Command, status: i32) -> (String, String) {
+    let output = command.output().unwrap();
+    let (out, err) = (text(&output.stdout), text(&output.stderr));
+    assert_eq!(output.status.code(), Some(status), "{command:?}: {}: {out}{err}", output.status);
+    (out, err)
 }
 
 #[track_caller]
 pub fn ok(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{command:?}: {}: {out}{err}", output.status);
-    out
+    expect_exit(command, 0).0
 }
 
-/// Asserts that the command exits with `status` and a one-line error that contains `with`.
+/// Asserts that the command exits with `status` and that its stderr contains `with`. Returns the stderr.
+#[track_caller]
+pub fn expect_error(command: &mut Command, status: i32, with: &str) -> String {
+    let (_, err) = expect_exit(command, status);
+    assert!(err.contains(with), "{command:?}: {err}");
+    err
+}
+
+/// Like [`expect_error`], but the error must be a single line.
 #[track_caller]
 pub fn fails(command: &mut Command, status: i32, with: &str) {
-    let output = command.output().unwrap();
-    let err = text(&output.stderr);
-    assert_eq!((output.status.code(), err.lines().count()), (Some(status), 1), "{command:?}: {err}");
-    assert!(err.contains(with), "{command:?}: {err}");
+    let err = expect_error(command, status, with);
+    assert_eq!(err.lines().count(), 1, "{command:?}: {err}");
+}
+
+/// Runs the command and ignores its exit status.
+pub fn stdout_of(command: &mut Command) -> String {
+    text(&command.output().unwrap().stdout)
+}
+
+/// Runs the command and ignores its exit status.
+pub fn stderr_of(command: &mut Command) -> String {
+    text(&command.output().unwrap().stderr)
+}
+
+/// Takes the child's piped stdout.
+pub fn stdout_lines(child: &mut Child) -> impl Iterator<Item = String> + use<> {
+    BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap)
 }
 
 pub struct TestEnv {
@@ -189,6 +208,41 @@ impl TestEnv {
         text(&fs::read(self.path(name)).unwrap())
     }
 
+    /// Returns an empty string if the file does not exist yet.
+    pub fn read_or_empty(&self, name: &str) -> String {
+        text(&fs::read(self.path(name)).unwrap_or_default())
+    }
+
+    #[track_caller]
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    #[track_caller]
+    pub fn create_dirs(&self, names: &[&str]) {
+        for name in names {
+            fs::create_dir(self.path(name)).unwrap();
+        }
+    }
+
+    /// Creates the 64 MiB image `name` and runs the command line `mkfs` on it. Reports a skip if the program
+    /// is not installed, and panics if it fails.
+    #[track_caller]
+    pub fn create_file_system(&self, name: &str, mkfs: &str) -> bool {
+        fs::File::create(self.path(name)).unwrap().set_len(64 << 20).unwrap();
+        let mut words = mkfs.split_whitespace();
+        let program = words.next().unwrap();
+        let mut mkfs = self.external(program);
+        let result = mkfs.env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").args(words).arg(name).output();
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            skip(&format!("tests with an existing file system: there is no {program}"));
+            return false;
+        }
+        let output = result.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        true
+    }
+
     pub fn run_dir(&self) -> PathBuf {
         self.path("run")
     }
@@ -196,6 +250,11 @@ impl TestEnv {
     /// The path of a `uo2cb` binary that the environment's user can execute.
     pub fn program(&self) -> PathBuf {
         if self.user_prefix.is_empty() { program() } else { self.path("uo2cb") }
+    }
+
+    /// A value for `PATH` in which the environment's user finds `uo2cb`.
+    pub fn search_path(&self) -> String {
+        format!("{}:/usr/bin:/bin", self.program().parent().unwrap().display())
     }
 
     /// Builds a `uo2cb` command. `args` is split at whitespace.
@@ -236,6 +295,16 @@ impl TestEnv {
     #[track_caller]
     pub fn ok(&self, args: &str) -> String {
         ok(&mut self.command(args))
+    }
+
+    #[track_caller]
+    pub fn expect_exit(&self, args: &str, status: i32) -> (String, String) {
+        expect_exit(&mut self.command(args), status)
+    }
+
+    #[track_caller]
+    pub fn expect_error(&self, args: &str, status: i32, with: &str) -> String {
+        expect_error(&mut self.command(args), status, with)
     }
 
     #[track_caller]
@@ -344,7 +413,7 @@ impl TestEnv {
     /// Starts `uo2cb watch` or `uo2cb hold` with its output in a file. Returns once it has subscribed.
     pub fn subscribe(&self, args: &str) -> Subscriber {
         let (out, path) = tempfile::NamedTempFile::new_in(self.dir.path()).unwrap().keep().unwrap();
-        let child = self.command(args).stdout(out).spawn().unwrap();
+        let child = KillOnDrop(self.command(args).stdout(out).spawn().unwrap());
         let subscriber = Subscriber { child, path };
         until("registered", || !subscriber.lines().is_empty());
         subscriber
@@ -365,7 +434,7 @@ impl Drop for TestEnv {
 }
 
 pub struct Subscriber {
-    pub child: Child,
+    child: KillOnDrop,
     path: PathBuf,
 }
 
@@ -382,20 +451,17 @@ impl Subscriber {
         self.messages().into_iter().filter_map(|line| line.event).collect()
     }
 
+    pub fn pid(&self) -> i32 {
+        self.child.0.id() as i32
+    }
+
     pub fn signal(&self, signal: i32) {
-        kill(self.child.id() as i32, signal);
+        kill(self.pid(), signal);
     }
 
+    #[track_caller]
     pub fn wait_for_exit(&mut self) -> Option<i32> {
-        until("the subscriber has exited", || self.child.try_wait().unwrap().is_some());
-        self.child.wait().unwrap().code()
-    }
-}
-
-impl Drop for Subscriber {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        wait_for_exit(&mut self.child.0).code()
     }
 }
 
@@ -423,6 +489,17 @@ pub fn send_request(client: &mut Client, request: Value) -> Value {
 pub fn assert_contains_all(text: &str, parts: &[&str]) {
     let missing: Vec<_> = parts.iter().filter(|part| !text.contains(**part)).collect();
     assert!(missing.is_empty(), "no {missing:?} in:\n{text}");
+}
+
+/// The 512-byte slot that holds `block`.
+pub fn encode_slot(block: Block) -> [u8; 512] {
+    let mut slot = [0; 512];
+    block.encode(&mut slot);
+    slot
+}
+
+pub fn collapse_whitespace(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 pub fn text(bytes: &[u8]) -> String {

@@ -2,8 +2,25 @@
 
 use std::cmp::Reverse;
 use std::fs;
+use std::process::{Child, ExitStatus};
 
-use uo2cb_test_support::poll::until;
+use uo2cb_test_support::poll::{until, until_some};
+
+/// Kills the child when dropped, so that a failed test leaves nothing running.
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Like [`Child::wait`], but with a timeout.
+#[track_caller]
+pub fn wait_for_exit(child: &mut Child) -> ExitStatus {
+    until_some("the process has exited", || child.try_wait().unwrap())
+}
 
 pub fn all() -> impl Iterator<Item = i32> {
     let all = fs::read_dir("/proc").unwrap().flatten();
@@ -15,13 +32,15 @@ pub fn cmdline(pid: i32) -> String {
     super::text(&line).replace('\0', " ")
 }
 
+/// Whether the environment of a process contains `variable`, which has the form `NAME=value`.
+pub fn has_variable(pid: i32, variable: &str) -> bool {
+    let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    environment.split(|byte| *byte == 0).any(|entry| entry == variable.as_bytes())
+}
+
 /// The processes that have `marker` in their environment, in the order in which they started.
 pub fn marked(marker: &str) -> Vec<i32> {
-    let is_marked = |pid: &i32| {
-        let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        environment.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes())
-    };
-    let mut marked: Vec<_> = all().filter(is_marked).collect();
+    let mut marked: Vec<_> = all().filter(|pid| has_variable(*pid, marker)).collect();
     let read = |name: &str| fs::read_to_string(format!("/proc/{name}")).unwrap();
     let last_number = |text: String| text.split_whitespace().last().unwrap().parse::<i32>().unwrap();
     let (newest, pid_max) = (last_number(read("loadavg")), last_number(read("sys/kernel/pid_max")));
@@ -82,6 +101,17 @@ pub fn has_terminated(pid: i32) -> bool {
     // A process whose main thread has exited is shown as a zombie even while its other threads still run.
     let threads = fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     threads <= 1 && stat(&pid.to_string()).is_none_or(|stat| stat.starts_with('Z'))
+}
+
+#[track_caller]
+pub fn wait_for_termination(pid: i32) {
+    until("the process has exited", || has_terminated(pid));
+}
+
+#[track_caller]
+pub fn kill_and_wait(pid: i32, signal: i32) {
+    kill(pid, signal);
+    wait_for_termination(pid);
 }
 
 /// Makes child processes start with the default action for SIGHUP, SIGINT and SIGQUIT.

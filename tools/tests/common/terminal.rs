@@ -1,14 +1,15 @@
 //! Runs a command on a pseudo-terminal created by script(1).
 
 use std::io::{Read, Write};
-use std::process::{Child, ChildStdin, Stdio};
+use std::process::{ChildStdin, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use super::{TestEnv, text, until};
+use super::{KillOnDrop, TestEnv, text, until};
 
 pub struct Terminal {
-    child: Child,
+    /// Killing script(1) closes the terminal, which terminates the command.
+    child: KillOnDrop,
     keys: ChildStdin,
     output: Arc<Mutex<Vec<u8>>>,
     /// The offset in the output up to which `wait` has matched.
@@ -31,7 +32,7 @@ impl Terminal {
                 all.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
-        Self { child, keys, output, matched: 0 }
+        Self { child: KillOnDrop(child), keys, output, matched: 0 }
     }
 
     pub fn output(&self) -> String {
@@ -54,15 +55,6 @@ impl Terminal {
     }
 
     pub fn wait_for_exit(&mut self) {
-        until("the process has exited", || self.child.try_wait().unwrap().is_some());
-    }
-}
-
-impl Drop for Terminal {
-    /// After a test failure the command may still be running. Killing script(1) closes the terminal, which
-    /// terminates the command.
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        super::wait_for_exit(&mut self.child.0);
     }
 }

@@ -2,15 +2,15 @@
 //! a node go through one shell, which exits with the node.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Stdio};
+use std::process::{ChildStdin, ChildStdout, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use uo2cb::protocol::Line;
+use uo2cb::protocol::{Event, Line};
 use uo2cb_test_support::poll::{until_every, until_some_every};
 
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{User, has_file, text};
+use crate::common::{KillOnDrop, User, has_file};
 
 pub(crate) const ALL_NODES: &str = "n1 n2 n3";
 
@@ -21,7 +21,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 struct Shell {
-    child: Child,
+    child: KillOnDrop,
     stdin: ChildStdin,
     stdout: BufReader<ChildStdout>,
 }
@@ -66,12 +66,12 @@ impl Cluster {
         let conf = include_str!("../ocf_pacemaker/corosync.conf");
         let conf = conf.replace("token: 1000", &format!("token: {token}"));
         let conf = conf.replace("consensus: 1200", &format!("consensus: {consensus}"));
-        std::fs::write(self.labs.at("corosync.conf"), conf).unwrap();
+        self.labs.write("corosync.conf", conf);
         let mut command = self.labs.command(&format!("lab run {node} -- sh"));
-        let log = std::fs::File::create(self.labs.at(&format!("shell{node}"))).unwrap();
+        let log = std::fs::File::create(self.labs.path(format!("shell{node}"))).unwrap();
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let (stdin, stdout) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
-        self.shells[node - 1] = Some(Shell { child, stdin, stdout });
+        self.shells[node - 1] = Some(Shell { child: KillOnDrop(child), stdin, stdout });
         let setup = format!(
             r#"export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 uo2cb() {{ {} "$@"; }}
@@ -127,7 +127,9 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
             program.display()
         );
         self.on(node, &command);
-        until_every(POLL_INTERVAL, "it follows", || !self.read(&format!("holdn{node}")).is_empty());
+        until_every(POLL_INTERVAL, "it follows", || {
+            !self.labs.read_or_empty(&format!("holdn{node}")).is_empty()
+        });
     }
 
     /// The links of R in a node's tree.
@@ -148,13 +150,10 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     /// The events that a node's consumer has received, such as `down n3`, each with its time in milliseconds
     /// since midnight.
     pub(crate) fn events(&mut self, node: usize) -> Vec<(String, u64)> {
-        let lines = self.read(&format!("holdn{node}"));
+        let lines = self.labs.read_or_empty(&format!("holdn{node}"));
         let events = lines.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok()?.event);
-        events
-            .map(|event| {
-                (format!("{} {}", event.edge, event.node.name), ms_since_midnight(&event.time.to_string()))
-            })
-            .collect()
+        let time = |event: &Event| ms_since_midnight(&event.time.to_string());
+        events.map(|event| (format!("{} {}", event.edge, event.node.name), time(&event))).collect()
     }
 
     /// Returns the time of the event's last occurrence.
@@ -170,7 +169,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     #[track_caller]
     pub(crate) fn wait_for_log(&mut self, node: usize, expected: &str) -> u64 {
         until_some_every(POLL_INTERVAL, &format!("the bridge on n{node} logs: {expected}"), || {
-            let lines = self.read(&format!("bridgen{node}"));
+            let lines = self.labs.read_or_empty(&format!("bridgen{node}"));
             lines.lines().rfind(|line| line.contains(expected)).map(|line| {
                 line.split(' ').next().filter(|time| time.ends_with('Z')).map_or(0, ms_since_midnight)
             })
@@ -187,12 +186,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
 
     pub(crate) fn wait_for_shell_exit(&mut self, node: usize) {
         let mut shell = self.shells[node - 1].take().unwrap();
-        assert!(!shell.child.wait().unwrap().success());
-    }
-
-    /// Returns an empty string if the file does not exist yet.
-    fn read(&self, name: &str) -> String {
-        text(&std::fs::read(self.labs.at(name)).unwrap_or_default())
+        assert!(!shell.child.0.wait().unwrap().success());
     }
 
     fn logs(&self) -> String {
@@ -200,7 +194,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         for pattern in ["bridgen#", "holdn#", "shell#", "lab/n#.log", "corosyncn#"] {
             for node in ["1", "2", "3"] {
                 let name = pattern.replace('#', node);
-                let log = self.read(&name);
+                let log = self.labs.read_or_empty(&name);
                 let lines: Vec<_> = log.lines().collect();
                 logs += &format!("== {name}\n{}\n", lines[lines.len().saturating_sub(30)..].join("\n"));
             }
@@ -214,10 +208,8 @@ impl Drop for Cluster {
         if thread::panicking() {
             println!("{}", self.logs());
         }
-        for mut shell in self.shells.drain(..).flatten() {
-            let _ = shell.child.kill();
-            let _ = shell.child.wait();
-        }
+        // Kill the shells before the lab is shut down.
+        self.shells.clear();
     }
 }
 

@@ -4,17 +4,15 @@ use uo2cb_test_support::poll::until_every;
 
 use super::cluster::{Cluster, POLL_INTERVAL};
 use crate::common::json_keys::{self, Keys};
-use crate::common::{AS_NOBODY, TestEnv, User, text};
+use crate::common::{AS_NOBODY, TestEnv, User, stderr_of};
 
 impl Cluster {
     /// Runs `command` on n3.
     #[track_caller]
     fn fails(&mut self, command: &str, with: &str) {
         let out = self.on(3, &format!("{command} 2>&1; echo \"status $?\""));
-        assert!(
-            out.contains(with) && out.ends_with("status 1") && out.lines().count() == 2,
-            "{command}: {out}"
-        );
+        assert!(out.contains(with) && out.ends_with("status 1"), "{command}: {out}");
+        assert_eq!(out.lines().count(), 2, "{command}: {out}");
     }
 }
 
@@ -194,11 +192,8 @@ fn check_access_denied(cluster: &mut Cluster) {
     let dir = env.dir.path().display();
     let mut command = cluster.labs.command(&format!("lab run 3 --plain -- {} env", AS_NOBODY.join(" ")));
     command.arg(format!("UO2CB_RUNTIME_DIR={dir}/run")).arg(format!("{dir}/uo2cb"));
-    let output = command.args(["bridge", "corosync", "--mount"]).arg(&env.mount).output().unwrap();
-    let why = text(&output.stderr);
-    assert!(
-        why.contains("Corosync denies access to uid 65534; to allow it, run as root: printf 'uidgid"),
-        "{why}"
-    );
+    let why = stderr_of(command.args(["bridge", "corosync", "--mount"]).arg(&env.mount));
+    let advice = "Corosync denies access to uid 65534; to allow it, run as root: printf 'uidgid";
+    assert!(why.contains(advice), "{why}");
     env.ok("umount config");
 }

@@ -34,10 +34,8 @@ fn partition_demo_matches_kernel_timing() {
     // is declared dead 14 to 16 s after that heartbeat.
     let dead = timestamp(&out, "n2 (2) down") - cut;
     assert!((32.3..41.9 + TOLERANCE_SECS).contains(&dead), "{fence}, {dead}: {out}");
-    crate::common::assert_contains_all(
-        &out,
-        &["half-quorum of 1 out of 2 nodes which doesn't include the lowest active node 1"],
-    );
+    let why = "half-quorum of 1 out of 2 nodes which doesn't include the lowest active node 1";
+    assert!(out.contains(why), "{out}");
     assert_eq!(out.matches("n2 (2) down").count(), 1, "reported once: {out}");
 }
 

@@ -1,17 +1,12 @@
 //! Global heartbeat: a node survives as long as more than half of its quorum regions work.
 
 use super::*;
+use crate::common::encode_slot;
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 
 /// A dead threshold of 4 gives a write timeout of 6 s.
 const DEAD_THRESHOLD: u32 = 4;
-
-fn slot(block: &Block) -> [u8; 512] {
-    let mut slot = [0; 512];
-    block.encode(&mut slot);
-    slot
-}
 
 /// Asserts that a log line reports a plausible write timeout, as the number of milliseconds after `prefix`.
 ///
@@ -42,12 +37,12 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     for (region, disk) in disks.iter().enumerate() {
         daemon.create_region(&format!("R{region}"));
         // A region becomes steady sooner if the local slot has been used before.
-        let used = slot(&Block { seq: 1, ..Block::default() });
+        let used = encode_slot(Block { seq: 1, ..Block::default() });
         disk.as_file().write_all_at(&used, 512).unwrap();
     }
     // Add a peer. A lone node would extend its write timeout instead of self-fencing.
     let dead_ms = DEAD_THRESHOLD * 2000;
-    let other = move |seq| slot(&Block { seq, node: 1, generation: 1, dead_ms });
+    let other = move |seq| encode_slot(Block { seq, node: 1, generation: 1, dead_ms });
     let _peer = FakePeer::on(disks.iter().map(NamedTempFile::path), 2, other).unwrap();
     let debug = daemon.env.path("debug");
     let read_debugfs =
@@ -78,10 +73,8 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
         let own_slot = &fs::read(disk.path()).unwrap()[512..1024];
         assert_ne!(Block::decode(own_slot).block.generation, 0, "it has not left in order");
     }
-    let first = format!(
-        "Heartbeat write timeout to device {} ",
-        disks[0].path().file_name().unwrap().to_str().unwrap()
-    );
+    let device = disks[0].path().file_name().unwrap().to_str().unwrap();
+    let first = format!("Heartbeat write timeout to device {device} ");
     let lines: Vec<_> = log.lines().filter(|line| line.contains(&first)).collect();
     assert_eq!(lines.len(), 1, "{log}");
     assert_timeout_in_range(lines[0], " after ");

@@ -1,7 +1,7 @@
 //! Checks the environment of a command that runs on a node.
 
 use crate::common::labs::Labs;
-use crate::common::{PYTHON, User, has_file, ok, text};
+use crate::common::{PYTHON, User, ok, text};
 
 /// A script that prints the lab's variables. It fails if `uo2cb`, which a stack needs for fencing, is not in
 /// `PATH`.
@@ -12,17 +12,13 @@ const PRINT_ENV: &str =
 fn variables_are_the_same_in_all_run_modes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 3");
-    let lab = std::fs::canonicalize(labs.at("lab")).unwrap();
+    let lab = std::fs::canonicalize(labs.path("lab")).unwrap();
     for mode in ["", "--plain", "--join"] {
         let run = |region: &str| {
             let mut command = labs.command(&format!("lab run 2 {mode} -- sh -c"));
             // Set the variables as if `lab run` were called from another node.
-            command
-                .arg(PRINT_ENV)
-                .env("UO2CB_NODE", "n1")
-                .env("UO2CB_REGION", region)
-                .env("PATH", "/usr/bin:/bin");
-            ok(&mut command)
+            command.env("UO2CB_NODE", "n1").env("UO2CB_REGION", region);
+            ok(command.env("PATH", "/usr/bin:/bin").arg(PRINT_ENV))
         };
         let expected = |region| format!("{} n2 of n1 n2 n3 in {region}\n", lab.display());
         assert_eq!([run(""), run("R2")], [expected("R"), expected("R2")], "{mode}");
@@ -66,11 +62,9 @@ fn data_directory_survives_a_node_restart() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn example_stack_can_be_started_manually() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| has_file(PYTHON, "the example stack")) else {
-        return;
-    };
+    let Some(labs) = Labs::requiring(PYTHON, "the example stack") else { return };
     labs.ok("lab up --mode user --nodes 2");
-    std::fs::write(labs.at("stack.py"), labs.ok("examples stack.py")).unwrap();
+    labs.write("stack.py", labs.ok("examples stack.py"));
     let start = |node| labs.command(&format!("lab run {node} --join -- python3 stack.py")).spawn().unwrap();
     let mut stacks = [1, 2].map(start);
     let agreed = labs.run("lab wait agreed R --timeout 60s");

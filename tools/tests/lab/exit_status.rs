@@ -19,7 +19,7 @@ fn a_failed_request_is_reported() {
     for request in ["kill 1,9", "stop 1,9", "pause 1,9", "run 1,9 -- touch ran", "run 9 -- true"] {
         labs.fails(&format!("lab {request}"), "unknown node n9; the lab has nodes n1 to n3");
     }
-    assert!(!labs.at("ran").exists() && !labs.at("lab/n9.data").exists());
+    assert!(!labs.path("ran").exists() && !labs.path("lab/n9.data").exists());
     for (page, why) in
         [(".", "Is a directory"), ("new/", "No such file"), ("lab/lab.log/page", "lab.log/page: ")]
     {
@@ -28,18 +28,11 @@ fn a_failed_request_is_reported() {
     assert_eq!(states(), ["up", "up", "up"]);
 
     let uuid = "0123456789ABCDEF0123456789ABCDEF";
-    let output = labs.run(&format!("lab wait down n2 {uuid} --on 1"));
-    assert!(output.status.success());
-    assert_contains_all(
-        &text(&output.stderr),
-        &[&format!("warning: n1: region {uuid} does not exist (regions: R)")],
-    );
+    let (_, warning) = labs.expect_exit(&format!("lab wait down n2 {uuid} --on 1"), 0);
+    assert_contains_all(&warning, &[&format!("warning: n1: region {uuid} does not exist (regions: R)")]);
 
-    fails(
-        &mut labs.shell("\"$0\" lab run 1,2 --plain -- sh -c '[ $UO2CB_NODE = n2 ] || echo x' >/dev/full"),
-        125,
-        "No space",
-    );
+    let script = "\"$0\" lab run 1,2 --plain -- sh -c '[ $UO2CB_NODE = n2 ] || echo x' >/dev/full";
+    fails(&mut labs.shell(script), 125, "No space");
 
     // `umount --all` must report the two things that it cannot stop here: the lab, and a socket that it
     // cannot connect to.
@@ -47,20 +40,16 @@ fn a_failed_request_is_reported() {
     let _socket = UnixDatagram::bind(labs.run_dir().join("7.sock")).unwrap();
     let output = crate::mount_identity::umount_all(&labs);
     assert_eq!(output.status.code(), Some(1));
-    assert_contains_all(
-        &text(&output.stderr),
-        &["7.sock: cannot reach the daemon", "stop it with `uo2cb lab down`"],
-    );
+    let errors = text(&output.stderr);
+    assert_contains_all(&errors, &["7.sock: cannot reach the daemon", "stop it with `uo2cb lab down`"]);
 
     // The request to kill n2 fails, but n3 must still be killed.
-    let output = labs.run("lab --panic-at request-n2 kill 2,3");
-    assert_eq!(output.status.code(), Some(1));
-    assert_contains_all(&text(&output.stderr), &["uo2cb: lab kill: n2, n3: a thread panicked"]);
+    labs.expect_error("lab --panic-at request-n2 kill 2,3", 1, "uo2cb: lab kill: n2, n3: a thread panicked");
     assert_eq!(states(), ["up", "up", "killed"]);
 
     // The supervisor must exit if it loses its observer. Otherwise it would miss violations and report that
     // there were none.
-    let (supervisor, cluster) = (labs.supervisor_pid(), labs.at("lab/n1/cluster/c"));
+    let (supervisor, cluster) = (labs.supervisor_pid(), labs.path("lab/n1/cluster/c"));
     // The node may exit before it replies.
     let _ = symlink(cluster.join("node/n1"), cluster.join("heartbeat/R/n1"));
     until("the supervisor has exited", || has_terminated(supervisor));
@@ -76,15 +65,10 @@ fn incomplete_logs_are_reported() {
     let limit = Rlimit { current: Some(0), maximum: Some(0) };
     prlimit(Pid::from_raw(labs.supervisor_pid()), Resource::Fsize, limit).unwrap();
     labs.ok("lab kill 2");
-    assert_contains_all(
-        &labs.ok("lab status"),
-        &["logs are incomplete: cannot write lab.log: File too large"],
-    );
-    labs.fails(
-        "lab down --timeline page",
-        "the lab is down, but its logs are incomplete: cannot write lab.log",
-    );
-    assert!(labs.at("page").exists() && !labs.at("lab").exists());
+    let why = "logs are incomplete: cannot write lab.log";
+    assert_contains_all(&labs.ok("lab status"), &[&format!("{why}: File too large")]);
+    labs.fails("lab down --timeline page", &format!("the lab is down, but its {why}"));
+    assert!(labs.path("page").exists() && !labs.path("lab").exists());
 }
 
 #[test]

@@ -10,13 +10,13 @@ use rustix::fs::{FlockOperation, flock};
 use uo2cb::lab::Lab;
 
 use crate::common::labs::Labs;
-use crate::common::{AS_NOBODY, User, fails, is_root, ok, program, until};
+use crate::common::{AS_NOBODY, User, fails, ok, program, until};
 
 #[test]
 fn files_of_the_user_survive() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let create = |name: &str| {
-        let path = labs.at("-lab").join(name);
+        let path = labs.path("-lab").join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "precious").unwrap();
     };
@@ -29,7 +29,7 @@ fn files_of_the_user_survive() {
 
     // `up` fails because a lab already runs in the directory. The cleanup after that failure must not stop
     // the running lab.
-    Lab::builder().program(program()).dir(labs.at("-lab")).up("--mode user").unwrap_err();
+    Lab::builder().program(program()).dir(labs.path("-lab")).up("--mode user").unwrap_err();
     labs.ok("lab --dir=-lab wait steady R --timeout 0");
 
     let foreign = [
@@ -47,23 +47,21 @@ fn files_of_the_user_survive() {
 
     // A rejected `lab up` keeps the logs of the previous lab, too.
     labs.fails("lab --dir=-lab up --mode user --nodes 1", "cluster.conf: the lab needs this name");
-    fs::rename(labs.at("-lab/cluster.conf"), labs.at("-lab/my.conf")).unwrap();
+    fs::rename(labs.path("-lab/cluster.conf"), labs.path("-lab/my.conf")).unwrap();
     labs.fails("lab --dir=-lab up --nodes 1 --disk .", "is a directory, not a disk");
-    assert!(labs.at("-lab/n1.log").exists());
+    assert!(labs.path("-lab/n1.log").exists());
 
     create("run/script");
     labs.ok("lab --dir=-lab down");
     let expected: Vec<_> = foreign.into_iter().chain(["my.conf", "run/script"]).collect();
     expected.iter().for_each(|name| assert_eq!(labs.read(&format!("-lab/{name}")), "precious"));
-    assert_eq!(fs::read_dir(labs.at("-lab")).unwrap().count(), expected.len());
+    assert_eq!(fs::read_dir(labs.path("-lab")).unwrap().count(), expected.len());
 }
 
 #[test]
 #[ignore = "host tier: needs root, to switch to another user and to mount"]
 fn a_service_account_reaches_only_its_data() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| is_root("a service account in a lab")) else {
-        return;
-    };
+    let Some(labs) = Labs::for_root("a service account in a lab") else { return };
     // The account must reach its data even though the lab is inside a directory with mode 0700, like /root.
     labs.ok("lab up --mode user --nodes 1");
     let as_nobody = AS_NOBODY.join(" ");
@@ -75,25 +73,25 @@ fn a_service_account_reaches_only_its_data() {
         ok(labs.command(&format!("lab run 1 {option} -- sh -ec")).arg(script));
     }
     assert_eq!(labs.read("lab/n1.data/state"), "term\nterm\n");
-    assert_eq!(fs::metadata(labs.at("lab")).unwrap().mode() & 0o777, 0o700);
+    assert_eq!(fs::metadata(labs.path("lab")).unwrap().mode() & 0o777, 0o700);
 
     // A directory that the user has mounted into the data directory is not emptied.
     labs.ok("lab down --keep");
-    fs::create_dir(labs.at("mine")).unwrap();
-    fs::write(labs.at("mine/precious"), "").unwrap();
+    fs::create_dir(labs.path("mine")).unwrap();
+    labs.write("mine/precious", "");
     let mut down = labs.external("unshare");
     down.args(["-m", "sh", "-c", "mount --bind mine lab/n1.data && exec \"$0\" lab down"]).arg(program());
     fails(&mut down, 1, "n1.data is a mount point; unmount it first");
-    assert!(labs.at("mine/precious").exists());
+    assert!(labs.path("mine/precious").exists());
 }
 
 #[test]
 fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
     let Some(labs) = Labs::of(User::Current) else { return };
     // This mock supervisor has the real one's command line and lock, but never listens.
-    fs::create_dir(labs.at("slow")).unwrap();
-    fs::write(labs.at("lab"), "(read line <&2); true").unwrap();
-    let dir = fs::File::open(labs.at("slow")).unwrap();
+    fs::create_dir(labs.path("slow")).unwrap();
+    labs.write("lab", "(read line <&2); true");
+    let dir = fs::File::open(labs.path("slow")).unwrap();
     flock(&dir, FlockOperation::LockExclusive).unwrap();
     let (input, _writer) = UnixStream::pair().unwrap();
     let mut mock = labs.external("sh");

@@ -1,10 +1,9 @@
 //! Checks packet loss, latency and reordering as programs on the nodes observe them.
 
-use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{PYTHON, User, assert_contains_all, has_file, ok};
+use crate::common::labs::Labs;
+use crate::common::{PYTHON, User, assert_contains_all, has_file, ok, stdout_lines};
 
 const DATAGRAM_COUNT: usize = 1_000;
 
@@ -40,11 +39,8 @@ socket.create_connection(("n2", 7000)).sendall(bytes(range(250)) * 32)
 #[test]
 #[ignore = "host tier: needs python3"]
 fn frames_are_lost_and_reordered() {
-    let Some(labs) = Labs::of(User::Current)
-        .filter(|_| can_unshare(User::Current) && has_file(PYTHON, "packet loss and latency"))
-    else {
-        return;
-    };
+    let has_python = |_: &Labs| has_file(PYTHON, "packet loss and latency");
+    let Some(labs) = Labs::with_namespaces(User::Current).filter(has_python) else { return };
     labs.ok("lab up --mode user --nodes 2 --net namespaces");
     let python = |node: u8, script: &str| {
         let mut command = labs.command(&format!("lab run {node} -- {PYTHON} -c"));
@@ -52,7 +48,7 @@ fn frames_are_lost_and_reordered() {
         command
     };
     let mut receiver = python(2, RECEIVER).spawn().unwrap();
-    let mut lines = BufReader::new(receiver.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut lines = stdout_lines(&mut receiver);
     assert_eq!(lines.next().unwrap(), "ready");
     // Nothing listens on this port, but the attempt fills the ARP caches of both nodes.
     assert!(!labs.run("lab run 1 -- bash -c :</dev/tcp/n2/1").status.success());

@@ -1,11 +1,10 @@
 //! Checks that a node's network interface behaves as programs expect of a real one.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{PYTHON, User, assert_contains_all, for_each_user, has_file, ok, until};
+use crate::common::labs::Labs;
+use crate::common::{PYTHON, User, assert_contains_all, for_each_user, has_file, ok, stdout_lines, until};
 
 /// Finds the local address through the default route, as many cluster programs do, and checks that the
 /// outside is unreachable. Then sends an unfragmented jumbo datagram to the other node, and a frame tagged
@@ -46,10 +45,8 @@ print(int.from_bytes(beside[16:18], sys.byteorder))
 "#;
 
 fn interface_behaves_like_a_real_one(user: User) {
-    let Some(labs) = Labs::of(user).filter(|_| can_unshare(user) && has_file(PYTHON, "network interfaces"))
-    else {
-        return;
-    };
+    let has_python = |_: &Labs| has_file(PYTHON, "network interfaces");
+    let Some(labs) = Labs::with_namespaces(user).filter(has_python) else { return };
     labs.ok("lab up --mode user --nodes 2 --net namespaces");
     let interface = labs.ok("lab run 1 -- ip address show dev eth0");
     assert_contains_all(
@@ -68,7 +65,7 @@ fn interface_behaves_like_a_real_one(user: User) {
         command
     };
     let mut receiver = python(2, RECEIVER).spawn().unwrap();
-    let mut lines = BufReader::new(receiver.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut lines = stdout_lines(&mut receiver);
     assert_eq!(lines.next().unwrap(), "ready");
     assert_eq!(ok(&mut python(1, SENDER)), "10.9.0.1\nENETUNREACH\n");
     assert_eq!([lines.next().unwrap(), lines.next().unwrap()], ["8000", "5"]);
@@ -86,31 +83,27 @@ fn has_address(labs: &Labs, node: u8) -> bool {
 #[ignore = "host tier: needs iproute2 and keepalived"]
 fn keepalived_takes_over() {
     const KEEPALIVED: &str = "/usr/sbin/keepalived";
-    let Some(labs) =
-        Labs::of(User::Current).filter(|_| can_unshare(User::Current) && has_file(KEEPALIVED, "keepalived"))
-    else {
-        return;
-    };
+    let has_keepalived = |_: &Labs| has_file(KEEPALIVED, "keepalived");
+    let Some(labs) = Labs::with_namespaces(User::Current).filter(has_keepalived) else { return };
     labs.ok("lab up --mode user --nodes 3 --net namespaces");
     let start = |node: u8| {
         let text = format!(
             "vrrp_instance V {{\nstate BACKUP\ninterface eth0\nvirtual_router_id 51\npriority {node}\nadvert_int 0.3\n\
              virtual_ipaddress {{\n10.9.0.200/24\n}}\n}}\n"
         );
-        let path = labs.at(&format!("{node}.conf"));
+        let path = labs.path(format!("{node}.conf"));
         fs::write(&path, text).unwrap();
         ok(labs.command(&format!("lab run {node} --join -- {KEEPALIVED} -f")).arg(path));
     };
     (1..=3).for_each(start);
-    let only =
-        |node: u8| move |labs: &Labs| [1, 2].map(|one| has_address(labs, one)) == [node == 1, node == 2];
-    until("n3 is elected", || has_address(&labs, 3) && only(3)(&labs));
+    let only = |node: u8| [1, 2].map(|other| has_address(&labs, other)) == [node == 1, node == 2];
+    until("n3 is elected", || has_address(&labs, 3) && only(3));
     labs.ok("lab cut 3");
-    until("n2 takes over from a node that is cut off", || only(2)(&labs));
+    until("n2 takes over from a node that is cut off", || only(2));
     labs.ok("lab heal 3");
-    until("n3 is elected again", || has_address(&labs, 3) && only(3)(&labs));
+    until("n3 is elected again", || has_address(&labs, 3) && only(3));
     labs.ok("lab kill 3");
-    until("n2 takes over from a node that is dead", || only(2)(&labs));
+    until("n2 takes over from a node that is dead", || only(2));
     labs.ok("lab kill 2");
     until("n1 is the last one", || has_address(&labs, 1));
 }

@@ -5,7 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
 use crate::common::labs::Labs;
-use crate::common::{AS_NOBODY, User, assert_contains_all, has_terminated, kill, ok, text, until};
+use crate::common::{
+    AS_NOBODY, User, assert_contains_all, has_terminated, kill, kill_and_wait, ok, text, until,
+};
 
 /// The watcher is the process that kills the command when the node stops. The test raises the process limit
 /// one step at a time until the command starts. One step earlier, there is room for everything but the
@@ -49,9 +51,9 @@ fn no_process_outlives_its_node_or_supervisor() {
         let mut command = labs.command("lab run 1 --plain -- sh -c");
         let script = "sleep 600 & echo $! >started.new; mv started.new started; wait";
         let mut running = command.arg(script).spawn().unwrap();
-        until("it has started another process", || labs.at("started").exists());
+        until("it has started another process", || labs.path("started").exists());
         let started = labs.read("started").trim().parse().unwrap();
-        fs::remove_file(labs.at("started")).unwrap();
+        fs::remove_file(labs.path("started")).unwrap();
         if paused {
             labs.ok("lab pause 1");
         }
@@ -70,7 +72,7 @@ fn no_process_outlives_its_node_or_supervisor() {
             labs.ok("lab up --mode user --nodes 1");
         }
         labs.ok("lab down");
-        assert!(!labs.at("lab").exists() && labs.mounts().is_empty());
+        assert!(!labs.path("lab").exists() && labs.mounts().is_empty());
     }
 }
 
@@ -80,10 +82,7 @@ fn a_node_is_killed_while_a_command_starts() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 1");
     for _ in 0..10 {
-        let start = || {
-            let mut command = labs.command("lab run 1 --plain -- sleep 600");
-            command.stderr(Stdio::piped()).spawn().unwrap()
-        };
+        let start = || labs.command("lab run 1 --plain -- sleep 600").stderr(Stdio::piped()).spawn().unwrap();
         let mut starting: Vec<_> = (0..3).map(|_| start()).collect();
         let mut killing = labs.command("lab kill 1").spawn().unwrap();
         starting.extend((0..3).map(|_| start()));
@@ -105,9 +104,7 @@ fn a_node_starts_on_top_of_a_stale_mount() {
     labs.ok("lab up --mode user --nodes 1");
     labs.ok("lab kill 1");
     labs.ok("mount lab/n1");
-    let daemon = labs.pid_at("lab/n1");
-    kill(daemon, libc::SIGKILL);
-    until("the daemon has exited", || has_terminated(daemon));
+    kill_and_wait(labs.pid_at("lab/n1"), libc::SIGKILL);
     labs.ok("lab start 1");
     assert_eq!(labs.mounts().len(), 3);
 }
@@ -140,9 +137,7 @@ fn delayed_kill_outlives_the_requesting_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --nodes 3 --mode user");
     let mut fence = labs.command("lab run 1 -- uo2cb lab kill --after 2s 2").spawn().unwrap();
-    until("it was asked for", || {
-        fs::read_to_string(labs.at("lab/lab.log")).unwrap().contains("n2 killed by n1 in 2s")
-    });
+    until("it was asked for", || labs.read("lab/lab.log").contains("n2 killed by n1 in 2s"));
     labs.ok("lab kill 1");
     fence.wait().unwrap();
     until("it dies all the same", || labs.node(2).0 == "killed");

@@ -25,7 +25,7 @@ fn daemons_are_found_by_later_commands(user: User) {
         command.args(args);
         command
     };
-    let mark = labs.at("mark").display().to_string();
+    let mark = labs.path("mark").display().to_string();
     // Concurrent `--join` commands must enter the same sandbox.
     let also = labs.command("lab run 1 --join -- sh -c").arg("echo >/run/also").spawn().unwrap();
     ok(&mut run("1 --join", &["sh", "-c", DAEMON, &mark]));
@@ -39,7 +39,7 @@ fn daemons_are_found_by_later_commands(user: User) {
     // daemon has exited.
     assert_eq!(ok(&mut run("1 --join", &["sh", "-c", TOOL])), "62656570\n");
     assert_eq!(run("1 --join", &["sh", "-c", "exit 7"]).status().unwrap().code(), Some(7));
-    let here = fs::canonicalize(labs.at(".")).unwrap();
+    let here = fs::canonicalize(labs.path(".")).unwrap();
     assert_eq!(ok(&mut run("1 --join", &["pwd"])).trim(), here.to_str().unwrap());
     for elsewhere in ["1", "2 --join"] {
         let listing = run(elsewhere, &["ls", "/run/daemon.pid"]).output().unwrap();

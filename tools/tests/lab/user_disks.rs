@@ -10,18 +10,10 @@ use uo2cb::core::ocfs2::{Superblock, Users, superblock};
 use uo2cb_test_support::port::reserve;
 
 use crate::common::labs::Labs;
-use crate::common::{User, fails, has_terminated, is_root, kill, program, skip, text, until};
+use crate::common::{User, assert_contains_all, fails, kill_and_wait, ok, program, skip, text};
 
-fn create_volume(path: &Path, options: &str) -> bool {
-    File::create(path).unwrap().set_len(64 << 20).unwrap();
-    let mut mkfs = Command::new("mkfs.ocfs2");
-    mkfs.env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").args("-q -x -F -J size=4M".split(' '));
-    let made = mkfs.args(options.split_whitespace()).arg(path).output();
-    let made = crate::common::was_installed(made);
-    if !made {
-        skip("user-supplied volumes: there is no mkfs.ocfs2");
-    }
-    made
+fn create_volume(labs: &Labs, name: &str, options: &str) -> bool {
+    labs.create_file_system(name, &format!("mkfs.ocfs2 -q -x -F -J size=4M {options}"))
 }
 
 fn read_superblock(path: &Path) -> Superblock {
@@ -34,8 +26,8 @@ fn read_superblock(path: &Path) -> Superblock {
 #[ignore = "host tier: needs ocfs2-tools"]
 fn unsuitable_volumes_are_rejected_by_their_superblock() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    let at = |name: &str| labs.at(name);
-    if !create_volume(&at("plain"), "-N 2 -L shop") {
+    let at = |name: &str| labs.path(name);
+    if !create_volume(&labs, "plain", "-N 2 -L shop") {
         return;
     }
     let plain = read_superblock(&at("plain"));
@@ -54,7 +46,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         ),
         ("other", "--cluster-stack=pcmk --cluster-name=hacluster", cluster("pcmk", "hacluster", false)),
     ] {
-        assert!(create_volume(&at(name), options));
+        assert!(create_volume(&labs, name, options));
         assert_eq!(read_superblock(&at(name)).users, users);
     }
     fs::copy(at("plain"), at("short")).unwrap();
@@ -98,10 +90,8 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
     for options in
         ["--disk plain --mount", "--disk web --mount --mode user", "--disk global --mount", "--disk beats"]
     {
-        labs.fails(
-            &format!("lab up --vm --kernel-from /none --nodes 2 {options}"),
-            "no kernel found in /none",
-        );
+        let up = format!("lab up --vm --kernel-from /none --nodes 2 {options}");
+        labs.fails(&up, "no kernel found in /none");
     }
 }
 
@@ -109,9 +99,9 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
 #[test]
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
 fn a_mounted_disk_is_refused() {
-    let Some(labs) = Labs::of(User::Current).filter(|_| is_root("a disk that is mounted")) else { return };
+    let Some(labs) = Labs::for_root("a disk that is mounted") else { return };
     let mount = "mkdir m; mkfs.ext4 -q ext && mount -o loop ext m || exit 77; $0 lab up --disk ext";
-    File::create(labs.at("ext")).unwrap().set_len(8 << 20).unwrap();
+    File::create(labs.path("ext")).unwrap().set_len(8 << 20).unwrap();
     let mut unshare = labs.external("unshare");
     let output = unshare.args(["-m", "sh", "-c", mount]).arg(program()).output().unwrap();
     let stderr = text(&output.stderr);
@@ -126,14 +116,14 @@ fn a_mounted_disk_is_refused() {
 #[ignore = "host tier: needs ocfs2-tools"]
 fn ocfs2_tools_are_found_outside_path() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    if create_volume(&labs.at("plain"), "") {
+    if create_volume(&labs, "plain", "") {
         let mut up = labs.command("lab up --vm --mount --kernel-from /none --nodes 1");
         fails(up.env("PATH", "/usr/local/bin:/usr/bin:/bin"), 1, "no kernel found in /none");
     }
 }
 
 fn mount_command(labs: &Labs, dir: &str, nodes: &str, local: &str) -> Command {
-    fs::create_dir_all(labs.at(dir)).unwrap();
+    fs::create_dir_all(labs.path(dir)).unwrap();
     labs.command(&format!(
         "mount {dir} --nodes {nodes} --local {local} --region R=disk --set dead_threshold=7"
     ))
@@ -154,8 +144,7 @@ fn second_cluster_on_a_disk_is_rejected() {
     labs.ok("format disk");
     let (nodes, others) = two_clusters();
     let up = |dir: &str, local: &str| {
-        let output = mount_command(&labs, dir, &nodes, local).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        ok(&mut mount_command(&labs, dir, &nodes, local));
         labs.pid_at(dir)
     };
     // Start the nodes one after the other, as an administrator would.
@@ -169,8 +158,7 @@ fn second_cluster_on_a_disk_is_rejected() {
     fails(&mut third, 1, "is heartbeating on this device for another cluster (its node 1 is at 127.0.0.1:");
     labs.fails("lab up --disk disk --nodes 1", "disk: device is in use by heartbeating node ");
     // A killed node may reuse its own slot.
-    kill(first, libc::SIGKILL);
-    until("it is dead", || has_terminated(first));
+    kill_and_wait(first, libc::SIGKILL);
     labs.run("umount first");
     up("first", "a");
     for dir in ["first", "second"] {
@@ -187,7 +175,7 @@ fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
     labs.ok("format new");
     let both =
         [(&nodes, "c", "third"), (&others.replace("x=", "x:3="), "x", "other")].map(|(nodes, local, dir)| {
-            fs::create_dir_all(labs.at(dir)).unwrap();
+            fs::create_dir_all(labs.path(dir)).unwrap();
             let mut mount =
                 labs.command(&format!("mount {dir} --nodes {nodes} --local {local} --region R=new"));
             mount.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
@@ -210,10 +198,8 @@ fn second_lab_on_a_disk_is_rejected() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("format disk");
     labs.ok("lab --dir one up --nodes 1 --disk disk");
-    let why = format!(
-        "disk: disk is in use by the lab in {};",
-        fs::canonicalize(labs.at("one")).unwrap().display()
-    );
+    let dir = fs::canonicalize(labs.path("one")).unwrap();
+    let why = format!("disk: disk is in use by the lab in {};", dir.display());
     labs.fails("lab --dir two up --nodes 1 --disk disk", &why);
     labs.fails("lab --dir two up --vm --nodes 1 --mode user --disk disk", &why);
     // The lab's own nodes can still use the disk, also after a restart.
@@ -246,10 +232,7 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
     assert!(replies.any(|reply| reply.unwrap().contains(r#""return""#)), "QEMU has exited");
     // The kernel path is invalid, so no VM can start even if the lock check fails.
     let refused = text(&labs.run("lab up --vm --kernel-from /none --disk disk").stderr);
-    assert!(
-        refused.contains("disk is in use by pid ") && refused.contains("(qemu-system-x86);"),
-        "{refused}"
-    );
+    assert_contains_all(&refused, &["disk is in use by pid ", "(qemu-system-x86);"]);
     running.kill().and_then(|()| running.wait()).unwrap();
     labs.ok("lab up --nodes 1 --disk disk");
     fails(&mut guest(), 1, "Failed to lock byte");

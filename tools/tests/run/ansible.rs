@@ -1,15 +1,11 @@
 //! Ansible in the sandbox.
 
-use std::fs;
-
 use super::{can_run, root_can_run};
 use crate::common::{AS_NOBODY, TestEnv, User, assert_contains_all, has_file, ok};
 
 fn can_run_ansible() -> bool {
-    root_can_run()
-        && ["/usr/bin/ansible-playbook", "/etc/init.d/o2cb"]
-            .iter()
-            .all(|file| has_file(file, "Ansible in the sandbox"))
+    let what = "Ansible in the sandbox";
+    root_can_run() && has_file("/usr/bin/ansible-playbook", what) && has_file("/etc/init.d/o2cb", what)
 }
 
 /// Runs the example as a user gets it from `uo2cb examples`, without root.
@@ -24,9 +20,8 @@ fn the_example_role_starts_the_cluster_and_is_idempotent() {
             mkdir -p $(dirname $file) && uo2cb examples $file >$file
         done
         HOME=$PWD LC_ALL=C.UTF-8 bash ansible/test.sh";
-    let path = format!("{}:/usr/bin:/bin", env.program().parent().unwrap().display());
-    let output =
-        ok(env.external(AS_NOBODY[0]).args(&AS_NOBODY[1..]).args(["sh", "-ec", script]).env("PATH", path));
+    let mut shell = env.external(AS_NOBODY[0]);
+    let output = ok(shell.args(&AS_NOBODY[1..]).args(["sh", "-ec", script]).env("PATH", env.search_path()));
     let changed: Vec<_> = output.split_whitespace().filter(|word| word.starts_with("changed=")).collect();
     assert_eq!(changed, ["changed=5", "changed=0"], "{output}");
     assert_contains_all(&output, &["Cluster 'files' is online", "o2cb   files", "shared"]);
@@ -58,6 +53,6 @@ fn service_facts_follow_the_systemd_module() {
         printf 'O2CB_ENABLED=true\\nO2CB_BOOTCLUSTER=c\\n' >/etc/default/o2cb
         HOME=$PWD LC_ALL=C.UTF-8 ansible-playbook -c local -i n1, -e ansible_python_interpreter=/usr/bin/python3 play.yml";
     let (env, mut command) = User::Current.command(&["--hostname", "n1", "--", "sh", "-ec", script]);
-    fs::write(env.path("play.yml"), PLAYBOOK).unwrap();
+    env.write("play.yml", PLAYBOOK);
     assert_contains_all(&ok(&mut command), &["ok=6 ", "failed=0 "]);
 }

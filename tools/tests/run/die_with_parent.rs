@@ -2,22 +2,21 @@
 //! wrapper such as timeout(1) only starts the node and does not count as the parent.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use super::can_run;
-use crate::common::{TestEnv, User, for_each_user, has_file, has_terminated, text, until};
+use crate::common::{
+    TestEnv, User, expect_error, for_each_user, has_file, has_terminated, processes, stdout_lines, until,
+};
 
 /// Runs `line`, which starts a node, and checks that the node takes the shell as its parent and exits with
 /// it.
 fn exits_with_the_shell(env: &TestEnv, line: &str) {
     let mut shell = env.shell(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(shell.stdout.take().unwrap()).lines().map(Result::unwrap);
-    assert!(lines.any(|lines| lines == "ready"), "{line}");
+    let mut lines = stdout_lines(&mut shell);
+    assert!(lines.any(|printed| printed == "ready"), "{line}");
     let node = env.pid();
-    let environment = fs::read(format!("/proc/{node}/environ")).unwrap();
-    let owner = format!("UO2CB_BELONGS_TO={}", shell.id());
-    assert!(environment.split(|byte| *byte == 0).any(|variable| variable == owner.as_bytes()), "{line}");
+    assert!(processes::has_variable(node, &format!("UO2CB_BELONGS_TO={}", shell.id())), "{line}");
     shell.kill().unwrap();
     shell.wait().unwrap();
     until("the node has exited with the shell", || has_terminated(node) && env.mounts().is_empty());
@@ -39,15 +38,9 @@ fn a_node_outlives_wrapper_commands() {
 #[test]
 #[ignore = "host tier: needs make"]
 fn a_node_outlives_the_recipe_shell_of_make() {
-    let Some(env) = TestEnv::mountable().filter(|_| has_file("/usr/bin/make", "a node that make starts"))
-    else {
-        return;
-    };
-    fs::write(
-        env.path("Makefile"),
-        "all:\n\t\"$(UO)\" mount config --die-with-parent || exit 1\n\t@echo ready; cat\n",
-    )
-    .unwrap();
+    let what = "a node that make starts";
+    let Some(env) = TestEnv::mountable().filter(|_| has_file("/usr/bin/make", what)) else { return };
+    env.write("Makefile", "all:\n\t\"$(UO)\" mount config --die-with-parent || exit 1\n\t@echo ready; cat\n");
     exits_with_the_shell(&env, "exec make -s UO=\"$0\"");
 }
 
@@ -59,9 +52,6 @@ fn mount_fails_without_a_lasting_parent(user: User) {
     }
     let (env, mut command) = user.command(&["--", "uo2cb", "mount", "o2cb", "--die-with-parent"]);
     fs::create_dir(env.path("o2cb")).unwrap();
-    let output = command.output().unwrap();
-    let err = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{user:?}: {err}");
-    assert!(err.contains("exits together with this command"), "{user:?}: {err}");
+    expect_error(&mut command, 1, "exits together with this command");
 }
 for_each_user!(mount_fails_without_a_lasting_parent);

@@ -10,7 +10,7 @@ mod nodes;
 
 use std::process::Command;
 
-use super::wrap_in_shell;
+use super::{assert_outputs, parse_table, wrap_in_shell};
 use crate::common::{User, text};
 
 /// Wraps `command` in a shell script that acts as the host. The script runs in new mount, network and IPC
@@ -28,14 +28,12 @@ fn on_host(script: &str, command: &Command) -> Command {
 /// call the shell function `uo`, which runs `command`.
 #[track_caller]
 fn check_on_host(setup: &str, command: &Command, table: &str) {
-    let rows: Vec<_> = table.lines().filter_map(|row| row.split_once(" => ")).collect();
+    let rows = parse_table(table);
     let steps: String = rows.iter().map(|(step, _)| format!("( {step}\n) 2>&1; printf '\\036'\n")).collect();
     let script = format!("UO=$*; uo() {{ $UO \"$@\"; }}\n{setup}\nset +e\n{steps}");
     let output = on_host(&script, command).output().unwrap();
     let stdout = text(&output.stdout);
     let outputs: Vec<_> = stdout.split_terminator(super::SEPARATOR).collect();
     assert_eq!(outputs.len(), rows.len(), "{stdout}{}", text(&output.stderr));
-    for ((step, expected), output) in rows.iter().zip(outputs) {
-        assert_eq!(output.split_whitespace().collect::<Vec<_>>().join(" "), *expected, "{step}");
-    }
+    assert_outputs(&rows, outputs.into_iter());
 }

@@ -1,29 +1,28 @@
 //! Changes to sysctl and sysfs settings are visible inside the sandbox, and do not reach the host.
 
 use std::fs;
+use std::path::PathBuf;
 
-use super::{can_run, run_scripts};
+use super::{assert_outputs, can_run, parse_table, run_scripts};
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};
 
-/// The settings that the test changes, each with a harmless value. If a change leaks to the host, the test
-/// restores the host's value.
-const FILES: [(&str, &str); 4] = [
-    ("/proc/sys/kernel/panic", "30"),
-    ("/proc/sys/vm/swappiness", "17"),
-    ("/proc/sys/fs/dir-notify-enable", "0"),
-    ("/sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs", "10001"),
+/// The settings that the test changes. If a change leaks to the host, the test restores the host's value.
+const FILES: [&str; 4] = [
+    "/proc/sys/kernel/panic",
+    "/proc/sys/vm/swappiness",
+    "/proc/sys/fs/dir-notify-enable",
+    "/sys/kernel/mm/transparent_hugepage/khugepaged/scan_sleep_millisecs",
 ];
 
-struct HostSettings(Vec<(&'static str, String)>);
+struct HostSettings(Vec<(PathBuf, String)>);
 
 impl HostSettings {
     fn read() -> Self {
         let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
         let ahead = disks.map(|disk| disk.path().join("queue/read_ahead_kb")).find(|file| file.exists());
-        let ahead = ahead.map(|file| &*file.to_str().unwrap().to_owned().leak());
-        let files = FILES.map(|(file, _)| file).into_iter().chain(ahead);
-        Self(files.filter_map(|file| Some((file, fs::read_to_string(file).ok()?))).collect())
+        let files = FILES.map(PathBuf::from).into_iter().chain(ahead);
+        Self(files.filter_map(|file| fs::read_to_string(&file).ok().map(|value| (file, value))).collect())
     }
 
     #[track_caller]
@@ -59,16 +58,13 @@ fn kernel_settings_are_private_to_the_sandbox(user: User) {
     if !can_run(user) {
         return;
     }
-    let rows: Vec<_> = STEPS.lines().filter_map(|row| row.split_once(" => ")).collect();
+    let rows = parse_table(STEPS);
     let host = HostSettings::read();
     let (_env, mut command) = user.command(&[]);
     command.env("PATH", "/usr/bin:/bin:/usr/sbin:/sbin");
     let results = run_scripts(command, rows.iter().map(|(script, _)| *script));
     host.assert_unchanged();
-    for ((script, expected), (output, _)) in rows.iter().zip(results) {
-        let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_eq!(output, *expected, "{user:?} {script}");
-    }
+    assert_outputs(&rows, results.iter().map(|(output, _)| output));
 }
 for_each_user!(kernel_settings_are_private_to_the_sandbox, ignore = "host tier: needs procps");
 
@@ -115,13 +111,10 @@ for_each_user!(system_calls_that_change_the_host_are_refused, ignore = "host tie
 
 /// On a lab node, kernel settings apply to all commands and last until the node stops.
 fn lab_node_has_its_own_kernel_settings(user: User) {
-    if !can_run(user) {
-        return;
-    }
-    let Some(labs) = Labs::of(user) else { return };
+    let Some(labs) = Labs::with_namespaces(user) else { return };
     let host = HostSettings::read();
     labs.ok("lab up --nodes 2 --mode user");
-    let run = |line: &str| text(&labs.command(line).output().unwrap().stdout);
+    let run = |line: &str| text(&labs.run(line).stdout);
     assert_eq!(run("lab run 1 -- sysctl kernel.panic=30"), "kernel.panic = 30\n");
     assert_eq!(run("lab run 1 -- sysctl -n kernel.panic"), "30\n");
     assert_eq!(run("lab run 1 --join -- sysctl -n -w kernel.panic=31"), "31\n");
@@ -138,14 +131,11 @@ for_each_user!(lab_node_has_its_own_kernel_settings, ignore = "host tier: needs 
 
 /// Programs identify a host by its machine ID, and a boot by its boot ID and boot time.
 fn node_has_its_own_machine_id_and_boot_id(user: User) {
-    if !can_run(user) {
-        return;
-    }
     let probe = "cat /proc/sys/kernel/random/boot_id; sed -n 's/btime //p' /proc/stat; cat /etc/machine-id /etc/hostname; \
                 awk '$3 ~ /^(configfs|debugfs|fuse.uo2cb)$/ { print $2 }' /proc/mounts; findmnt -n -o TARGET -t fuse.uo2cb | wc -l; \
                 cut -d. -f1 /proc/uptime";
     let private = !user.is_root();
-    let Some(labs) = Labs::of(user) else { return };
+    let Some(labs) = Labs::with_namespaces(user) else { return };
     // Start an unrelated lab first, so that its trees are already mounted on the host.
     let Some(others) = Labs::of(User::Current) else { return };
     others.ok("lab up --nodes 1 --mode user");

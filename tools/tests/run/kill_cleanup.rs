@@ -52,12 +52,9 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
 for_each_user!(sandbox_cleans_up_after_any_kill);
 
 fn lab_cleans_up_after_any_kill(user: User) {
-    if !can_run(user) {
-        return;
-    }
     let (kills, mut rng) = kill_count_and_rng(KILLS);
     for round in 0..kills {
-        let Some(labs) = Labs::of(user) else { return };
+        let Some(labs) = Labs::with_namespaces(user) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
         // Every third lab has disks and network namespaces, which take longer to set up.
         let with_disks = round % 3 == 2;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 
 use super::can_run;
-use crate::common::{Daemon, TestEnv, User, assert_contains_all, can_mount, text, until};
+use crate::common::{Daemon, TestEnv, User, assert_contains_all, text, until};
 
 /// Enough log lines to fill a [`small_pipe`] several times.
 const CALLS: usize = 200;
@@ -58,11 +58,9 @@ fn run_does_not_kill_a_daemon_that_waits_for_the_reader() {
 
 #[test]
 fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
-    if !can_mount() {
-        return;
-    }
+    let Some(env) = TestEnv::mountable() else { return };
     let (reader, writer) = small_pipe();
-    let mut daemon = Daemon::spawn(TestEnv::new(), "", |command| _ = command.stderr(writer));
+    let mut daemon = Daemon::spawn(env, "", |command| _ = command.stderr(writer));
     daemon.wait_until_ready();
     for call in 0..CALLS {
         fs::create_dir(daemon.env.at(&format!("refused-{call}"))).unwrap_err();

@@ -52,16 +52,8 @@ for_each_user!(nodes_with_real_addresses_share_a_network);
 #[ignore = "host tier: needs root and iproute2"]
 fn no_address_is_added_to_the_hosts_network() {
     if root_can_run() {
-        let (_env, command) = User::Current.command(&[
-            "--net",
-            "host",
-            "--nodes",
-            "n1=192.0.2.21",
-            "--local",
-            "n1",
-            "--",
-            "true",
-        ]);
+        let arguments = ["--net", "host", "--nodes", "n1=192.0.2.21", "--local", "n1", "--", "true"];
+        let (_env, command) = User::Current.command(&arguments);
         let host = r#"exec unshare --net sh -ec 'ip link set lo up; ip link add eth0 up type veth; exec "$@"' sh "$@""#;
         fails(&mut wrap_in_shell(host, &command), 125, "192.0.2.21 is not an address of this host");
     }

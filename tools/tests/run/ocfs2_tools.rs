@@ -168,9 +168,7 @@ fn a_volume_is_checked_by_one_command(user: User) {
     create_disk(&env, user, DISK_BYTES);
     let format = "mkfs.ocfs2 -q -x -F -J size=4M -N 4 --cluster-stack=o2cb --cluster-name=web disk";
     ok(env.external("sh").args(["-c", format]));
-    let output =
-        command.args(["--cluster", "web", "--", "fsck.ocfs2", "-f", "-y", "/dev/sdx"]).output().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{user:?}: {output:?}");
+    ok(command.args(["--cluster", "web", "--", "fsck.ocfs2", "-f", "-y", "/dev/sdx"]));
 }
 for_each_user!(a_volume_is_checked_by_one_command, ignore = "host tier: needs root and ocfs2-tools");
 

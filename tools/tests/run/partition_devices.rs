@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use super::{can_run, check_table, create_disk, root_can_run};
-use crate::common::{TestEnv, User, has_file, text};
+use crate::common::{TestEnv, User, has_file, stderr_of};
 
 /// Writes an MBR with one partition of 1 MiB.
 fn write_partition_table(env: &TestEnv) {
@@ -54,6 +54,6 @@ fn without_root_a_partition_table_causes_a_warning() {
     create_disk(&env, User::Nobody, 4 << 20);
     let warning = "uo2cb: warning: /dev/sdb has a partition table, but partitions such as /dev/sdb1 need a loop \
                    device; run uo2cb as root\n";
-    assert_eq!(text(&command.output().unwrap().stderr), format!("done\n{warning}"));
-    assert_eq!(text(&command.output().unwrap().stderr), format!("{warning}done\n"));
+    assert_eq!(stderr_of(&mut command), format!("done\n{warning}"));
+    assert_eq!(stderr_of(&mut command), format!("{warning}done\n"));
 }

@@ -2,7 +2,7 @@
 
 use super::{can_run, check_table};
 use crate::common::labs::Labs;
-use crate::common::{User, for_each_user, has_file};
+use crate::common::{User, collapse_whitespace, for_each_user};
 
 /// Installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
 const MOCK_SCRIPTS: &str = r#"
@@ -62,15 +62,11 @@ for_each_user!(service_commands_report_the_actual_state);
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn service_and_module_state_persists_on_a_lab_node() {
-    let Some(labs) =
-        Labs::of(User::Current).filter(|_| has_file("/etc/init.d/o2cb", "services on a lab node"))
-    else {
-        return;
-    };
+    let Some(labs) = Labs::requiring("/etc/init.d/o2cb", "services on a lab node") else { return };
     labs.ok("lab up --nodes 2 --mode user");
     let state = |node| {
         let script = "set +e; systemctl is-active o2cb ocfs2; systemctl is-enabled ocfs2; lsmod | grep -c '^ocfs2 '; true";
-        labs.sh(node, script).split_whitespace().collect::<Vec<_>>().join(" ")
+        collapse_whitespace(&labs.sh(node, script))
     };
     labs.sh(2, "systemctl enable ocfs2");
     labs.sh(1, "systemctl disable ocfs2 && systemctl start ocfs2 && rmmod ocfs2");

@@ -95,10 +95,7 @@ for_each_user!(
 #[test]
 #[ignore = "host tier: needs root and systemd"]
 fn settings_of_a_node_outlast_a_command() {
-    if !root_can_run() {
-        return;
-    }
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let Some(labs) = Labs::of(User::Current).filter(|_| root_can_run()) else { return };
     labs.ok("lab up --fast --nodes 1");
     let script = MOCK_HOST.replace("MOUNTS", "").replace("WHERE", ".");
     let run = |line: &str| ok(&mut wrap_in_shell(&script, labs.command("lab run 1 -- sh -c").arg(line)));

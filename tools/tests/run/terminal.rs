@@ -49,7 +49,7 @@ fn job_control_keys_reach_the_command(user: User) {
         ("", "prompt "),
         ("  bg\n", "prompt "),
     ]);
-    std::fs::write(env.path("go"), "").unwrap();
+    env.write("go", "");
     until("the process has exited", || {
         !processes::all().any(|pid| processes::cmdline(pid).contains(&condition))
     });

@@ -27,28 +27,20 @@ fn only_the_statfs_struct_is_written() {
     let fields: Vec<u64> =
         output.split(' ').map(|field| u64::from_str_radix(field.trim(), 16).unwrap()).collect();
     let canary = 0x5555_5555_5555_5555;
-    assert_eq!(
-        (fields[0], &fields[1..3], &fields[18..]),
-        (0, &[canary; 2][..], &[canary; 2][..]),
-        "{output}"
-    );
+    assert_eq!(fields[0], 0, "{output}");
+    assert_eq!([&fields[1..3], &fields[18..]], [[canary; 2]; 2], "{output}");
     let page = rustix::param::page_size() as u64;
     // Check `f_type`, `f_bsize`, the five zero counters and `f_namelen`.
-    assert_eq!(
-        (&fields[3..5], &fields[5..10], fields[11]),
-        (&[0x6265_6570, page][..], &[0; 5][..], 255),
-        "{output}"
-    );
+    assert_eq!(fields[3..10], [0x6265_6570, page, 0, 0, 0, 0, 0], "{output}");
+    assert_eq!(fields[11], 255, "{output}");
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn eight_threads_call_concurrently() {
     let Some(fixture) = Fixture::new() else { return };
-    assert_eq!(
-        fixture.sh("./ask threads config 500 62656570; ./ask threads /proc 500 9fa0"),
-        "right\nright\n"
-    );
+    let output = fixture.sh("./ask threads config 500 62656570; ./ask threads /proc 500 9fa0");
+    assert_eq!(output, "right\nright\n");
 }
 
 #[test]

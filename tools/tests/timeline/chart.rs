@@ -49,11 +49,8 @@ fn page(journal: &[Value]) -> String {
 fn logs(journal: &[Value]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, entries: &[Value]| {
-        fs::write(
-            dir.path().join(name),
-            entries.iter().map(|entry| format!("{entry}\n")).collect::<String>(),
-        )
-        .unwrap();
+        let lines: String = entries.iter().map(|entry| format!("{entry}\n")).collect();
+        fs::write(dir.path().join(name), lines).unwrap();
     };
     for node in 1..=3 {
         let link = |peer: u8, edge: &str, at: u64| {
@@ -166,10 +163,8 @@ fn each_fault_has_its_own_labeled_bar() {
     assert_eq!(texts(&page, "name-of-fault"), labels);
     let bars = elements(&page, "fault");
     let period = |bar: &Element| [bar.x, bar.x + bar.width].map(|x| read_axis(&page, x)).join(" to ");
-    assert_eq!(
-        bars.iter().map(period).collect::<Vec<_>>(),
-        ["2.0 s to 5.0 s", "3.0 s to 7.0 s", "6.0 s to 20.0 s"]
-    );
+    let periods: Vec<_> = bars.iter().map(period).collect();
+    assert_eq!(periods, ["2.0 s to 5.0 s", "3.0 s to 7.0 s", "6.0 s to 20.0 s"]);
     assert_separate(&bars);
     let position =
         |class| elements(&page, class).iter().map(|one| read_axis(&page, one.x)).collect::<Vec<_>>();
@@ -201,10 +196,8 @@ fn the_axis_and_the_table_use_the_clock_of_the_console() {
     let alive = violation("alive", Some("n2"), &["n1", "n2"], 9_900);
     let page = page(&[time_zero(), fault("cut", 6_500), healed("cut", 9_800), alive]);
     let (bar, marker) = (&elements(&page, "fault")[0], &elements(&page, "violation")[0]);
-    assert_eq!(
-        [bar.x, bar.x + bar.width, marker.x].map(|x| read_axis(&page, x)),
-        ["6.5 s", "9.8 s", "9.9 s"]
-    );
+    let times = [bar.x, bar.x + bar.width, marker.x].map(|x| read_axis(&page, x));
+    assert_eq!(times, ["6.5 s", "9.8 s", "9.9 s"]);
     assert_contains_all(
         &page,
         &[

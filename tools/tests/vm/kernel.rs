@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{TestEnv, assert_contains_all, has_file, ok, text};
+use crate::common::{TestEnv, assert_contains_all, fails, has_file, ok, stderr_of};
 
 /// A script that creates an apt repository, in which the newest kernel is split across several packages. The
 /// script does not download the package lists.
@@ -52,22 +52,17 @@ fn kernel_is_downloaded_without_package_lists_and_found() {
     let old = env.path("cache/uo2cb/kernels/linux-image-9.8-amd64_9.8-1");
     fs::create_dir_all(&old).unwrap();
     for _ in 0..2 {
-        assert_contains_all(
-            &ok(&mut command("vm kernel")),
-            &["Linux 9.9-amd64 is available", "/linux-image-9.9-amd64_9.9-1\n"],
-        );
+        let output = ok(&mut command("vm kernel"));
+        assert_contains_all(&output, &["Linux 9.9-amd64 is available", "/linux-image-9.9-amd64_9.9-1\n"]);
     }
     let cached = || fs::read_dir(env.path("cache/uo2cb/kernels")).unwrap().count();
     assert!(!old.exists() && cached() == 1);
     assert!(!env.path("cache/uo2cb/new").exists());
     // The mock kernel cannot boot, but it must be found.
-    let why = text(&command("run --vm -- true").output().unwrap().stderr);
+    let why = stderr_of(&mut command("run --vm -- true"));
     assert!(!why.contains("no kernel") && !why.contains("no usable kernel"), "{why}");
 
     fs::remove_dir_all(env.path("archive")).unwrap();
     fs::remove_dir_all(env.path("cache")).unwrap();
-    let output = command("vm kernel").output().unwrap();
-    let why = text(&output.stderr);
-    assert!(output.status.code() == Some(1) && why.lines().count() == 1, "{why}");
-    assert_contains_all(&why, &["uo2cb: vm kernel: apt-get: "]);
+    fails(&mut command("vm kernel"), 1, "uo2cb: vm kernel: apt-get: ");
 }

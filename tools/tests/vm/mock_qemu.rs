@@ -1,6 +1,5 @@
 //! Boot failures, kernel crashes and the choice of accelerator, with a script in place of QEMU.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use uo2cb_test_support::create_executable::script;
@@ -29,7 +28,7 @@ const WITH_KVM: &str = "mkdir -p dev && touch dev/null dev/full dev/kvm && mount
 fn mock() -> Option<TestEnv> {
     let env = can_unshare(User::Current).then(TestEnv::new)?;
     script(&env.path("qemu-system-x86_64"), QEMU);
-    fs::write(env.path("bzImage"), "").unwrap();
+    env.write("bzImage", "");
     Some(env)
 }
 

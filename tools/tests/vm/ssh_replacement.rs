@@ -1,12 +1,11 @@
 //! The guest's ssh and scp, with a mock `uo2cb lab run` that runs the command on the host.
 
-use std::fs;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use uo2cb_test_support::create_executable::script;
 
-use crate::common::{TestEnv, ok, text};
+use crate::common::{TestEnv, expect_error, ok, text};
 
 /// Arguments: `lab run NODE -- COMMAND...`. Each node is a directory.
 const LAB_RUN: &str = r#"#!/bin/sh
@@ -18,17 +17,13 @@ exec "$@"
 
 fn mock_lab() -> TestEnv {
     let env = TestEnv::new();
-    for dir in ["bin", "n1", "n2"] {
-        fs::create_dir(env.path(dir)).unwrap();
-    }
+    env.create_dirs(&["bin", "n1", "n2"]);
     script(&env.path("bin/lab-run"), LAB_RUN);
     let ssh = include_str!("../../lab/src/ssh.sh").replace("@UO2CB@", "lab-run");
     script(&env.path("bin/ssh"), &ssh.replace("@LAB@", &format!("'{}'", env.path("").display())));
     // 192.0.2.2 is the address of n2, and `alias` is another name for it.
-    script(
-        &env.path("bin/getent"),
-        "#!/bin/sh\ncase $2 in alias | 192.0.2.2) echo '192.0.2.2  n2 alias' ;; esac\n",
-    );
+    let getent = "#!/bin/sh\ncase $2 in alias | 192.0.2.2) echo '192.0.2.2  n2 alias' ;; esac\n";
+    script(&env.path("bin/getent"), getent);
     env
 }
 
@@ -64,11 +59,8 @@ fn ssh_parses_its_arguments_like_openssh() {
         "root@192.0.2.2",
         "-o HostName=n2 other",
     ] {
-        assert_eq!(
-            run(&format!("{arguments} {command}")),
-            ("n2 -n -- input [0] ".into(), "".into()),
-            "{arguments}"
-        );
+        let (output, errors) = run(&format!("{arguments} {command}"));
+        assert_eq!((&*output, &*errors), ("n2 -n -- input [0] ", ""), "{arguments}");
     }
     for arguments in ["-n n2", "n2 -n", "-qnl root n2", "n2 -l root -xn", "-o stdinnull=Yes n2"] {
         assert_eq!(run(&format!("{arguments} {command}")).0, "n2 -n -- [0] input ", "{arguments}");
@@ -122,11 +114,7 @@ fn scp_copies_files_and_directories_in_all_directions() {
         ("tree/large n3:", "unknown node n3"),
         ("-Z a n2:", "unknown option -Z"),
     ] {
-        let output = shell(&env, &format!("scp {arguments}")).output().unwrap();
-        assert!(
-            output.status.code() == Some(1) && text(&output.stderr).contains(error),
-            "{arguments}: {output:?}"
-        );
+        expect_error(&mut shell(&env, &format!("scp {arguments}")), 1, error);
     }
     assert!(env.path("n2/link").is_file(), "an error must not stop the copy of other sources");
 }

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 
 use super::super::{can_run, check_table};
 use super::on_host;
-use crate::common::{User, for_each_user, text};
+use crate::common::{User, for_each_user};
 
 /// A script that simulates a container with writable bind mounts in its system directories. The sources of
 /// these mounts are below `./host`. After running the tested command, the script writes the names of the
@@ -75,11 +75,7 @@ fn share_rejects_paths_that_the_sandbox_needs() {
         ("/proc/sys", "the sandbox emulates this path"),
         ("missing", "No such file"),
     ] {
-        let output = User::Current.run(&["--share", path, "--", "true"]);
-        assert!(
-            output.status.code() == Some(2) && text(&output.stderr).contains(reason),
-            "{path}: {output:?}"
-        );
+        User::Current.expect_error(&["--share", path, "--", "true"], 2, reason);
     }
 }
 
