@@ -250,7 +250,7 @@ fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
-fn every_node_that_runs_a_resource_is_failed() {
+fn faults_target_every_node_that_runs_a_resource() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let resources = ["scratch", "ledger"]
         .map(|id| format!("<primitive id='{id}' class='ocf' provider='heartbeat' type='Dummy'/>"));

@@ -149,7 +149,7 @@ impl FailedRun {
 
 #[test]
 #[ignore = "host tier: needs python3"]
-fn wrong_stacks_are_found() {
+fn buggy_stacks_are_detected() {
     let stacks: Vec<_> = buggy_stacks::all().into_iter().filter(|buggy| buggy.faults != "luck").collect();
     in_parallel(PARALLEL_LABS, &stacks, |buggy| {
         let Some(labs) = labs_with_example(User::Current, buggy.patch) else { return };

@@ -33,8 +33,8 @@ fn single_node_rust_example_passes() -> Result<(), Box<dyn Error>> {
 
 /// This example needs `uo2cb` in `PATH` and stack.py in the current directory.
 #[test]
-#[ignore = "subprocess: run by as_an_ordinary_user and in_a_container"]
-fn the_example_with_a_lab_in_rust() -> Result<(), Box<dyn Error>> {
+#[ignore = "subprocess: run by jobs_pass_as_an_ordinary_user and jobs_pass_in_a_container"]
+fn lab_rust_example_passes() -> Result<(), Box<dyn Error>> {
     #[allow(unnameable_test_items, unreachable_pub)]
     #[path = "../examples/ci/lab.rs"]
     mod example;
@@ -104,7 +104,7 @@ fn run_all_jobs(wrapper: &[&str]) {
         return;
     }
     run_job(wrapper, &[PYTHON, "test_stack.py"]);
-    run_job(wrapper, &["./tests", "--ignored", "--exact", "ci_examples::the_example_with_a_lab_in_rust"]);
+    run_job(wrapper, &["./tests", "--ignored", "--exact", "ci_examples::lab_rust_example_passes"]);
     if has_pytest() {
         run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py"]].concat());
     }
@@ -226,7 +226,7 @@ fn lab_check_commands_of_the_ci_jobs_pass() {
 
 #[test]
 #[ignore = "host tier: needs root and pytest"]
-fn as_an_ordinary_user() {
+fn jobs_pass_as_an_ordinary_user() {
     if nobody_can_mount("the examples for CI") {
         run_all_jobs(&[]);
     }
@@ -235,7 +235,7 @@ fn as_an_ordinary_user() {
 /// Only the job's directory is writable, and the user is root only inside a user namespace.
 #[test]
 #[ignore = "host tier: needs root and pytest"]
-fn in_a_container() {
+fn jobs_pass_in_a_container() {
     if !nobody_can_mount("the examples for CI in a container") {
         return;
     }

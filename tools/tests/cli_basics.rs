@@ -48,7 +48,7 @@ fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
 }
 
 #[test]
-fn bad_mount_points() {
+fn invalid_mount_points_are_rejected() {
     let env = TestEnv::new();
     env.write("file", "");
     fs::create_dir(env.path("full")).unwrap();
@@ -210,7 +210,7 @@ fn log_explains_errors_and_collapses_repeats() {
 }
 
 #[test]
-fn in_the_foreground_the_log_may_go_to_standard_output() {
+fn foreground_node_can_log_to_stdout() {
     let Some(env) = TestEnv::mountable() else { return };
     let child =
         env.command("mount config --foreground --mainline --log -").stdout(Stdio::piped()).spawn().unwrap();
@@ -296,9 +296,9 @@ fn help_fits_the_width_of_a_terminal() {
         let by_option = env.ok(&format!("{command} --help"));
         assert_eq!(by_option, env.ok(&format!("help {command}")));
     }
-    let of_commands =
+    let command_help =
         COMMANDS.iter().flat_map(|command| [format!("{command} --help"), format!("{command} -h")]);
-    for args in of_commands.chain(["help".into(), "--help".into()]) {
+    for args in command_help.chain(["help".into(), "--help".into()]) {
         for width in ["80", "100"] {
             let help = ok(env.command(&args).env("COLUMNS", width));
             let long = help.lines().find(|line| line.chars().count() > width.parse().unwrap());
@@ -497,13 +497,13 @@ fn metrics_report_a_dead_or_unstarted_node_as_down() {
     assert!(write("a").ends_with(&up("a", 0)));
     env.ok("mount a --heartbeat-mode user");
     env.ok("mount b --heartbeat-mode user");
-    let (of_a, of_b) = (write("a"), write("b"));
-    assert_contains_all(&of_a, &[&up("a", 1)]);
+    let (metrics_a, metrics_b) = (write("a"), write("b"));
+    assert_contains_all(&metrics_a, &[&up("a", 1)]);
     let series = |text: &str| -> BTreeSet<String> {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         lines.map(|line| line.rsplit_once(' ').unwrap().0.to_owned()).collect()
     };
-    assert!(series(&of_a).is_disjoint(&series(&of_b)), "{of_a}{of_b}");
+    assert!(series(&metrics_a).is_disjoint(&series(&metrics_b)), "{metrics_a}{metrics_b}");
     kill(env.pid_at("a"), libc::SIGKILL);
     until("a is dead", || write("a").ends_with(&up("a", 0)));
     assert!(write("b").contains(&up("b", 1)));

@@ -22,7 +22,7 @@ fn o2cb(env: &TestEnv, arguments: &[&str]) -> Option<Command> {
 /// The region's geometry is read from its disk, which is a regular file.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
-fn an_ordinary_user_has_a_steady_region_when_mount_returns() {
+fn unprivileged_mount_returns_when_its_region_is_steady() {
     let Some(env) = TestEnv::for_nobody("a cluster in one command") else { return };
     env.ok("format shared --slots 9");
     let nodes = format!("n1:8=127.0.0.1:{}", reserve());

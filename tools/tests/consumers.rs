@@ -14,7 +14,7 @@ use uo2cb::protocol::{Edge, Word};
 /// The consumers must have printed an event by the time `link` or `unlink` returns. The test therefore reads
 /// their output without polling.
 #[test]
-fn watch_has_written_each_event_once_before_its_call_returned() {
+fn consumers_print_each_event_once_before_the_call_returns() {
     let Some(env) = TestEnv::mounted("") else { return };
     let watch = env.subscribe("watch --json");
     let hold = env.subscribe("hold R --json --priority -3");

@@ -291,7 +291,7 @@ fn no_healthy_node_is_declared_down_while_a_partition_heals() {
     }
     for node in [1, 2] {
         let events = cluster.events(node);
-        assert!(events.iter().all(|(events, _)| events.ends_with("n3")), "{events:?}");
+        assert!(events.iter().all(|(event, _)| event.ends_with("n3")), "{events:?}");
         assert_eq!(events.len(), 2 * heals, "{events:?}");
     }
 }

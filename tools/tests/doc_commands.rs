@@ -142,8 +142,9 @@ fn run_sections(page: &str, files: &[&str]) {
     for (title, commands) in sections {
         let pairs =
             [("uo2cb mount ", "uo2cb umount "), ("uo2cb lab up", "uo2cb lab down"), ("uo2cb run ", "")];
-        let own = pairs.iter().any(|(begin, end)| commands.contains(begin) && commands.contains(end));
-        assert!(own, "{title}: no mount of its own");
+        let is_self_contained =
+            pairs.iter().any(|(begin, end)| commands.contains(begin) && commands.contains(end));
+        assert!(is_self_contained, "{title}: no mount of its own");
         if commands.contains("mkfs.ocfs2") && !has_file("/sbin/mkfs.ocfs2", &format!("{page}, {title}")) {
             continue;
         }

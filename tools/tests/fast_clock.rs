@@ -56,7 +56,7 @@ fn states(labs: &Labs) -> Vec<String> {
     labs.status("lab").nodes.iter().map(|node| node.lab.state.to_string()).collect()
 }
 
-fn a_partition_has_the_outcome_and_the_times_of_real_time(user: User) {
+fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
     let Some(labs) = start_lab(user) else { return };
     assert_takes(&labs, &["cut 3", "wait fenced n3", "wait down n3"], 154.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
@@ -68,10 +68,10 @@ fn a_partition_has_the_outcome_and_the_times_of_real_time(user: User) {
     labs.ok("lab down --timeline page.html");
     assert_contains_all(&labs.read("page.html"), &["cut n3", "2 is needed to make a quorum"]);
 }
-for_each_user!(a_partition_has_the_outcome_and_the_times_of_real_time);
+for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time);
 
 #[test]
-fn kill_pause_and_a_delayed_kill_count_on_the_labs_clock() {
+fn kill_pause_and_delayed_kill_use_the_lab_clock() {
     let Some(labs) = start_lab(User::Current) else { return };
     assert_takes(&labs, &["kill 3 --after 100s"], 100.0);
     let waited: Waited = labs.json("lab wait down n3 --on 1 --json");
@@ -129,14 +129,14 @@ fn transient_faults_fence_no_node() {
 
 /// The commands must see the lab's time, although their sandbox has its own time namespace with a different
 /// time since boot.
-fn a_command_on_a_node_skips_time_like_any_other(user: User) {
+fn commands_on_a_node_also_skip_time(user: User) {
     let Some(labs) = start_lab(user) else { return };
     assert_takes(&labs, &["run 1 -- uo2cb lab sleep 100s"], 100.0);
     assert_takes(&labs, &["kill 3", "run 1 -- uo2cb wait down n3"], 60.0);
     assert_eq!(states(&labs), ["up", "up", "killed"]);
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 60_000);
 }
-for_each_user!(a_command_on_a_node_skips_time_like_any_other);
+for_each_user!(commands_on_a_node_also_skip_time);
 
 #[test]
 fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
@@ -266,7 +266,7 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
 }
 
 #[test]
-fn a_blocked_write_to_dev_skips_time_and_the_own_clock_is_removed() {
+fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
     let Some(env) = env_with_disk() else { return };
     env.ok(&format!("mount config --fast --nodes n1=127.0.0.1:{} --local n1", reserve()));
     env.ok("start R disk");
@@ -292,7 +292,7 @@ fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
 }
 
 #[test]
-fn real_time_is_rejected_with_the_reason() {
+fn options_that_need_real_time_are_rejected() {
     let Some(env) = env_with_disk() else { return };
     env.write("notes", "text");
     for (command, status, why) in [

@@ -217,26 +217,26 @@ fn injected_disk_hang_fences_only_that_node() {
 fn pausing_a_node_pauses_its_commands() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
-    let file = |name: &str| labs.read_or_empty(name).len();
+    let size = |name: &str| labs.read_or_empty(name).len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
     // The script for `--plain` runs its loop in the foreground, because the node then controls only the
     // command itself and not its children.
-    let scripts = [("run 2 --plain", count("plain")), ("run 2", format!("({}) & wait", count("world")))];
+    let scripts = [("run 2 --plain", count("plain")), ("run 2", format!("({}) & wait", count("sandbox")))];
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
     });
     let grows = |name: &str| {
-        let before = file(name);
-        until(&format!("{name} resumes"), || file(name) > before);
+        let before = size(name);
+        until(&format!("{name} resumes"), || size(name) > before);
     };
-    ["plain", "world"].into_iter().for_each(grows);
+    ["plain", "sandbox"].into_iter().for_each(grows);
     labs.ok("lab pause 2");
-    let before = ["plain", "world"].map(file);
+    let before = ["plain", "sandbox"].map(size);
     // The paused node makes no progress while another node keeps running.
     labs.ok("lab run 1 -- sleep 0.5");
-    assert_eq!(["plain", "world"].map(file), before);
+    assert_eq!(["plain", "sandbox"].map(size), before);
     labs.ok("lab resume 2");
-    ["plain", "world"].into_iter().for_each(grows);
+    ["plain", "sandbox"].into_iter().for_each(grows);
     labs.ok("lab pause 2");
     labs.ok("lab down");
     for command in &mut commands {

@@ -328,8 +328,8 @@ fn connecting_to_a_starting_node_does_not_remove_its_socket() {
         // Prove that the other thread does connect: start one more node, and keep it running until a
         // connection has succeeded.
         let last = start();
-        let until = Instant::now() + Duration::from_secs(60);
-        while last.is_ok() && connections.load(Ordering::Relaxed) == 0 && Instant::now() < until {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while last.is_ok() && connections.load(Ordering::Relaxed) == 0 && Instant::now() < deadline {
             thread::yield_now();
         }
         stop.store(true, Ordering::Relaxed);

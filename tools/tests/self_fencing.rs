@@ -85,14 +85,14 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
     let dir = tempfile::tempdir().unwrap();
     let fifo = dir.path().join("fifo");
     let full = full_fifo(&fifo);
-    for (what, log, error_is_full) in [
+    for (what, log, stderr_is_full) in [
         ("standard error", Some("log"), true),
         ("a log", fifo.to_str(), false),
         ("a log on standard error", None, true),
     ] {
         let options = log.map_or(String::new(), |log| format!("--log {log}"));
         let mut daemon = start_with_failpoint("fuse", &options, |command| {
-            if error_is_full {
+            if stderr_is_full {
                 command.stderr(full.try_clone().unwrap());
             }
         });
@@ -102,7 +102,7 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
             let line = "WARN  internal error: thread fuser-0 panicked: on purpose, at ";
             assert_contains_all(&daemon.log(), &[line]);
         }
-        assert!(error_is_full || daemon.stderr().contains("panicked: on purpose"), "{}", daemon.stderr());
+        assert!(stderr_is_full || daemon.stderr().contains("panicked: on purpose"), "{}", daemon.stderr());
     }
 }
 
@@ -110,7 +110,7 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
 /// to stderr then blocks too, because that thread holds the kernel's lock on the file position.
 #[test]
 #[ignore = "host tier: needs root"]
-fn a_fence_unmounts_when_the_file_of_standard_error_hangs() {
+fn a_fence_unmounts_when_the_stderr_file_hangs() {
     // The test needs root. An ordinary user's daemon would start fusermount3 to unmount, and fusermount3
     // would block when it closes its inherited stderr, which is a file on the hung FUSE mount.
     let Some(server) = TestEnv::for_root("a fence while standard error hangs") else { return };
@@ -124,11 +124,11 @@ fn a_fence_unmounts_when_the_file_of_standard_error_hangs() {
         daemon.env.external("mkdir").arg("config/cluster/c").stderr(Stdio::null()).spawn().unwrap();
     let begin = Instant::now();
     until("unmounted, or late", || !mountpoint::ours(&daemon.env.mount) || begin.elapsed() > FENCE_TIMEOUT);
-    let stays = mountpoint::ours(&daemon.env.mount);
+    let still_mounted = mountpoint::ours(&daemon.env.mount);
     kill(stopped, libc::SIGCONT);
     assert!(!mkdir.wait().unwrap().success());
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
-    assert!(!stays, "the mount stays");
+    assert!(!still_mounted, "the mount stays");
 }
 
 /// A directory in `PATH` may hang, so a self-fence must not search there for the fence program or for
@@ -269,9 +269,9 @@ fn a_fence_unmounts_when_the_mount_table_hangs() {
 
 /// A failure of the FUSE server must not be mistaken for an external unmount.
 #[test]
-fn a_mount_that_cannot_be_served_is_a_fence() {
+fn fuse_server_failure_fences_the_node() {
     let reason = "internal error: the FUSE server for ";
-    fence_in_child("a_mount_that_cannot_be_served_is_a_fence", break_fuse_connection, reason);
+    fence_in_child("fuse_server_failure_fences_the_node", break_fuse_connection, reason);
 }
 
 /// Mounts a node and replaces its FUSE descriptor with /dev/null.

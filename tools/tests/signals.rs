@@ -29,9 +29,9 @@ const FATAL_SIGNALS: [i32; 15] = [
 /// would overflow the small stack on which the C library runs one of its own handlers.
 fn send(pid: i32, signal: i32) {
     kill(pid, signal);
-    let pending =
+    let is_delivered =
         || fs::read_to_string(format!("/proc/{pid}/status")).unwrap().contains("ShdPnd:\t0000000000000000");
-    until(&format!("signal {signal} is delivered"), pending);
+    until(&format!("signal {signal} is delivered"), is_delivered);
 }
 
 fn nonfatal_signals() -> impl Iterator<Item = i32> {

@@ -175,7 +175,7 @@ fn collected_logs_are_unwrapped() {
 
 /// A large number of faults must not displace a node's own events from the page.
 #[test]
-fn more_faults_than_a_page_shows() {
+fn many_faults_do_not_displace_node_events() {
     let up = r#"{"event":{"time":"2026-01-01T00:00:00Z","edge":"up","node":{"name":"n1","num":1},"region":"R","text":"t"}}"#;
     let fault = |second: u32| {
         let time = format!("2026-01-01T{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60);
@@ -187,7 +187,7 @@ fn more_faults_than_a_page_shows() {
 
 /// Times are shown in UTC, whatever their input format, and include the date if the log spans midnight.
 #[test]
-fn log_that_spans_midnight() {
+fn dates_are_shown_if_the_log_spans_midnight() {
     let dir = tempfile::tempdir().unwrap();
     let line = |time: &str, text: &str| format!(r#"{{"time":"{time}","level":"WARN","message":"{text}"}}"#);
     let log = [line("2026-11-23T00:59:50+0100", "before"), line("20261123T000010,5Z", "after")].join("\r\n");
@@ -213,15 +213,15 @@ const DOC_CHARTS: [(&str, &[&str], &str); 2] =
 
 #[test]
 fn charts_in_the_documentation_are_up_to_date() {
-    let made = tempfile::tempdir().unwrap();
+    let temp_dir = tempfile::tempdir().unwrap();
     for (dir, logs, chart) in DOC_CHARTS {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/timeline").join(dir);
-        let path = made.path().join(chart);
+        let path = temp_dir.path().join(chart);
         let output = ok(&mut timeline(&dir, &[logs, &["-o", path.to_str().unwrap()]].concat()));
         assert_eq!(output, "");
-        let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(chart);
+        let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(chart);
         assert!(
-            fs::read(path).unwrap() == fs::read(kept).unwrap(),
+            fs::read(path).unwrap() == fs::read(committed).unwrap(),
             "regenerate it: cd {}; uo2cb timeline {} -o {chart}",
             dir.display(),
             logs.join(" ")
@@ -293,7 +293,7 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
 
 #[test]
 #[ignore = "host tier: needs Chromium"]
-fn in_a_browser_nothing_overlaps() {
+fn nothing_overlaps_in_a_browser() {
     let logs = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/timeline");
     let page = ok(&mut timeline(&logs, &[&PARTITION_LOGS[..], &["-o", "-"]].concat()));
     for width in ["1300", "600"] {

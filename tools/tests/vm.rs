@@ -184,10 +184,10 @@ fn lab_cleans_up_after_any_kill() {
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
-fn the_nodes_of_a_lab_are_machines() {
+fn vm_lab_runs_commands_and_survives_faults() {
     let Some(kernel) = kernel() else { return };
     let Some(labs) = Labs::of(User::Nobody) else { return };
-    let _turn = VM_LAB_LOCK.lock();
+    let _guard = VM_LAB_LOCK.lock();
     let inner = labs.path("inner");
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
@@ -331,7 +331,7 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
 fn a_stack_that_does_not_fence_loses_files() {
     let Some(kernel) = kernel() else { return };
     let Some(labs) = Labs::of(User::Nobody) else { return };
-    let _turn = VM_LAB_LOCK.lock();
+    let _guard = VM_LAB_LOCK.lock();
     let mut stack = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py")).unwrap();
     for (from, to) in [
         (r#"return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0"#, "return True"),

@@ -89,7 +89,7 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
 }
 
 #[test]
-fn command_line_mistakes_are_reported_before_any_run() {
+fn usage_errors_are_reported_before_any_run() {
     let Some(labs) = labs_with_shell_stack("touch started") else { return };
     fs::create_dir_all(labs.path("check/20")).unwrap();
     labs.write("check/20/n1.out", "mine");

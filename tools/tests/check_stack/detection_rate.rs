@@ -26,17 +26,17 @@ fn table() {
 }
 
 fn row(buggy: &BuggyStack, first: u64) -> String {
-    let begin = format!("| {} | {} |", buggy.guideline, buggy.name);
+    let prefix = format!("| {} | {} |", buggy.guideline, buggy.name);
     let Some(labs) = labs_with_example(User::Current, buggy.patch) else {
-        return format!("{begin} not played |");
+        return format!("{prefix} not played |");
     };
     let Some(FailedRun { run, checked }) = FailedRun::first(&labs, "--jobs 4", first..first + MAX_RUNS)
     else {
-        return format!("{begin} nothing | none of {MAX_RUNS} | |");
+        return format!("{prefix} nothing | none of {MAX_RUNS} | |");
     };
     let broken = &checked.broken[0];
     match &broken.enough {
-        Some(reproducer) => format!("{begin} `{}` | {run} | {} |", reproducer.rule, reproducer.faults.len()),
-        None => format!("{begin} `{}` | {run} | - |", broken.rule),
+        Some(reproducer) => format!("{prefix} `{}` | {run} | {} |", reproducer.rule, reproducer.faults.len()),
+        None => format!("{prefix} `{}` | {run} | - |", broken.rule),
     }
 }

@@ -121,9 +121,9 @@ impl Drop for Labs {
 /// Whether `user` can create user and network namespaces. Reports a skip if not.
 pub fn can_unshare(user: User) -> bool {
     let args = [user.prefix(), &["unshare", "--user", "--map-root-user", "--net", "true"]].concat();
-    let able = succeeds(&args);
-    if !able {
+    let supported = succeeds(&args);
+    if !supported {
         skip("labs and the sandbox: this user cannot create user and network namespaces");
     }
-    able
+    supported
 }

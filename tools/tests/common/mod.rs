@@ -39,11 +39,11 @@ use uo2cb_test_support::port::reserve;
 pub const AS_NOBODY: [&str; 4] = ["/usr/bin/setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
 pub fn can_mount() -> bool {
-    let able = uo2cb::mountpoint::may_mount(false);
-    if let Err(why) = &able {
+    let result = uo2cb::mountpoint::may_mount(false);
+    if let Err(why) = &result {
         skip(&format!("tests of the command with mounts: {why}"));
     }
-    able.is_ok()
+    result.is_ok()
 }
 
 /// Whether the test can switch to the user `nobody` and mount as that user.

@@ -180,8 +180,8 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         self.on(node, ": >bridge$(hostname)");
     }
 
-    pub(crate) fn lab_command(&self, order: &str) {
-        self.labs.ok(&format!("lab {order}"));
+    pub(crate) fn lab_command(&self, args: &str) {
+        self.labs.ok(&format!("lab {args}"));
     }
 
     pub(crate) fn wait_for_shell_exit(&mut self, node: usize) {

@@ -16,8 +16,8 @@ const DEAD_THRESHOLD: u32 = 4;
 fn assert_timeout_in_range(line: &str, prefix: &str) {
     let number =
         line.split_once(prefix).and_then(|(_, rest)| rest.split_once(" milliseconds")).map(|(ms, _)| ms);
-    let silent: u32 = number.and_then(|ms| ms.parse().ok()).unwrap_or_else(|| panic!("no time: {line}"));
-    assert!((6000..11_000).contains(&silent), "{line}");
+    let elapsed_ms: u32 = number.and_then(|ms| ms.parse().ok()).unwrap_or_else(|| panic!("no time: {line}"));
+    assert!((6000..11_000).contains(&elapsed_ms), "{line}");
 }
 
 #[test]
@@ -56,12 +56,12 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
         }
     });
     until("a quorum of four", || sets() == ["0 1 2 3", "0 1 2 3", ""]);
-    let (sets, live, silent) = until_some("one has failed", || {
+    let (sets, live, elapsed_ms) = until_some("one has failed", || {
         let now = (sets(), read_debugfs("livenodes"), read_debugfs("R0/elapsed_time_in_ms"));
         Some(now).filter(|(sets, ..)| !sets[2].is_empty())
     });
     assert_eq!(sets, ["0 1 2 3", "0 1 2 3", "0"]);
-    assert!(silent.parse::<u32>().unwrap() >= 6000, "{silent}");
+    assert!(elapsed_ms.parse::<u32>().unwrap() >= 6000, "{elapsed_ms}");
     assert_eq!(live, "0 1", "no node is declared dead, least of all this one");
 
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));

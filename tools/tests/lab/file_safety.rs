@@ -13,7 +13,7 @@ use crate::common::labs::Labs;
 use crate::common::{AS_NOBODY, User, fails, ok, program, until};
 
 #[test]
-fn files_of_the_user_survive() {
+fn user_files_are_not_removed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let create = |name: &str| {
         let path = labs.path("-lab").join(name);

@@ -78,7 +78,7 @@ fn no_process_outlives_its_node_or_supervisor() {
 
 /// The command must fail as if it had been killed with the node.
 #[test]
-fn a_node_is_killed_while_a_command_starts() {
+fn starting_command_fails_if_its_node_is_killed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 1");
     for _ in 0..10 {

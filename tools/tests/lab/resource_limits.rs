@@ -27,7 +27,7 @@ fn assert_start_result_is_accurate(labs: &Labs, start: &str, query: &str, stop: 
 }
 
 #[test]
-fn a_node_with_few_descriptors() {
+fn mount_succeeds_only_with_enough_descriptors() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let port = reserve();
     let cluster = format!("--heartbeat-mode user --nodes n1=127.0.0.1:{port} --local n1 --region R");
@@ -36,7 +36,7 @@ fn a_node_with_few_descriptors() {
 
 #[test]
 #[ignore = "host tier: takes a minute"]
-fn a_lab_with_few_descriptors() {
+fn lab_up_succeeds_only_with_enough_descriptors() {
     let Some(labs) = Labs::of(User::Current) else { return };
     assert_start_result_is_accurate(&labs, "lab up --mode user --nodes 6", "lab status", "lab down");
 }

@@ -27,9 +27,9 @@ fn daemons_are_found_by_later_commands(user: User) {
     };
     let mark = labs.path("mark").display().to_string();
     // Concurrent `--join` commands must enter the same sandbox.
-    let also = labs.command("lab run 1 --join -- sh -c").arg("echo >/run/also").spawn().unwrap();
+    let concurrent = labs.command("lab run 1 --join -- sh -c").arg("echo >/run/also").spawn().unwrap();
     ok(&mut run("1 --join", &["sh", "-c", DAEMON, &mark]));
-    assert!({ also }.wait().unwrap().success());
+    assert!({ concurrent }.wait().unwrap().success());
     // A stack's library reads these files first.
     let mode = ok(&mut run("1 --join", &["cat", "/sys/o2cb/interface_revision", "/sys/o2cb/heartbeat_mode"]));
     assert_eq!(mode, "5\nuser\n");

@@ -20,8 +20,8 @@ struct HostSettings(Vec<(PathBuf, String)>);
 impl HostSettings {
     fn read() -> Self {
         let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
-        let ahead = disks.map(|disk| disk.path().join("queue/read_ahead_kb")).find(|file| file.exists());
-        let files = FILES.map(PathBuf::from).into_iter().chain(ahead);
+        let read_ahead = disks.map(|disk| disk.path().join("queue/read_ahead_kb")).find(|file| file.exists());
+        let files = FILES.map(PathBuf::from).into_iter().chain(read_ahead);
         Self(files.filter_map(|file| fs::read_to_string(&file).ok().map(|value| (file, value))).collect())
     }
 
@@ -134,7 +134,7 @@ fn node_has_its_own_machine_id_and_boot_id(user: User) {
     let probe = "cat /proc/sys/kernel/random/boot_id; sed -n 's/btime //p' /proc/stat; cat /etc/machine-id /etc/hostname; \
                 awk '$3 ~ /^(configfs|debugfs|fuse.uo2cb)$/ { print $2 }' /proc/mounts; findmnt -n -o TARGET -t fuse.uo2cb | wc -l; \
                 cut -d. -f1 /proc/uptime";
-    let private = !user.is_root();
+    let unprivileged = !user.is_root();
     let Some(labs) = Labs::with_namespaces(user) else { return };
     // Start an unrelated lab first, so that its trees are already mounted on the host.
     let Some(others) = Labs::of(User::Current) else { return };
@@ -151,8 +151,8 @@ fn node_has_its_own_machine_id_and_boot_id(user: User) {
     let next = identity("1");
     // Do not compare the last line, which is the uptime. Without root, also skip the line before it. That
     // line counts the uo2cb mounts, including those of other labs, which may disappear at any time.
-    let same = first.len() - if private { 2 } else { 1 };
-    assert_eq!(first[..same], again[..same], "private: {private}");
+    let same = first.len() - if unprivileged { 2 } else { 1 };
+    assert_eq!(first[..same], again[..same], "unprivileged: {unprivileged}");
     assert!(joined.starts_with(&first[..4].join("\n")), "{joined} {first:?}");
     assert_ne!((&first[0], &first[2]), (&second[0], &second[2]));
     assert!(first[0] != next[0] && first[1] <= next[1] && first[2] == next[2], "{first:?} {next:?}");

@@ -142,24 +142,24 @@ fn installed() -> bool {
     ["/sbin/o2cb", "/etc/init.d/o2cb", "/usr/bin/killall"].iter().all(|file| has_file(file, what))
 }
 
-fn every_program_with_local_heartbeat(user: User) {
+fn tools_work_with_local_heartbeat(user: User) {
     check(user, LOCAL);
 }
-for_each_user!(every_program_with_local_heartbeat, ignore = "host tier: needs root and ocfs2-tools");
+for_each_user!(tools_work_with_local_heartbeat, ignore = "host tier: needs root and ocfs2-tools");
 
-fn every_program_with_global_heartbeat(user: User) {
+fn tools_work_with_global_heartbeat(user: User) {
     check(user, GLOBAL);
 }
-for_each_user!(every_program_with_global_heartbeat, ignore = "host tier: needs root and ocfs2-tools");
+for_each_user!(tools_work_with_global_heartbeat, ignore = "host tier: needs root and ocfs2-tools");
 
-fn every_program_that_locks_a_volume(user: User) {
+fn tools_lock_a_volume_through_dlmfs(user: User) {
     check(user, LOCKING);
 }
-for_each_user!(every_program_that_locks_a_volume, ignore = "host tier: needs root and ocfs2-tools");
+for_each_user!(tools_lock_a_volume_through_dlmfs, ignore = "host tier: needs root and ocfs2-tools");
 
 /// fsck.ocfs2 locks the volume through /dlm. This must also work if `uo2cb run` configures the cluster
 /// itself, in which case no init script runs to mount /dlm.
-fn a_volume_is_checked_by_one_command(user: User) {
+fn fsck_works_without_the_init_script(user: User) {
     if !can_run(user) || !installed() {
         return;
     }
@@ -170,7 +170,7 @@ fn a_volume_is_checked_by_one_command(user: User) {
     ok(env.external("sh").args(["-c", format]));
     ok(command.args(["--cluster", "web", "--", "fsck.ocfs2", "-f", "-y", "/dev/sdx"]));
 }
-for_each_user!(a_volume_is_checked_by_one_command, ignore = "host tier: needs root and ocfs2-tools");
+for_each_user!(fsck_works_without_the_init_script, ignore = "host tier: needs root and ocfs2-tools");
 
 /// The disk fails from the seventh write on. After the self-fence, the script exits with 3, but `uo2cb run`
 /// must return 86, the exit status of a self-fence.

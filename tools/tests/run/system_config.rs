@@ -94,7 +94,7 @@ for_each_user!(
 /// across commands.
 #[test]
 #[ignore = "host tier: needs root and systemd"]
-fn settings_of_a_node_outlast_a_command() {
+fn node_settings_persist_across_commands() {
     let Some(labs) = Labs::of(User::Current).filter(|_| root_can_run()) else { return };
     labs.ok("lab up --fast --nodes 1");
     let script = MOCK_HOST.replace("MOUNTS", "").replace("WHERE", ".");

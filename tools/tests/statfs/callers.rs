@@ -61,7 +61,7 @@ fn path_limits_match_the_kernel() {
 /// An interrupted call is restarted, because the program's signal handler uses `SA_RESTART`.
 #[test]
 #[ignore = "host tier: needs python3"]
-fn signals_during_the_call() {
+fn interrupted_calls_are_restarted() {
     let Some(fixture) = Fixture::new() else { return };
     let output = fixture.sh("./ask signals config 3000");
     let (caught, failed) = output.trim().split_once(' ').unwrap();
@@ -72,7 +72,7 @@ fn signals_during_the_call() {
 /// The thread that emulates statfs(2) must exit when the calling process is killed.
 #[test]
 #[ignore = "host tier: needs python3"]
-fn killed_callers() {
+fn supervisor_exits_when_its_caller_is_killed() {
     let Some(fixture) = Fixture::new() else { return };
     for round in 0..50 {
         let line = "exec ./ask threads config 1000000 62656570";

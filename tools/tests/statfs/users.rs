@@ -13,7 +13,7 @@ use crate::common::{AS_NOBODY, is_root};
 /// the kernel's permission checks.
 #[test]
 #[ignore = "host tier: needs root and python3"]
-fn root_supervises_others() {
+fn root_supervisor_keeps_setuid_and_permission_checks() {
     if !is_root("statfs behind the filter, other users") {
         return;
     }
@@ -33,7 +33,7 @@ fn root_supervises_others() {
 /// Paths are resolved in the caller's own root directory and mount namespace.
 #[test]
 #[ignore = "host tier: needs root and python3"]
-fn other_roots_and_namespaces() {
+fn paths_resolve_in_the_callers_root_and_namespace() {
     if !is_root("statfs behind the filter, other roots") {
         return;
     }

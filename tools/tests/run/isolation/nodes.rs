@@ -42,7 +42,7 @@ for_each_user!(a_node_changes_only_its_own_state);
 
 #[test]
 #[ignore = "host tier: too slow for the default tier"]
-fn options_and_running_commands() {
+fn sharing_options_work_and_running_commands_see_changes() {
     let steps = r#"
         uo run --net host -- ./ip 3000; ./ip => 3000 3000
         on 1 'touch ready; until getent hosts late; do sleep 0.1; done' & until [ -e ready ]; do sleep 0.1; done; on 1 'echo 127.0.0.8 late >>/etc/hosts'; wait => 127.0.0.8 late
