@@ -102,13 +102,13 @@ fn heartbeats_do_not_allocate() {
         disks.iter().for_each(|disk| write_block(disk, seq, 1));
         let seqs = || [0, 1, 2].map(|region: usize| read_own_block(&disks[region]).seq);
         let before = seqs();
-        until("a beat", || seqs().iter().zip(before).all(|(now, before)| *now != before));
+        until("the next heartbeat", || seqs().iter().zip(before).all(|(now, before)| *now != before));
     };
     // Node 1 counts as up once a region has seen its slot change twice. A delayed region may miss a change,
     // so keep writing heartbeats until node 1 is up in all regions.
     let all_up = || node.state().regions.iter().all(|region| region.up.len() == 2);
     let mut seq = 0;
-    until("both are up", || {
+    until("both nodes are up in all regions", || {
         seq += 1;
         next(seq);
         all_up()
@@ -117,10 +117,10 @@ fn heartbeats_do_not_allocate() {
     (seq + 1..=seq + BEATS).for_each(next);
     let (count, bytes) = (COUNT.load(Ordering::Relaxed), BYTES.load(Ordering::Relaxed));
     thread::spawn(|| Box::new(1)).join().unwrap();
-    assert!(COUNT.load(Ordering::Relaxed) > count, "nothing is counted at all");
+    assert!(COUNT.load(Ordering::Relaxed) > count, "the allocator does not count");
     COUNTING.store(false, Ordering::Relaxed);
     assert_eq!(count, 0, "allocations in {BEATS} beats of {REGIONS} regions; {bytes} bytes in all");
     assert!(all_up());
     drop(node);
-    assert!(disks.iter().all(|disk| read_own_block(disk).generation == 0), "it has left");
+    assert!(disks.iter().all(|disk| read_own_block(disk).generation == 0), "the node stopped cleanly");
 }

@@ -60,7 +60,7 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
         let line = page.lines().find(|line| line.contains(word));
         assert_eq!(line, None, "the page mentions `{word}`, which is internal to the lab");
     }
-    assert!(!page.contains("clock jumped back"), "a verdict is written after its moment");
+    assert!(!page.contains("clock jumped back"), "a late verdict must not look like a clock jump");
     let tests = labs.read("tests.xml");
     assert!(tests.contains("tests=\"2\" failures=\"1\"") && tests.contains("node crash on nord"), "{tests}");
     assert!(tests.contains("cause: no fence device has a delay"), "{tests}");

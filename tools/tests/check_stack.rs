@@ -70,7 +70,7 @@ fn assert_example_passes(user: User, options: &str) {
     assert!(activity.starts_with("stack activity: ") && !activity.contains(": 0 symlinks"), "{output}");
     assert!(detection_time.starts_with("failure detection time: "), "{output}");
     assert!(detection_time.ends_with(" faults lasted longer)"), "{output}");
-    assert!(!labs.path("check").exists(), "nothing is left");
+    assert!(!labs.path("check").exists(), "the output directory is removed");
 }
 
 #[test]
@@ -163,14 +163,14 @@ fn buggy_stacks_are_detected() {
         let options = format!("--no-shrink --within 10s --junit tests.xml {notice} {faults}");
         // On a busy host, a fault may miss the vulnerable moment, so try several seeds.
         let found = FailedRun::first(&labs, &options, 1..10);
-        let FailedRun { checked, run } = found.unwrap_or_else(|| panic!("{} is not found", buggy.name));
+        let FailedRun { checked, run } = found.unwrap_or_else(|| panic!("not detected: {}", buggy.name));
         println!("found in run {run}: {}", buggy.name);
         let broken = &checked.broken[0];
         let rules = [&buggy.violates[..], &["rest", "dead"]].concat();
         assert!(rules.contains(&broken.rule.as_str()), "{}: {broken:?}", buggy.name);
         let page = labs.read(&format!("{}/timeline.html", broken.folder));
-        assert!(page.contains(&broken.text), "the page shows it");
-        assert!(page.contains(&format!("[{}] at ", broken.rule)), "{}: it has a marker", buggy.name);
+        assert!(page.contains(&broken.text), "the timeline shows the violation");
+        assert!(page.contains(&format!("[{}] at ", broken.rule)), "{}: no marker", buggy.name);
         let mut printed = Keys::new();
         collect_keys(&mut printed, "", &serde_json::to_value(&checked).unwrap());
         assert!(printed.is_subset(&documented_keys("lab check --json")), "{printed:?}");
@@ -254,7 +254,7 @@ fn verdict_is_written_before_shrinking() {
     let read = |name: &str| labs.read_or_empty(name);
     let verdict =
         || (1..=4).map(|seed| read(&format!("check/{seed}/broken.json"))).find(|text| !text.is_empty());
-    until("a rule is broken", || {
+    until("a violation is reported", || {
         verdict().is_some() && read("tests.xml").contains("<failure type=\"alive\"")
     });
     let broken: BrokenRule = serde_json::from_str(&verdict().unwrap()).unwrap();
@@ -326,7 +326,7 @@ fn inconclusive_check_replaces_stale_results() {
         let (_, printed) =
             labs.expect_exit(&format!("lab check --seed 1 --junit tests.xml {command}"), status);
         assert!(printed.trim_end().ends_with(why) && printed.lines().count() == 1, "{printed}");
-        assert!(started_at.elapsed() < Duration::from_secs(10), "no lab is needed for that");
+        assert!(started_at.elapsed() < Duration::from_secs(10), "no lab must be started");
         let tests = labs.read("tests.xml");
         assert!(tests.contains("errors=\"1\"") && tests.contains(why), "{tests}");
         let still_exists = labs.path("check/1/timeline.html").exists();
@@ -368,5 +368,5 @@ fn missing_namespaces_are_not_blamed_on_the_stack() {
     assert!(!printed.contains("cluster did not form"), "{printed}");
     // If the check had started the stack, it would have waited for the whole `--within` time.
     let elapsed = started_at.elapsed();
-    assert!(elapsed < Duration::from_secs(500), "the stack is not even started: {elapsed:?}");
+    assert!(elapsed < Duration::from_secs(500), "the stack must not be started: {elapsed:?}");
 }

@@ -142,7 +142,7 @@ fn lab_can_be_controlled_from_rust() {
     assert_eq!(lab.status().unwrap().nodes[1].state, LabNodeState::Killed);
     drop(lab);
     assert!(!dir.join("keeper").exists(), "the lab has stopped");
-    assert!(dir.join("n1.log").exists(), "its logs stay");
+    assert!(dir.join("n1.log").exists(), "the lab's logs are kept");
 
     let lab = Lab::builder().program(program()).up("--nodes 1 --mode user").unwrap();
     let temporary = lab.dir().parent().unwrap().to_owned();

@@ -152,7 +152,7 @@ fn shutdown_is_clean_under_load() {
                     }
                 });
             }
-            until("under way", || !env.client().state().unwrap().regions[0].up.is_empty());
+            until("a node is up", || !env.client().state().unwrap().regions[0].up.is_empty());
             match signal {
                 None => drop(env.ok("umount config")),
                 Some(signal) => kill(pid, signal),
@@ -163,7 +163,7 @@ fn shutdown_is_clean_under_load() {
         let log = env.log(pid);
         assert!(!log.contains("left unanswered") && log.contains("INFO  stopped"), "{log}");
         assert_eq!(log.contains("stopping: received a signal"), signal.is_some(), "{log}");
-        assert_eq!(fs::read_dir(env.run_dir()).unwrap().count(), 1, "only the log");
+        assert_eq!(fs::read_dir(env.run_dir()).unwrap().count(), 1, "only the log remains");
     }
 }
 
@@ -242,7 +242,7 @@ fn demo_succeeds_and_cleans_up() {
         &out,
         &["n3 (3) up, linked", "File exists", "n2 (2) down", "n3 (3) down", "released", "Demo complete"],
     );
-    assert!(!out.contains("FAIL"), "the rules for stacks: {out}");
+    assert!(!out.contains("FAIL"), "the demo violates a rule: {out}");
     assert_no_files(&env);
 }
 

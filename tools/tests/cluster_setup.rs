@@ -78,7 +78,7 @@ fn aborted_start_leaves_nothing_mounted() {
     until("mounted", || !env.mounts().is_empty());
     child.kill().unwrap();
     child.wait().unwrap();
-    until("gone", || env.mounts().is_empty());
+    until("the tree is unmounted", || env.mounts().is_empty());
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
         env.write("cluster.conf", &edited);
         let theirs = o2cb.output().unwrap();
         let ours = Conf::read(edited.as_bytes(), Some("web"));
-        let context = || format!("{edited:?}\nthe tool: {theirs:?}\nhere: {ours:?}");
+        let context = || format!("{edited:?}\no2cb: {theirs:?}\nuo2cb: {ours:?}");
         if !theirs.status.success() {
             refused += 1;
             assert!(ours.as_ref().map_or(true, warns), "{}", context());

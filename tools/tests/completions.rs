@@ -124,7 +124,7 @@ fn assert_completions_are_quoted(shell: &Shell) {
             terminal.press(&format!("uo2cb hold -- {quote}\t\r"));
             let (args, wanted) = (recorded_args(&env, &what), [b"hold\0--\0", name, b"\0"].concat());
             assert_eq!(args.escape_ascii().to_string(), wanted.escape_ascii().to_string(), "{what}");
-            assert!(!env.path("made").exists(), "{what}: something was run");
+            assert!(!env.path("made").exists(), "{what}: the shell executed part of the name");
         }
         fs::remove_dir(&region).unwrap();
     }
@@ -155,7 +155,7 @@ fn assert_prefixes_are_completed(shell: &Shell) {
         let args = recorded_args(&env, &what);
         let matches = args == format!("hold\0{name}\0").as_bytes();
         assert!(matches, "{what}: {}", args.escape_ascii());
-        assert!(!env.path("made").exists(), "{what}: something was run");
+        assert!(!env.path("made").exists(), "{what}: the shell executed part of the name");
     }
     terminal.press("exit\r");
     terminal.wait_for_exit();

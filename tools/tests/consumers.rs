@@ -72,7 +72,7 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     env.link("n1");
     assert!(start.elapsed() >= Duration::from_millis(3900), "{:?}", start.elapsed());
     assert_eq!(other.lines().len(), 2);
-    until("logged", || env.log(env.pid()).contains("timed out on event 0"));
+    until("the timeout is logged", || env.log(env.pid()).contains("timed out on event 0"));
     // The node has evicted the stopped watcher, so the next event is not delayed.
     assert_eq!(env.status().consumers, 1);
     env.unlink("n1");
@@ -132,7 +132,7 @@ fn invalid_requests_do_not_disturb_the_node() {
     env.link("n1");
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
     drop(clients);
-    until("answers again", || env.run("status").status.success());
+    until("the node responds again", || env.run("status").status.success());
     env.ok("umount config");
 }
 
@@ -191,7 +191,7 @@ fn ephemeral_links_are_removed_with_their_client() {
     let last = &hold.events()[2];
     assert_eq!((&last.edge, last.pid), (&Edge::Down, Some(killed.id())));
     // The link may still exist, because consumers receive the event before the link is removed.
-    until("its link goes", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
+    until("the link to n1 is removed", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
 
     // A client that meets its `expect` deadline is left alone. A client that misses it is killed.
     let mut responsive = env.client();

@@ -34,7 +34,7 @@ impl Cluster {
         self.wait_for_links(&[1, 2], "n1 n2");
         let gone = self.wait_for_event(1, "down n3");
         let after = elapsed_ms(died, gone);
-        println!("{why}: n1 has unlinked n3 {after} ms after it missed it");
+        println!("{why}: n1 unlinked n3 {after} ms after detecting its loss");
         // In `wait=12s` mode, n1 keeps its link to a lost n3 for 12 s, so that n3 has time to give up the
         // region. Require only 9 s, because on a busy host n1's bridge may log the loss late.
         assert!(self.fence == "confirm" || after >= 9000, "{why}: {after} ms");
@@ -54,7 +54,7 @@ impl Cluster {
                 }
                 self.on(3, "kill $HOLDER; wait $HOLDER");
                 assert_eq!(self.on(3, "uo2cb bridge leave R 2>&1"), "", "{why}");
-                assert_eq!(self.links(3), "", "{why}: nothing stays");
+                assert_eq!(self.links(3), "", "{why}: links remain");
                 assert_eq!(self.on(3, "uo2cb bridge join R 2>&1"), "", "{why}");
             }
             FailedState::BridgeExited => {
@@ -108,7 +108,7 @@ fn check_clean_leave(cluster: &mut Cluster) {
         assert_eq!(links, [ALL_NODES; 3], "`join` returns only when all nodes have linked n3");
         cluster.hold(3);
     }
-    println!("clean leave: {fastest} ms from the local holder to the last of the others");
+    println!("clean leave: {fastest} ms from the event on n3 to the last event on its peers");
     // On an idle host this takes less than 10 ms.
     assert!(fastest <= 1000, "{fastest} ms");
 }
@@ -165,11 +165,11 @@ fn run_failure_scenarios(user: User, fence: &'static str) {
 
     cluster.lab_command("cut 3");
     cluster.wait_for_log(3, "gave up the region: this node has lost quorum");
-    cluster.assert_n3_gives_up("the cable is cut");
+    cluster.assert_n3_gives_up("n3 is isolated");
     cluster.wait_for_log(1, "n3 is dead or unreachable");
     cluster.lab_command("heal");
     cluster.wait_for_quorum();
-    cluster.fence_and_rejoin(&FailedState::RegionGivenUp, "the cable is cut");
+    cluster.fence_and_rejoin(&FailedState::RegionGivenUp, "n3 is isolated");
 
     cluster.on(3, "kill -STOP $COROSYNC");
     cluster.wait_for_log(1, "n3 is dead or unreachable");
@@ -195,8 +195,8 @@ fn run_failure_scenarios(user: User, fence: &'static str) {
     // Terminate the bridge on n3 while its region is in use. The other nodes must wait for fencing, because a
     // file system may still be mounted on n3.
     assert_eq!(cluster.on(3, "kill $BRIDGE; wait $BRIDGE; echo $?"), "1");
-    cluster.assert_n3_gives_up("a bridge is ended while its region is in use");
-    cluster.fence_and_rejoin(&FailedState::BridgeExited, "a bridge is ended while its region is in use");
+    cluster.assert_n3_gives_up("a bridge gets SIGTERM while its region is in use");
+    cluster.fence_and_rejoin(&FailedState::BridgeExited, "a bridge gets SIGTERM while its region is in use");
     cluster.on(3, "kill $HOLDER; wait $HOLDER; kill $BRIDGE; wait $BRIDGE");
     cluster.wait_for_links(&[1, 2], "n1 n2");
     if cluster.fence == "confirm" {

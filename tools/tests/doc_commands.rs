@@ -144,7 +144,7 @@ fn run_sections(page: &str, files: &[&str]) {
             [("uo2cb mount ", "uo2cb umount "), ("uo2cb lab up", "uo2cb lab down"), ("uo2cb run ", "")];
         let is_self_contained =
             pairs.iter().any(|(begin, end)| commands.contains(begin) && commands.contains(end));
-        assert!(is_self_contained, "{title}: no mount of its own");
+        assert!(is_self_contained, "{title}: must start and stop its own node");
         if commands.contains("mkfs.ocfs2") && !has_file("/sbin/mkfs.ocfs2", &format!("{page}, {title}")) {
             continue;
         }

@@ -146,7 +146,7 @@ fn collect_partition() -> Printed {
     collect_status(&[1, 2]);
     labs.ok("lab wait quorum decided --on 1");
     collect_status(&[1]);
-    until("n2 has gone", || labs.node(2).0 == "fenced");
+    until("n2 is fenced", || labs.node(2).0 == "fenced");
     labs.ok("lab start 2");
     collect_status(&[2]);
     labs.ok("lab stop 1");
@@ -198,7 +198,7 @@ fn collect_disk_problems() -> Printed {
     faults("hang=write");
     let region = env.at("cluster/c/heartbeat/R");
     let removal = std::thread::spawn(move || fs::remove_dir(region).unwrap());
-    until("it writes its last block", || {
+    until("the region is stopping", || {
         printed.add_lines(STATUS, env.ok("status --json"));
         printed.0[STATUS].contains("stopping[].region")
     });

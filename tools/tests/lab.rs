@@ -32,7 +32,7 @@ fn wait_until_n2_is_fenced(labs: &Labs) {
     // n2 cannot reach the lowest-numbered node, so it self-fences. n1 declares it dead when its heartbeats
     // stop.
     labs.ok("lab wait down n2 --on 1");
-    until("the end of n2 is known", || labs.node(2).0 == "fenced");
+    until("n2 is reported as fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
     assert_eq!(labs.node(1), ("up".into(), vec!["n1".into()]));
@@ -74,7 +74,7 @@ fn one_node_is_killed_and_another_is_isolated() {
     assert!(!labs.path("lab").exists());
     let page = labs.read("page.html");
     assert_contains_all(&page, &["n3 killed", "cut n2 &lt;-&gt; all", "include the lowest active node"]);
-    assert!(!page.contains("Skipped "), "all of their logs is understood");
+    assert!(!page.contains("Skipped "), "the timeline parses every log line");
 }
 
 /// Acts as the agent of a cluster stack.
@@ -140,7 +140,7 @@ fn commands_are_killed_with_their_node() {
     // `lab start` reports an error if the node is killed while it starts.
     labs.ok("lab kill 1");
     let starting = labs.command("lab start 1").stderr(Stdio::piped()).spawn().unwrap();
-    until("it starts", || labs.node(1).0 == "starting" || labs.node(1).0 == "up");
+    until("n1 is starting", || labs.node(1).0 == "starting" || labs.node(1).0 == "up");
     let killed = labs.run("lab kill 1");
     let output = starting.wait_with_output().unwrap();
     let in_time = output.status.success() || text(&output.stderr).contains("n1 was killed");
@@ -171,7 +171,7 @@ fn labs_run_in_parallel() {
     labs.fails("lab --dir b up --disk b/R.disk", why);
     labs.fails("lab --dir c down --timeline c/n9.log", "c/n9.log: this file would be removed with the lab");
     labs.ok("lab --dir b up --mode user --nodes 1");
-    assert!(!labs.path("b/n2.log").exists(), "removed by the next one");
+    assert!(!labs.path("b/n2.log").exists(), "`lab up` removes the old logs");
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn injected_disk_hang_fences_only_that_node() {
     labs.ok("lab disk 2 none");
     labs.ok("lab disk 2 hang");
     labs.ok("lab wait down n2 --on 1");
-    until("the end of n2 is known", || labs.node(2).0 == "fenced");
+    until("n2 is reported as fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("heartbeat write timeout on region R"), "{why}");
     assert_eq!(labs.node(1).0, "up");
@@ -261,7 +261,7 @@ fn faults_can_be_injected_and_healed() {
     labs.ok("lab delay 2s 1 2");
     let begin = Instant::now();
     labs.ok("lab run 1 --plain -- bash -c :</dev/tcp/10.9.0.2/7777");
-    assert!(begin.elapsed() >= Duration::from_secs(4), "there and back");
+    assert!(begin.elapsed() >= Duration::from_secs(4), "a round trip has twice the delay");
     labs.ok("lab heal");
     assert_eq!([1, 2].map(|num| labs.node(num).0), ["up", "up"]);
     labs.ok("lab down");
@@ -358,7 +358,7 @@ fn slow_commands_show_progress_on_a_terminal() {
     for (terminal, what) in terminals {
         until("the elapsed time is printed", || terminal.output().contains(what));
         let end = ["\r\x1b[K1 node is up", "\r\x1b[Kmounted on "];
-        until("it is done", || end.iter().any(|end| terminal.output().contains(end)));
+        until("the command has finished", || end.iter().any(|end| terminal.output().contains(end)));
     }
 }
 

@@ -72,7 +72,7 @@ fn race_mount_against_swaps(env: &TestEnv) {
         assert!(!text(&output.stderr).contains("panicked"), "{output:?}");
         if found.iter().any(|point| point.ends_with("elsewhere")) {
             let longest = longest.max(linked.map_or(Duration::ZERO, |since| since.elapsed()));
-            assert!(longest >= mountpoint::SETTLED, "elsewhere, where the link led for at most {longest:?}");
+            assert!(longest >= mountpoint::SETTLED, "followed a symlink that lasted only {longest:?}");
             inconclusive += 1;
         }
         for point in found {
@@ -255,7 +255,7 @@ fn paths_and_the_current_directory_choose_the_node() {
         assert!(ok(command.current_dir(&env.mount)).contains(&format!("pid {other},")));
     }
     env.ok("umount other");
-    assert_eq!(env.pid(), pid, "the only one is chosen");
+    assert_eq!(env.pid(), pid, "the only remaining node is selected");
 }
 
 /// After a mount on a shell's current directory, `.` still refers to the covered directory. Commands must
@@ -430,7 +430,7 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn failed_unmount_is_reported() {
-    let Some(env) = TestEnv::for_nobody("a mount that stays") else { return };
+    let Some(env) = TestEnv::for_nobody("an unmount that fails") else { return };
     let helper = env.path("helper");
     let error = "fusermount3: failed to open /etc/mtab: No such file or directory";
     let script = format!(

@@ -103,7 +103,7 @@ fn a_subscription_pins_its_region_and_the_local_node() {
     assert!(matches!(none, Err(Error::Refused(why)) if why.errno() == Errno::ENOENT));
     let watch = node.watch(|_| {}).unwrap();
     drop(node);
-    assert!(watch.present().is_empty(), "it may outlive its node");
+    assert!(watch.present().is_empty(), "a subscription may outlive its node");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn assert_down(event: &Event) {
 fn callback_panic_propagates_to_the_test() {
     type Body = fn(Node, Subscription);
     let cases: [(&str, Body, Option<&str>); 5] = [
-        ("all is dropped at its end", |node, _watch| link(&node, "n1"), Some(CALLBACK_FAILURE)),
+        ("both are dropped on return", |node, _watch| link(&node, "n1"), Some(CALLBACK_FAILURE)),
         (
             "the node is dropped first",
             |node, _watch| {
@@ -204,7 +204,7 @@ fn callback_panic_propagates_to_the_test() {
         ),
         ("nothing happens", |_, _| {}, None),
         (
-            "it fails by itself",
+            "the test itself panics",
             |node, _watch| {
                 link(&node, "n1");
                 panic!("its own reason");
@@ -255,18 +255,18 @@ fn two_mounts_of_one_tree_stay_coherent() {
         let cluster = |dir: &Path| dir.join("cluster/c");
         assert!(!cluster(other).exists());
         fs::create_dir(cluster(one)).unwrap();
-        until("made in the other", || cluster(other).is_dir());
+        until("the other mount shows the cluster", || cluster(other).is_dir());
         let links = fs::metadata(other.join("cluster/c/node")).unwrap().nlink();
         fs::create_dir(cluster(one).join("node/n1")).unwrap();
-        until("counted in the other", || {
+        until("the other mount has the new link count", || {
             fs::metadata(other.join("cluster/c/node")).unwrap().nlink() == links + 1
         });
         node.write("cluster/c/idle_timeout_ms", "5000").unwrap();
         assert_eq!(fs::read_to_string(cluster(other).join("idle_timeout_ms")).unwrap(), "5000\n");
         fs::remove_dir(cluster(one).join("node/n1")).unwrap();
-        until("removed in the other", || !cluster(other).join("node/n1").exists());
+        until("the node is gone from the other mount", || !cluster(other).join("node/n1").exists());
         fs::remove_dir(cluster(one)).unwrap();
-        until("gone from the other", || !cluster(other).exists());
+        until("the cluster is gone from the other mount", || !cluster(other).exists());
     }
     drop(node);
     assert!(!a.join("cluster").exists() && !b.join("cluster").exists());

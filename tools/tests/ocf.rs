@@ -117,9 +117,9 @@ fn notifications_become_links() {
     let Some(node) = Node::new() else { return };
     assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING);
     node.notify("post", "start", "n2");
-    assert_eq!(node.links(), "", "nothing runs here yet");
+    assert_eq!(node.links(), "", "the resource has not started on n1");
     node.ok("start", &[(ACTIVE, "n2 n3"), (START, "n1"), (STOP, "n3")]);
-    assert_eq!(node.links(), "n1 n2", "n3 has stopped before");
+    assert_eq!(node.links(), "n1 n2", "n3 stopped before n1 started");
     node.ok("monitor", &[]);
     // Notifications may be duplicated, and either the pre or the post notification may be lost.
     for kind in ["pre", "pre", "post", "post"] {
@@ -129,9 +129,9 @@ fn notifications_become_links() {
     node.notify("pre", "stop", "n3");
     assert_eq!(node.links(), "n1 n2 n3", "a node that is yet to be fenced may still write");
     for (active, why) in [
-        ("n1 n2 n3", "its stop has failed, it is to be fenced, or runs again"),
+        ("n1 n2 n3", "the stop failed, fencing is pending, or the resource restarted"),
         ("", "Pacemaker does not answer"),
-        ("n2 n3", "nor does it know of this node"),
+        ("n2 n3", "Pacemaker's answer lacks the local node"),
     ] {
         let (status, log) = node.notify_while(active, "post", "stop", "n1 n2 n3");
         assert!(status == OCF_SUCCESS && log.contains("or are not fenced yet: n2 n3"), "{log}");
@@ -146,7 +146,7 @@ fn notifications_become_links() {
     }
     node.ok("notify", &[]);
     node.start("", "n1");
-    assert_eq!(node.links(), "n1 n2", "it runs already");
+    assert_eq!(node.links(), "n1 n2", "a repeated start changes nothing");
     node.ok("stop", &[]);
     assert!(!node.env.at("cluster/c/heartbeat/R").exists());
     node.ok("stop", &[]);
@@ -263,7 +263,7 @@ fn errors_are_reported_in_one_line() {
 
     node.start("n2", "n1");
     node.fails("notify", &[(TYPE, "pre"), (OPERATION, "start"), (START, "n9 n3")], OCF_ERR_GENERIC, unknown);
-    assert_eq!(node.links(), "n1 n2 n3", "the others are up");
+    assert_eq!(node.links(), "n1 n2 n3", "the configured nodes are linked");
 
     // A path that contains the word `busy` must not be mistaken for an `EBUSY` message.
     let busy = node.env.path("busy");
@@ -280,7 +280,7 @@ fn errors_are_reported_in_one_line() {
     assert_eq!(node.links(), "n1 n2 n3");
     drop(hold);
     node.env.ok("umount config");
-    assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING, "it went with the tree");
+    assert_eq!(node.call("monitor", &[]).0, OCF_NOT_RUNNING, "the resource stops with the tree");
     let gone = "disappeared while this node was a member; the node must be fenced";
     node.fails("stop", &[], OCF_ERR_GENERIC, gone);
     // The stop still fails after the tree is mounted again.

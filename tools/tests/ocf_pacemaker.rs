@@ -240,7 +240,7 @@ fn nodes_leave_and_rejoin() {
     let dc = cluster.on(1, "crmadmin --dc_lookup --quiet");
     let dc = (1..=3).find(|num| dc.contains(&format!("n{num}"))).unwrap();
     cluster.on(dc, "kill -9 $(pidof pacemaker-controld)");
-    until_every(POLL_INTERVAL, "it is started again", || {
+    until_every(POLL_INTERVAL, "the controller has restarted", || {
         !cluster.on(dc, "pidof pacemaker-controld || true").is_empty()
     });
     cluster.on(1, "crm_resource --wait");
@@ -253,7 +253,7 @@ fn nodes_leave_and_rejoin() {
 
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update Off");
     cluster.on(1, clear);
-    until_every(POLL_INTERVAL, "it is refused", || {
+    until_every(POLL_INTERVAL, "the agent refuses to start", || {
         cluster.on(1, "crm_mon --one-shot").contains("fencing is disabled")
     });
     let failed = ("n1 n3", &["n2 up", "n2 down"][..]);
@@ -261,7 +261,7 @@ fn nodes_leave_and_rejoin() {
     cluster.on(1, r#"cibadmin --delete --xml-text '<nvpair id="groups-notify"/>'"#);
     cluster.on(1, "crm_attribute --type crm_config --name stonith-enabled --update true");
     cluster.on(1, "crm_resource --cleanup --resource groups --node n2");
-    until_every(POLL_INTERVAL, "it is refused", || {
+    until_every(POLL_INTERVAL, "the agent refuses to start", || {
         cluster.on(1, "crm_mon --one-shot").contains("this resource must be a clone with notify=true")
     });
     cluster.on(1, "crm_resource --wait");
@@ -301,7 +301,7 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
     // fenced.
     cluster.delay_fences();
     cluster.labs.ok("lab cut 3");
-    cluster.expect_before_fence("n3 is cut off", [UNCHANGED, UNCHANGED, STOPPED]);
+    cluster.expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, STOPPED]);
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
 
@@ -332,7 +332,7 @@ fn bridge_manages_the_links() {
     cluster.delay_fences();
     cluster.labs.ok("lab cut 3");
     cluster
-        .expect_before_fence("n3 is cut off", [UNCHANGED, UNCHANGED, ("n1 n2", &["n3 down", "unmounted"])]);
+        .expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, ("n1 n2", &["n3 down", "unmounted"])]);
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
 
@@ -354,7 +354,7 @@ fn check_maintenance_mode(mode: &'static str) {
     cluster.expect_state("n3 is back, and not started", [UNCHANGED, UNCHANGED, DEAD]);
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update false");
     let back = ("n1 n2 n3", &["n3 down", "n3 up"][..]);
-    cluster.expect_state("maintenance has ended", [back, back, ALL]);
+    cluster.expect_state("maintenance mode is off", [back, back, ALL]);
 }
 
 #[test]

@@ -282,7 +282,7 @@ fn trace_logs_each_operation_of_a_tool(user: User) {
         ("rmdir cluster/c/node: ", " (EPERM), "),
     ] {
         let found = calls.any(|line| line.contains(call) && line.contains(program));
-        assert!(found, "{user:?}: no {call} in its place:\n{stderr}");
+        assert!(found, "{user:?}: {call} is missing or out of order:\n{stderr}");
     }
 }
 for_each_user!(trace_logs_each_operation_of_a_tool);

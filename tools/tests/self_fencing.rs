@@ -51,7 +51,7 @@ impl Daemon {
 #[track_caller]
 pub(crate) fn assert_unmounted(dir: &Path, what: &str) {
     if mountpoint::has_mount_right() {
-        assert!(!mountpoint::ours(dir), "{what}: the mount stays");
+        assert!(!mountpoint::ours(dir), "{what}: still mounted");
     } else {
         until(&format!("{what}: fusermount3 has unmounted"), || !mountpoint::ours(dir));
     }
@@ -123,12 +123,12 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
     let mut mkdir =
         daemon.env.external("mkdir").arg("config/cluster/c").stderr(Stdio::null()).spawn().unwrap();
     let begin = Instant::now();
-    until("unmounted, or late", || !mountpoint::ours(&daemon.env.mount) || begin.elapsed() > FENCE_TIMEOUT);
+    until("unmount or timeout", || !mountpoint::ours(&daemon.env.mount) || begin.elapsed() > FENCE_TIMEOUT);
     let still_mounted = mountpoint::ours(&daemon.env.mount);
     kill(stopped, libc::SIGCONT);
     assert!(!mkdir.wait().unwrap().success());
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
-    assert!(!still_mounted, "the mount stays");
+    assert!(!still_mounted, "the fence did not unmount");
 }
 
 /// A directory in `PATH` may hang, so a self-fence must not search there for the fence program or for
@@ -152,15 +152,13 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
     let refused = third.command("mount config --fence exec fenced").env("PATH", path).output();
     kill(daemon.pid(), libc::SIGTERM);
     let begin = Instant::now();
-    until("it is gone, or late", || {
+    until("daemon exit or timeout", || {
         daemon.child.try_wait().unwrap().is_some() || begin.elapsed() > FENCE_TIMEOUT
     });
-    until("its program has run, or is late", || {
-        daemon.result_file().exists() || begin.elapsed() > FENCE_TIMEOUT
-    });
+    until("fence program or timeout", || daemon.result_file().exists() || begin.elapsed() > FENCE_TIMEOUT);
     kill(stopped, libc::SIGCONT);
     other.ok("umount config");
-    let status = daemon.child.try_wait().unwrap().expect("still there");
+    let status = daemon.child.try_wait().unwrap().expect("the daemon has exited");
     assert!(status.code() == Some(uo2cb::CRASH_STATUS) && daemon.result_file().exists(), "{status}");
     let line = "uo2cb: fenced: cannot run the fence program: a file system in its path is not responding\n";
     assert_eq!(text(&refused.unwrap().stderr), line);
@@ -437,7 +435,7 @@ fn daemon_does_not_wait_for_the_fence_program() {
     let then = "echo $$ >pid.new; mv pid.new pid; exec sleep 1000";
     let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, then) else { return };
     daemon.trigger_fence();
-    until("it runs", || daemon.env.path("pid").exists());
+    until("the fence program runs", || daemon.env.path("pid").exists());
     // The program outlives the daemon, in a session of its own.
     let program = daemon.env.read("pid").trim().parse().unwrap();
     assert_eq!(processes::session(program), Some(program));
@@ -474,7 +472,7 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
     daemon.trigger_fence();
     // The child starts as a copy of the daemon. It must close the daemon's FUSE descriptors and sockets, or
     // they would stay alive.
-    until("only its own descriptors", || {
+    until("the child has closed the daemon's descriptors", || {
         let open =
             processes::all().find(is_child).and_then(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
         let open = open.into_iter().flatten().flatten();

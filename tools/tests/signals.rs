@@ -76,7 +76,7 @@ fn sighup_reopens_the_log() {
         until("there is a new log", || log.exists());
         let before = fs::read_to_string(&old).unwrap();
         fs::create_dir(env.at("nothing")).unwrap_err();
-        until("the new log has the refusal", || fs::read_to_string(&log).unwrap().contains("nothing"));
+        until("the new log has the error", || fs::read_to_string(&log).unwrap().contains("nothing"));
         assert_eq!(fs::read_to_string(&old).unwrap(), before);
         assert_eq!(env.status().log.as_deref(), log.to_str());
         // No descriptor may keep the old log open, or its disk space would not be freed.

@@ -31,7 +31,7 @@ fn start_shows_progress_and_returns_when_steady() {
     let Some(env) = mount_node(8) else { return };
     let mut start = env.command("start R shared");
     let start = start.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    until("it starts", || has_region_in(&env.status(), RegionPhase::Starting));
+    until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
     env.fails("start R shared", 1, "region R: already started on shared");
     let output = start.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -155,10 +155,10 @@ fn signal_aborts_the_start(user: User) {
     env.ok("format shared");
     env.ok(&format!("mount config --nodes n=127.0.0.1:{} --local n", reserve()));
     let mut start = env.command("start R shared").stderr(Stdio::null()).spawn().unwrap();
-    until("it starts", || has_region_in(&env.status(), RegionPhase::Starting));
+    until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
     kill(start.id() as i32, libc::SIGINT);
     assert_eq!(start.wait().unwrap().signal(), Some(libc::SIGINT));
-    until("without a device", || has_region_in(&env.status(), RegionPhase::NoDevice));
+    until("the region has no device", || has_region_in(&env.status(), RegionPhase::NoDevice));
     env.ok("umount config");
 }
 for_each_user!(signal_aborts_the_start);

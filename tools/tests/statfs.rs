@@ -30,7 +30,7 @@ struct Fixture {
 impl Fixture {
     /// For tests that run [`PROBE`]. Reports a skip if Python or FUSE is missing.
     fn new() -> Option<Self> {
-        has_file(PYTHON, "statfs behind the filter").then(Self::without_python)?
+        has_file(PYTHON, "statfs emulation").then(Self::without_python)?
     }
 
     /// Reports a skip if FUSE is missing.

@@ -21,7 +21,7 @@ fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
     assert_eq!(env.read("code"), "0\n", "{:#?}", screen(&terminal.output()));
     assert_eq!(env.read("before"), env.read("after"));
     // The alternate screen must be switched off, and the cursor must be visible again.
-    until("restored", || {
+    until("the terminal is restored", || {
         let output = terminal.output();
         let last = |sequence: &str| output.rfind(sequence);
         last("\x1b[?1049l") > last("\x1b[?1049h") && last("\x1b[?25h") > last("\x1b[?25l")

@@ -44,7 +44,7 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     }
     // Querying a healthy node must be faster than the timeout for a stopped one. One fast attempt suffices,
     // as the host may be busy.
-    until("not delayed", || {
+    until("a healthy node responds quickly", || {
         let start = Instant::now();
         assert!(env.pid_at("config") > 0);
         start.elapsed() < Duration::from_secs(4)
@@ -288,7 +288,7 @@ fn foreign_files_in_the_runtime_directory_are_kept() {
     env.mount();
     env.ok("umount config");
     env.fails("status", 1, "no uo2cb node is running");
-    assert_eq!(fs::read_dir(env.run_dir()).unwrap().count(), 12 + 2 + 1, "and the log");
+    assert_eq!(fs::read_dir(env.run_dir()).unwrap().count(), 12 + 2 + 1, "foreign files and the log");
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
             "sleep 1000 & echo $! > ${0%/*}/left; echo no such luck >&2; exit 1",
             "no such luck",
         ),
-        ("meets one that hangs", stopped, "no such luck"),
+        ("leaves a hung daemon", stopped, "no such luck"),
     ] {
         let helper = env.path("helper");
         create_executable::script(&helper, &format!("#!/bin/sh\n[ \"$1\" != -u ] || exit 1\n{script}\n"));

@@ -193,7 +193,7 @@ fn vm_lab_runs_commands_and_survives_faults() {
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
     let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3 --kernel-from {}", kernel.display());
     ok(labs.command(&up).current_dir(&inner));
-    until_every(POLL_INTERVAL, "all see all", || {
+    until_every(POLL_INTERVAL, "every node sees all nodes as up", || {
         (1..=3).all(|node| labs.node(node) == ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]))
     });
     let vms = qemu_pidfds(&labs);
@@ -221,12 +221,12 @@ fn vm_lab_runs_commands_and_survives_faults() {
     labs.ok("lab wait down n3");
 
     labs.ok("lab cut 2");
-    until_every(POLL_INTERVAL, "n2 has restarted", || labs.node(2).0 == "fenced");
+    until_every(POLL_INTERVAL, "n2 is fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
     labs.ok("lab heal");
     labs.ok("lab start 2, 3");
-    until_every(POLL_INTERVAL, "they are back", || labs.node(1).1.len() == 3);
+    until_every(POLL_INTERVAL, "n2 and n3 have rejoined", || labs.node(1).1.len() == 3);
 
     ok(labs.command("lab run 1 --join -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &"));
     labs.ok("lab run 1 -- pgrep -x sleep");

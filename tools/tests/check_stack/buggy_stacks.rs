@@ -48,9 +48,9 @@ pub(crate) fn all() -> Vec<BuggyStack> {
 /// Each `#` heading is a guideline. Each `##` heading below it is a stack (`name | violated rules | faults`),
 /// followed by its patch.
 const CATALOG: &str = r##"
-# Remove a node when it has left, or when its fence is confirmed.
+# Remove a node only after it has left or been fenced
 
-## takes a silent node for dead | alive | pause
+## declares a silent node dead without fencing it | alive | pause
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    return True
 
@@ -60,21 +60,21 @@ const CATALOG: &str = r##"
 +            unlink(node)
 +            fence(node)
 
-## does not wait until a fence is done | alive | pause
+## does not wait for a fence to complete | alive | pause
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    subprocess.Popen(["uo2cb", "lab", "kill", node])  # meanwhile the others must hear this node
 +    return True
 
-## takes a node for dead that is silent for 8 s | alive | luck
+## declares a node dead after 8 s of silence | alive | luck
 -SILENT = 1.5  # seconds of silence after which a peer is fenced
 +SILENT = 8  # seconds; then a node has given up
 
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    return True
 
-# Ask again when you hear that a node has stopped.
+# Verify stop notifications
 
-## takes the end of a node's stack for that of the node | alive | kill-stack
+## mistakes a stopped stack for a dead node | alive | kill-stack
 +def has_stopped(node):
 +    """Its machine says that nobody listens there."""
 +    try:
@@ -95,18 +95,18 @@ const CATALOG: &str = r##"
 +            unlink(node)
          if now - max(heard[node], alone) > SILENT and node not in dead and fence(node):
 
-# A node that loses the majority removes nobody.
+# Remove other nodes only while you have quorum
 
-## takes the others for dead when it is cut off | alive | cut
+## declares its peers dead when it is isolated | alive | cut
 -        alone = now  # without quorum, do not fence; the majority may fence this node
 +        alone = now
 +        for node in OTHERS:
 +            if now - heard[node] > SILENT:
 +                unlink(node)
 
-# A node that died and came back is down first, then up.
+# Mark a rebooted node as down, then as up
 
-## compares lists of nodes, and not their lives | former life | kill
+## compares member lists but not incarnations | former life | kill
 -SILENT = 1.5  # seconds of silence after which a peer is fenced
 +SILENT = 4  # a node that boots may be back before
 
@@ -118,44 +118,44 @@ const CATALOG: &str = r##"
 +    save()
 +    if not os.path.islink(path(node)):
 
-## counts its lives, and forgets the number when it dies | former life | kill
+## resets its incarnation number at each boot | former life | kill
 -    state = {"life": time.time_ns(), "links": {}}
 +    state = {"life": 1, "links": {}}
 
-## does not ask in which of its lives it is linked | former life, unknown | luck
+## accepts a link to its previous incarnation | former life, unknown | luck
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
 +    if all(node in dead or ME in knows[node] for node in OTHERS):
 
-# All others know a node before it may mount.
+# Link a node everywhere before it mounts
 
 ## links itself first | unknown | death
 +link(ME, state["life"])
  wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 
-## asks only those that it hears whether they have linked it | unknown, former life | luck
+## waits only for reachable peers to link it | unknown, former life | luck
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
 +    if all(now - heard[node] > 0.5 or knows[node].get(ME) == state["life"] for node in OTHERS):
 
-# Ask whether a region is in use before you remove its links.
+# Check that a region is unused before removing its symlinks
 
-## removes all links, with its own as the last one, when it is cut off | alive | cut
+## removes all links, its own last, when it is isolated | alive | cut
 -        alone = now  # without quorum, do not fence; the majority may fence this node
 +        alone = now
 +        for node in [*OTHERS, ME]:
 +            unlink(node)
 
-# After a restart of your stack, go on with the links that are there.
+# Keep existing symlinks when the stack restarts
 
 ## clears the region when it starts | alive | kill-stack
  os.makedirs(os.path.dirname(path(ME)), exist_ok=True)
 +for node in [*OTHERS, ME]:
 +    unlink(node)
 
-## begins a new life with each process | alive | kill-stack
+## starts a new incarnation when its process restarts | alive | kill-stack
 -        state = json.load(file)
 +        state = {**json.load(file), "life": time.time_ns()}
 
-## ends by an error when a node dies | ended | death
+## crashes when a node dies | ended | death
 -            lives[node] += 1
 +            lives[node.name] += 1
 
@@ -171,9 +171,9 @@ const CATALOG: &str = r##"
  wire = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 +wire.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)  # else: Address already in use
 
-# Make every command repeatable, and compare with the truth from time to time.
+# Make operations idempotent, and reconcile periodically
 
-## does not expect a link to be there | ended, former life | kill
+## fails if a link already exists | ended, former life | kill
 -        unlink(node)
          state["links"][node] = life
 
@@ -181,11 +181,11 @@ const CATALOG: &str = r##"
              dead.add(node)
 -            unlink(node)
 
-## fences by a command that fails if the node is off | dead, rest | death
+## fences with a command that fails if the node is down | dead, rest | death
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    return subprocess.run(["uo2cb", "lab", "stop", node]).returncode == 0
 
-## says only once what it has linked | rest | luck
+## never resends its list of links | rest | luck
 +    told = None
      while True:
          time.sleep(0.1)
@@ -199,7 +199,7 @@ const CATALOG: &str = r##"
 +            if links is not None:
 +                knows[node] = links
 
-## says for a while that a node is dead, but not in which of its lives | alive, unknown | kill
+## announces a death without the incarnation | alive, unknown | kill
 +news = {}  # of deaths, which the others should not miss
  def beat() -> None:
 
@@ -215,7 +215,7 @@ const CATALOG: &str = r##"
              dead.add(node)
 +            news[node] = time.monotonic() + 10
 
-# Go on without a node that is dead.
+# Continue without a dead node
 
 ## leaves as soon as a node is dead | survivors | death
 -    if all(node in dead or knows[node].get(ME) == state["life"] for node in OTHERS):
@@ -223,27 +223,27 @@ const CATALOG: &str = r##"
 +        unlink(ME)
 +    elif all(knows[node].get(ME) == state["life"] for node in OTHERS):
 
-# Watch your own agent.
+# Monitor your own agent
 
-## beats on when the thread has ended that does the work | dead, rest | death
+## keeps heartbeating after its main thread has crashed | dead, rest | death
 -threading.Thread(target=beat, daemon=True).start()
 +threading.Thread(target=beat).start()
 
 -            lives[node] += 1
 +            lives[node.name] += 1
 
-# Use absolute targets.
+# Use absolute symlink targets
 
-## makes links from a folder that it does not enter again | ended | luck
+## uses relative targets, but changes directory only on its first start | ended | luck
      state = {"life": time.time_ns(), "links": {}}
 +    os.chdir(CLUSTER)
 
 -        os.symlink(f"{CLUSTER}/node/{node}", path(node))
 +        os.symlink(f"node/{node}", path(node))
 
-# Match nodes by name.
+# Identify nodes by name
 
-## takes the number of a member for that of a node | alive, unknown | pause
+## mistakes a list index for a node number | alive, unknown | pause
              dead.add(node)
 -            unlink(node)
 +            unlink(f"n{1 + OTHERS.index(node)}")

@@ -20,7 +20,7 @@ fn table() {
     let first = std::env::var("UO2CB_FIRST").map_or(1, |seed| seed.parse().unwrap());
     let stacks: Vec<_> =
         buggy_stacks::all().into_iter().filter(|buggy| buggy.name.contains(&filter)).collect();
-    println!("| habit left out | what the stack does | it breaks | found in run | faults left |");
+    println!("| guideline | bug | violated rule | found in run | faults after shrinking |");
     println!("|---|---|---|---|---|");
     in_parallel(PARALLEL_LABS, &stacks, |buggy| println!("{}", row(buggy, first)));
 }
@@ -28,7 +28,7 @@ fn table() {
 fn row(buggy: &BuggyStack, first: u64) -> String {
     let prefix = format!("| {} | {} |", buggy.guideline, buggy.name);
     let Some(labs) = labs_with_example(User::Current, buggy.patch) else {
-        return format!("{prefix} not played |");
+        return format!("{prefix} skipped |");
     };
     let Some(FailedRun { run, checked }) = FailedRun::first(&labs, "--jobs 4", first..first + MAX_RUNS)
     else {

@@ -415,7 +415,7 @@ impl TestEnv {
         let (out, path) = tempfile::NamedTempFile::new_in(self.dir.path()).unwrap().keep().unwrap();
         let child = KillOnDrop(self.command(args).stdout(out).spawn().unwrap());
         let subscriber = Subscriber { child, path };
-        until("registered", || !subscriber.lines().is_empty());
+        until("the client has subscribed", || !subscriber.lines().is_empty());
         subscriber
     }
 }

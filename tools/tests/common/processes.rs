@@ -81,7 +81,7 @@ pub fn kill(pid: i32, signal: i32) {
     // SAFETY: kill takes no pointers.
     assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
     if signal == libc::SIGSTOP {
-        until("it has stopped", || {
+        until("all threads have stopped", || {
             let mut threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
             threads.all(|thread| {
                 let stat = stat(&format!("{pid}/task/{}", thread.file_name().to_string_lossy()));

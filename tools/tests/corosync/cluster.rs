@@ -127,7 +127,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
             program.display()
         );
         self.on(node, &command);
-        until_every(POLL_INTERVAL, "it follows", || {
+        until_every(POLL_INTERVAL, "the consumer has subscribed", || {
             !self.labs.read_or_empty(&format!("holdn{node}")).is_empty()
         });
     }
@@ -159,7 +159,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     /// Returns the time of the event's last occurrence.
     #[track_caller]
     pub(crate) fn wait_for_event(&mut self, node: usize, expected: &str) -> u64 {
-        until_some_every(POLL_INTERVAL, &format!("the holder on n{node} receives: {expected}"), || {
+        until_some_every(POLL_INTERVAL, &format!("the consumer on n{node} receives: {expected}"), || {
             self.events(node).into_iter().rfind(|(event, _)| event == expected).map(|(_, time)| time)
         })
     }

@@ -42,7 +42,7 @@ fn errors_are_reported_in_one_line() {
     assert_eq!(
         cluster.on(3, "uo2cb bridge leave X 2>&1; echo $?"),
         "uo2cb: warning: the bridge is not in region X (its regions: R)\n0",
-        "this node is out already"
+        "leaving a region that was never joined only warns"
     );
     cluster.wait_for_log(3, "R: n2 is still alive; ignoring the fencing confirmation");
 
@@ -182,12 +182,12 @@ fn check_paused_corosync(cluster: &mut Cluster) {
     assert_eq!(output, "uo2cb: n7: no such node in the Corosync nodelist\n0");
     assert_eq!(cluster.events(3), [], "no consumer received a down event for n3");
     let stop_bridge = format!("kill $HOLDER; wait $HOLDER; {pause} kill $BRIDGE; wait $BRIDGE; echo $?");
-    assert_eq!(cluster.on(3, &stop_bridge), "0", "it leaves in order");
+    assert_eq!(cluster.on(3, &stop_bridge), "0", "the bridge exits cleanly");
     cluster.on(3, "uo2cb umount /run/tree; export UO2CB_MOUNT=/sys/kernel/config");
 }
 
 fn check_access_denied(cluster: &mut Cluster) {
-    let Some(env) = TestEnv::for_nobody("who may use Corosync") else { return };
+    let Some(env) = TestEnv::for_nobody("access control of Corosync") else { return };
     env.ok("mount config --heartbeat-mode user");
     let dir = env.dir.path().display();
     let mut command = cluster.labs.command(&format!("lab run 3 --plain -- {} env", AS_NOBODY.join(" ")));

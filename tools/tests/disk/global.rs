@@ -56,13 +56,13 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
         }
     });
     until("a quorum of four", || sets() == ["0 1 2 3", "0 1 2 3", ""]);
-    let (sets, live, elapsed_ms) = until_some("one has failed", || {
+    let (sets, live, elapsed_ms) = until_some("a region has failed", || {
         let now = (sets(), read_debugfs("livenodes"), read_debugfs("R0/elapsed_time_in_ms"));
         Some(now).filter(|(sets, ..)| !sets[2].is_empty())
     });
     assert_eq!(sets, ["0 1 2 3", "0 1 2 3", "0"]);
     assert!(elapsed_ms.parse::<u32>().unwrap() >= 6000, "{elapsed_ms}");
-    assert_eq!(live, "0 1", "no node is declared dead, least of all this one");
+    assert_eq!(live, "0 1", "no node is declared dead");
 
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
     let (stderr, log) = (daemon.stderr(), daemon.log());
@@ -71,7 +71,7 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     assert!(!mountpoint::ours(&daemon.env.mount) && !mountpoint::ours(&debug));
     for disk in &disks {
         let own_slot = &fs::read(disk.path()).unwrap()[512..1024];
-        assert_ne!(Block::decode(own_slot).block.generation, 0, "it has not left in order");
+        assert_ne!(Block::decode(own_slot).block.generation, 0, "a fenced node must not record a clean stop");
     }
     let device = disks[0].path().file_name().unwrap().to_str().unwrap();
     let first = format!("Heartbeat write timeout to device {device} ");

@@ -99,11 +99,11 @@ fn keepalived_takes_over() {
     let only = |node: u8| [1, 2].map(|other| has_address(&labs, other)) == [node == 1, node == 2];
     until("n3 is elected", || has_address(&labs, 3) && only(3));
     labs.ok("lab cut 3");
-    until("n2 takes over from a node that is cut off", || only(2));
+    until("n2 takes over from an isolated node", || only(2));
     labs.ok("lab heal 3");
     until("n3 is elected again", || has_address(&labs, 3) && only(3));
     labs.ok("lab kill 3");
-    until("n2 takes over from a node that is dead", || only(2));
+    until("n2 takes over from a dead node", || only(2));
     labs.ok("lab kill 2");
-    until("n1 is the last one", || has_address(&labs, 1));
+    until("n1 takes over as the last node", || has_address(&labs, 1));
 }

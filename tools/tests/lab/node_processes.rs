@@ -34,10 +34,10 @@ fn command_does_not_start_without_its_watcher() {
     let mut last_error = String::new();
     let mut running = (1..100)
         .find_map(|processes| start(processes).map_err(|why| last_error = why).ok())
-        .expect("with enough processes it starts");
+        .expect("the command starts under a high enough limit");
     assert_contains_all(&last_error, &["cannot tie the command to the lifetime of n1: "]);
     kill(supervisor, libc::SIGKILL);
-    until("the command ends with its node", || running.try_wait().unwrap().is_some());
+    until("the command exits with its node", || running.try_wait().unwrap().is_some());
 }
 
 /// Killing a node also kills the children of its commands, even if the node is paused. A killed node or
@@ -51,7 +51,7 @@ fn no_process_outlives_its_node_or_supervisor() {
         let mut command = labs.command("lab run 1 --plain -- sh -c");
         let script = "sleep 600 & echo $! >started.new; mv started.new started; wait";
         let mut running = command.arg(script).spawn().unwrap();
-        until("it has started another process", || labs.path("started").exists());
+        until("the command has started a child", || labs.path("started").exists());
         let started = labs.read("started").trim().parse().unwrap();
         fs::remove_file(labs.path("started")).unwrap();
         if paused {
@@ -62,10 +62,10 @@ fn no_process_outlives_its_node_or_supervisor() {
             until("the nodes exit with the supervisor", || labs.processes("lab").is_empty());
         } else {
             kill(labs.status("lab").nodes[0].lab.pid.unwrap() as i32, libc::SIGKILL);
-            until("it is known as killed", || labs.node(1).0 == "killed");
+            until("n1 is reported as killed", || labs.node(1).0 == "killed");
         }
         assert!(!running.wait().unwrap().success());
-        until("both have exited", || has_terminated(started));
+        until("the command's child has exited", || has_terminated(started));
         // The trees of a dead node are unmounted.
         assert_eq!(labs.mounts().len(), if kill_supervisor { 0 } else { 3 });
         if kill_supervisor && paused {
@@ -137,10 +137,10 @@ fn delayed_kill_outlives_the_requesting_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --nodes 3 --mode user");
     let mut fence = labs.command("lab run 1 -- uo2cb lab kill --after 2s 2").spawn().unwrap();
-    until("it was asked for", || labs.read("lab/lab.log").contains("n2 killed by n1 in 2s"));
+    until("the kill has been requested", || labs.read("lab/lab.log").contains("n2 killed by n1 in 2s"));
     labs.ok("lab kill 1");
     fence.wait().unwrap();
-    until("it dies all the same", || labs.node(2).0 == "killed");
+    until("n2 is killed although n1 has died", || labs.node(2).0 == "killed");
     labs.ok("lab kill 3 --after 100ms");
-    assert_eq!(labs.node(3).0, "killed", "it returns when that is done");
+    assert_eq!(labs.node(3).0, "killed", "the command returns after the kill");
 }

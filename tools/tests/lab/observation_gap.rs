@@ -15,7 +15,7 @@ fn paused_observer_reports_a_gap_and_resumes_checking() {
     link(2, 1);
     link(2, 2);
     labs.sh(1, "rm heartbeat/R/n2");
-    until("the rule is broken", || !labs.status("lab").broken.is_empty());
+    until("the violation is reported", || !labs.status("lab").broken.is_empty());
     let status = labs.status("lab");
     assert_eq!((&*status.broken[0].rule, status.broken[0].by.as_deref()), ("alive", Some("n1")));
     assert_eq!(status.blind.len(), 1);

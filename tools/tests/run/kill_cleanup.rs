@@ -33,11 +33,11 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         if round % SANDBOX_PROCESSES > 1 {
             // This round kills the daemon or the command, so wait until they exist.
-            until("everything runs", || started.all().len() >= SANDBOX_PROCESSES);
+            until("all sandbox processes have started", || started.all().len() >= SANDBOX_PROCESSES);
         }
         started.kill(round, SANDBOX_PROCESSES);
         let what = started.killed.clone();
-        until(&format!("{what}: it ends"), || run.try_wait().unwrap().is_some());
+        until(&format!("{what}: the sandbox exits"), || run.try_wait().unwrap().is_some());
         started.assert_cleaned_up();
         until(&format!("{what}: no loop device is left"), || {
             let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();

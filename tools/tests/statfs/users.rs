@@ -14,7 +14,7 @@ use crate::common::{AS_NOBODY, is_root};
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn root_supervisor_keeps_setuid_and_permission_checks() {
-    if !is_root("statfs behind the filter, other users") {
+    if !is_root("statfs emulation for other users") {
         return;
     }
     let Some(fixture) = Fixture::new() else { return };
@@ -34,7 +34,7 @@ fn root_supervisor_keeps_setuid_and_permission_checks() {
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn paths_resolve_in_the_callers_root_and_namespace() {
-    if !is_root("statfs behind the filter, other roots") {
+    if !is_root("statfs emulation in other root directories") {
         return;
     }
     let Some(fixture) = Fixture::new() else { return };
