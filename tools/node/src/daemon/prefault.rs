@@ -1,6 +1,5 @@
 //! Prefaults and locks memory, because a page fault under the monitor's lock would delay every heartbeat.
 
-
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use uo2cb_sys::escape::strip_errno;
