@@ -152,6 +152,7 @@ fn nohup_keeps_a_hold() {
 
 /// A Perl client that sends its arguments as requests, prints the responses and then stays silent.
 const SILENT_CLIENT: &str = r#"
+use IO::Socket::UNIX;
 $| = 1;
 my $client = IO::Socket::UNIX->new(Peer => shift) or die $!;
 for my $line (@ARGV) {
