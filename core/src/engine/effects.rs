@@ -16,9 +16,9 @@ use crate::quorum::NodeChange;
 use crate::time::Now;
 
 impl Engine {
-    /// Runs the expired timers of the heartbeat methods, o2net and quorum. The engine calls this before it
-    /// handles any input. A process that was paused for too long must detect the pause before it does
-    /// anything else.
+    /// Runs the expired timers of the heartbeat methods, o2net and quorum. If a timer is due, the engine
+    /// calls this before it handles an input. A process that was paused for too long must detect the pause
+    /// before it does anything else.
     pub(super) fn run_due_timers(&mut self, now: Now) {
         if self.rate_limiter.next_timeout().is_some_and(|due| due <= now.mono) {
             self.rate_limiter.take_due(now.mono).into_iter().for_each(|note| self.note(note));

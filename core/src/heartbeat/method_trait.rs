@@ -196,7 +196,8 @@ pub trait Method: AsAny + Debug + Send {
     /// returns.
     fn timeout(&mut self, cx: Context<'_>) {}
 
-    /// The time at which to call [`timeout`](Self::timeout) next.
+    /// The time at which to call [`timeout`](Self::timeout) next. The engine caches the result after each
+    /// input, so it may change only in a method that takes `&mut self`.
     fn next_timeout(&self) -> Option<Instant> {
         None
     }

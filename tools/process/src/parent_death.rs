@@ -12,7 +12,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, getpid, getppid, pidfd_open};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::procfs::state_and_parent;
+use uo2cb_sys::procfs::{read_text, state_and_parent};
 
 use super::spawn;
 
@@ -82,7 +82,7 @@ impl Ancestor {
 
     /// Whether this ancestor is a child of make(1), which runs each recipe line in a new shell.
     fn is_make_recipe(&self) -> bool {
-        let name = fs::read_to_string(format!("/proc/{}/comm", self.parent)).unwrap_or_default();
+        let name = read_text(format!("/proc/{}/comm", self.parent)).unwrap_or_default();
         name.trim_end().ends_with("make")
     }
 }

@@ -243,9 +243,8 @@ extern "C" fn on_membership_change(
     joined_count: usize,
 ) {
     // SAFETY: the library passes each array with its length.
-    let slice = |first, count| unsafe { slice_from_raw::<GroupMember>(first, count) };
-    let (members, left, joined) =
-        (slice(members, member_count), slice(left, left_count), slice(joined, joined_count));
+    let [members, left, joined] = [(members, member_count), (left, left_count), (joined, joined_count)]
+        .map(|(first, count)| unsafe { slice_from_raw(first, count) });
     let member = |address: &GroupMember| Member { node: address.node, pid: address.pid };
     let departure = |address: &GroupMember| match address.reason {
         2 => Departure::Left,

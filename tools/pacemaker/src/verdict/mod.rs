@@ -205,8 +205,8 @@ impl Replay<'_> {
         Violation { rule, text, time, duration: None, roles: Vec::new(), nodes: Vec::new(), device: None }
     }
 
-    /// The actions that powered off, reset or isolated a node. Fencing a node with two power supplies takes
-    /// two actions.
+    /// The actions that powered off or reset a node, or cut it off from the shared disks. Fencing a node with
+    /// two power supplies takes two actions.
     fn effective_fencings(&self) -> impl Iterator<Item = &Fencing> {
         self.fencings.iter().filter(|fencing| fencing.is_effective())
     }

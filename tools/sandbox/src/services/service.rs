@@ -248,7 +248,7 @@ impl Service {
         let is_unknown = |key: &&str| !SUPPORTED_KEYS.split_whitespace().any(|known| known == *key);
         let is_condition = |key: &&str| key.starts_with("Condition") || key.starts_with("Assert");
         let unknown = self.unit.keys("Service").find(is_unknown);
-        if let Some(key) = unknown.or(self.unit.keys("Unit").find(is_condition)).filter(|_| use_settings) {
+        if let (true, Some(key)) = (use_settings, unknown.or(self.unit.keys("Unit").find(is_condition))) {
             return Err(unsupported(&format!("{key}=")));
         }
         let environment =

@@ -130,6 +130,7 @@ impl Log {
     ) -> io::Result<Self> {
         let stream = |out| Some(Output::Stream(out));
         let (out, sink) = match target {
+            // This sink is used only if the program has registered a callback.
             LogTarget::Discard => (None, LogSink::Program),
             LogTarget::Stderr => {
                 (stream(Box::new(io::stderr())), LogSink::Stream("standard error", stderr()))
