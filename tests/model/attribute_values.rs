@@ -4,7 +4,7 @@
 use uo2cb_core::Errno;
 use uo2cb_tests::op_escaping::unescape;
 
-/// Boundary values of the attributes and some invalid values, escaped as in `op_encoding`.
+/// Boundary values of the attributes and some invalid values, escaped as in `op_escaping`.
 const TEXTS: &str = "
     0%0A 1%0A 2%0A 3 7%0A 31%0A 32%0A 254%0A 255%0A 256%0A 511%0A 512%0A 768%0A 4096%0A 4097%0A 8192%0A 7777%0A
     65534%0A 65535%0A 30000%0A 2000%0A 1999 2001 29999%0A 0x200%0A 01000%0A 010 08 -1 +7%0A %201 1%20 % %0A

@@ -6,7 +6,7 @@
 //! The expected times are the kernel's without its timer slack. A connection becomes idle 4 to 5 s after the
 //! partition, because keepalives are sent once per second. The decision follows 18 s later (18.2 to 20 s on
 //! kernels). Each scenario runs with several seeds, which shift the phases of heartbeats and keepalives.
-//! Scenarios 2b, 2c, 3 and 4 are covered by the check of random partitions in `sim::partitions`.
+//! Scenarios 2b, 2c, 3 and 4 are covered by the check of random partitions in `sim::partition_invariants`.
 
 use uo2cb_tests::sim::event_loop::Simulation;
 use uo2cb_tests::sim::run_config::{ALL, DiskFault, Fault, Filter, Kind, SimConfig};

@@ -91,7 +91,6 @@ impl Mount {
         self.extra_mounts.iter().find(|(known, _)| *known == option).map(|(_, dir)| dir.path())
     }
 
-    /// The server's process id.
     pub fn pid(&self) -> u32 {
         self.server.id()
     }
@@ -117,7 +116,6 @@ impl Mount {
         let _ = self.kill();
     }
 
-    /// Returns the server's exit status if it has exited.
     pub fn try_wait(&mut self) -> Result<Option<ExitStatus>, Error> {
         Ok(self.server.try_wait()?)
     }

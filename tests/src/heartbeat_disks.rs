@@ -20,7 +20,6 @@ const DISKS: [(u64, u32, bool); 4] =
 pub struct Images(TempDir);
 
 impl Images {
-    /// Creates the images.
     pub fn new() -> Result<Self, Error> {
         let images = Self(tempfile::tempdir()?);
         for (image, (bytes, ..)) in images.all() {
@@ -33,7 +32,6 @@ impl Images {
         DISKS.into_iter().enumerate().map(|(at, disk)| (self.0.path().join(format!("disk{at}")), disk))
     }
 
-    /// Attaches the images to a guest.
     pub fn add_to(&self, guest: Builder) -> Builder {
         self.all().fold(guest, |guest, (image, (_, bytes, read_only))| {
             // Only this guest uses the images, so QEMU may use the host's page cache. A slow host disk then

@@ -10,6 +10,7 @@
 //! - Tests that check timing compensate for the host's [`disk_latency_monitor`].
 //! - [`sim`] simulates whole clusters in virtual time, and [`stress`] loads a mount from many processes.
 //!   Neither needs a guest.
+#![allow(missing_docs, reason = "an unpublished crate, in which many names need no explanation")]
 
 pub mod conformance;
 pub mod daemon_guest;

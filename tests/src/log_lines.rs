@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A line of output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     /// When the line was read.
@@ -38,7 +37,6 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Starts reading `output`.
     pub fn collect(output: impl Read + Send + 'static) -> Self {
         let lines = Arc::new(Mutex::new(Vec::new()));
         let reader = {
@@ -53,7 +51,6 @@ impl Lines {
         Self { lines, reader }
     }
 
-    /// All lines so far.
     pub fn so_far(&self) -> Vec<Line> {
         self.lines.lock().clone()
     }

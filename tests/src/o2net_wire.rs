@@ -17,17 +17,12 @@ pub const HEADER: usize = 24;
 /// The maximum payload size of a message.
 pub const PAYLOAD_MAX: usize = 4072;
 
-#[allow(missing_docs)]
-mod magic {
-    pub const REQUEST: u16 = 0xfa55;
-    pub const STATUS: u16 = 0xfa56;
-    pub const KEEP_REQUEST: u16 = 0xfa57;
-    pub const KEEP_RESPONSE: u16 = 0xfa58;
-}
-pub use magic::{KEEP_REQUEST, KEEP_RESPONSE, REQUEST, STATUS};
+// The values of a header's `magic` field.
+pub const REQUEST: u16 = 0xfa55;
+pub const STATUS: u16 = 0xfa56;
+pub const KEEP_REQUEST: u16 = 0xfa57;
+pub const KEEP_RESPONSE: u16 = 0xfa58;
 
-/// A handshake.
-#[allow(missing_docs)]
 #[derive(Clone, Copy, Debug)]
 pub struct Handshake {
     pub version: u64,
@@ -43,7 +38,6 @@ impl Handshake {
     pub const VALID: Self =
         Self { version: 11, connector: 1, heartbeat: 12000, idle: 5000, keepalive: 1000, reconnect: 1000 };
 
-    /// Encodes the handshake.
     pub fn bytes(self) -> Vec<u8> {
         let mut bytes = [self.version, self.connector].map(u64::to_be_bytes).concat();
         for field in [self.heartbeat, self.idle, self.keepalive, self.reconnect] {
@@ -53,8 +47,6 @@ impl Handshake {
     }
 }
 
-/// A message's header.
-#[allow(missing_docs)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
     pub magic: u16,
@@ -68,7 +60,6 @@ pub struct Header {
 }
 
 impl Header {
-    /// Encodes the header.
     pub fn bytes(self) -> Vec<u8> {
         let mut bytes = [self.magic, self.length, self.kind, self.pad].map(u16::to_be_bytes).concat();
         for field in [self.sys, self.status, self.key, self.number] {
@@ -77,7 +68,6 @@ impl Header {
         bytes
     }
 
-    /// Decodes a header.
     pub fn read(bytes: &[u8; HEADER]) -> Self {
         let short = |at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
         let long = |at: usize| u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
@@ -114,9 +104,7 @@ pub type Endpoint = (Ipv4Addr, u16);
 pub struct CapturedMessage {
     /// When the last byte arrived, as time since the epoch.
     pub at: Duration,
-    /// The sender.
     pub from: Endpoint,
-    /// The receiver.
     pub to: Endpoint,
     /// The complete encoded message.
     pub bytes: Vec<u8>,
@@ -152,7 +140,6 @@ struct Flow {
 }
 
 impl Capture {
-    /// Reads a capture.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let (mut flows, mut capture) = (BTreeMap::<(Endpoint, Endpoint), Flow>::new(), Self::default());
         for (at, bytes) in pcap::read(path)? {

@@ -29,7 +29,6 @@ const MACROS: [(&str, &str); 2] = [
 /// Operations to run in order, from a clean tree.
 #[derive(Clone, Debug)]
 pub struct OpList {
-    /// Short name, as shown in a report.
     pub name: String,
     /// The operations, one per line.
     pub text: String,
@@ -67,7 +66,6 @@ impl OpList {
         self.text.lines().filter_map(disk).max().map_or(0, |last| last + 1)
     }
 
-    /// Whether an operation runs as another user.
     pub fn switches_user(&self) -> bool {
         self.text.lines().any(|operation| operation.starts_with("as "))
     }

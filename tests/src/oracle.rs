@@ -23,7 +23,6 @@ pub enum Tree {
 }
 
 impl Tree {
-    /// The tree's name in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::O2cb => "o2cb",

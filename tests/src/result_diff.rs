@@ -13,13 +13,10 @@ const MAX_SUMMARY_ENTRIES: usize = 10;
 /// An operation for which the kernel and uo2cb returned different results.
 #[derive(Clone, Debug)]
 pub struct Difference {
-    /// The list's name.
     pub list: String,
     /// The line in the list, counted from 1.
     pub line: usize,
-    /// The operation as written.
     pub operation: String,
-    /// The kernel's result.
     pub kernel: String,
     /// The result from the tree under test.
     pub ours: String,

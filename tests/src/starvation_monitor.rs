@@ -73,7 +73,6 @@ impl Monitor {
         self.samples.lock().worst
     }
 
-    /// Whether a watched thread was starved.
     pub fn starved(&self) -> bool {
         self.worst() >= STARVED_DELAY
     }

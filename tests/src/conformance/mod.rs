@@ -29,7 +29,6 @@ const ROOTLESS_SUFFIX: &str = "+rootless";
 pub struct Session {
     /// The name of the tree, with a suffix if the tree has several sessions.
     pub name: String,
-    /// The tree to run on.
     pub tree: Tree,
     /// The lists. Their names begin with the name of the tree.
     pub lists: Vec<OpList>,

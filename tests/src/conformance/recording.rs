@@ -26,12 +26,10 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Creates an empty recording.
     pub fn new(release: Release) -> Self {
         Self { release, lists: BTreeMap::new() }
     }
 
-    /// Reads the recording of a kernel series.
     pub fn load(series: &str) -> Result<Self, Error> {
         let path = path(series);
         let read = || Self::parse(&fs::read_to_string(&path)?);
@@ -56,17 +54,14 @@ impl Recording {
         Ok(recording)
     }
 
-    /// The version of the recorded kernel.
     pub fn release(&self) -> Release {
         self.release
     }
 
-    /// The names of the recorded lists.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.lists.keys().map(String::as_str)
     }
 
-    /// Stores the results of a list.
     pub fn insert(&mut self, list: &OpList, results: Vec<String>) {
         self.lists.insert(list.name.clone(), (hash(&list.text), results));
     }

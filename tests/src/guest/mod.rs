@@ -43,9 +43,7 @@ const MACHINE_ARGUMENTS: &str = "-accel tcg -cpu qemu64,+rdrand -m 256M -smp 1 -
 /// interpreting ACPI code for each device.
 const KERNEL_ARGUMENTS: &str = "console=ttyS0 panic=-1 quiet no_timer_check \
                                 cryptomgr.notests mitigations=off norandmaps pci=noacpi,lastbus=0";
-/// The mount point of configfs in the guest.
 pub const TREE: &str = "/sys/kernel/config";
-/// Where debugfs is mounted in the guest.
 pub const DEBUGFS: &str = "/sys/kernel/debug";
 
 /// Checks that guests can boot on this host. Downloads their kernel if necessary.
@@ -123,7 +121,6 @@ impl Builder {
         self
     }
 
-    /// Adds an argument to QEMU's command line.
     #[must_use]
     pub fn argument(mut self, argument: &str) -> Self {
         self.arguments.push(argument.to_owned());
@@ -243,7 +240,6 @@ fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
-/// A running guest.
 #[derive(Debug)]
 pub struct Guest {
     child: Child,

@@ -25,13 +25,10 @@ pub const BLOCK: usize = 512;
 
 /// The disk, heartbeat region and network shared by the nodes of a cluster.
 pub struct Cluster {
-    /// The path of the `uo2cb` binary.
     pub uo2cb: PathBuf,
     /// The numbers of the nodes.
     pub nodes: Vec<u8>,
-    /// The heartbeat region.
     pub region: Region,
-    /// The switch that connects the nodes.
     pub switch: Switch,
     /// The daemons' shared clock that skips idle time, or `None` if they run in real time.
     pub clock: Option<FastClock>,
@@ -44,7 +41,6 @@ pub struct Cluster {
 /// The location of a heartbeat region on a disk image.
 #[derive(Clone, Debug)]
 pub struct Region {
-    /// The region's name.
     pub name: String,
     /// The first block, in units of 512 bytes.
     pub start_block: u64,
@@ -80,7 +76,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// The path of the shared disk image.
     pub fn image(&self) -> PathBuf {
         self.disk.path().join("image")
     }
@@ -90,7 +85,6 @@ impl Cluster {
         self.disk.path()
     }
 
-    /// A path for a socket.
     pub fn socket(&self, name: &str) -> PathBuf {
         self.sockets.path().join(name)
     }
@@ -125,7 +119,6 @@ pub fn port(node: u8) -> u8 {
     if node == 0 { 10 } else { node }
 }
 
-/// The address of a node.
 pub fn address(node: u8) -> Ipv4Addr {
     frame::address(port(node))
 }
@@ -142,15 +135,12 @@ pub fn make_node(node: u8, address: Ipv4Addr) -> Vec<Call> {
 /// A system call on the configfs tree.
 #[derive(Clone, Debug)]
 pub enum Call {
-    /// Creates the directory at this path.
     Mkdir(String),
-    /// Removes the directory at this path.
     Rmdir(String),
     /// Writes to an attribute. The fields are the path and the value.
     Write(String, String),
     /// Creates a symlink. The fields are the target and the path of the symlink.
     Link(String, String),
-    /// Removes the symlink at this path.
     Unlink(String),
 }
 

@@ -18,7 +18,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// The last line that a kernel logs when it self-fences.
 const SORRY: &str = "ocfs2 is very sorry to be fencing this system";
 
-/// A node that runs in a guest.
 pub struct KernelNode {
     /// The guest. Its console remains readable after it has exited.
     pub guest: Guest,

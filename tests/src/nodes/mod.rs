@@ -18,9 +18,7 @@ pub use kernel::KernelNode;
 /// The implementation that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A guest with a real kernel.
     Kernel,
-    /// A uo2cb daemon.
     Daemon,
 }
 
@@ -33,7 +31,6 @@ impl Kind {
         }
     }
 
-    /// Parses the letter that denotes a kind in test parameters.
     pub fn from_letter(letter: char) -> Option<Self> {
         [Self::Kernel, Self::Daemon].into_iter().find(|kind| kind.letter() == letter)
     }
@@ -41,7 +38,6 @@ impl Kind {
 
 /// Controls and inspects a node. Operations on a node that has exited fail.
 pub trait Node: Send {
-    /// The implementation that the node runs.
     fn kind(&self) -> Kind;
 
     /// Runs a shell command on the node and returns its output. `$c` is the cluster directory, `$r` the
@@ -85,7 +81,6 @@ pub trait Node: Send {
     /// Makes writes to the node's disk hang, or resumes them.
     fn hang(&mut self, hang: bool) -> Result<(), Error>;
 
-    /// Kills the node.
     fn kill(&mut self) -> Result<(), Error>;
 
     /// The contents of a debugfs file such as `o2hb/livenodes`.
@@ -96,7 +91,6 @@ pub trait Node: Send {
         None
     }
 
-    /// The node's log so far.
     fn log(&self) -> Vec<Line>;
 
     /// The node's log so far, without timestamps and other prefixes.

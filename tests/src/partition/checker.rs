@@ -29,7 +29,6 @@ pub struct Verdict {
     pub kernel: String,
     /// The behavior observed in this run.
     pub observed: String,
-    /// Whether the expectation was met.
     pub passed: bool,
 }
 

@@ -5,7 +5,6 @@ pub mod checker;
 pub mod scenarios;
 pub mod spec;
 
-/// How a node exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeExit {
     /// The guest rebooted or panicked, or the daemon exited with the status of a fenced node.

@@ -8,7 +8,6 @@ use crate::switch::Filter;
 pub struct Scenario {
     /// The name by which `UO2CB_SCENARIOS` selects the scenario.
     pub name: &'static str,
-    /// A one-line description.
     pub description: &'static str,
     /// How many nodes there are; they are numbered from 1.
     pub nodes: u8,
@@ -22,7 +21,6 @@ pub struct Scenario {
     pub steps: &'static [(f64, Step)],
     /// The time at which the scenario finishes.
     pub until: f64,
-    /// The expected behavior.
     pub expect: &'static [Expect],
 }
 
@@ -72,7 +70,6 @@ pub enum Step {
     Release(&'static [u8]),
     /// Makes all further disk writes of these nodes fail. Only uo2cb nodes support this.
     Fail(&'static [u8]),
-    /// Kills a node.
     Kill(u8),
     /// Removes a node's region.
     Leave(u8),
@@ -111,7 +108,6 @@ pub enum Since {
 /// `window` is the earliest and the latest time at which the event occurred on kernels. `count` is the
 /// minimum and the maximum number of occurrences. In a text, `@1` expands to the name of node 1 as it appears
 /// in logs.
-#[allow(missing_docs)]
 #[derive(Clone, Copy, Debug)]
 pub enum Expect {
     /// The node logs lines that contain this text, the first one within the window.
@@ -174,7 +170,6 @@ impl Fault {
 }
 
 impl Scenario {
-    /// Whether a disk hangs in this scenario.
     pub fn hangs(&self) -> bool {
         self.steps.iter().any(|(_, step)| matches!(step, Step::Hang(_)))
     }

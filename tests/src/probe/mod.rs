@@ -1,7 +1,7 @@
 //! The probe reads operations, one per line, executes them as system calls, and prints their results.
 //!
 //! A line consists of a verb and its arguments, separated by single spaces and escaped as in
-//! [`crate::op_encoding`]. The result is `ok`, `ok DATA`, the name of an errno, or `?` for an invalid line.
+//! [`crate::op_escaping`]. The result is `ok`, `ok DATA`, the name of an errno, or `?` for an invalid line.
 //! Empty lines and lines that start with `#` produce no result.
 //!
 //! The probe starts in the root of the tree. Paths are passed unchanged unless they have one of these

@@ -78,7 +78,6 @@ const MAX_WRITE_PAUSE: f64 = 10.0;
 pub trait Target: Send {
     /// Runs a shell command, which must succeed, and returns its output.
     fn run(&mut self, command: &str) -> Result<String, Error>;
-    /// The target's log so far.
     fn log(&self) -> Vec<Line>;
     /// Whether the target has self-fenced.
     fn is_fenced(&mut self) -> Result<bool, Error>;

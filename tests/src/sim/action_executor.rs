@@ -13,7 +13,6 @@ use super::{PERIOD, SEC, Us};
 const SETTLE_TIME: Us = 120 * SEC;
 
 impl Simulation {
-    /// Performs one action of an engine.
     pub fn perform(&mut self, n: usize, action: Action) {
         match action {
             Action::Deliver { consumer, event } => self.deliver(n, consumer, &event),

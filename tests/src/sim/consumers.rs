@@ -26,7 +26,6 @@ pub struct Consumer {
 }
 
 impl Simulation {
-    /// Registers a consumer.
     pub fn subscribe(&mut self, n: usize, consumer: ConsumerId, region: Option<&str>, priority: i32) {
         let request = self.nodes[n].request(Purpose::Call);
         let region = region.map(str::as_bytes);

@@ -22,7 +22,6 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a zeroed disk.
     pub fn new(slots: usize) -> Self {
         Self { slots: vec![0; slots * SLOT], snapshots: BTreeMap::new() }
     }
@@ -39,7 +38,6 @@ impl Disk {
     }
 }
 
-/// The operation of a disk request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IoKind {
     /// Opens the device. The field is the generation that the region will use.
@@ -60,7 +58,6 @@ pub struct Io {
     pub session: u64,
     /// The index of the region, which is also the index of the disk.
     pub region: usize,
-    /// The operation.
     pub kind: IoKind,
     /// The data of a read. It is captured at completion, or earlier under some faults.
     pub found: Option<Vec<u8>>,

@@ -37,17 +37,12 @@ pub type Counters = BTreeMap<&'static str, u64>;
 /// A cluster in virtual time.
 #[derive(Default)]
 pub struct Simulation {
-    /// The configuration of the run.
     pub config: SimConfig,
-    /// Virtual time.
     pub now: Us,
     queue: BTreeMap<(Us, usize, u64), Event>,
     sequence: u64,
-    /// The nodes.
     pub nodes: Vec<Node>,
-    /// The random number generator of each node.
     pub rngs: Vec<Rng>,
-    /// The disks.
     pub disks: Vec<Disk>,
     /// The connections, by number.
     pub tcps: BTreeMap<u64, Tcp>,
@@ -120,12 +115,10 @@ impl Simulation {
         sim
     }
 
-    /// Increments a counter.
     pub fn count(&mut self, what: &'static str) {
         *self.counters.entry(what).or_default() += 1;
     }
 
-    /// Adds a line to the trace.
     pub fn trace(&mut self, n: usize, what: Arguments<'_>) {
         if let Some(text) = &mut self.trace {
             // Writing to a string cannot fail.
@@ -193,7 +186,6 @@ impl Simulation {
         self.queue.insert((at, n, self.sequence), Box::new(event));
     }
 
-    /// Calls an engine's timeout handler.
     pub fn timeout(&mut self, n: usize) {
         self.trace(n, format_args!("timeout"));
         let clocks = self.clocks(n);

@@ -33,9 +33,7 @@ pub mod user_heartbeat;
 
 /// Virtual time in microseconds since the start of the run.
 pub type Us = u64;
-/// One millisecond.
 pub const MS: Us = 1000;
-/// One second.
 pub const SEC: Us = 1_000_000;
 /// The heartbeat period.
 pub const PERIOD: Us = 2 * SEC;

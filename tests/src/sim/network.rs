@@ -5,7 +5,6 @@ use super::run_config::{Fault, Filter, Kind};
 use super::{MS, Us};
 
 impl Simulation {
-    /// The faults that are active now.
     pub fn active_faults(&self) -> impl Iterator<Item = &Fault> {
         self.config.faults.iter().filter(|fault| (fault.at..fault.end).contains(&self.now))
     }
@@ -19,7 +18,6 @@ impl Simulation {
         })
     }
 
-    /// The current latency from `from` to `to`.
     pub fn latency(&mut self, from: usize, to: usize) -> Us {
         let delay = |fault: &Fault| match fault.kind {
             Kind::Delay(other, delay) if (fault.node.into(), other.into()) == (from, to) => delay,

@@ -14,7 +14,6 @@ use super::quorum_model::QuorumModel;
 use super::region_model::{LastBlock, Region};
 use super::slot_model::LiveMap;
 
-/// The purpose of a pending request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     /// A call that completes immediately. The caller inspects the reply.
@@ -27,7 +26,6 @@ pub enum Purpose {
     Rmdir(usize, Us),
 }
 
-/// A simulated node.
 #[derive(Default)]
 pub struct Node {
     /// The engine, or `None` while the node is down.
@@ -40,11 +38,9 @@ pub struct Node {
     pub wall_offset: i64,
     /// The node's own node number. It differs from the node's index only if it is misconfigured.
     pub own: u8,
-    /// The node's dead threshold.
     pub dead_threshold: u32,
     /// The node's number of slots in each region.
     pub blocks: u32,
-    /// The process is paused until this time.
     pub paused_until: Us,
     /// When the engine's earliest timer is due.
     pub due: Option<Us>,
@@ -53,7 +49,6 @@ pub struct Node {
     pub wake: Option<Us>,
     /// Events that arrived while the node was paused.
     pub queued: VecDeque<Event>,
-    /// The ID of the last request.
     pub last_request: u64,
     /// Requests that have no reply yet.
     pub requests: BTreeMap<RequestId, Purpose>,
@@ -73,7 +68,6 @@ pub struct Node {
     pub expected: VecDeque<(Edge, u8)>,
     /// The sequence number that the next event for the watching consumer must have.
     pub next_event: u64,
-    /// The node's consumers.
     pub consumers: BTreeMap<ConsumerId, Consumer>,
     /// Whether the node is shutting down cleanly.
     pub stopping: bool,
@@ -87,7 +81,6 @@ pub struct Node {
     /// The connection whose closure the simulator is currently reporting to the engine. The engine may still
     /// send on it, because the engine runs its due timers before it handles the report.
     pub closing: Option<ConnectionId>,
-    /// The ID of the last accepted connection.
     pub last_accepted: u64,
     /// Whether the node's idle timeout differs from the cluster's.
     pub timeouts_differ: bool,

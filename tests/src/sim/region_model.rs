@@ -7,7 +7,6 @@ use uo2cb_core::{ItemId, RequestId};
 use super::slot_model::Slot;
 use super::{PERIOD, SEC, Us};
 
-/// A region of a node.
 #[derive(Debug, Default)]
 pub struct Region {
     /// The region's directory.
@@ -29,7 +28,6 @@ pub struct Region {
     pub seq: u64,
 }
 
-/// A heartbeat write.
 #[derive(Clone, Copy, Debug)]
 pub struct BeatWrite {
     /// When the write was submitted.
@@ -44,7 +42,6 @@ pub struct BeatWrite {
 pub struct ActiveRegion {
     /// The generation chosen when the region started.
     pub generation: u64,
-    /// The state of each slot.
     pub slots: Vec<Slot>,
     /// Whether the region's first read has completed. That read is the baseline, with which the first
     /// heartbeat is compared.
@@ -129,8 +126,6 @@ impl ActiveRegion {
 pub enum LastBlock {
     /// The block must still be written.
     Due,
-    /// The write has been submitted.
     Submitted,
-    /// The write has completed.
     Done,
 }

@@ -16,7 +16,6 @@ pub struct SimConfig {
     /// Whether the user heartbeat is used. Userspace then decides which nodes are up, and there is no disk
     /// and no quorum.
     pub user: bool,
-    /// The dead threshold of the whole cluster.
     pub dead_threshold: u32,
     /// All nodes start within this time.
     pub start_spread: Us,
@@ -26,9 +25,7 @@ pub struct SimConfig {
     pub buffer: usize,
     /// Whether fencing only terminates the process. Otherwise it reboots the host.
     pub exits: bool,
-    /// The duration of the run.
     pub length: Us,
-    /// The faults to inject.
     pub faults: Vec<Fault>,
 }
 
@@ -51,23 +48,19 @@ impl Default for SimConfig {
     }
 }
 
-/// One fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fault {
     /// The node that fails, or [`ALL`].
     pub node: u8,
-    /// When the fault starts.
     pub at: Us,
     /// When the fault is healed.
     pub end: Us,
-    /// The kind of fault.
     pub kind: Kind,
 }
 
 /// A value for [`Fault::node`] that selects the whole cluster.
 pub const ALL: u8 = u8::MAX;
 
-/// The kinds of faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// The node loses power, and boots again when the fault ends.
@@ -107,7 +100,6 @@ pub enum Kind {
 pub enum Filter {
     /// SYNs are dropped.
     Drop,
-    /// Connections are refused.
     Refuse,
     /// connect(2) fails immediately because there is no route.
     NoRoute,

@@ -3,7 +3,7 @@
 //!
 //! - Each direction of a connection is a `Flow`. Its data arrives if the network passes it, and is
 //!   acknowledged if the reverse direction works too. Otherwise the data is retransmitted on Linux's schedule
-//!   ([`tcp_stream`](super::simulated_tcp_stream)), and later data queues behind it.
+//!   (see `simulated_tcp_stream.rs`), and later data queues behind it.
 //! - A one-way partition therefore stalls both directions. In the working direction, data arrives once but is
 //!   never acknowledged, which is invisible above TCP. This matches the behavior observed between two
 //!   kernels.
@@ -38,18 +38,13 @@ pub enum SocketEvent {
     Accepted,
     /// The node's own attempt has succeeded.
     Connected,
-    /// Bytes have arrived.
     Bytes(Vec<u8>),
-    /// The connection has been closed.
     Closed(Closing),
 }
 
-/// One endpoint of a connection.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// The node that owns this endpoint.
     pub node: usize,
-    /// The incarnation of that node.
     pub(super) incarnation: u32,
     /// The engine's ID for the connection, or `None` until the node has accepted it.
     pub id: Option<ConnectionId>,
@@ -92,7 +87,6 @@ pub struct Tcp {
 }
 
 impl Simulation {
-    /// Performs an engine's network request.
     pub fn net_request(&mut self, n: usize, request: NetRequest) {
         match request {
             NetRequest::Connect { connection, from, to, port } => {

@@ -8,30 +8,21 @@ use uo2cb::lan::frame::{checksum, ip, ipv4, packet, refusal};
 const TCP: u8 = 6;
 /// The TCP flag that opens a connection. The first segment of a connection has no other flag.
 pub const SYN: u8 = 2;
-/// The TCP flag that closes a connection.
 pub const FIN: u8 = 1;
-/// The TCP flag that resets a connection.
 pub const RST: u8 = 4;
 const ACK: u8 = 16;
 
-/// A TCP segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment<'a> {
-    /// The source address and port.
     pub from: (Ipv4Addr, u16),
-    /// The destination address and port.
     pub to: (Ipv4Addr, u16),
-    /// The sequence number.
     pub seq: u32,
-    /// The acknowledgment number.
     pub ack: u32,
     /// The TCP flags: a combination of `FIN`, `SYN`, `RST` and `ACK`.
     pub flags: u8,
-    /// The payload.
     pub data: &'a [u8],
 }
 
-/// The segment in a frame, if there is one.
 pub fn segment(frame: &[u8]) -> Option<Segment<'_>> {
     let (packet, header) = ipv4(frame)?;
     if packet[9] != TCP {

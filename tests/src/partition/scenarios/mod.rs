@@ -8,7 +8,6 @@ mod reconfiguration;
 
 use super::spec::{DECISION_WINDOW, Expect, Scenario, Since, Step, scenario};
 
-/// Returns all scenarios.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     [
         quorum::SCENARIOS,
