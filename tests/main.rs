@@ -12,3 +12,8 @@ mod integration;
 mod model;
 mod namespaces;
 mod simulation;
+
+/// The number in an environment variable, or `default` if it holds none.
+fn env_number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
+}

@@ -16,12 +16,9 @@ use std::panic::catch_unwind;
 use uo2cb_tests::rng::Rng;
 use uo2cb_tests::shrink::shrink;
 
+use crate::env_number;
 use crate::model::ops::Op;
 use crate::model::run::run;
-
-fn number(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
-}
 
 /// Most sequences first create a cluster, because few operations work without one.
 fn list(seed: u64) -> Vec<Op> {
@@ -38,7 +35,7 @@ fn list(seed: u64) -> Vec<Op> {
 
 #[test]
 fn the_engine_matches_the_reference_model() {
-    let (first, count) = (number("UO2CB_MODEL_SEED", 0), number("UO2CB_MODEL_SEQUENCES", 2000));
+    let (first, count) = (env_number("UO2CB_MODEL_SEED", 0), env_number("UO2CB_MODEL_SEQUENCES", 2000));
     let (began, mut calls) = (std::time::Instant::now(), 0);
     for seed in first..first + count {
         match catch_unwind(|| run(&list(seed))) {

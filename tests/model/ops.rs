@@ -129,7 +129,6 @@ impl Op {
     fn on_tree(self, model: &Reference) -> Option<Vec<(String, TreeCall)>> {
         use TreeCall::{Mkdir as Make, Rmdir as Remove, Symlink, Unlink as Delete};
         let nodes = || model.all(&[Kind::Node]);
-        let regions = || model.all(&[Kind::DiskRegion, Kind::UserRegion]);
         let group = |name| model.cluster().map(|cluster| join(&cluster, name));
         let (path, call) = match self {
             Cluster(n) => (format!("cluster/c{}", n % 2), Make),
@@ -139,7 +138,7 @@ impl Op {
             Rmdir(n) => (pick(&everything(model), n)?, Remove),
             RemoveCluster => (model.cluster()?, Remove),
             RemoveNode(n) => (pick(&nodes(), n)?, Remove),
-            RemoveRegion(n) => (pick(&regions(), n)?, Remove),
+            RemoveRegion(n) => (pick(&model.regions(), n)?, Remove),
             Complete(node, n) => {
                 // Occasionally write only the first one or two attributes.
                 let files = match n {
@@ -182,7 +181,7 @@ impl Op {
                     2 | 3 => Ok(pick(&attributes(model), target / 8)?),
                     _ => Ok(pick(&[model.links(), model.dirs()].concat(), target / 8)?),
                 };
-                let dir = if n < 128 { pick(&model.dirs(), dir)? } else { pick(&regions(), dir)? };
+                let dir = if n < 128 { pick(&model.dirs(), dir)? } else { pick(&model.regions(), dir)? };
                 (join(&dir, &name(n)), Symlink(target))
             }
             Unlink(n) => (pick(&model.links(), n)?, Delete),
@@ -218,11 +217,10 @@ impl Op {
             Cancel(n) => Call::Resolve(pick(&model.cancelable(), n)?, Resolution::Cancel),
             StaleAnswer => Call::Resolve(ids.request(), Resolution::Listening(None)),
             Subscribe(region, edge, priority, timeout) => {
-                let regions = model.all(&[Kind::DiskRegion, Kind::UserRegion]);
                 let region = match region % 8 {
                     0..3 => None,
                     3 => Some("none".to_owned()),
-                    _ => Some(leaf(&pick(&regions, region / 8)?).to_owned()),
+                    _ => Some(leaf(&pick(&model.regions(), region / 8)?).to_owned()),
                 };
                 let edge = [None, None, Some(Edge::Up), Some(Edge::Down)][usize::from(edge % 4)];
                 let timeout = (timeout % 3 == 0).then(|| Duration::from_millis(u64::from(timeout)));

@@ -72,8 +72,6 @@ pub(crate) fn reply(request: u64, result: &Result<String, Errno>) -> String {
 
 /// Formats the log line of a failed call. `value` is the data to write or the symlink's target.
 pub(crate) fn refused(call: &str, path: &str, value: Option<&[u8]>, errno: Errno) -> String {
-    format!(
-        "refused: {call} {path} {:?}: {errno:?}",
-        value.map(<[u8]>::escape_ascii).map(|text| text.to_string())
-    )
+    let value = value.map(|bytes| bytes.escape_ascii().to_string());
+    format!("refused: {call} {path} {value:?}: {errno:?}")
 }

@@ -11,9 +11,7 @@ use uo2cb_tests::sim::event_loop::{Counters, Simulation};
 use uo2cb_tests::sim::run_config::SimConfig;
 use uo2cb_tests::sim::{MS, SEC, event_loop, shrink};
 
-fn number(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
-}
+use crate::env_number;
 
 fn report(config: SimConfig, failure: &str) -> String {
     let seed = config.seed;
@@ -32,7 +30,7 @@ fn check(config: SimConfig) -> Counters {
 
 #[test]
 fn seeds() {
-    let (first, count) = (number("UO2CB_SIM_FIRST", 0), number("UO2CB_SIM_SEEDS", 48));
+    let (first, count) = (env_number("UO2CB_SIM_FIRST", 0), env_number("UO2CB_SIM_SEEDS", 48));
     let began = std::time::Instant::now();
     let threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u64);
     let run = |seed| (seed, event_loop::run(&SimConfig::from_seed(seed)));
@@ -78,14 +76,7 @@ fn equal_seeds_make_equal_traces() {
 #[test]
 #[ignore = "host tier: takes a minute"]
 fn the_largest_cluster() {
-    let (times, length) = ([30_000, 20_000, 2000], 20 * SEC);
-    let config = SimConfig {
-        nodes: 255,
-        dead_threshold: 5,
-        start_spread: MS,
-        timeouts: times,
-        length,
-        ..SimConfig::default()
-    };
+    let config = SimConfig { timeouts: [30_000, 20_000, 2000], length: 20 * SEC, ..SimConfig::default() };
+    let config = SimConfig { nodes: 255, dead_threshold: 5, start_spread: MS, ..config };
     assert_eq!(check(config)["events"], 255 * 255);
 }

@@ -98,15 +98,8 @@ fn a_connection_may_be_reported_idle_as_it_closes() {
         Fault { node: 1, at: 220_538_315, end: 276_817_030, kind: Crash },
         Fault { node: 0, at: 325_615_608, end: 353_428_955, kind: Slow(1_670_536) },
     ];
-    let config = SimConfig { faults, ..SimConfig::default() };
-    check(SimConfig {
-        seed: 20_005_941,
-        nodes: 2,
-        user: true,
-        dead_threshold: 4,
-        timeouts: [5000, 1000, 1000],
-        ..config
-    });
+    let config = SimConfig { timeouts: [5000, 1000, 1000], faults, ..SimConfig::default() };
+    check(SimConfig { seed: 20_005_941, nodes: 2, user: true, dead_threshold: 4, ..config });
 }
 
 /// A short partition is followed by a long one before TCP has retransmitted the lost data. The connection has
@@ -132,16 +125,8 @@ fn stale_reads_may_affect_regions_in_succession() {
         stale(1, 274_764_528, 292_484_071),
         stale(0, 283_954_259, 318_218_157),
     ];
-    let config = SimConfig { faults, ..SimConfig::default() };
-    check(SimConfig {
-        seed: 50_014_018,
-        nodes: 2,
-        regions: 2,
-        dead_threshold: 6,
-        buffer: 150,
-        exits: true,
-        ..config
-    });
+    let config = SimConfig { buffer: 150, exits: true, faults, ..SimConfig::default() };
+    check(SimConfig { seed: 50_014_018, nodes: 2, regions: 2, dead_threshold: 6, ..config });
 }
 
 /// A peer's read hangs, and finally returns a stale block. During that read, the node's own hung write gets a
@@ -150,17 +135,8 @@ fn stale_reads_may_affect_regions_in_succession() {
 fn a_read_from_before_an_extension_may_complete_late() {
     let hang = |node, at, end| Fault { node, at, end, kind: Disk(1, DiskFault::HangDone) };
     let faults = vec![hang(0, 32_497_453, 54_476_466), hang(1, 46_782_321, 92_769_642)];
-    let config = SimConfig { faults, ..SimConfig::default() };
-    check(SimConfig {
-        seed: 50_049_689,
-        nodes: 2,
-        regions: 3,
-        global: true,
-        dead_threshold: 8,
-        timeouts: [10_000, 2000, 2000],
-        exits: true,
-        ..config
-    });
+    let config = SimConfig { timeouts: [10_000, 2000, 2000], exits: true, faults, ..SimConfig::default() };
+    check(SimConfig { seed: 50_049_689, nodes: 2, regions: 3, global: true, dead_threshold: 8, ..config });
 }
 
 /// A node may self-fence on its write timeout before the quorum decision. Here its disk returns errors until
@@ -171,15 +147,8 @@ fn a_write_timeout_may_expire_after_the_disk_recovers() {
         Fault { node: 0, at: 62_574_545, end: 104_550_248, kind: Blackhole(1) },
         Fault { node: 0, at: 42_815_535, end: 62_168_573, kind: Disk(0, DiskFault::Error) },
     ];
-    let config = SimConfig { faults, ..SimConfig::default() };
-    check(SimConfig {
-        seed: 50_052_964,
-        nodes: 2,
-        dead_threshold: 12,
-        timeouts: [10_000, 2000, 2000],
-        exits: true,
-        ..config
-    });
+    let config = SimConfig { timeouts: [10_000, 2000, 2000], exits: true, faults, ..SimConfig::default() };
+    check(SimConfig { seed: 50_052_964, nodes: 2, dead_threshold: 12, ..config });
 }
 
 /// On a slow node, the call to recreate a symlink ran before the call to remove it, so the symlink was
@@ -203,17 +172,8 @@ fn a_region_is_not_recreated_during_shutdown() {
         Fault { node: 1, at: 77_756_306, end: 119_217_281, kind: Disk(2, DiskFault::HangDone) },
         Fault { node: 1, at: 102_119_959, end: 109_454_951, kind: Recreate(1) },
     ];
-    let config = SimConfig { faults, ..SimConfig::default() };
-    check(SimConfig {
-        seed: 50_389_969,
-        nodes: 2,
-        regions: 3,
-        global: true,
-        dead_threshold: 9,
-        timeouts: [5000, 1000, 1000],
-        exits: true,
-        ..config
-    });
+    let config = SimConfig { timeouts: [5000, 1000, 1000], exits: true, faults, ..SimConfig::default() };
+    check(SimConfig { seed: 50_389_969, nodes: 2, regions: 3, global: true, dead_threshold: 9, ..config });
 }
 
 /// Node B may need twice the idle timeout to detect a one-way partition from B to A. A keepalive from A is in
@@ -226,12 +186,6 @@ fn a_message_in_flight_may_double_the_idle_time() {
         Fault { node: 1, at: 40_640_563, end: 98_646_089, kind: Delay(0, 36_403) },
         Fault { node: 1, at: 99_860_972, end: 180_440_548, kind: Blackhole(0) },
     ];
-    check(SimConfig {
-        seed: 55_092_482,
-        nodes: 2,
-        regions: 3,
-        dead_threshold: 12,
-        faults,
-        ..SimConfig::default()
-    });
+    let config = SimConfig { faults, ..SimConfig::default() };
+    check(SimConfig { seed: 55_092_482, nodes: 2, regions: 3, dead_threshold: 12, ..config });
 }

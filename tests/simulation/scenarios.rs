@@ -53,16 +53,8 @@ impl Run {
 fn simulate(nodes: u8, seconds: Us, faults: &[Fault], check: impl Fn(&Run)) {
     for seed in 0..SEEDS {
         let (length, faults) = (FAULT_START + seconds * SEC, faults.to_vec());
-        let times = [5000, 1000, 1000];
-        let config = SimConfig {
-            seed,
-            nodes,
-            start_spread: MS,
-            timeouts: times,
-            length,
-            faults,
-            ..SimConfig::default()
-        };
+        let config = SimConfig { start_spread: MS, timeouts: [5000, 1000, 1000], ..SimConfig::default() };
+        let config = SimConfig { seed, nodes, length, faults, ..config };
         let (sim, result) = Simulation::attempt(&config, true, Simulation::run_to_end);
         assert!(result.is_ok(), "seed {seed}: {result:?}\n{}", sim.tail(40));
         let since = |at: Us| (at as f64 - FAULT_START as f64) / SEC as f64;
@@ -97,10 +89,8 @@ fn run_2a_all_three_nodes_survive_one_broken_link() {
         for node in [0, 1] {
             run.once(node, "not fencing this node, heartbeating: 3, connected: 2", DECISION);
             let idle = run.times(node, "has been idle for 5.0 secs.");
-            assert!(
-                idle.len() >= 9 && idle.windows(2).all(|two| (two[1] - two[0] - 5.0).abs() < 0.01),
-                "{idle:?}"
-            );
+            let regular = idle.windows(2).all(|two| (two[1] - two[0] - 5.0).abs() < 0.01);
+            assert!(idle.len() >= 9 && regular, "{idle:?}");
             // The quorum delay expires a second time, but that causes no second decision.
             assert_eq!(run.times(node, "o2quo_hb_still_up").len(), 2);
         }
@@ -134,10 +124,8 @@ fn run_8a_8b_a_flapping_link_fences_no_node() {
                 assert!(idle <= 2 * flaps && (idle >= flaps || length < 5), "{idle} idle lines");
                 assert!(run.times(node, "onnected to").is_empty() && run.times(node, "still_up").is_empty());
                 let back = run.times(node, "o2quo_conn_up");
-                assert!(
-                    back.len() <= flaps as usize && (length < 5 || back.len() == flaps as usize),
-                    "{back:?}"
-                );
+                let count = back.len() as Us;
+                assert!(count <= flaps && (length < 5 || count == flaps), "{back:?}");
             }
         });
     }
@@ -195,10 +183,8 @@ fn run_1a_1d_no_node_fences_when_all_writes_hang() {
             // the fault began.
             let first = run.times(0, "node 0 hb write hung for 6s on region R0 (sd0).")[0];
             assert!((3.9..6.2).contains(&first), "{first}");
-            assert!(
-                extensions.windows(2).all(|two| (5.9..7.3).contains(&(two[1] - two[0]))),
-                "{extensions:?}"
-            );
+            let regular = extensions.windows(2).all(|two| (5.9..7.3).contains(&(two[1] - two[0])));
+            assert!(regular, "{extensions:?}");
             for node in 1..usize::from(nodes) {
                 let asked = run
                     .times(node, "hb write hung for 6s on region R0 (sd0), negotiate timeout with node 0.");

@@ -62,14 +62,11 @@ impl Reference {
                 }
                 self.set_once(dir, name, format!("{new}\n"), true)?;
             }
-            "ipv4_port" => {
-                let new = attribute_values::number(value)?;
-                match new {
-                    0 => return Err(Errno::EINVAL),
-                    1..=65534 => self.set_once(dir, name, format!("{new}\n"), false)?,
-                    _ => return Err(Errno::ERANGE),
-                }
-            }
+            "ipv4_port" => match attribute_values::number(value)? {
+                0 => return Err(Errno::EINVAL),
+                new @ 1..=65534 => self.set_once(dir, name, format!("{new}\n"), false)?,
+                _ => return Err(Errno::ERANGE),
+            },
             "ipv4_address" => {
                 let new = attribute_values::address(value)?;
                 self.set_once(dir, name, format!("{new}\n"), true)?;
@@ -124,7 +121,7 @@ impl Reference {
         Ok(true)
     }
 
-    pub(super) fn set_once(&mut self, dir: &str, name: &'static str, text: String, unique: bool) -> Res<()> {
+    fn set_once(&mut self, dir: &str, name: &'static str, text: String, unique: bool) -> Res<()> {
         let taken = |node: &String| self.set(node, name) == Some(&text);
         if unique && self.all(&[Kind::Node]).iter().any(taken) {
             return Err(Errno::EEXIST);
@@ -136,7 +133,7 @@ impl Reference {
         Ok(())
     }
 
-    pub(super) fn store_local(&mut self, request: u64, dir: &str, value: &[u8]) -> Res<bool> {
+    fn store_local(&mut self, request: u64, dir: &str, value: &[u8]) -> Res<bool> {
         let wanted = attribute_values::number(value)? != 0;
         if ["num", "ipv4_port", "ipv4_address"].iter().any(|name| self.set(dir, name).is_none()) {
             return Err(Errno::EINVAL);

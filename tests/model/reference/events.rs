@@ -23,8 +23,7 @@ impl Reference {
             return Err(Errno::EIO);
         }
         if let Some(name) = &subscription.region {
-            let regions = self.all(&[Kind::DiskRegion, Kind::UserRegion]);
-            let path = regions.into_iter().find(|path| leaf(path) == name).ok_or(Errno::ENOENT)?;
+            let path = self.regions().into_iter().find(|path| leaf(path) == name).ok_or(Errno::ENOENT)?;
             let local = self.local.clone().ok_or(Errno::EINVAL)?;
             if self.dropping(&path) || self.dropping(&local) {
                 return Err(Errno::ENOENT);

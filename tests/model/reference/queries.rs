@@ -18,6 +18,10 @@ impl Reference {
         self.entries.keys().filter(is).cloned().collect()
     }
 
+    pub(crate) fn regions(&self) -> Vec<String> {
+        self.all(&[Kind::DiskRegion, Kind::UserRegion])
+    }
+
     pub(crate) fn dirs(&self) -> Vec<String> {
         self.entries.keys().filter(|path| self.kind(path).is_some()).cloned().collect()
     }
@@ -131,21 +135,16 @@ impl Reference {
 
     /// The nodes that are up, as (region, node number, node name, up since).
     pub(crate) fn up(&self) -> Vec<(String, u64, String, Duration)> {
-        let mut regions = self.all(&[Kind::DiskRegion, Kind::UserRegion]);
+        let mut regions = self.regions();
         regions.sort_by_key(|path| self.entries[path].age);
         let mut up = Vec::new();
         for region in regions {
-            let mut here: Vec<_> = self
-                .children(&region)
-                .into_iter()
-                .filter_map(|(_, entry)| match &entry.content {
-                    Content::Link { target, since } => {
-                        let num = self.number(target, "num");
-                        Some((region.clone(), num, leaf(target).to_owned(), *since))
-                    }
-                    Content::Dir(_) => None,
-                })
-                .collect();
+            let mut here = Vec::new();
+            for (_, entry) in self.children(&region) {
+                if let Content::Link { target, since } = &entry.content {
+                    here.push((region.clone(), self.number(target, "num"), leaf(target).to_owned(), *since));
+                }
+            }
             here.sort_by_key(|(_, num, ..)| *num);
             up.extend(here);
         }

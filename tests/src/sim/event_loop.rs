@@ -167,10 +167,8 @@ impl Simulation {
             return false;
         };
         self.steps_now = if at > self.now { 0 } else { self.steps_now + 1 };
-        assert!(
-            self.steps_now <= MAX_STEPS_PER_INSTANT,
-            "virtual time advances: node {n} is called without end"
-        );
+        let livelock = self.steps_now > MAX_STEPS_PER_INSTANT;
+        assert!(!livelock, "virtual time advances: node {n} is called without end");
         self.now = self.now.max(at);
         if queued != Some((at, n)) {
             self.timeout(n);

@@ -151,7 +151,7 @@ impl SimConfig {
         // the outcome there.
         let length = match rng.below(10) {
             0..=3 => self.decision_delay().saturating_sub(5 * SEC) + rng.below(10 * SEC),
-            4..=6 => 10 * MS + rng.below(2 * Us::from(self.timeouts[0]) * MS),
+            4..=6 => 10 * MS + rng.below(2 * self.idle_timeout()),
             _ => self.decision_delay() + 15 * SEC + rng.below(40 * SEC),
         };
         let end = at + length.min(longest);
@@ -167,12 +167,8 @@ impl SimConfig {
                 let (mut at, outage, pause) =
                     (at, 100 * MS + rng.below(9 * SEC), 100 * MS + rng.below(9 * SEC));
                 while at + outage < end && self.faults.len() < 40 {
-                    self.faults.push(Fault {
-                        node: ALL,
-                        at,
-                        end: at + outage,
-                        kind: Kind::Partition(1 << a),
-                    });
+                    let kind = Kind::Partition(1 << a);
+                    self.faults.push(Fault { node: ALL, at, end: at + outage, kind });
                     at += outage + pause;
                 }
             }
@@ -182,10 +178,8 @@ impl SimConfig {
             }
             37..=38 => self.faults.push(Fault { node: a, at, end: Us::MAX, kind: Kind::Break(b) }),
             _ => {
-                add(
-                    a,
-                    Kind::Filtered([Filter::Drop, Filter::Refuse, Filter::NoRoute][rng.below(3) as usize]),
-                );
+                let filter = [Filter::Drop, Filter::Refuse, Filter::NoRoute][rng.below(3) as usize];
+                add(a, Kind::Filtered(filter));
                 // A filter does not affect existing connections, so restart a node to force a new connection.
                 self.faults.push(Fault { node: b, at: at + SEC, end: at + 6 * SEC, kind: Kind::Crash });
             }

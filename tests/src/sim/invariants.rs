@@ -97,11 +97,8 @@ impl Simulation {
             Completion::Opened(region, generation) => {
                 let region = &mut node.regions[region];
                 let slots = vec![Slot::default(); node.blocks as usize];
-                region.active = generation.filter(|_| region.dev.is_some()).map(|generation| ActiveRegion {
-                    generation,
-                    slots,
-                    ..ActiveRegion::default()
-                });
+                let started = |generation| ActiveRegion { generation, slots, ..ActiveRegion::default() };
+                region.active = generation.filter(|_| region.dev.is_some()).map(started);
             }
             Completion::Written(region, ok) => {
                 let timeout = write_timeout(node.dead_threshold);

@@ -34,7 +34,7 @@ use super::event_loop::Simulation;
 use super::fencing_invariants::write_timeout;
 use super::region_model::ActiveRegion;
 use super::run_config::{Fault, Kind};
-use super::{MS, PERIOD, SEC, Us};
+use super::{MS, PERIOD, Us};
 
 /// Allowance for messages in flight.
 const LATENCY: Us = 200 * MS;
@@ -43,11 +43,10 @@ impl Simulation {
     /// Called when a partition starts. Schedules a check of which nodes self-fence, if the cluster is healthy
     /// and no other fault interferes. Partitions that start at the same instant share one check.
     pub fn begin_partition(&mut self) {
-        let (idle, keepalive) =
-            (Us::from(self.config.timeouts[0]) * MS, Us::from(self.config.timeouts[1]) * MS);
+        let keepalive = Us::from(self.config.timeouts[1]) * MS;
         let at = self.now;
-        let delay = (Us::from(self.config.dead_threshold) + 2) * 2 * SEC;
-        let until = at + idle + keepalive + delay + LATENCY;
+        let decision = at + self.config.decision_delay();
+        let until = decision + keepalive + LATENCY;
         let lasts = |fault: &Fault| {
             matches!(fault.kind, Kind::Blackhole(_) | Kind::Partition(_))
                 && fault.at == at
@@ -66,7 +65,7 @@ impl Simulation {
             let connected = (0..nodes).filter(|other| reaches(*n, *other)).count();
             connected * 2 < nodes || (connected * 2 == nodes && !reaches(*n, 0))
         };
-        let window = (at + idle + delay - keepalive - LATENCY, until);
+        let window = (decision - keepalive - LATENCY, until);
         let must_fence = (0..nodes).filter(must_fence).collect();
         self.checked_partition = Some(at);
         self.schedule(until + 1, 0, move |sim| sim.check_partition(at, must_fence, window));

@@ -20,8 +20,9 @@ use uo2cb_core::net::NetNote;
 use uo2cb_core::quorum::{Decision, QuorumNote, Verdict};
 use uo2cb_core::{Action, ConnectionId, FenceReason, Note};
 
+use super::Us;
 use super::event_loop::Simulation;
-use super::{MS, SEC, Us};
+use super::run_config::quorum_delay;
 
 const QUORUM_RULE: &str = "quorum decides by its rule";
 const IDLE_RULE: &str = "a silent connection is idle after its time";
@@ -141,7 +142,7 @@ impl Simulation {
 
     /// Checks that a node waits for the idle timeout before it reconnects after losing a connection.
     pub fn check_attempt(&self, n: usize, peer: u8) {
-        let (node, idle) = (&self.nodes[n], Us::from(self.config.timeouts[0]) * MS);
+        let (node, idle) = (&self.nodes[n], self.config.idle_timeout());
         let lost = node.quorum.peers.get(&peer).and_then(|contact| contact.lost);
         let early = lost.is_some_and(|lost| self.now < lost + idle);
         let allowed = !early || node.timeouts_differ || self.config.user;
@@ -191,16 +192,13 @@ impl Simulation {
     }
 
     fn check_net_record(&mut self, n: usize, note: &NetNote) {
-        let (now, idle, delayed) = (self.now, Us::from(self.config.timeouts[0]) * MS, self.may_be_delayed(n));
+        let (now, idle, delayed) = (self.now, self.config.idle_timeout(), self.may_be_delayed(n));
         let node = &mut self.nodes[n];
         match note {
             NetNote::Idle(address, _) => {
                 let peer = address.num.get();
-                let stream = node
-                    .quorum
-                    .streams
-                    .values_mut()
-                    .find(|stream| stream.peer == peer && stream.handshake_done);
+                let mut streams = node.quorum.streams.values_mut();
+                let stream = streams.find(|stream| stream.peer == peer && stream.handshake_done);
                 let since = stream.map(|stream| core::mem::replace(&mut stream.idle_since, now));
                 node.quorum.peers.entry(peer).or_default().silent = true;
                 let ok = since.is_some_and(|since| now == since + idle || (delayed && now > since + idle));
@@ -227,13 +225,8 @@ impl Simulation {
             || others.next().is_none_or(|other| times(other) == times(n))
             || others.next().is_some();
         let node = &mut self.nodes[n];
-        let delay = (Us::from(node.dead_threshold) + 2) * 2 * SEC;
+        let delay = quorum_delay(node.dead_threshold);
         let model = &mut node.quorum;
-        // `o2quo_set_hold` and `o2quo_clear_hold` are logged here only for holds on the local node, which
-        // need no check.
-        if matches!(function, "o2quo_set_hold" | "o2quo_clear_hold") {
-            return;
-        }
         match function {
             "o2quo_hb_up" => {
                 model.heartbeating.insert(peer);
@@ -274,6 +267,8 @@ impl Simulation {
                 model.pending = true;
                 model.drop_hold(peer);
             }
+            // `o2quo_set_hold` and `o2quo_clear_hold` are logged here only for holds on the local node, which
+            // need no check.
             _ => {}
         }
     }
@@ -290,7 +285,7 @@ impl Simulation {
         if node.stopping || self.may_be_delayed(n) || node.timeouts_differ {
             return;
         }
-        let idle = Us::from(self.config.timeouts[0]) * MS;
+        let idle = self.config.idle_timeout();
         let mut streams = node.quorum.streams.values().filter(|stream| stream.handshake_done);
         let silent = streams.find(|stream| stream.idle_since + idle <= self.now);
         assert!(silent.is_none(), "{IDLE_RULE}: node {n}: {silent:?}");
@@ -302,8 +297,7 @@ impl Simulation {
         };
         let all_heard = model.connected.iter().all(heard);
         assert!(all_heard, "quorum tracks the connected nodes: node {n}: {model:?}");
-        let undecided =
-            node.quorum.peers.iter().find(|(_, peer)| peer.due.is_some_and(|due| due <= self.now));
+        let undecided = model.peers.iter().find(|(_, peer)| peer.due.is_some_and(|due| due <= self.now));
         assert!(undecided.is_none(), "{DELAY_RULE}: node {n}: {undecided:?}");
     }
 

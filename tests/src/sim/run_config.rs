@@ -1,6 +1,6 @@
 //! The configuration of a simulation run, including its fault schedule.
 
-use super::{MS, SEC, Us};
+use super::{MS, PERIOD, SEC, Us};
 
 /// Everything that determines a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -166,8 +166,17 @@ impl Fault {
 }
 
 impl SimConfig {
+    pub(super) fn idle_timeout(&self) -> Us {
+        Us::from(self.timeouts[0]) * MS
+    }
+
     /// The time from a partition until a node makes its quorum decision.
     pub fn decision_delay(&self) -> Us {
-        Us::from(self.timeouts[0]) * MS + (Us::from(self.dead_threshold) + 2) * 2 * SEC
+        self.idle_timeout() + quorum_delay(self.dead_threshold)
     }
+}
+
+/// The time from a connection error until a node makes its quorum decision.
+pub(super) fn quorum_delay(dead_threshold: u32) -> Us {
+    (Us::from(dead_threshold) + 2) * PERIOD
 }

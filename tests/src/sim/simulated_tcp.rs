@@ -21,10 +21,10 @@ use super::event_loop::{Completion, Simulation};
 use super::run_config::Filter;
 use super::{MS, SEC, Us};
 
-pub(super) const RESET: Errno = Errno(104);
-const REFUSED: Errno = Errno(111);
-const UNREACHABLE: Errno = Errno(113);
-const NO_ROUTE: Errno = Errno(101);
+pub(super) const RESET: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::ECONNRESET)));
+const REFUSED: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::ECONNREFUSED)));
+const UNREACHABLE: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::EHOSTUNREACH)));
+const NO_ROUTE: SocketEvent = SocketEvent::Closed(Closing::NotTried(Errno(libc::ENETUNREACH)));
 
 /// How often an unanswered SYN is retransmitted. The interval starts at 1 s and doubles each time.
 const SYN_RETRIES: usize = 6;
@@ -42,7 +42,7 @@ pub enum SocketEvent {
     Closed(Closing),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Endpoint {
     pub node: usize,
     pub(super) incarnation: u32,
@@ -118,25 +118,13 @@ impl Simulation {
         let number = self.last_tcp;
         let new = node.sockets.insert(id, (number, 0)).is_none();
         assert!(new, "a connection has a name of its own: node {n}: {id:?}");
-        let end = |incarnation, id, open| Endpoint {
-            node: n,
-            incarnation,
-            id,
-            open,
-            full: false,
-            inbox: VecDeque::new(),
-        };
-        let ends = [end(node.incarnation, Some(id), true), end(0, None, false)];
+        let end = Endpoint { node: n, ..Endpoint::default() };
+        let ends = [Endpoint { incarnation: node.incarnation, id: Some(id), open: true, ..end.clone() }, end];
         let flows = Default::default();
         let tcp = Tcp { ends, flows, established: false, to, port, from, breaks: false };
         self.tcps.insert(number, tcp);
         if self.filter(n, to) == Some(Filter::NoRoute) {
-            return self.schedule_arrival(
-                number,
-                0,
-                SocketEvent::Closed(Closing::NotTried(NO_ROUTE)),
-                self.now,
-            );
+            return self.schedule_arrival(number, 0, NO_ROUTE, self.now);
         }
         self.schedule(self.now, n, move |sim| sim.syn(number, 0));
     }
@@ -159,8 +147,7 @@ impl Simulation {
         let filter = self.filter(n, to);
         let Some(other) = reached.filter(|_| filter != Some(Filter::Drop)) else {
             if retries == 0 && filter.is_none() && self.rngs[n].chance(30) {
-                let event = SocketEvent::Closed(Closing::Reset(UNREACHABLE));
-                self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.arrives(number, 0, event));
+                self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.arrives(number, 0, UNREACHABLE));
             } else if retries < SYN_RETRIES {
                 self.schedule(self.now + (SEC << retries), n, move |sim| sim.syn(number, retries + 1));
             }
@@ -168,12 +155,7 @@ impl Simulation {
         };
         let (forward, back) = (self.latency(n, other), self.latency(other, n));
         if target != Some(other) || filter.is_some() {
-            return self.schedule_arrival(
-                number,
-                0,
-                SocketEvent::Closed(Closing::Reset(REFUSED)),
-                self.now + forward + back,
-            );
+            return self.schedule_arrival(number, 0, REFUSED, self.now + forward + back);
         }
         let incarnation = self.nodes[other].incarnation;
         let (known, accepted) = (self.now + forward + back, self.now + forward + back + forward);
@@ -203,12 +185,7 @@ impl Simulation {
             // The process has closed this endpoint, so incoming data is answered with RST.
             if other.open && matches!(event, SocketEvent::Bytes(_)) && self.passes(n, from) {
                 let at = self.now + self.latency(n, from);
-                return self.schedule_arrival(
-                    number,
-                    1 - side,
-                    SocketEvent::Closed(Closing::Reset(RESET)),
-                    at,
-                );
+                return self.schedule_arrival(number, 1 - side, RESET, at);
             }
             return self.forget(number);
         }

@@ -26,7 +26,7 @@ impl Simulation {
             for side in 0..2 {
                 let Some(tcp) = self.tcps.get(&number) else { return };
                 let at = tcp.flows[1 - side].arrival.max(self.now);
-                self.schedule_arrival(number, side, SocketEvent::Closed(Closing::Reset(RESET)), at);
+                self.schedule_arrival(number, side, RESET, at);
             }
             return;
         }
@@ -75,7 +75,7 @@ impl Simulation {
         let (n, other, behind) = (tcp.ends[side].node, tcp.ends[1 - side].node, tcp.flows[side].arrival);
         if self.passes(n, other) {
             let at = (self.now + self.latency(n, other)).max(behind);
-            self.schedule_arrival(number, 1 - side, SocketEvent::Closed(Closing::Reset(RESET)), at);
+            self.schedule_arrival(number, 1 - side, RESET, at);
         }
     }
 
@@ -137,11 +137,10 @@ impl Simulation {
         let mine = |tcp: &Tcp| (0..2).find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
         let all: Vec<_> = self.tcps.iter().filter_map(|(number, tcp)| Some((*number, mine(tcp)?))).collect();
         for (number, side) in all {
-            if let Some(tcp) = self.tcps.get_mut(&number) {
-                tcp.ends[side].open = false;
-                tcp.ends[side].inbox.clear();
-            }
-            if !self.tcps.get(&number).is_some_and(|tcp| tcp.established) {
+            let Some(tcp) = self.tcps.get_mut(&number) else { continue };
+            tcp.ends[side].open = false;
+            tcp.ends[side].inbox.clear();
+            if !tcp.established {
                 self.tcps.remove(&number);
             } else if powered && self.rngs[n].chance(50) {
                 self.send_fin(number, side);
