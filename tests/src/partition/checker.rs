@@ -66,23 +66,20 @@ fn check_exits(scenario: &Scenario, history: &History) -> Verdict {
 fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) -> Vec<Verdict> {
     let one = match *expect {
         Expect::Survives(nodes, text) => {
-            let seen = DECISION_WINDOW;
             let one = |node: &u8| {
-                let found = times_of(&history.lines, *node, text);
-                let verdict =
-                    check_timing(history, &found, &format!("{node}: {text}"), (Since::Begin, seen, (1, 1)));
-                allow_delayed_decision(verdict, history, *node, NOT_FENCING, seen)
+                let (found, what) = (times_of(&history.lines, *node, text), format!("{node}: {text}"));
+                let verdict = check_timing(history, &found, &what, (Since::Begin, DECISION_WINDOW, (1, 1)));
+                allow_delayed_decision(verdict, history, *node, NOT_FENCING, DECISION_WINDOW)
             };
             return nodes.iter().map(one).collect();
         }
-        Expect::Fence { nodes, why, since, window: seen } => {
+        Expect::Fence { nodes, why, since, window } => {
             let one = |node: &u8| {
-                let found = times_of(&history.lines, *node, why);
+                let (found, what) = (times_of(&history.lines, *node, why), format!("{node} fences: {why}"));
                 let since = if since == Since::OwnBlock { Since::Block(*node) } else { since };
-                let verdict =
-                    check_timing(history, &found, &format!("{node} fences: {why}"), (since, seen, (1, 1)));
+                let verdict = check_timing(history, &found, &what, (since, window, (1, 1)));
                 if why.starts_with(FENCING) {
-                    allow_delayed_decision(verdict, history, *node, FENCING, seen)
+                    allow_delayed_decision(verdict, history, *node, FENCING, window)
                 } else {
                     verdict
                 }
@@ -95,24 +92,20 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
         }
         Expect::Members(nodes) => {
             let others = |own: u8| nodes.iter().copied().filter(|node| *node != own).collect::<Vec<_>>();
-            return nodes
-                .iter()
-                .map(|node| check_node_lists(history, *node, nodes, &others(*node)))
-                .collect();
+            let one = |node: &u8| check_node_lists(history, *node, nodes, &others(*node));
+            return nodes.iter().map(one).collect();
         }
-        Expect::Line { node, text, since, window: seen, count: times } => check_timing(
-            history,
-            &times_of(&history.lines, node, text),
-            &format!("{node}: {text}"),
-            (since, seen, times),
-        ),
-        Expect::Event { node, text, since, window: seen, count: times } => {
+        Expect::Line { node, text, since, window, count } => {
+            let found = times_of(&history.lines, node, text);
+            check_timing(history, &found, &format!("{node}: {text}"), (since, window, count))
+        }
+        Expect::Event { node, text, since, window, count } => {
             let what = format!("{node} holds, and is told: {text}");
             if !history.holders.contains(&node) {
-                let (kernel, seen) = ("-".into(), "not held".into());
-                return vec![Verdict { what, kernel, observed: seen, passed: true }];
+                return vec![Verdict { what, kernel: "-".into(), observed: "not held".into(), passed: true }];
             }
-            check_timing(history, &times_of(&history.notifications, node, text), &what, (since, seen, times))
+            let found = times_of(&history.notifications, node, text);
+            check_timing(history, &found, &what, (since, window, count))
         }
         Expect::Order { node, texts } => {
             let mut rest = texts.iter().peekable();
@@ -181,12 +174,8 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
 fn check_down(history: &History, node: u8, peer: u8) -> Verdict {
     let found = times_of(&history.lines, node, &format!("o2quo_hb_down node {peer}, "));
     let lost = times_of(&history.lines, node, &format!("No longer connected to @{peer}")).len();
-    let mut down = check_timing(
-        history,
-        &found,
-        &format!("{node}: {peer} is down"),
-        (Since::Block(peer), DEAD_WINDOW, (1, 1)),
-    );
+    let what = format!("{node}: {peer} is down");
+    let mut down = check_timing(history, &found, &what, (Since::Block(peer), DEAD_WINDOW, (1, 1)));
     if lost != 1 {
         down.observed = format!("{}, {lost} times no longer connected", down.observed);
         down.passed = false;
@@ -198,12 +187,8 @@ fn check_node_lists(history: &History, node: u8, live: &[u8], connected: &[u8]) 
     let found = history.node_lists.iter().find(|(number, ..)| *number == node);
     let observed = found.map_or("gone".into(), |(_, live, connected)| format!("{live:?} {connected:?}"));
     let kernel = format!("{live:?} {connected:?}");
-    Verdict {
-        what: format!("{node} at the end: alive, connected"),
-        passed: observed == kernel,
-        kernel,
-        observed,
-    }
+    let passed = observed == kernel;
+    Verdict { what: format!("{node} at the end: alive, connected"), kernel, observed, passed }
 }
 
 /// Checks that the captured o2net messages consist only of repetitions of the sequence `round`.
@@ -343,14 +328,12 @@ mod tests {
             holders: vec![1],
             daemons: vec![2],
             notifications: vec![(4.0, 1, "n2 down".into())],
-            writes: Vec::new(),
-            block_reads: Vec::new(),
+            ..History::default()
         }
     }
 
     fn passed(expect: &[Expect]) -> Vec<bool> {
-        let expect: &'static [Expect] = expect.to_vec().leak();
-        let spec = scenario("", "", 2, 10.0).expect(expect);
+        let spec = scenario("", "", 2, 10.0).expect(expect.to_vec().leak());
         check(&spec, &history()).into_iter().map(|verdict| verdict.passed).collect()
     }
 
@@ -359,18 +342,14 @@ mod tests {
         for (previous_read, good) in [(2.0, true), (2.98, false)] {
             let block_reads = vec![(previous_read, 3.0)];
             let record = History { blocks: vec![(3.0, 2)], block_reads, ..History::default() };
-            assert_eq!(
-                check_timing(&record, &[16.0], "", (Since::Block(2), DEAD_WINDOW, (1, 1))).passed,
-                good
-            );
+            let verdict = check_timing(&record, &[16.0], "", (Since::Block(2), DEAD_WINDOW, (1, 1)));
+            assert_eq!(verdict.passed, good);
         }
     }
 
     #[test]
     fn late_early_missing_or_extra_events_fail() {
-        let line = |text: &'static str, since: Since, window: (f64, f64), count: (usize, usize)| {
-            Expect::Line { node: 1, text, since, window, count }
-        };
+        let line = |text, since, window, count| Expect::Line { node: 1, text, since, window, count };
         let verdicts = passed(&[
             line("up", Since::Begin, (9.2, 9.3), (1, 1)),
             line("up", Since::Block(2), (1.0, 1.0), (1, 1)),
@@ -396,13 +375,8 @@ mod tests {
 
     #[test]
     fn notifications_messages_and_ordering_are_checked() {
-        let notified = |node: u8, window: (f64, f64), count: (usize, usize)| Expect::Event {
-            node,
-            text: "n2 down",
-            since: Since::Begin,
-            window,
-            count,
-        };
+        let notified =
+            |node, window, count| Expect::Event { node, text: "n2 down", since: Since::Begin, window, count };
         let verdicts = passed(&[
             notified(1, (4.0, 4.0), (1, 1)),
             notified(1, (5.0, 5.0), (1, 1)),
@@ -432,9 +406,8 @@ mod tests {
             ..History::default()
         };
         let why = "fencing this node because of 2";
-        let must: &'static [Expect] =
-            vec![Expect::Fence { nodes: &[1], why, since: Since::Begin, window: (4.0, 5.0) }].leak();
-        let spec = scenario("", "", 2, 40.0).expect(must);
+        let fence = Expect::Fence { nodes: &[1], why, since: Since::Begin, window: (4.0, 5.0) };
+        let spec = scenario("", "", 2, 40.0).expect(vec![fence].leak());
         for (daemons, decided, good) in [(&[2][..], 19.0, true), (&[2], 30.0, false), (&[], 19.0, false)] {
             assert_eq!(check(&spec, &record(daemons, decided))[0].passed, good, "{decided}");
         }
@@ -442,15 +415,8 @@ mod tests {
 
     #[test]
     fn disk_latency_extends_the_time_window() {
-        let up = |most: f64| Expect::Line {
-            node: 1,
-            text: "up",
-            since: Since::Begin,
-            window: (0.0, most),
-            count: (1, 1),
-        };
-        let must: &'static [Expect] = vec![up(4.5), up(3.0)].leak();
-        let spec = scenario("", "", 2, 10.0).expect(must);
+        let up = |window| Expect::Line { node: 1, text: "up", since: Since::Begin, window, count: (1, 1) };
+        let spec = scenario("", "", 2, 10.0).expect(vec![up((0.0, 4.5)), up((0.0, 3.0))].leak());
         let verdicts = |writes: &[(f64, f64)]| {
             let record = History { writes: writes.to_vec(), ..history() };
             [0, 1].map(|at| check(&spec, &record)[at].passed)

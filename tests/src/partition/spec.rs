@@ -211,9 +211,7 @@ mod tests {
     fn a_fault_is_formatted_as_a_daemon_argument() {
         assert_eq!(Fault { fails: false, begin: 40.0, length: None }.spec(), "hang=write@40000ms..");
         assert_eq!(Fault { fails: true, begin: 40.0, length: None }.spec(), "eio=write@40000ms..");
-        assert_eq!(
-            Fault { fails: false, begin: 40.0, length: Some(17.0) }.spec(),
-            "delay=write:17000ms@40000ms..42500ms"
-        );
+        let temporary = Fault { fails: false, begin: 40.0, length: Some(17.0) };
+        assert_eq!(temporary.spec(), "delay=write:17000ms@40000ms..42500ms");
     }
 }

@@ -2,17 +2,13 @@
 
 use crate::switch::Filter;
 
-use super::{Expect, Scenario, Since, Step, line, scenario};
+use super::{Expect, Scenario, Step, line, scenario};
 
 const NO_CONNECTION_1: &str = "o2net: No connection established with node 1 after 5.0 seconds, check network and cluster configuration.";
 const NO_CONNECTION_2: &str = "o2net: No connection established with node 2 after 5.0 seconds, check network and cluster configuration.";
-
+const CONNECTED: &str = "o2net: Connected to @1";
+const ACCEPTED: &str = "o2net: Accepted connection from @2";
 const CONNECT_WINDOW: (f64, f64) = (60.0, 61.2);
-
-const fn connected(node: u8, text: &'static str) -> Expect {
-    Expect::Line { node, text, since: Since::Begin, window: CONNECT_WINDOW, count: (1, 1) }
-}
-
 const NO_DECISION: Expect = Expect::Never { nodes: &[1, 2], text: "fencing this node" };
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -25,20 +21,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             line(1, NO_CONNECTION_2, (7.0, 10.5), (10, 12)),
             // The next connection attempt can come up to 5.12 s after the port is opened. With real kernels,
             // it came after 0.5 s.
-            Expect::Line {
-                node: 2,
-                text: "o2net: Connected to @1",
-                since: Since::Begin,
-                window: (60.0, 65.2),
-                count: (1, 1),
-            },
-            Expect::Line {
-                node: 1,
-                text: "o2net: Accepted connection from @2",
-                since: Since::Begin,
-                window: (60.0, 65.2),
-                count: (1, 1),
-            },
+            line(2, CONNECTED, (60.0, 65.2), (1, 1)),
+            line(1, ACCEPTED, (60.0, 65.2), (1, 1)),
             NO_DECISION,
             Expect::Members(&[1, 2]),
         ]),
@@ -53,8 +37,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             line(2, "o2net: Connection to @1 shutdown, state 7", (2.0, 4.3), (30, 60)),
             line(2, NO_CONNECTION_1, (7.0, 10.5), (8, 12)),
             line(1, NO_CONNECTION_2, (7.0, 10.5), (10, 12)),
-            connected(2, "o2net: Connected to @1"),
-            connected(1, "o2net: Accepted connection from @2"),
+            line(2, CONNECTED, CONNECT_WINDOW, (1, 1)),
+            line(1, ACCEPTED, CONNECT_WINDOW, (1, 1)),
             NO_DECISION,
             Expect::Members(&[1, 2]),
         ]),
@@ -66,8 +50,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             line(2, "o2net: Connection to @1 shutdown, state 7", (2.0, 4.3), (50, 60)),
             line(2, NO_CONNECTION_1, (7.0, 10.5), (8, 12)),
             line(1, NO_CONNECTION_2, (7.0, 10.5), (10, 12)),
-            connected(2, "o2net: Connected to @1"),
-            connected(1, "o2net: Accepted connection from @2"),
+            line(2, CONNECTED, CONNECT_WINDOW, (1, 1)),
+            line(1, ACCEPTED, CONNECT_WINDOW, (1, 1)),
             NO_DECISION,
             Expect::Members(&[1, 2]),
         ]),

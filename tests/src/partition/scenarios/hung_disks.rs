@@ -7,7 +7,7 @@ use super::{Expect, Scenario, Since, Step, scenario};
 /// window starts at half the write timeout.
 const HUNG: (f64, f64) = (5.9, 7.2);
 /// The write timeout, (dead threshold - 1) x 2 s.
-const TIMEOUT: (f64, f64) = (11.9, 12.4);
+pub(super) const TIMEOUT: (f64, f64) = (11.9, 12.4);
 /// The time window in which the lowest node approves an extension of the write timeout. It ends later than
 /// `HUNG`, because the lowest node checks only once per second whether all requests have arrived.
 const APPROVED: (f64, f64) = (5.9, 8.4);
@@ -20,7 +20,6 @@ const FROM_2: &str = "o2hb: receive negotiate timeout message from node 2 on reg
 const FROM_3: &str = "o2hb: receive negotiate timeout message from node 3 on region R1 (";
 const ALL_HUNG: &str = "o2hb: all nodes hb write hung, maybe region R1 (";
 const APPROVAL: &str = "o2hb: negotiate timeout approved by master node on region R1 (";
-const WRITE_TIMEOUT: &str = "Heartbeat write timeout to device ";
 const SORRY: &str = "very sorry";
 
 /// The messages of one timeout negotiation between two nodes: request, reply, approval, reply.
@@ -41,8 +40,8 @@ const fn line_after_block(
     Expect::Line { node, text, since: Since::Block(of), window, count }
 }
 
-const fn fence(nodes: &'static [u8], window: (f64, f64)) -> Expect {
-    Expect::Fence { nodes, why: WRITE_TIMEOUT, since: Since::OwnBlock, window }
+pub(super) const fn write_timeout_fence(nodes: &'static [u8], window: (f64, f64)) -> Expect {
+    Expect::Fence { nodes, why: "Heartbeat write timeout to device ", since: Since::OwnBlock, window }
 }
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -63,7 +62,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         ]),
     scenario("1b", "two nodes, only the lower hangs", 2, 22.0).steps(&[(0.0, Step::Hang(&[1]))]).expect(&[
         line_after_block(1, HUNG_1, 1, HUNG, (1, 1)),
-        fence(&[1], TIMEOUT),
+        write_timeout_fence(&[1], TIMEOUT),
         Expect::Never { nodes: &[1], text: ALL_HUNG },
         Expect::Never { nodes: &[2], text: "o2hb: " },
         Expect::Messages { round: ROUND, count: (0, 0) },
@@ -76,7 +75,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         Expect::Never { nodes: &[1], text: ALL_HUNG },
         Expect::Never { nodes: &[2], text: APPROVAL },
         Expect::Messages { round: ROUND.split_at(2).0, count: (1, 1) },
-        fence(&[2], TIMEOUT),
+        write_timeout_fence(&[2], TIMEOUT),
         Expect::Down(&[1], &[2]),
         Expect::Members(&[1]),
     ]),
@@ -91,7 +90,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         Expect::Never { nodes: &[1, 2, 3], text: SORRY },
     ]),
     scenario("1d2", "three nodes, 1 and 3 hang", 3, 22.0).steps(&[(0.0, Step::Hang(&[1, 3]))]).expect(&[
-        fence(&[1, 3], TIMEOUT),
+        write_timeout_fence(&[1, 3], TIMEOUT),
         Expect::Never { nodes: &[3], text: APPROVAL },
         Expect::Never { nodes: &[2], text: SORRY },
         Expect::Down(&[2], &[1, 3]),
@@ -104,7 +103,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             line_after_block(2, WITH_1, 2, HUNG, (1, 1)),
             Expect::Never { nodes: &[1], text: FROM_2 },
             Expect::Messages { round: ROUND, count: (0, 0) },
-            fence(&[1, 2], TIMEOUT),
+            write_timeout_fence(&[1, 2], TIMEOUT),
         ]),
     scenario("1f", "two nodes, both hang, the lower resumes after 17 s", 2, 46.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (17.0, Step::Release(&[1]))])
@@ -112,14 +111,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             // Node 1 approves two timeout extensions before its own disk resumes.
             line_after_block(2, APPROVAL, 2, APPROVED, (2, 2)),
             line_after_block(1, FROM_2, 2, HUNG, (3, 3)),
-            fence(&[2], (25.0, 28.0)),
+            write_timeout_fence(&[2], (25.0, 28.0)),
             Expect::Never { nodes: &[1], text: SORRY },
             Expect::Members(&[1]),
         ]),
     scenario("1h", "two nodes, both hang, the higher resumes after 17 s", 2, 34.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (17.0, Step::Release(&[2]))])
         .expect(&[
-            fence(&[1], (23.0, 26.0)),
+            write_timeout_fence(&[1], (23.0, 26.0)),
             Expect::Never { nodes: &[2], text: SORRY },
             Expect::Members(&[2]),
         ]),
@@ -131,7 +130,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             line_after_block(2, WITH_1, 2, HUNG, (2, 2)),
             // The approval of an extension restarts the write timeout 7 to 8.4 s after the last block, so the
             // nodes self-fence that much later.
-            fence(&[2, 3], (17.9, 20.8)),
+            write_timeout_fence(&[2, 3], (17.9, 20.8)),
         ]),
     scenario(
         "1i",
@@ -156,7 +155,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             // extension needs a request from every live node, so all three nodes self-fence.
             Expect::Never { nodes: &[1], text: FROM_3 },
             Expect::Never { nodes: &[1], text: ALL_HUNG },
-            fence(&[1, 2, 3], TIMEOUT),
+            write_timeout_fence(&[1, 2, 3], TIMEOUT),
         ]),
 ];
 

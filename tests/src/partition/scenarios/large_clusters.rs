@@ -1,8 +1,7 @@
 //! Scenarios with five nodes, and one with four nodes whose remaining links form a chain.
 
-use super::{Expect, Scenario, Step, fence, scenario};
+use super::{Expect, HALF_OF_FOUR, Scenario, Step, fence, scenario};
 
-const HALF_OF_FOUR: &str = "fencing this node because it is connected to a half-quorum of 2 out of 4 nodes which doesn't include the lowest active node 1";
 const ONE_OF_FIVE: &str = "fencing this node because it is only connected to 1 nodes and 3 is needed to make a quorum out of 5 heartbeating nodes";
 const TWO_OF_FIVE: &str = "fencing this node because it is only connected to 2 nodes and 3 is needed to make a quorum out of 5 heartbeating nodes";
 const THREE_OF_FIVE: &str = "not fencing this node, heartbeating: 5, connected: 3, lowest: 1 (reachable)";

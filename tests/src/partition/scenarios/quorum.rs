@@ -1,9 +1,10 @@
 //! Scenarios that partition the network while the disks keep working, so that quorum decides which nodes
 //! survive.
 
-use super::{Expect, HALF_OF_TWO, ONE_OF_TWO, Scenario, Since, Step, fence, idle, line, scenario};
+use super::{
+    Expect, HALF_OF_FOUR, HALF_OF_TWO, ONE_OF_TWO, Scenario, Step, down_event, fence, idle, line, scenario,
+};
 
-const HALF_OF_FOUR: &str = "fencing this node because it is connected to a half-quorum of 2 out of 4 nodes which doesn't include the lowest active node 1";
 const ALONE_OF_THREE: &str = "fencing this node because it is only connected to 1 nodes and 2 is needed to make a quorum out of 3 heartbeating nodes";
 const TWO_OF_THREE: &str = "not fencing this node, heartbeating: 3, connected: 2, lowest: 1 (reachable)";
 const TWO_WITHOUT_LOWEST: &str =
@@ -50,13 +51,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             // The window follows from the time at which node 2 self-fences. Node 2 writes its last block up
             // to 2 s before that, and is declared down 14 to 16 s after the block. With kernels, it was
             // declared down at 37.0 s.
-            Expect::Event {
-                node: 1,
-                text: " down, ",
-                since: Since::Begin,
-                window: (34.3, 41.2),
-                count: (1, 1),
-            },
+            down_event(1, (34.3, 41.2), (1, 1)),
             Expect::Members(&[1]),
             Expect::NoSyn,
         ]),

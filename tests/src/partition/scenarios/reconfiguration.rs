@@ -4,9 +4,9 @@
 use crate::nodes::cluster::{Call, REGION, make_node};
 use crate::switch::{Filter, frame};
 
-use super::{Expect, HALF_OF_TWO, ONE_OF_TWO, Scenario, Since, Step, fence, idle, line, scenario};
+use super::hung_disks::{TIMEOUT, write_timeout_fence};
+use super::{Expect, HALF_OF_TWO, ONE_OF_TWO, Scenario, Step, down_event, fence, idle, line, scenario};
 
-const WRITE_TIMEOUT: &str = "Heartbeat write timeout to device ";
 /// The time window in which a node removal issued at 30 s takes effect.
 const REMOVAL_WINDOW: (f64, f64) = (30.0, 30.3);
 
@@ -43,20 +43,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .expect(&[
             idle(1, 3, (4, 6)),
             idle(3, 1, (6, 8)),
-            Expect::Event {
-                node: 1,
-                text: " down, ",
-                since: Since::Begin,
-                window: REMOVAL_WINDOW,
-                count: (1, 1),
-            },
-            Expect::Event {
-                node: 2,
-                text: " down, ",
-                since: Since::Begin,
-                window: REMOVAL_WINDOW,
-                count: (1, 1),
-            },
+            down_event(1, REMOVAL_WINDOW, (1, 1)),
+            down_event(2, REMOVAL_WINDOW, (1, 1)),
             line(1, "No longer connected to @3", REMOVAL_WINDOW, (1, 1)),
             line(2, "No longer connected to @3", REMOVAL_WINDOW, (1, 1)),
             Expect::Never { nodes: &[3], text: "No longer connected" },
@@ -72,20 +60,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .expect(&[
             idle(1, 2, (7, 12)),
             idle(2, 1, (7, 12)),
-            Expect::Event {
-                node: 1,
-                text: " down, ",
-                since: Since::Begin,
-                window: (0.0, 75.0),
-                count: (0, 0),
-            },
-            Expect::Event {
-                node: 2,
-                text: " down, ",
-                since: Since::Begin,
-                window: (0.0, 75.0),
-                count: (0, 0),
-            },
+            down_event(1, (0.0, 75.0), (0, 0)),
+            down_event(2, (0.0, 75.0), (0, 0)),
             Expect::Never { nodes: &[1, 2], text: "No longer connected" },
             Expect::Never { nodes: &[1, 2], text: "o2quo" },
             Expect::Members(&[1, 2]),
@@ -103,13 +79,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             idle(1, 2, (3, 5)),
             line(1, "No longer connected to @2", (20.0, 20.3), (1, 1)),
             line(2, "No longer connected to @1", (0.0, 1.5), (1, 1)),
-            Expect::Event {
-                node: 1,
-                text: " down, ",
-                since: Since::Begin,
-                window: (20.0, 20.3),
-                count: (1, 1),
-            },
+            down_event(1, (20.0, 20.3), (1, 1)),
             Expect::Never { nodes: &[1, 2], text: "o2quo" },
             Expect::Members(&[1]),
             Expect::Lists { node: 2, live: &[1, 2], connected: &[] },
@@ -144,12 +114,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             // The send fails with ENOTCONN, and node 2 does not retry it after reconnecting.
             line(2, "send NEGO_TIMEOUT msg to node 1 fail -107", (4.0, 8.0), (1, 1)),
             Expect::Messages { round: &[(2, 1, "")], count: (0, 0) },
-            Expect::Fence {
-                nodes: &[1, 2],
-                why: WRITE_TIMEOUT,
-                since: Since::OwnBlock,
-                window: (11.9, 12.4),
-            },
+            write_timeout_fence(&[1, 2], TIMEOUT),
         ]),
     scenario("6-address", "two nodes, 2 comes back with another address, which 1 learns later", 2, 35.0)
         .steps(&[
