@@ -8,24 +8,18 @@ mod listing;
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::guest::Error;
-use uo2cb_tests::host_programs;
 
 const SIBLINGS: [usize; 3] = [1_000, 10_000, 100_000];
 const SAMPLES: usize = 200;
 
 fn main() -> Result<(), Error> {
     let dir = tempfile::tempdir()?;
-    let mut daemon = Command::new(host_programs::release_uo2cb()?);
-    daemon.arg("mount");
-    let log = dir.path().join("log");
-    let log = log.to_str().ok_or("the temporary directory's path is not UTF-8")?;
-    let mount = Mount::start(daemon, &["--heartbeat-mode", "user", "--foreground", "--log", log])?;
+    let mount = Mount::for_benchmark(&dir.path().join("log"))?;
     let cluster = mount.root().join("cluster/c");
     fs::create_dir(&cluster)?;
     println!("microseconds, medians; filling: all entries, others: {SAMPLES} tries\n");

@@ -2,9 +2,7 @@
 
 use std::process::Command;
 
-use uo2cb_tests::loop_device::LoopDevice;
-
-use crate::devices::loop_device::output;
+use crate::devices::loop_device::{Device, output};
 
 /// Runs in its own mount namespace, so that it leaves no mounts behind.
 const SCRIPT: &str = r#"
@@ -18,9 +16,7 @@ truncate -s 2M sparse; "$3" start S sparse --start-block 1
 "#;
 
 pub(crate) fn large_sectors() {
-    let file = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    file.as_file().set_len(64 << 20).unwrap();
-    let device = LoopDevice::new(file.path(), 4096, &[]).unwrap();
+    let device = Device::new(64 << 20, 4096);
     let dir = tempfile::tempdir().unwrap();
     let mut shell = Command::new("unshare");
     shell.args(["--mount", "--propagation", "slave", "sh", "-exc", SCRIPT, "sh"]);

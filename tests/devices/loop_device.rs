@@ -49,7 +49,8 @@ impl Device {
 
     pub(crate) fn slot(&self, layout: Layout, node: u64) -> Vec<u8> {
         let mut slot = vec![0; layout.block_bytes as usize];
-        self.file.as_file().read_exact_at(&mut slot, offset(layout, node)).unwrap();
+        let offset = (layout.start_block + node) * u64::from(layout.block_bytes);
+        self.file.as_file().read_exact_at(&mut slot, offset).unwrap();
         slot
     }
 
@@ -63,17 +64,7 @@ impl Device {
     }
 }
 
-fn offset(layout: Layout, node: u64) -> u64 {
-    (layout.start_block + node) * u64::from(layout.block_bytes)
-}
-
 #[track_caller]
 pub(crate) fn output(command: &mut Command) -> String {
     uo2cb_tests::host_programs::output(command).unwrap()
-}
-
-pub(crate) fn dump(path: &Path, options: &[&str]) -> Command {
-    let mut command = Command::new(crate::devices::test_daemon::program());
-    command.arg("dump").arg(path).args(options);
-    command
 }

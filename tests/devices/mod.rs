@@ -12,9 +12,7 @@ mod sector_sizes;
 mod slot_conflict;
 mod test_daemon;
 
-use std::process::{Command, Stdio};
-
-use uo2cb_tests::{parallel, skip};
+use uo2cb_tests::{ocfs2_volume, parallel, skip};
 
 fn can_run() -> bool {
     let why = if !rustix::process::geteuid().is_root() {
@@ -28,14 +26,6 @@ fn can_run() -> bool {
     };
     skip(&format!("block devices: {why}"));
     false
-}
-
-fn has(program: &str, package: &str) -> bool {
-    let found = Command::new(program).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok();
-    if !found {
-        skip(&format!("OCFS2 volumes: there is no {program} (package {package})"));
-    }
-    found
 }
 
 #[test]
@@ -53,7 +43,9 @@ fn block_devices() {
         ("several ways to a disk", region_overlap::all),
         ("a file system with sectors of 4096 bytes", files_on_4k_filesystem::large_sectors),
     ];
-    if has("mkfs.ocfs2", "ocfs2-tools") && has("debugfs.ocfs2", "ocfs2-tools") {
+    if let Err(why) = ocfs2_volume::find_tools(&["mkfs.ocfs2", "debugfs.ocfs2"]) {
+        skip(&format!("OCFS2 volumes: {why}"));
+    } else {
         cases.push(("a volume of ocfs2", ocfs2_dump::two_nodes));
         cases.push(("volumes of all kinds", ocfs2_dump::all_kinds));
     }

@@ -1,32 +1,34 @@
 //! Compares `uo2cb dump` with ocfs2-tools on the heartbeat area of OCFS2 volumes.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 
 use serde_json::Value;
-use uo2cb_tests::poll::until;
+use uo2cb_tests::poll::{until, until_some};
 
-use crate::devices::loop_device::{Device, Layout, dump, output};
-use crate::devices::test_daemon::Daemon;
+use crate::devices::loop_device::{Device, Layout, output};
+use crate::devices::test_daemon::{Daemon, program};
 
 /// The columns of `debugfs.ocfs2 -R hb`: slot, node, seq, generation, checksum, dead_ms.
 type Row = (u64, u64, u64, u64, u64, u64);
 
 fn debugfs(device: &Device, request: &str) -> String {
     let mut debugfs = Command::new("debugfs.ocfs2");
-    output(debugfs.args(["-n", "-R", request]).arg(device.path()).env("PAGER", "cat").stdin(Stdio::null()))
+    output(debugfs.args(["-n", "-R", request]).arg(device.path()).env("PAGER", "cat"))
 }
 
 fn mkfs(device: &Device, options: &[&str]) {
     let mut mkfs = Command::new("mkfs.ocfs2");
     // Do not ask for the cluster's state, as none is online, and do not prompt.
-    mkfs.args(["-q", "-x", "-F", "-J", "size=4M"]).args(options).arg(device.path());
-    output(mkfs.stdin(Stdio::null()));
+    output(mkfs.args(["-q", "-x", "-F", "-J", "size=4M"]).args(options).arg(device.path()));
+}
+
+fn dump(device: &Device, options: &[&str]) -> String {
+    output(Command::new(program()).arg("dump").arg(device.path()).args(options))
 }
 
 fn json(device: &Device, options: &[&str]) -> Value {
-    let options: Vec<_> = options.iter().copied().chain(["--json"]).collect();
-    serde_json::from_str(&output(&mut dump(device.path(), &options))).unwrap()
+    serde_json::from_str(&dump(device, &[options, &["--json"]].concat())).unwrap()
 }
 
 fn layout_of(dump: &Value) -> Layout {
@@ -41,16 +43,11 @@ fn layout_of(dump: &Value) -> Layout {
 /// Returns the slots as read by `uo2cb dump` and by `debugfs.ocfs2`, in that order. Retries until no
 /// heartbeat occurs between the two reads.
 fn rows(device: &Device) -> (Vec<Row>, Vec<Row>) {
-    let mut found = None;
-    until("a moment without a beat", || {
-        let (before, theirs, after) =
-            (json(device, &["--once"]), debugfs(device, "hb"), json(device, &["--once"]));
-        let same = |dump: &Value| dump["slots"].as_array().unwrap().iter().map(dump_row).collect::<Vec<_>>();
-        found = (same(&before) == same(&after))
-            .then(|| (same(&before), theirs.lines().filter_map(debugfs_row).collect()));
-        found.is_some()
-    });
-    found.unwrap()
+    let dump_rows = || json(device, &["--once"])["slots"].as_array().unwrap().iter().map(dump_row).collect();
+    until_some("a moment without a beat", || {
+        let (before, theirs, after): (Vec<_>, _, Vec<_>) = (dump_rows(), debugfs(device, "hb"), dump_rows());
+        (before == after).then(|| (before, theirs.lines().filter_map(debugfs_row).collect()))
+    })
 }
 
 fn dump_row(slot: &Value) -> Row {
@@ -86,14 +83,12 @@ pub(crate) fn two_nodes() {
     daemons.iter().for_each(|daemon| daemon.until_up(&[0, 3]));
     let (ours, theirs) = rows(&device);
     assert_eq!(ours, theirs);
-    assert_eq!(
-        ours.iter().map(|row| (row.0, row.1, row.5)).collect::<Vec<_>>(),
-        [(0, 0, 14_000), (3, 3, 14_000)]
-    );
+    let slots: Vec<_> = ours.iter().map(|row| (row.0, row.1, row.5)).collect();
+    assert_eq!(slots, [(0, 0, 14_000), (3, 3, 14_000)]);
     assert!(ours.iter().all(|row| row.3 != 0));
     // Retry, because on a busy host a node may not heartbeat between the two samples that `uo2cb dump` takes.
     until("both nodes are reported as alive", || {
-        let text = output(&mut dump(device.path(), &[]));
+        let text = dump(&device, &[]);
         let alive = |(slot, _, _, generation, ..): &Row| {
             let (start, rest) = (format!("{slot}     alive"), format!("{generation:#018x}  14 s"));
             text.lines().any(|line| line.starts_with(&start) && line.contains(&rest))
@@ -105,7 +100,7 @@ pub(crate) fn two_nodes() {
     assert_eq!(ours, theirs);
     assert!(ours.len() == 2 && ours.iter().all(|row| row.3 == 0), "both have left: {ours:?}");
     // The file system must be undamaged.
-    output(Command::new("fsck.ocfs2").args(["-n", "-f"]).arg(device.path()).stdin(Stdio::null()));
+    output(Command::new("fsck.ocfs2").args(["-n", "-f"]).arg(device.path()));
 }
 
 /// Checks that `uo2cb dump` finds the heartbeat area at the same location as ocfs2-tools.
@@ -119,11 +114,8 @@ pub(crate) fn all_kinds() {
         let mut last = stat.lines().rev().find(|line| !line.trim().is_empty()).unwrap().split_whitespace();
         let block: u64 = last.nth(3).unwrap().parse().unwrap();
         let block_size = volume["block_size"].as_u64().unwrap();
-        assert_eq!(
-            layout.start_block * u64::from(layout.block_bytes),
-            block * block_size,
-            "{options:?}: {stat}"
-        );
+        let offset = layout.start_block * u64::from(layout.block_bytes);
+        assert_eq!(offset, block * block_size, "{options:?}: {stat}");
         assert_eq!((layout.block_bytes, layout.blocks), (sector, 255), "{options:?}");
         let stats = debugfs(&device, "stats");
         let bits = |size: &Value| size.as_u64().unwrap().ilog2();
@@ -138,7 +130,7 @@ pub(crate) fn all_kinds() {
             "block_bytes {}, start_block {}, blocks {}\nno slot has been written\n",
             layout.block_bytes, layout.start_block, layout.blocks
         );
-        assert!(output(&mut dump(device.path(), &[])).ends_with(&line));
+        assert!(dump(&device, &[]).ends_with(&line));
     };
     for block in ["512", "1024", "2048", "4096"] {
         check(512, 64, &["-M", "local", "-b", block, "-C", "4096", "-N", "2"]);

@@ -48,11 +48,8 @@ pub(crate) fn all() {
         for (start_block, taken) in [(begin - 8, false), (begin - 7, true), (begin, true), (begin + 7, true)]
         {
             let expected = if taken { Err(libc::EBUSY) } else { Ok(()) };
-            assert_eq!(
-                try_second_region(&daemon, start_block, &device),
-                expected,
-                "{description}, from block {start_block}"
-            );
+            let result = try_second_region(&daemon, start_block, &device);
+            assert_eq!(result, expected, "{description}, from block {start_block}");
         }
     }
     output(Command::new("delpart").arg(whole.path()).arg("1"));

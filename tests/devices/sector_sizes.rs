@@ -17,13 +17,9 @@ fn slots(sector: u32, own: u8) {
     fs::remove_dir(daemon.file("")).unwrap();
     // Nothing else was written, neither in the other slots nor around the region.
     let all = fs::read(device.file.path()).unwrap();
-    let written: Vec<usize> = all
-        .chunks(sector as usize)
-        .enumerate()
-        .filter(|(_, block)| block.iter().any(|byte| *byte != 0))
-        .map(|(number, _)| number)
-        .collect();
-    assert_eq!(written, [7 + usize::from(own)]);
+    let blocks = all.chunks(sector as usize).enumerate();
+    let written = blocks.filter(|(_, block)| block.iter().any(|byte| *byte != 0)).map(|(number, _)| number);
+    assert_eq!(written.collect::<Vec<_>>(), [7 + usize::from(own)]);
     let last = device.decode_slot(layout, own.into());
     assert!(last.good && last.block.generation == 0 && last.block.dead_ms == 6000, "{last:?}");
     assert!(device.slot(layout, own.into())[28..].iter().all(|byte| *byte == 0));

@@ -9,13 +9,14 @@ use tempfile::TempDir;
 use uo2cb::control::Client;
 use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::poll::{until, until_some};
+use uo2cb_tests::{configfs_setup, host_programs, port};
 
 use crate::devices::loop_device::Layout;
 
 const REGION: &str = "cluster/c/heartbeat/R";
 
 pub(crate) fn program() -> PathBuf {
-    uo2cb_tests::host_programs::uo2cb().unwrap()
+    host_programs::uo2cb().unwrap()
 }
 
 /// A daemon that accepts only block devices, configured with the nodes n0 to n3. It is terminated when the
@@ -34,11 +35,10 @@ impl Daemon {
         let options = ["--foreground", "--strict", "--log", log.to_str().unwrap()];
         let daemon = Self { mount: Mount::start(server, &options).unwrap(), dir };
         fs::create_dir(daemon.at("cluster/c")).unwrap();
-        let port = uo2cb_tests::port::reserve();
+        let port = port::reserve();
         for num in 0..4 {
             let node = daemon.at(&format!("cluster/c/node/n{num}"));
-            uo2cb_tests::configfs_setup::node(&node, num, &format!("127.0.0.{}", num + 1), port, false)
-                .unwrap();
+            configfs_setup::node(&node, num, &format!("127.0.0.{}", num + 1), port, false).unwrap();
         }
         fs::write(daemon.at(&format!("cluster/c/node/n{own}/local")), "1").unwrap();
         fs::write(daemon.at("cluster/c/heartbeat/dead_threshold"), dead_threshold.to_string()).unwrap();
@@ -48,10 +48,6 @@ impl Daemon {
 
     pub(crate) fn pid(&self) -> u32 {
         self.mount.pid()
-    }
-
-    fn socket(&self) -> PathBuf {
-        self.dir.path().join(format!("run/{}.sock", self.mount.pid()))
     }
 
     pub(crate) fn at(&self, path: &str) -> PathBuf {
@@ -72,7 +68,8 @@ impl Daemon {
     }
 
     pub(crate) fn up(&self) -> Vec<u8> {
-        let status = Client::connect(&self.socket()).unwrap().state().unwrap();
+        let socket = self.dir.path().join(format!("run/{}.sock", self.pid()));
+        let status = Client::connect(&socket).unwrap().state().unwrap();
         status.regions[0].up.iter().map(|node| node.num).collect()
     }
 

@@ -4,8 +4,7 @@
 //! `UO2CB_SCENARIOS` selects the scenarios whose names contain all of the variable's values. The test detects
 //! a reboot because QEMU exits when the guest reboots.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use uo2cb_tests::daemon_guest::DaemonGuest;
 use uo2cb_tests::guest::{self, Builder, Guest, Program};
 use uo2cb_tests::nodes::cluster::Cluster;
@@ -24,7 +23,7 @@ const MAX_GUESTS: usize = 6;
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn scenarios() {
-    parallel::run_group("fencing", guest::can_boot().map_err(|why| why.to_string()), |uo2cb| {
+    parallel::run_group("fencing", guest::can_boot(), |uo2cb| {
         let program = &Program::read(uo2cb, "uo2cb")?;
         let run_once = |name: &'static str, monitor: &Monitor| {
             let cluster = Cluster::new(uo2cb, [0])?;
@@ -43,7 +42,7 @@ fn scenarios() {
                     match module.strip_prefix("n1=") {
                         Some(threshold) => {
                             let other = fake_peer(&cluster.image(), 2, 1, threshold.parse()?)?;
-                            others.lock().map_err(|_| "panicked")?.push(other);
+                            others.lock().push(other);
                         }
                         None => guest = guest.module(module),
                     }
@@ -52,12 +51,8 @@ fn scenarios() {
                     // The QEMU arguments add watchdog devices, which the kernel detects only at boot.
                     guest = guest.cold_boot();
                 }
-                DaemonGuest::boot_and_report_pid(
-                    program,
-                    arguments.split_whitespace().fold(guest, Builder::argument),
-                    SHELL_VARIABLES,
-                    |pid| monitor.watch(pid),
-                )
+                let guest = arguments.split_whitespace().fold(guest, Builder::argument);
+                DaemonGuest::boot_and_report_pid(program, guest, SHELL_VARIABLES, |pid| monitor.watch(pid))
             };
             scenario::run_script(name, SCRIPT, &format!("play {name}"), &cluster, &boot)
         };

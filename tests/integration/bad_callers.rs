@@ -12,7 +12,7 @@ use serde_json::json;
 use uo2cb_tests::poll::{until, until_some};
 use uo2cb_tests::stress::{SHARED, SHARED_NODE as NODE};
 
-use crate::integration::test_env::{TestEnv, can_mount_as_root, ln};
+use crate::integration::test_env::{TestEnv, ln};
 
 #[track_caller]
 fn wait_for_exit(what: &str, child: &mut Child) -> ExitStatus {
@@ -151,10 +151,7 @@ fn a_call_completes_after_its_caller_is_killed() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn absolute_targets_work_from_other_mount_namespaces() {
-    if !can_mount_as_root("other namespaces") {
-        return;
-    }
-    let env = TestEnv::new();
+    let Some(env) = TestEnv::mountable_as_root("other namespaces") else { return };
     let (link, target) = (env.at(SHARED).join("s1"), env.at(NODE));
     let new_root = env.outside().join("root");
     fs::create_dir(&new_root).unwrap();

@@ -14,11 +14,11 @@ use fuser::{
 };
 use parking_lot::Mutex;
 use rustix::mount::{UnmountFlags, unmount};
-use uo2cb_test_support::poll::until_some;
+use uo2cb_test_support::poll::until;
 use uo2cb_test_support::skip;
 use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
-use crate::integration::test_env::{TestEnv, can_mount, can_mount_as_root, ln};
+use crate::integration::test_env::{TestEnv, can_mount, ln};
 
 fn timed_ln(cwd: &Path, target: &Path, link: &Path) -> (String, Duration) {
     let begin = Instant::now();
@@ -153,14 +153,9 @@ fn a_target_on_a_hung_file_system_times_out() {
     let regions: Vec<_> = (0..9).map(|n| env.at(&format!("cluster/c/heartbeat/r{n}"))).collect();
     regions.iter().for_each(|region| fs::create_dir(region).unwrap());
     let stderr: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = regions
-            .iter()
-            .map(|region| {
-                let (target, link) = (&target, region.join("x"));
-                scope.spawn(move || timed_ln(Path::new("/"), target, &link))
-            })
-            .collect();
-        until_some("a lookup waits", || hung.has_pending_lookup().then_some(()));
+        let links = regions.iter().map(|region| || timed_ln(Path::new("/"), &target, &region.join("x")));
+        let threads: Vec<_> = links.map(|link| scope.spawn(link)).collect();
+        until("a lookup waits", || hung.has_pending_lookup());
         assert_responsive(&env);
         assert!(threads.iter().any(|thread| !thread.is_finished()), "it has not waited for the others");
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
@@ -185,9 +180,9 @@ fn a_target_on_a_hung_file_system_times_out() {
         fs::remove_file(&link).unwrap();
     }
     hung.release();
-    until_some("the stuck ones are gone", || {
+    until("the stuck ones are gone", || {
         let stderr = ln(Path::new("/"), env.outside().join("log"), &link);
-        stderr.ends_with("Not a directory").then_some(())
+        stderr.ends_with("Not a directory")
     });
 }
 
@@ -209,10 +204,7 @@ fn a_hung_working_directory_affects_only_relative_targets() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
-    if !can_mount_as_root("overlays") {
-        return;
-    }
-    let env = TestEnv::new();
+    let Some(env) = TestEnv::mountable_as_root("overlays") else { return };
     let name = |name: &str| {
         let dir = env.outside().join(name);
         fs::create_dir(&dir).unwrap();
@@ -230,9 +222,7 @@ fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
     let stderr: Vec<_> = tries.iter().map(|path| ln(Path::new("/"), over.join(path), &link)).collect();
     // Retry the unmount, because a lookup that has timed out may still keep the overlay busy. That lookup
     // completes once the link's directory is unlocked.
-    until_some("the overlay is unmounted", || {
-        Command::new("umount").arg(&over).status().unwrap().success().then_some(())
-    });
+    until("the overlay is unmounted", || Command::new("umount").arg(&over).status().unwrap().success());
     for stderr in &stderr {
         let ends = ["Operation not permitted", "No such file or directory", "Connection timed out"];
         assert!(ends.iter().any(|end| stderr.ends_with(end)), "{stderr}");

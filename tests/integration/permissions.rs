@@ -31,21 +31,16 @@ fn stderr_under(env: &TestEnv, wrapper: &[&str], script: &str) -> String {
     stderr_of(command.envs([("M", env.root()), ("O", env.outside().to_owned())]))
 }
 
-/// Starts a daemon whose tree all users may enter, and in whose region all users may create symlinks.
-fn public_env() -> TestEnv {
-    let env = TestEnv::new();
-    mode(env.outside(), 0o755);
-    mode(&env.at(SHARED), 0o777);
-    env
-}
-
 #[test]
 #[ignore = "host tier: needs root and another user"]
 fn targets_are_resolved_with_the_callers_permissions() {
     if !can_switch_user() {
         return;
     }
-    let env = public_env();
+    let env = TestEnv::new();
+    // Let all users enter the tree and create symlinks in the region.
+    mode(env.outside(), 0o755);
+    mode(&env.at(SHARED), 0o777);
     let ln = |target: &str| as_other(&env, &format!(r#"ln -sT {target} "$M/{SHARED}/x""#));
     let unlink = || fs::remove_file(env.at(SHARED).join("x")).unwrap();
     let (denied, node) = ("Permission denied", r#""$M/cluster/c/node/s1""#);

@@ -11,14 +11,13 @@ use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 
 use crate::integration::event_checker::{Member, Watcher, member};
 use crate::integration::stress_workers::Workers;
-use crate::integration::test_env::{TestEnv, can_mount};
+use crate::integration::test_env::TestEnv;
 
 const PROCESSES: usize = 8;
 
 #[test]
 fn tree_events_and_status_agree_after_many_processes() {
-    let seconds = std::env::var("UO2CB_STRESS_SECONDS").ok().and_then(|text| text.parse().ok());
-    stress(Duration::from_secs(seconds.unwrap_or(5)), 1);
+    stress(Duration::from_secs(crate::env_number("UO2CB_STRESS_SECONDS", 5)), 1);
 }
 
 /// A small leak needs many calls before it exceeds the limit on memory growth, so this test runs for a
@@ -30,10 +29,7 @@ fn the_daemon_does_not_grow_under_sustained_load() {
 }
 
 fn stress(time: Duration, seed: u64) {
-    if !can_mount() {
-        return;
-    }
-    let env = TestEnv::new();
+    let Some(env) = TestEnv::mountable() else { return };
     let watcher = Watcher::start(env.client());
     let mut workers = Workers::start(env.root(), PROCESSES, seed);
     // Warm up before measuring memory, because buffers and caches still grow at the start.

@@ -168,12 +168,8 @@ impl Workers {
             }
         }
         for (number, worker) in self.workers.iter().enumerate() {
-            let silent = worker.last_line.elapsed();
-            assert!(
-                worker.final_line.is_some() || silent < TIMEOUT,
-                "process {number} hangs: {:?}",
-                worker.in_flight
-            );
+            let hangs = worker.final_line.is_none() && worker.last_line.elapsed() >= TIMEOUT;
+            assert!(!hangs, "process {number} hangs: {:?}", worker.in_flight);
         }
     }
 

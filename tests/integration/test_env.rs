@@ -4,12 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;
 use uo2cb::control::Client;
-use uo2cb_tests::poll::{TIMEOUT, until_some};
+use uo2cb_tests::poll::{TIMEOUT, until, until_some};
 use uo2cb_tests::stress::{SHARED, SHARED_NODE};
 use uo2cb_tests::{configfs_setup, host_programs, port, skip};
 
@@ -54,6 +53,10 @@ impl TestEnv {
         can_mount().then(Self::new)
     }
 
+    pub(crate) fn mountable_as_root(what: &str) -> Option<Self> {
+        can_mount_as_root(what).then(Self::new)
+    }
+
     /// Starts a daemon with the user heartbeat, the cluster `c`, the node `s1` (number 200) and the region
     /// `shared`.
     pub(crate) fn new() -> Self {
@@ -90,11 +93,11 @@ impl TestEnv {
     }
 
     fn wait_until_mounted(&mut self) {
-        until_some("mounted", || {
+        until("mounted", || {
             assert_eq!(self.daemon.try_wait().unwrap(), None, "the daemon exited immediately");
             // Wait for the control socket instead of the tree. After a daemon was killed, the kernel still
             // serves the old tree from its cache.
-            self.socket().exists().then_some(())
+            self.socket().exists()
         });
     }
 
@@ -137,20 +140,14 @@ impl TestEnv {
         children.trim().parse().unwrap()
     }
 
-    pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.dir.path().join("log")).unwrap()
-    }
-
     #[track_caller]
     pub(crate) fn until_line(&self, with: &str) {
-        until_some(with, || self.log().contains(with).then_some(()));
+        until(with, || fs::read_to_string(self.dir.path().join("log")).unwrap().contains(with));
     }
 
     /// The daemon's resident memory in KiB.
     pub(crate) fn memory(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.daemon.id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        line.trim().trim_end_matches(" kB").parse().unwrap()
+        host_programs::resident_kib(self.daemon.id()).unwrap()
     }
 }
 
@@ -179,19 +176,9 @@ fn spawn(dir: &Path, method: &str, wrapper: &[&str]) -> Child {
 
 impl Drop for TestEnv {
     fn drop(&mut self) {
-        if let Some(pid) = Pid::from_raw(self.daemon.id() as i32) {
-            if self.daemon.try_wait().is_ok_and(|status| status.is_none()) {
-                // unshare(1) ignores SIGTERM while it waits for its child.
-                let signal = if self.inner.is_some() { Signal::KILL } else { Signal::TERM };
-                let _ = kill_process(pid, signal);
-            }
-        }
-        let deadline = Instant::now() + TIMEOUT;
-        while self.daemon.try_wait().is_ok_and(|status| status.is_none()) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        let _ = self.daemon.kill();
-        let _ = self.daemon.wait();
+        // unshare(1) ignores SIGTERM while it waits for its child.
+        let signal = if self.inner.is_some() { Signal::KILL } else { Signal::TERM };
+        host_programs::terminate(&mut self.daemon, signal, TIMEOUT);
         let root = self.root();
         while uo2cb::mountpoint::ours(&root) && uo2cb::mountpoint::detach(&root).is_ok() {}
     }

@@ -18,8 +18,7 @@ const TOOLS: [&str; 5] = ["mount.ocfs2", "ocfs2_hb_ctl", "tunefs.ocfs2", "fsck.o
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn scenarios() {
-    let precondition =
-        ocfs2_volume::can_make().and_then(|()| guest::can_boot().map_err(|error| error.to_string()));
+    let precondition = ocfs2_volume::can_make().and_then(|()| guest::can_boot());
     parallel::run_group("kernel_mirror", precondition, |uo2cb| {
         let selectors = parallel::selectors();
         let leaves = selectors.iter().find_map(|selector| selector.strip_prefix("leaves="));
@@ -56,10 +55,7 @@ fn scenarios() {
         };
         let run = &run;
         let chosen = cases.into_iter().filter(|(_, chosen, _)| *chosen);
-        Ok(parallel::run_scenarios(
-            "kernel_mirror",
-            &[],
-            chosen.map(|(name, _, steps)| (name, move || run(name, &steps))),
-        ))
+        let jobs = chosen.map(|(name, _, steps)| (name, move || run(name, &steps)));
+        Ok(parallel::run_scenarios("kernel_mirror", &[], jobs))
     });
 }

@@ -10,22 +10,26 @@ mod silent_peers;
 mod single_node;
 
 use uo2cb_tests::guest::Error;
+use uo2cb_tests::o2net_wire::{Header, REQUEST};
 
+use crate::o2net_interop::scripted_peer::Peer;
 use crate::o2net_interop::test_env::TestEnv;
 
 /// Before and after each scenario, the subject has no connection and node 6 is the only live peer.
 pub(crate) type Scenario = (&'static str, fn(&mut TestEnv) -> Result<(), Error>);
 
 pub(crate) fn all() -> Vec<Scenario> {
-    let basic = [
+    [
         accepting::ALL,
         handshakes::ALL,
         messages::ALL,
         reconfiguration::ALL,
         silent_peers::ALL,
         connecting::ALL,
-    ];
-    [basic.concat(), [floods::ALL, single_node::ALL].concat()].concat()
+        floods::ALL,
+        single_node::ALL,
+    ]
+    .concat()
 }
 
 /// The node that is alive in all scenarios.
@@ -34,9 +38,19 @@ pub(crate) const PEER: u8 = 6;
 const LOST: &str = "o2net: No longer connected to node n6 (num 6) at 10.9.0.6:7777";
 const SHUTDOWN: &str = "o2net: Connection to node n6 (num 6) at 10.9.0.6:7777 shutdown, state ";
 
+/// A request of a message type for which the subject has no handler.
+const UNHANDLED: Header =
+    Header { magic: REQUEST, length: 0, kind: 9, pad: 0, sys: 0, status: 0, key: 0, number: 0 };
+
 /// Waits for the two log lines about a connection that the peer closed with FIN (state 8) or RST (state 7).
 fn expect_disconnect(env: &TestEnv, state: u8) -> Result<(), Error> {
     env.expect_line(&format!("{SHUTDOWN}{state}"))?;
+    env.expect_line(LOST).map(drop)
+}
+
+/// Waits until the subject itself closes the connection. It must log the `LOST` line, but no `SHUTDOWN` line.
+fn expect_closed_by_subject(env: &TestEnv, peer: &mut Peer) -> Result<(), Error> {
+    peer.closed()?;
     env.expect_line(LOST)?;
-    Ok(())
+    env.expect_no_line(SHUTDOWN)
 }

@@ -108,9 +108,8 @@ impl Peer {
                 return Ok(());
             }
             if header[..] != keepalive(KEEP_REQUEST) {
-                return Err(
-                    format!("instead of the answer to a keepalive: {:?}", Header::read(&header)).into()
-                );
+                let header = Header::read(&header);
+                return Err(format!("instead of the answer to a keepalive: {header:?}").into());
             }
             self.send(&keepalive(KEEP_RESPONSE));
         }
@@ -158,9 +157,7 @@ impl Peer {
 
     /// Aborts the connection with RST.
     pub(crate) fn reset(self) -> Result<(), Error> {
-        rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO))
-            .map_err(std::io::Error::from)?;
-        Ok(())
+        Ok(rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO))?)
     }
 
     pub(crate) fn finish(&mut self) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! The test environment of the o2net scenarios. It consists of the node under test (the subject), the
 //! network, and the addresses and heartbeats of the scripted peers.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use uo2cb_tests::guest::{Error, Guest};
 use uo2cb_tests::log_lines::Line;
 use uo2cb_tests::nodes::cluster::{Call, Cluster, DEAD_THRESHOLD};
-use uo2cb_tests::nodes::{DaemonNode, KernelNode, Kind, Node, numbers, wait, wait_for};
+use uo2cb_tests::nodes::{self, DaemonNode, KernelNode, Kind, Node, numbers, wait_for};
 use uo2cb_tests::o2net_wire::Handshake;
 use uo2cb_tests::slot_monitor::SlotMonitor;
 use uo2cb_tests::switch::netns::NetNamespace;
@@ -28,6 +28,11 @@ pub(crate) const UNKNOWN_NODE: u8 = 99;
 const PEER_PORT: u8 = 100;
 
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Polls until `condition` holds, for at most [`WAIT_TIMEOUT`].
+pub(crate) fn wait(what: &str, condition: impl FnMut() -> Result<bool, Error>) -> Result<(), Error> {
+    nodes::wait(what, WAIT_TIMEOUT, condition)
+}
 
 pub(crate) struct TestEnv {
     pub(crate) kind: Kind,
@@ -108,15 +113,14 @@ impl TestEnv {
 
     /// Connects from a node's address, without sending anything.
     pub(crate) fn connect(&self, from: u8) -> Result<Peer, Error> {
-        let stream = self.netns.run(move || connect(frame::address(from), frame::address(SUBJECT)))?;
+        let stream = self.netns.run(move || connect(from))?;
         Peer::new(stream.map_err(|error| format!("node {from} cannot connect: {error}"))?)
     }
 
     /// Opens and immediately closes `count` connections. Returns their source ports.
     pub(crate) fn connect_often(&self, from: u8, count: usize) -> Result<Vec<u16>, Error> {
         let ports = self.netns.run(move || {
-            let one = |_| connect(frame::address(from), frame::address(SUBJECT))?.local_addr();
-            (0..count).map(one).map(|own| own.map(|own| own.port())).collect::<std::io::Result<Vec<_>>>()
+            (0..count).map(|_| Ok(connect(from)?.local_addr()?.port())).collect::<std::io::Result<Vec<_>>>()
         })?;
         Ok(ports.map_err(|error| format!("node {from} cannot connect: {error}"))?)
     }
@@ -163,14 +167,12 @@ impl TestEnv {
 
     pub(crate) fn alive(&mut self, node: u8, alive: bool) -> Result<(), Error> {
         let what = format!("node {node} alive: {alive}");
-        wait(&what, WAIT_TIMEOUT, || {
-            Ok(numbers(&self.subject.debug("o2hb/livenodes")?).contains(&node) == alive)
-        })
+        wait(&what, || Ok(numbers(&self.subject.debug("o2hb/livenodes")?).contains(&node) == alive))
     }
 
     /// Waits until the subject has no open o2net sockets.
     pub(crate) fn settled(&mut self) -> Result<(), Error> {
-        wait("no sockets", WAIT_TIMEOUT, || Ok(self.subject.debug("o2net/stats")?.trim().is_empty()))
+        wait("no sockets", || Ok(self.subject.debug("o2net/stats")?.trim().is_empty()))
     }
 
     /// Checks that `call` fails. `errno` is the expected `strerror` text.
@@ -183,12 +185,13 @@ impl TestEnv {
     }
 }
 
-/// Uses rustix, because the standard library cannot bind a socket before connecting it.
-fn connect(from: Ipv4Addr, to: Ipv4Addr) -> std::io::Result<TcpStream> {
+/// Connects to the subject. Uses rustix, because the standard library cannot bind a socket before
+/// connecting it.
+fn connect(from: u8) -> std::io::Result<TcpStream> {
     // Without CLOEXEC, a child process spawned in the meantime would inherit the socket and keep the
     // connection open.
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    rustix::net::bind(&socket, &SocketAddr::from((from, 0)))?;
-    rustix::net::connect(&socket, &SocketAddr::from((to, PORT)))?;
+    rustix::net::bind(&socket, &SocketAddr::from((frame::address(from), 0)))?;
+    rustix::net::connect(&socket, &SocketAddr::from((frame::address(SUBJECT), PORT)))?;
     Ok(socket.into())
 }

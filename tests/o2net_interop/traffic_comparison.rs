@@ -7,11 +7,11 @@ use std::path::Path;
 
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::cluster::{Cluster, DEAD_THRESHOLD};
-use uo2cb_tests::nodes::{DaemonNode, Node as _, numbers, wait};
+use uo2cb_tests::nodes::{DaemonNode, Node as _, numbers};
 use uo2cb_tests::o2net_wire::{Capture, CapturedMessage, Handshake, KEEP_REQUEST, KEEP_RESPONSE, keepalive};
 use uo2cb_tests::parallel;
 
-use crate::o2net_interop::test_env::WAIT_TIMEOUT;
+use crate::o2net_interop::test_env::wait;
 
 const KERNEL_CAPTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/o2net_interop/two-kernels.pcap");
 /// How many messages to capture before a node leaves.
@@ -33,10 +33,8 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
         // Match on both endpoints. The listening endpoint alone is ambiguous, because an earlier connection
         // attempt may have used it too.
         let count = |ends, magic| {
-            daemons
-                .iter()
-                .filter(|messages| (messages.from, messages.to) == ends && messages.bytes == keepalive(magic))
-                .count()
+            let sent = daemons.iter().filter(|message| (message.from, message.to) == ends);
+            sent.filter(|message| message.bytes == keepalive(magic)).count()
         };
         let asked = count((side.from, side.to), KEEP_REQUEST);
         let answered = count((side.to, side.from), KEEP_RESPONSE);
@@ -56,13 +54,11 @@ fn capture_daemons(uo2cb: &Path) -> Result<Vec<CapturedMessage>, Error> {
     }
     parallel::all(nodes.iter_mut().map(|node| || node.start())).into_iter().collect::<Result<Vec<_>, _>>()?;
     for (node, peer) in nodes.iter_mut().zip([2, 1]) {
-        wait("connected", WAIT_TIMEOUT, || {
-            Ok(numbers(&node.debug("o2net/connected_nodes")?).contains(&peer))
-        })?;
+        wait("connected", || Ok(numbers(&node.debug("o2net/connected_nodes")?).contains(&peer)))?;
     }
     let messages = || Ok::<_, Error>(Capture::read(&cluster.switch.capture(false))?.messages);
-    wait("keepalives", WAIT_TIMEOUT, || Ok(messages()?.len() >= MIN_MESSAGES))?;
+    wait("keepalives", || Ok(messages()?.len() >= MIN_MESSAGES))?;
     nodes[1].leave()?;
-    wait("the leave", WAIT_TIMEOUT, || Ok(numbers(&nodes[0].debug("o2net/connected_nodes")?).is_empty()))?;
+    wait("the leave", || Ok(numbers(&nodes[0].debug("o2net/connected_nodes")?).is_empty()))?;
     messages()
 }

@@ -89,20 +89,15 @@ fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
     while !rest.is_empty() {
         let mut cost = 0;
         let fits = rest.iter().take_while(|case| {
-            cost += case
-                .kinds
-                .iter()
-                .map(|kind| if *kind == Kind::Kernel { GUEST_COST } else { 1 })
-                .sum::<usize>();
+            let costs = case.kinds.iter().map(|kind| if *kind == Kind::Kernel { GUEST_COST } else { 1 });
+            cost += costs.sum::<usize>();
             cost <= MAX_COST
         });
         let (now, later) = rest.split_at(fits.count().max(1));
-        let results = parallel::all(
-            now.iter().map(|case| || runner::run_scenario(case.scenario, &case.kinds, false, uo2cb)),
-        );
-        let failures =
-            now.iter().zip(results).filter_map(|(case, result)| (!report(case, result, lines)).then_some(()));
-        failed += failures.count();
+        let jobs = now.iter().map(|case| || runner::run_scenario(case.scenario, &case.kinds, false, uo2cb));
+        for (case, result) in now.iter().zip(parallel::all(jobs)) {
+            failed += usize::from(!report(case, result, lines));
+        }
         rest = later;
     }
     println!("partition: {failed} of {} failed, {:.0} s", cases.len(), begin.elapsed().as_secs_f64());

@@ -14,6 +14,7 @@ use uo2cb_tests::o2net_wire::{Capture, CapturedMessage};
 use uo2cb_tests::parallel;
 use uo2cb_tests::partition::spec::{Scenario, Step};
 use uo2cb_tests::partition::{History, NodeExit, Syn};
+use uo2cb_tests::scenario::seconds;
 use uo2cb_tests::slot_monitor::{BlockWrite, SlotMonitor};
 use uo2cb_tests::switch::frame;
 
@@ -129,7 +130,7 @@ impl Cluster {
             parallel::all(nodes.iter_mut().map(|node| || node.start()))
         });
         *waiter = Waiter::new(shared.clock.as_ref());
-        started.into_iter().try_for_each(|result| result.map(drop))
+        started.into_iter().collect()
     }
 
     /// Runs a blocking call on a node's tree. A fast clock may skip time until the call returns.
@@ -149,10 +150,8 @@ impl Cluster {
                 || numbers(&node.debug("o2net/connected_nodes")?) != others
             {
                 if self.waiter.now() >= deadline {
-                    return Err(format!(
-                        "node {own} is connected to {others:?}: not within {CONNECT_TIMEOUT:?}"
-                    )
-                    .into());
+                    let what = format!("node {own} is connected to {others:?}");
+                    return Err(format!("{what}: not within {CONNECT_TIMEOUT:?}").into());
                 }
                 self.waiter.pause(CONNECT_POLL_INTERVAL, deadline);
             }
@@ -200,11 +199,9 @@ impl Cluster {
             // Nothing to do, because the fault was scheduled on the daemon's command line.
             Step::Fail(_) => {}
             Step::Leave(node) => self.blocking(node, |node| node.leave())?,
-            Step::Start(node) => self.blocking(node, |node| node.start().map(drop))?,
+            Step::Start(node) => self.blocking(node, |node| node.start())?,
             Step::LeaveAsync(node) => self.node(node)?.leave_async()?,
-            Step::Call(nodes, calls) => {
-                nodes.iter().try_for_each(|node| self.node(*node)?.call(&calls()))?;
-            }
+            Step::Call(nodes, calls) => nodes.iter().try_for_each(|node| self.node(*node)?.call(&calls()))?,
             Step::Hold(nodes) => {
                 for node in nodes {
                     if self.node(*node)?.hold()? {
@@ -229,12 +226,8 @@ impl Cluster {
     }
 
     fn collect_history(&mut self, zero: Instant, exits: Vec<(f64, u8, NodeExit)>) -> Result<History, Error> {
-        let mut history = History {
-            exits,
-            daemons: self.daemons.clone(),
-            holders: self.holders.clone(),
-            ..History::default()
-        };
+        let (daemons, holders) = (self.daemons.clone(), self.holders.clone());
+        let mut history = History { exits, daemons, holders, ..History::default() };
         for (node, number) in self.nodes.iter_mut().zip(1..) {
             if node.try_wait()?.is_none() {
                 let [live, connected] =
@@ -270,21 +263,12 @@ impl Cluster {
             if delivered {
                 let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
                 let message = |message: &CapturedMessage| {
-                    (
-                        relative(message.at),
-                        message.from.0.octets()[3],
-                        message.to.0.octets()[3],
-                        hex(&message.bytes),
-                    )
+                    let [from, to] = [message.from, message.to].map(|(address, _)| address.octets()[3]);
+                    (relative(message.at), from, to, hex(&message.bytes))
                 };
                 history.messages = capture.others().map(message).collect();
             }
         }
         Ok(history)
     }
-}
-
-/// Returns the seconds from `from` to `to`. The result is negative if `to` is earlier.
-fn seconds(from: Instant, to: Instant) -> f64 {
-    to.saturating_duration_since(from).as_secs_f64() - from.saturating_duration_since(to).as_secs_f64()
 }

@@ -19,11 +19,8 @@ impl Worker {
     /// Starts the thread. It exits when this value is dropped.
     pub fn new() -> Result<Self, Error> {
         let (jobs, todo) = channel::<Job>();
-        let thread = std::thread::Builder::new().name("worker".into()).spawn(move || {
-            for job in todo {
-                job();
-            }
-        })?;
+        let run_jobs = move || todo.into_iter().for_each(|job| job());
+        let thread = std::thread::Builder::new().name("worker".into()).spawn(run_jobs)?;
         Ok(Self { jobs: Some(jobs), thread: Some(thread) })
     }
 
@@ -43,9 +40,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         drop(self.jobs.take());
-        if let Some(thread) = self.thread.take() {
-            // If the thread has panicked, the reason has been printed already.
-            let _ = thread.join();
-        }
+        // If the thread has panicked, the reason has been printed already.
+        let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -57,8 +57,7 @@ impl DiskLatency {
     /// completing now.
     #[must_use]
     pub fn writes(&self) -> Vec<(Instant, Instant)> {
-        let writes = self.writes.lock();
-        writes.iter().map(|(due, end)| (*due, end.unwrap_or_else(Instant::now))).collect()
+        self.writes.lock().iter().map(|(due, end)| (*due, end.unwrap_or_else(Instant::now))).collect()
     }
 
     /// Returns how much delay the disk may have caused between these two instants.
@@ -76,12 +75,10 @@ mod tests {
     #[test]
     fn writes_reach_the_disk() {
         let dir = tempfile::tempdir_in(crate::host_programs::target_dir().unwrap()).unwrap();
-        let latency = DiskLatency::measure(dir.path()).unwrap();
-        let before = File::open(dir.path().join("lateness")).unwrap().metadata().unwrap().modified().unwrap();
-        uo2cb_test_support::poll::until("another write", || {
-            File::open(dir.path().join("lateness")).unwrap().metadata().unwrap().modified().unwrap() > before
-        });
-        drop(latency);
+        let _latency = DiskLatency::measure(dir.path()).unwrap();
+        let modified = || dir.path().join("lateness").metadata().unwrap().modified().unwrap();
+        let before = modified();
+        crate::poll::until("another write", || modified() > before);
     }
 
     #[test]

@@ -15,12 +15,10 @@ const MAX_FILES: u64 = 16;
 pub fn main(arguments: impl Iterator<Item = String>) -> io::Result<()> {
     let arguments: Vec<_> = arguments.collect();
     let args: Vec<_> = arguments.iter().map(String::as_str).collect();
+    let number = |text: &str| text.parse().map_err(io::Error::other);
     match args[..] {
-        ["write", dir, name, pause] => {
-            let pause = Duration::from_millis(pause.parse().map_err(io::Error::other)?);
-            Files::new(dir, name).write(pause)
-        }
-        ["check", dir, name, last] => Files::new(dir, name).check(last.parse().map_err(io::Error::other)?),
+        ["write", dir, name, pause] => Files::new(dir, name).write(Duration::from_millis(number(pause)?)),
+        ["check", dir, name, last] => Files::new(dir, name).check(number(last)?),
         _ => Err(io::Error::other("write DIR NAME PAUSE, or check DIR NAME LAST")),
     }
 }

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::mount::{UnmountFlags, unmount};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use uo2cb::core::Release;
 
@@ -44,6 +44,14 @@ impl Mount {
         Ok(mount)
     }
 
+    /// Starts a release build of the daemon, with the user heartbeat and logging to the file `log`.
+    pub fn for_benchmark(log: &Path) -> Result<Self, Error> {
+        let mut daemon = Command::new(host_programs::release_uo2cb()?);
+        daemon.arg("mount");
+        let log = log.to_str().ok_or("the temporary directory's path is not UTF-8")?;
+        Self::start(daemon, &["--heartbeat-mode", "user", "--foreground", "--log", log])
+    }
+
     /// Starts an arbitrary FUSE server. The mount point and then `options` are appended to the command
     /// `server`. The server is terminated when the calling thread exits.
     pub fn start(server: Command, options: &[&str]) -> Result<Self, Error> {
@@ -54,16 +62,17 @@ impl Mount {
     pub fn start_with(mut server: Command, extra: &[&'static str], options: &[&str]) -> Result<Self, Error> {
         let dir = tempfile::tempdir()?;
         let parent_dev = fs::metadata(dir.path())?.dev();
-        let mut trees = Vec::new();
+        let mut extra_mounts = Vec::new();
         for option in extra {
-            trees.push((*option, tempfile::tempdir()?));
-            server.arg(option).args(trees.last().map(|(_, dir)| dir.path()));
+            let dir = tempfile::tempdir()?;
+            server.arg(option).arg(dir.path());
+            extra_mounts.push((*option, dir));
         }
         server.arg(dir.path()).args(options).stdin(Stdio::null());
         let name = server.get_program().to_string_lossy().into_owned();
         host_programs::set_death_signal(&mut server, Signal::TERM);
         let child = server.spawn().map_err(|error| format!("cannot start {name}: {error}"))?;
-        let mut mount = Self { server: child, dir, extra_mounts: trees, runtime: None };
+        let mut mount = Self { server: child, dir, extra_mounts, runtime: None };
         let until = Instant::now() + TIMEOUT;
         while mount.mount_points().any(|dir| fs::metadata(dir).is_ok_and(|root| root.dev() == parent_dev)) {
             if let Some(status) = mount.server.try_wait()? {
@@ -102,20 +111,6 @@ impl Mount {
         Ok(())
     }
 
-    /// Stops the server with SIGTERM, followed by SIGKILL after a timeout.
-    pub fn stop(&mut self) {
-        // Do not signal a server that has been reaped, because its PID may have been reused.
-        let is_running = matches!(self.server.try_wait(), Ok(None));
-        let pid = i32::try_from(self.server.id()).ok().filter(|_| is_running).and_then(Pid::from_raw);
-        // An error only means that the server has already exited.
-        let _ = pid.map(|pid| kill_process(pid, Signal::TERM));
-        let until = Instant::now() + TIMEOUT;
-        while matches!(self.server.try_wait(), Ok(None)) && Instant::now() < until {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        let _ = self.kill();
-    }
-
     pub fn try_wait(&mut self) -> Result<Option<ExitStatus>, Error> {
         Ok(self.server.try_wait()?)
     }
@@ -128,7 +123,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        self.stop();
+        host_programs::terminate(&mut self.server, Signal::TERM, TIMEOUT);
         for dir in self.mount_points() {
             // Fails if nothing is mounted any more.
             let _ = unmount(dir, UnmountFlags::DETACH);

@@ -38,11 +38,8 @@ impl Images {
             // cannot delay the guest's heartbeats.
             let mut drive = ",cache.direct=off,cache.no-flush=on".to_owned();
             drive += if read_only { ",readonly=on" } else { "" };
-            guest.disk_with(
-                image,
-                &drive,
-                &format!(",logical_block_size={bytes},physical_block_size={bytes}"),
-            )
+            let device = format!(",logical_block_size={bytes},physical_block_size={bytes}");
+            guest.disk_with(image, &drive, &device)
         })
     }
 }

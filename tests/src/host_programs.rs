@@ -2,10 +2,11 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
 use crate::guest::Error;
 
@@ -28,46 +29,35 @@ pub fn test_binary(name: &str) -> Result<PathBuf, Error> {
 /// The path of the `uo2cb` binary, which is rebuilt if necessary. The environment variable `UO2CB` overrides
 /// it.
 pub fn uo2cb() -> Result<PathBuf, Error> {
-    if let Some(path) = std::env::var_os("UO2CB") {
-        return Ok(path.into());
-    }
-    build("uo2cb")?;
-    Ok(target_dir()?.join("debug/uo2cb"))
+    // Use the same settings as `cargo test`, so that an existing build is reused.
+    build_uo2cb("test", "--workspace", "debug/uo2cb")
 }
 
 /// The path of a release build of `uo2cb`, for benchmarks. The environment variable `UO2CB` overrides it.
 pub fn release_uo2cb() -> Result<PathBuf, Error> {
+    build_uo2cb("release", "--package=uo2cb", "release/uo2cb")
+}
+
+fn build_uo2cb(profile: &'static str, packages: &str, binary: &str) -> Result<PathBuf, Error> {
     if let Some(path) = std::env::var_os("UO2CB") {
         return Ok(path.into());
     }
-    build_as("release", "--package=uo2cb", "uo2cb")?;
-    Ok(target_dir()?.join("release/uo2cb"))
+    // Remember which profiles were built, because even a no-op cargo run takes a while.
+    static BUILT: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+    let mut built = BUILT.lock();
+    if !built.contains(&profile) {
+        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        cargo.args(["build", "--quiet", "--profile", profile, packages, "--bin", "uo2cb"]);
+        output(cargo.current_dir(env!("CARGO_MANIFEST_DIR")).env("CARGO_TARGET_DIR", target_dir()?))?;
+        built.push(profile);
+    }
+    Ok(target_dir()?.join(binary))
 }
 
 /// Formats an image as a heartbeat disk. `uo2cb format` writes every block, so the image is not sparse. With
 /// a sparse image, QEMU would write each heartbeat as 4096 bytes and overwrite the neighboring slots.
 pub fn format_disk(uo2cb: &Path, image: &Path) -> Result<(), Error> {
     output(Command::new(uo2cb).arg("format").arg(image)).map(drop)
-}
-
-/// Builds a workspace binary with the same settings as `cargo test`, so that an existing build is reused.
-fn build(program: &str) -> Result<(), Error> {
-    build_as("test", "--workspace", program)
-}
-
-fn build_as(profile: &str, packages: &str, program: &str) -> Result<(), Error> {
-    // Remember what was built, because even a no-op cargo run takes a while.
-    static BUILT: Mutex<Vec<[String; 2]>> = Mutex::new(Vec::new());
-    let (mut built, key) = (BUILT.lock(), [profile, program].map(str::to_owned));
-    if built.contains(&key) {
-        return Ok(());
-    }
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--quiet", "--profile", profile, packages, "--bin", program]);
-    cargo.current_dir(env!("CARGO_MANIFEST_DIR")).env("CARGO_TARGET_DIR", target_dir()?);
-    output(&mut cargo)?;
-    built.push(key);
-    Ok(())
 }
 
 /// Reads the host's busybox binary. It must be statically linked, because a guest may have no shared
@@ -89,6 +79,28 @@ pub fn set_death_signal(command: &mut Command, signal: Signal) {
     let set = move || Ok(set_parent_process_death_signal(Some(signal))?);
     // SAFETY: between fork and exec, the closure makes one system call and accesses only its own data.
     unsafe { command.pre_exec(set) };
+}
+
+/// Sends `signal` to a child and reaps it. Kills the child if it has not exited after `timeout`.
+pub fn terminate(child: &mut Child, signal: Signal, timeout: Duration) {
+    // Do not signal a child that has been reaped, because its PID may have been reused. The errors that are
+    // ignored here only mean that the child has already exited.
+    if matches!(child.try_wait(), Ok(None)) {
+        let _ = kill_process(Pid::from_child(child), signal);
+    }
+    let deadline = Instant::now() + timeout;
+    while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    let _ = child.kill();
+    let _ = child.wait();
+}
+
+/// The resident memory of a process.
+pub fn resident_kib(pid: u32) -> Result<u64, Error> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let resident = uo2cb_sys::procfs::field(&status, "VmRSS").ok_or("the process status has no VmRSS")?;
+    Ok(resident.trim_end_matches(" kB").parse()?)
 }
 
 /// Builds a shell command with the workspace's binaries in `PATH` and a timeout of ten minutes.

@@ -29,6 +29,17 @@ impl Line {
     }
 }
 
+/// Joins the texts of `lines`, with a newline after each.
+pub fn join(lines: &[Line]) -> String {
+    lines.iter().map(|line| format!("{}\n", line.text)).collect()
+}
+
+/// Reads lines until end of file. Replaces invalid UTF-8, and strips the carriage returns of a serial port.
+pub fn read_lines(output: impl Read) -> impl Iterator<Item = String> {
+    let lines = BufReader::new(output).split(b'\n').map_while(Result::ok);
+    lines.map(|line| String::from_utf8_lossy(&line).trim_end_matches('\r').to_owned())
+}
+
 /// Collects lines in a background thread until end of file.
 #[derive(Debug)]
 pub struct Lines {
@@ -39,15 +50,10 @@ pub struct Lines {
 impl Lines {
     pub fn collect(output: impl Read + Send + 'static) -> Self {
         let lines = Arc::new(Mutex::new(Vec::new()));
-        let reader = {
-            let lines = Arc::clone(&lines);
-            std::thread::spawn(move || {
-                for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                    let text = String::from_utf8_lossy(&line).trim_end_matches('\r').to_owned();
-                    lines.lock().push(Line { at: Instant::now(), text });
-                }
-            })
-        };
+        let shared = Arc::clone(&lines);
+        let reader = std::thread::spawn(move || {
+            read_lines(output).for_each(|text| shared.lock().push(Line { at: Instant::now(), text }));
+        });
         Self { lines, reader }
     }
 
@@ -57,7 +63,7 @@ impl Lines {
 
     /// All lines so far, joined into one string.
     pub fn text(&self) -> String {
-        self.lines.lock().iter().map(|line| format!("{}\n", line.text)).collect()
+        join(&self.lines.lock())
     }
 
     /// Waits up to `timeout` for end of file, and returns whether it was reached. Until then, lines written
@@ -109,13 +115,10 @@ pub fn hold_message(text: &str) -> Option<String> {
 pub fn expand_repeats(lines: Vec<Line>) -> Vec<Line> {
     let mut all: Vec<Line> = Vec::new();
     for line in lines {
-        let count =
-            line.text.strip_prefix("last message repeated ").and_then(|rest| rest.strip_suffix(" times"));
-        match (count.and_then(|count| count.parse::<usize>().ok()), all.last().map(|last| last.text.clone()))
-        {
-            (Some(count), Some(text)) => {
-                all.extend(std::iter::repeat_n(Line { at: line.at, text }, count));
-            }
+        let rest = line.text.strip_prefix("last message repeated ");
+        let count = rest.and_then(|rest| rest.strip_suffix(" times")?.parse().ok());
+        match (count, all.last().map(|last| last.text.clone())) {
+            (Some(count), Some(text)) => all.extend(std::iter::repeat_n(Line { at: line.at, text }, count)),
             _ => all.push(line),
         }
     }
@@ -184,16 +187,8 @@ mod tests {
 
     #[test]
     fn repeated_lines_are_expanded() {
-        let lines = |texts: &[&str]| {
-            let at = Instant::now();
-            texts.iter().map(|text| Line { at, text: (*text).to_owned() }).collect::<Vec<_>>()
-        };
-        let found = expand_repeats(lines(&[
-            "last message repeated 1 times",
-            "a",
-            "last message repeated 2 times",
-            "b",
-        ]));
+        let texts = ["last message repeated 1 times", "a", "last message repeated 2 times", "b"];
+        let found = expand_repeats(texts.map(|text| Line { at: Instant::now(), text: text.into() }).into());
         let found: Vec<_> = found.iter().map(|line| line.text.as_str()).collect();
         assert_eq!(found, ["last message repeated 1 times", "a", "a", "a", "b"]);
     }

@@ -39,11 +39,8 @@ impl Handshake {
         Self { version: 11, connector: 1, heartbeat: 12000, idle: 5000, keepalive: 1000, reconnect: 1000 };
 
     pub fn bytes(self) -> Vec<u8> {
-        let mut bytes = [self.version, self.connector].map(u64::to_be_bytes).concat();
-        for field in [self.heartbeat, self.idle, self.keepalive, self.reconnect] {
-            bytes.extend_from_slice(&field.to_be_bytes());
-        }
-        bytes
+        let timeouts = [self.heartbeat, self.idle, self.keepalive, self.reconnect].map(u32::to_be_bytes);
+        [[self.version, self.connector].map(u64::to_be_bytes).concat(), timeouts.concat()].concat()
     }
 }
 
@@ -61,11 +58,9 @@ pub struct Header {
 
 impl Header {
     pub fn bytes(self) -> Vec<u8> {
-        let mut bytes = [self.magic, self.length, self.kind, self.pad].map(u16::to_be_bytes).concat();
-        for field in [self.sys, self.status, self.key, self.number] {
-            bytes.extend_from_slice(&field.to_be_bytes());
-        }
-        bytes
+        let shorts = [self.magic, self.length, self.kind, self.pad].map(u16::to_be_bytes);
+        let longs = [self.sys, self.status, self.key, self.number].map(u32::to_be_bytes);
+        [shorts.concat(), longs.concat()].concat()
     }
 
     pub fn read(bytes: &[u8; HEADER]) -> Self {
@@ -110,13 +105,6 @@ pub struct CapturedMessage {
     pub bytes: Vec<u8>,
     /// The header, or `None` for a handshake.
     pub header: Option<Header>,
-}
-
-impl CapturedMessage {
-    /// Whether this is neither a handshake nor a keepalive.
-    pub fn is_request_or_status(&self) -> bool {
-        self.header.is_some_and(|header| ![KEEP_REQUEST, KEEP_RESPONSE].contains(&header.magic))
-    }
 }
 
 /// The o2net traffic in a capture.
@@ -174,7 +162,8 @@ impl Capture {
 
     /// The messages other than handshakes and keepalives.
     pub fn others(&self) -> impl Iterator<Item = &CapturedMessage> {
-        self.messages.iter().filter(|message| message.is_request_or_status())
+        let is_keepalive = |header: Header| [KEEP_REQUEST, KEEP_RESPONSE].contains(&header.magic);
+        self.messages.iter().filter(move |message| !message.header.is_none_or(is_keepalive))
     }
 }
 

@@ -15,8 +15,13 @@ use crate::nodes::cluster::{BLOCK, Region};
 const VOLUME_SIZE: usize = 64 << 20;
 
 /// Checks that ocfs2-tools is installed.
-pub fn can_make() -> Result<(), String> {
-    for tool in ["mkfs.ocfs2", "fsck.ocfs2", "mount.ocfs2"] {
+pub fn can_make() -> Result<(), Error> {
+    find_tools(&["mkfs.ocfs2", "fsck.ocfs2", "mount.ocfs2"])
+}
+
+/// Checks that these programs of ocfs2-tools are installed.
+pub fn find_tools(tools: &[&str]) -> Result<(), Error> {
+    for tool in tools {
         let found = Command::new(tool).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status();
         found.map_err(|error| format!("no {tool} (package ocfs2-tools): {error}"))?;
     }

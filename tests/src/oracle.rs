@@ -96,10 +96,8 @@ pub fn run_lists(
 /// Returns a command that prints the probe's kernel stacks and its progress to the console shortly before the
 /// list times out.
 fn watchdog(results: &str) -> String {
-    let (seconds, stacks) = (
-        LIST_TIMEOUT.as_secs() - 30,
-        "for pid in $(pidof probe exe); do echo $pid; head -8 /proc/$pid/stack; done",
-    );
+    let seconds = LIST_TIMEOUT.as_secs() - 30;
+    let stacks = "for pid in $(pidof probe exe); do echo $pid; head -8 /proc/$pid/stack; done";
     format!(
         "(sleep {seconds}; {stacks}; echo after $(wc -l <{results}) answers: $(tail -3 {results})) >/dev/console 2>&1 &"
     )

@@ -36,7 +36,7 @@ pub fn both<A, B: Send>(
 /// returns true, which means that all scenarios passed. Skips the group if `precondition` is an error.
 pub fn run_group(
     name: &str,
-    precondition: Result<(), String>,
+    precondition: Result<(), Error>,
     run: impl FnOnce(&Path) -> Result<bool, Error>,
 ) {
     if let Err(why) = precondition {

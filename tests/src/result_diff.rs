@@ -119,16 +119,10 @@ impl Table {
 
 /// Whether `text` matches `pattern`, in which `*` matches any sequence of characters.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
-    let Some((head, mut rest)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
-    let Some(mut text) = text.strip_prefix(head) else {
-        return false;
-    };
+    let Some((head, mut rest)) = pattern.split_once('*') else { return pattern == text };
+    let Some(mut text) = text.strip_prefix(head) else { return false };
     while let Some((part, after)) = rest.split_once('*') {
-        let Some(at) = text.find(part) else {
-            return false;
-        };
+        let Some(at) = text.find(part) else { return false };
         text = &text[at + part.len()..];
         rest = after;
     }
@@ -214,9 +208,7 @@ impl Report {
             match self.known.get(&at) {
                 Some(count) => println!("known, {count} times: {pattern}: {}", known.reason),
                 None if !is_complete || known.reason.starts_with(NOT_ALWAYS) => (),
-                None => {
-                    failed.push(format!("this entry of the table matches nothing: {pattern}"));
-                }
+                None => failed.push(format!("this entry of the table matches nothing: {pattern}")),
             }
         }
         for (tree, (identical, all)) in &self.trees {
@@ -248,16 +240,11 @@ mod tests {
     #[test]
     fn differences_are_classified_as_known_or_unknown() {
         let list = OpList { name: "l".to_owned(), text: "read 1 0\nstat .\nstat x\n".to_owned() };
-        let results = |texts: [&str; 3]| texts.map(str::to_owned);
+        let kernel = ["EFAULT", "ok", "ok"].map(str::to_owned);
+        let ours = ["ok %", "ok", "EPERM"].map(str::to_owned);
         let table = Table::parse("# comment\nread * 0 | EFAULT | ok % | empty reads\n").unwrap();
         let mut report = Report::default();
-        report.add(
-            "o2cb",
-            &table,
-            &list,
-            &results(["EFAULT", "ok", "ok"]),
-            &results(["ok %", "ok", "EPERM"]),
-        );
+        report.add("o2cb", &table, &list, &kernel, &ours);
         assert_eq!((report.total, report.known.len(), report.unknown.len()), (3, 1, 1));
         assert_eq!(report.unknown[0].line, 3);
         assert!(!report.conclude(&table, true));

@@ -70,11 +70,8 @@ impl SlotMonitor {
             if file.read_at(0, &mut page.0).is_ok() {
                 let slots = page.0.chunks(BLOCK).zip(known.0.chunks(BLOCK)).skip(START_BLOCK as usize);
                 let new = (0..).zip(slots).filter(|(_, (now, then))| now != then);
-                all.lock().extend(new.map(|(node, _)| BlockWrite {
-                    node,
-                    at: now(time_source.as_ref()),
-                    before,
-                }));
+                let writes = new.map(|(node, _)| BlockWrite { node, at: now(time_source.as_ref()), before });
+                all.lock().extend(writes);
                 known = page;
             }
             before = poll;

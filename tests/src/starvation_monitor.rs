@@ -31,6 +31,7 @@ struct Samples {
     pids: Vec<u32>,
     /// The total delay of each thread at the last two samples, older one first.
     totals: HashMap<PathBuf, [Duration; 2]>,
+    /// The longest time that any single thread has waited for a CPU within about two seconds.
     worst: Duration,
 }
 
@@ -67,15 +68,6 @@ impl Monitor {
     pub fn watch(&self, pid: u32) {
         self.samples.lock().pids.push(pid);
     }
-
-    /// The longest time that any single thread has waited for a CPU within about two seconds.
-    pub fn worst(&self) -> Duration {
-        self.samples.lock().worst
-    }
-
-    pub fn starved(&self) -> bool {
-        self.worst() >= STARVED_DELAY
-    }
 }
 
 /// Runs `step` and passes its result to `problems`. If there are problems and a watched process was starved
@@ -91,12 +83,12 @@ pub fn repeat_if_starved<T>(
         let monitor = Monitor::default();
         let result = step(&monitor)?;
         attempts += 1;
-        let (problems, delay) = (problems(&result), monitor.worst());
+        let (problems, delay) = (problems(&result), monitor.samples.lock().worst);
         if problems.is_empty() {
             return Ok(result);
         }
         let measured = format!("a thread waited up to {delay:.1?} for a CPU within two seconds");
-        if !monitor.starved() || attempts == MAX_ATTEMPTS {
+        if delay < STARVED_DELAY || attempts == MAX_ATTEMPTS {
             println!("{name}: not repeated after attempt {attempts}; {measured}");
             return Ok(result);
         }

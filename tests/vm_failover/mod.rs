@@ -16,7 +16,7 @@ use std::path::Path;
 use std::process::Command;
 
 use uo2cb_tests::guest::Error;
-use uo2cb_tests::host_programs::{self, output};
+use uo2cb_tests::host_programs::output;
 use uo2cb_tests::nodes::cluster::Cluster;
 use uo2cb_tests::{parallel, scenario};
 
@@ -51,7 +51,6 @@ fn run(uo2cb: &Path, params: &[String]) -> Result<(), Error> {
         steps += &format!("* round {round}\nothers = {others}\none = {one}\ndead = {dead}\n{before}");
         steps += &format!("play {way}\nplay recovery\n{after}play return\n");
     }
-    host_programs::test_binary("writer")?;
     let cluster = Cluster::new(uo2cb, [])?;
     let text = include_str!("vm_failover.scenario");
     let boot = |_: &str, _: &str| Err("the lab boots them".into());

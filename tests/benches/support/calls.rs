@@ -1,6 +1,6 @@
 //! The file system operations that the `requests` benchmark measures.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Instant;
 
@@ -75,13 +75,10 @@ impl MountPaths {
                 rustix::fs::rmdir(&self.directory)
             }
             Operation::Read => {
-                let mut text = [0; 64];
-                let file = open(&self.attribute, OFlags::RDONLY)?;
-                rustix::io::read(file.as_fd(), &mut text).map(drop)
+                rustix::io::read(open(&self.attribute, OFlags::RDONLY)?, &mut [0; 64]).map(drop)
             }
             Operation::Write => {
-                let file = open(&self.attribute, OFlags::WRONLY)?;
-                rustix::io::write(file.as_fd(), b"30000\n").map(drop)
+                rustix::io::write(open(&self.attribute, OFlags::WRONLY)?, b"30000\n").map(drop)
             }
             Operation::Stat => rustix::fs::statat(CWD, &self.attribute, AtFlags::empty()).map(drop),
             Operation::List => listing::count(&*self.cluster).map(drop),

@@ -148,9 +148,7 @@ impl Filesystem for NullFs {
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
         let dots = [(ino.0, ".", ino.0), (ino.0, "..", ino.0)];
         let here = dots.iter().chain(&TREE).filter(|(dir, ..)| *dir == ino.0);
-        for (next_offset, (_, name, entry)) in
-            (1..).zip(here).skip(usize::try_from(offset).unwrap_or(usize::MAX))
-        {
+        for (next_offset, (_, name, entry)) in (1..).zip(here).skip(offset as usize) {
             if reply.add(INodeNo(*entry), next_offset, kind(*entry), name) {
                 break;
             }

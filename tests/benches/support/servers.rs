@@ -6,7 +6,6 @@ use std::process::Command;
 
 use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::guest::Error;
-use uo2cb_tests::host_programs;
 
 pub(crate) struct Server(Mount);
 
@@ -23,10 +22,7 @@ pub(crate) struct Usage {
 impl Server {
     /// Starts the daemon and creates the same tree that the null file system has.
     pub(crate) fn uo2cb(log: &Path) -> Result<Self, Error> {
-        let mut daemon = Command::new(host_programs::release_uo2cb()?);
-        daemon.arg("mount");
-        let log = log.to_str().ok_or("the temporary directory's path is not UTF-8")?;
-        let mount = Mount::start(daemon, &["--heartbeat-mode", "user", "--foreground", "--log", log])?;
+        let mount = Mount::for_benchmark(log)?;
         let cluster = mount.root().join("cluster/c");
         fs::create_dir(&cluster)?;
         uo2cb_tests::configfs_setup::node(&cluster.join("node/n1"), 1, "127.0.0.1", 7777, false)?;

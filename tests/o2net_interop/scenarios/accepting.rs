@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::o2net_wire::Handshake;
 
-use super::{LOST, PEER, SHUTDOWN, Scenario, expect_disconnect};
+use super::{PEER, Scenario, expect_closed_by_subject, expect_disconnect};
 use crate::o2net_interop::test_env::TestEnv;
 
 pub(super) const ALL: &[Scenario] = &[
@@ -81,9 +81,7 @@ fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
 fn rejoin(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
     env.subject.leave()?;
-    peer.closed()?;
-    env.expect_line(LOST)?;
-    env.expect_no_line(SHUTDOWN)?;
+    expect_closed_by_subject(env, &mut peer)?;
     let mut early = env.connect(PEER)?;
     early.closed_without_data()?;
     env.subject.start()?;

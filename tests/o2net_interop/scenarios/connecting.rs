@@ -9,7 +9,7 @@ use uo2cb_tests::o2net_wire::Handshake;
 
 use super::Scenario;
 use crate::o2net_interop::scripted_peer::Peer;
-use crate::o2net_interop::test_env::{TestEnv, WAIT_TIMEOUT};
+use crate::o2net_interop::test_env::{TestEnv, WAIT_TIMEOUT, wait};
 
 pub(super) const ALL: &[Scenario] = &[
     ("it connects to a lower number, which leaves", connect_and_leave),
@@ -45,7 +45,7 @@ fn accept(listener: &TcpListener) -> Result<Peer, Error> {
 }
 
 fn logged_twice(env: &TestEnv, text: &str) -> Result<(), Error> {
-    uo2cb_tests::nodes::wait(&format!("two lines {text}"), WAIT_TIMEOUT, || Ok(env.count(text) > 1))
+    wait(&format!("two lines {text}"), || Ok(env.count(text) > 1))
 }
 
 /// Accepts two connections from the subject. On each, reads the handshake, sends the next of `payloads` and
@@ -91,7 +91,7 @@ fn connect_and_leave(env: &mut TestEnv) -> Result<(), Error> {
 /// failure. Nine attempts should span 8 s. The test requires only 4 s, because log lines may arrive late.
 fn refused(env: &mut TestEnv) -> Result<(), Error> {
     env.up(LOWER)?;
-    uo2cb_tests::nodes::wait("nine attempts", WAIT_TIMEOUT, || Ok(env.count(STATE_7) > 8))?;
+    wait("nine attempts", || Ok(env.count(STATE_7) > 8))?;
     let lines = env.lines();
     let mut times = lines.iter().filter(|line| line.text.contains(STATE_7)).map(|line| line.at);
     let elapsed = times.next().zip(times.nth(7)).map_or(0.0, |(first, ninth)| (ninth - first).as_secs_f64());
@@ -113,8 +113,7 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
     drop(accept(&listener)?);
     // The subject sees either the peer's FIN, or the RST with which the closed socket answers the subject's
     // handshake.
-    let shutdowns = |env: &TestEnv| env.count(STATE_7) + env.count(STATE_8);
-    uo2cb_tests::nodes::wait("a line of the shutdown", WAIT_TIMEOUT, || Ok(shutdowns(env) > 0))?;
+    wait("a line of the shutdown", || Ok(env.count(STATE_7) + env.count(STATE_8) > 0))?;
     // The subject tries again after the reconnect delay.
     let mut peer = accept(&listener)?;
     peer.handshake()?;
@@ -161,8 +160,7 @@ fn garbage(env: &mut TestEnv) -> Result<(), Error> {
     logged_twice(env, CONNECTED)?;
     env.expect_line(LOST)?;
     env.expect_line(NO_CONNECTION)?;
-    for state in [STATE_7, STATE_8] {
-        env.expect_no_line(state)?;
-    }
+    env.expect_no_line(STATE_7)?;
+    env.expect_no_line(STATE_8)?;
     env.leave(LOWER)
 }

@@ -6,15 +6,17 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
+use uo2cb_sys::process_tree::to_pid;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::Kind;
 use uo2cb_tests::o2net_wire::{Handshake, Header, REQUEST};
-use uo2cb_tests::parallel;
+use uo2cb_tests::{host_programs, parallel};
 
-use super::{LOST, PEER, Scenario};
+use super::messages::{KEY, TIMEOUT};
+use super::{LOST, PEER, Scenario, UNHANDLED};
 use crate::o2net_interop::scripted_peer::Peer;
-use crate::o2net_interop::test_env::{SUBJECT, TestEnv, UNKNOWN_NODE, WAIT_TIMEOUT};
+use crate::o2net_interop::test_env::{SUBJECT, TestEnv, UNKNOWN_NODE, wait};
 
 pub(super) const ALL: &[Scenario] = &[
     ("a flood of strangers from changing ports", unknown_nodes),
@@ -45,16 +47,14 @@ struct Usage {
 impl Usage {
     fn of(env: &TestEnv) -> Result<Option<Self>, Error> {
         let Some(pid) = env.subject.pid() else { return Ok(None) };
-        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let resident = resident.ok_or("the daemon's status has no VmRSS")?.trim().trim_end_matches(" kB");
+        let resident = host_programs::resident_kib(pid)?;
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // User and system time, in hundredths of a second. Parse after the process name, which may contain
         // any character.
         let fields = stat.rsplit_once(')').ok_or("the daemon's stat has no name")?.1.split_whitespace();
         let ticks = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
         Ok(Some(Self {
-            resident: resident.parse()?,
+            resident,
             descriptors: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
             cpu: Duration::from_millis(ticks * 10),
         }))
@@ -94,11 +94,10 @@ pub(super) fn measured(
     if after.resident > before.resident + MAX_GROWTH_KIB {
         return Err("it takes memory".into());
     }
-    let same =
-        |env: &mut TestEnv| Ok(Usage::of(env)?.is_some_and(|now| now.descriptors <= before.descriptors));
-    uo2cb_tests::nodes::wait("descriptors as before", WAIT_TIMEOUT, || same(env))?;
+    let released = || Ok(Usage::of(env)?.is_some_and(|now| now.descriptors <= before.descriptors));
+    wait("descriptors as before", released)?;
     // Working off the backlog may take a while.
-    uo2cb_tests::nodes::wait("a second with little CPU use", WAIT_TIMEOUT, || {
+    wait("a second with little CPU use", || {
         let (baseline, begin) = (Usage::of(env)?, Instant::now());
         std::thread::sleep(Duration::from_secs(1));
         let used = Usage::of(env)?.zip(baseline).map(|(now, baseline)| now.cpu.saturating_sub(baseline.cpu));
@@ -108,7 +107,7 @@ pub(super) fn measured(
 
 /// Checks that there were `count` log lines with the text `of`, including the lines that were suppressed.
 fn counted(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
-    let total = |env: &TestEnv| -> usize {
+    let total = || -> usize {
         let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
         let (mut total, mut last) = (0, false);
         for line in env.lines() {
@@ -124,15 +123,13 @@ fn counted(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
     };
     // Each connect timeout may cost one line, because the subject may then drop a half-established connection
     // without logging it.
-    let least = |env: &TestEnv| count.saturating_sub(env.count("No connection established with node"));
-    uo2cb_tests::nodes::wait(&format!("{count} times {of:?}, said or counted"), WAIT_TIMEOUT, || {
-        Ok(total(env) >= least(env))
-    })?;
-    let (logged, total) = (env.count(of), total(env));
+    let least = || count.saturating_sub(env.count("No connection established with node"));
+    wait(&format!("{count} times {of:?}, said or counted"), || Ok(total() >= least()))?;
+    let (logged, total) = (env.count(of), total());
     // Allow twice as many lines from a kernel. It may check and log the same handshake a second time before
     // it has closed the rejected connection.
     let most = if env.kind == Kind::Kernel { 2 * count } else { count };
-    if !(least(env)..=most).contains(&total) {
+    if !(least()..=most).contains(&total) {
         return Err(format!("{total} times {of:?}, and there were {count}").into());
     }
     let few = env.kind == Kind::Kernel || logged <= 2 * LOG_BURST;
@@ -198,17 +195,14 @@ fn mismatches(env: &mut TestEnv) -> Result<(), Error> {
         }
         Ok(count)
     })?;
-    counted(
-        env,
-        "uses a network idle timeout of 6000 ms, but we use 5000 ms locally. Disconnecting.",
-        count,
-    )?;
+    let line = "uses a network idle timeout of 6000 ms, but we use 5000 ms locally. Disconnecting.";
+    counted(env, line, count)?;
     env.connected(PEER).map(drop)
 }
 
 fn requests(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
-    let request = |number| Header { magic: REQUEST, kind: 9, number, ..Header::default() }.with(&[7; 40]);
+    let request = |number| Header { number, ..UNHANDLED }.with(&[7; 40]);
     let count = if env.kind == Kind::Kernel { 5000 } else { 200_000 };
     let requests: Vec<_> = (0..count).map(request).collect();
     measured(env, |_| peer.pipeline(&requests, 1).map(|()| requests.len()))?;
@@ -219,12 +213,7 @@ fn requests(env: &mut TestEnv) -> Result<(), Error> {
 fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
     let count = flood_size(env, 100_000);
-    let request = Header {
-        magic: REQUEST,
-        kind: super::messages::TIMEOUT,
-        key: super::messages::KEY,
-        ..Header::default()
-    };
+    let request = Header { magic: REQUEST, kind: TIMEOUT, key: KEY, ..Header::default() };
     let requests: Vec<_> = (0..count).map(|number| request.with(&[[6, 7, 8][number % 3]])).collect();
     measured(env, |_| peer.pipeline(&requests, 0).map(|()| count))?;
     counted(env, "o2hb: receive negotiate timeout message from node", count)?;
@@ -235,7 +224,7 @@ fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
 /// Runs `action` while all `peers` send requests as fast as possible. Returns the result of `action` and the
 /// number of requests sent.
 fn busy<T>(peers: &mut [Peer], action: impl FnOnce() -> Result<T, Error>) -> Result<(T, usize), Error> {
-    let requests = vec![Header { magic: REQUEST, kind: 9, ..Header::default() }.with(&[7; 40]); 1000];
+    let requests = vec![UNHANDLED.with(&[7; 40]); 1000];
     let stop = AtomicBool::new(false);
     let send_all = &|peer: &mut Peer| {
         let mut count = 0;
@@ -284,8 +273,7 @@ fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
 /// If the daemon is out of file descriptors, a new connection waits. The daemon accepts it as soon as a
 /// descriptor is available, even if the other connections are busy.
 fn out_of_descriptors(env: &mut TestEnv) -> Result<(), Error> {
-    let pid = env.subject.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-    let Some(pid) = pid else {
+    let Some(pid) = env.subject.pid().and_then(to_pid) else {
         println!("    skipped: the kernel has no such limit");
         return Ok(());
     };

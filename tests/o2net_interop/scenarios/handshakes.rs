@@ -1,9 +1,9 @@
 //! Scenarios that test the validation of o2net handshakes.
 
 use uo2cb_tests::guest::Error;
-use uo2cb_tests::o2net_wire::{Handshake, Header, KEEP_REQUEST, REQUEST, keepalive};
+use uo2cb_tests::o2net_wire::{Handshake, Header, KEEP_REQUEST, keepalive};
 
-use super::{LOST, PEER, Scenario, expect_disconnect};
+use super::{LOST, PEER, Scenario, UNHANDLED, expect_disconnect};
 use crate::o2net_interop::test_env::TestEnv;
 
 pub(super) const ALL: &[Scenario] = &[
@@ -36,9 +36,8 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
         (Handshake { keepalive: 900, heartbeat: 10000, ..valid }, keepalive),
     ] {
         expect_rejected(env, &handshake.bytes(), reason)?;
-        for other in [LOST, "shutdown, state"] {
-            env.expect_no_line(other)?;
-        }
+        env.expect_no_line(LOST)?;
+        env.expect_no_line("shutdown, state")?;
         env.settled()?;
     }
     // The next valid handshake is accepted immediately.
@@ -86,7 +85,7 @@ fn duplicate(env: &mut TestEnv) -> Result<(), Error> {
 fn with_message(env: &mut TestEnv) -> Result<(), Error> {
     env.mark();
     let mut peer = env.connect(PEER)?;
-    let request = Header { magic: REQUEST, kind: 9, key: 1, number: 3, ..Header::default() };
+    let request = Header { key: 1, number: 3, ..UNHANDLED };
     peer.send(&[Handshake::VALID.bytes(), keepalive(KEEP_REQUEST), request.bytes()].concat());
     peer.handshake()?;
     env.expect_line("o2net: Accepted connection from node n6 (num 6)")?;
@@ -95,19 +94,15 @@ fn with_message(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The first 32 bytes are parsed as a handshake with a different version. The rest is ignored.
 fn garbage(env: &mut TestEnv) -> Result<(), Error> {
-    let request = Header { magic: REQUEST, kind: 9, ..Header::default() };
     for bytes in [
         vec![0xff; 32],
         vec![0; 32],
         b"GET / HTTP/1.0\r\nHost: 10.9.0.5\r\n\r\n".to_vec(),
-        request.with(&[1; 4000]),
+        UNHANDLED.with(&[1; 4000]),
     ] {
         let version = bytes.first_chunk().map_or(0, |version| u64::from_be_bytes(*version));
-        expect_rejected(
-            env,
-            &bytes,
-            &format!("Advertised net protocol version {version} but 11 is required"),
-        )?;
+        let reason = format!("Advertised net protocol version {version} but 11 is required");
+        expect_rejected(env, &bytes, &reason)?;
         env.settled()?;
     }
     env.connected(PEER).map(drop)

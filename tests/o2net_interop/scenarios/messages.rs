@@ -6,7 +6,7 @@ use uo2cb_tests::o2net_wire::{
     HEADER, Header, KEEP_REQUEST, KEEP_RESPONSE, PAYLOAD_MAX, REQUEST, STATUS, keepalive,
 };
 
-use super::{LOST, PEER, SHUTDOWN, Scenario, expect_disconnect};
+use super::{LOST, PEER, SHUTDOWN, Scenario, UNHANDLED, expect_disconnect};
 use crate::o2net_interop::scripted_peer::{Peer, Received};
 use crate::o2net_interop::test_env::TestEnv;
 
@@ -75,14 +75,14 @@ fn unhandled(env: &mut TestEnv) -> Result<(), Error> {
         (Header { kind: u16::MAX, key: u32::MAX, ..request }, vec![1]),
         (Header { kind: TIMEOUT, key: 0xdead_beef, number: 3, ..request }, vec![PEER]),
         (Header { kind: APPROVAL + 1, key: KEY, number: 4, ..request }, vec![PEER]),
-        (Header { kind: 9, pad: 0x1234, sys: 5, status: 6, number: 5, ..request }, Vec::new()),
-        (Header { kind: 9, number: 6, ..request }, vec![7; PAYLOAD_MAX]),
+        (Header { pad: 0x1234, sys: 5, status: 6, number: 5, ..UNHANDLED }, Vec::new()),
+        (Header { number: 6, ..UNHANDLED }, vec![7; PAYLOAD_MAX]),
     ] {
         peer.send(&request.with(&data));
         expect_status(&mut peer, request, 1)?;
     }
     // Pipelined requests are answered in order.
-    let requests = (0..100).map(|number| Header { kind: 9, number, ..request });
+    let requests = (0..100).map(|number| Header { number, ..UNHANDLED });
     peer.send(&requests.clone().flat_map(|request| request.with(b"data")).collect::<Vec<_>>());
     requests.into_iter().try_for_each(|request| expect_status(&mut peer, request, 1))
 }
@@ -141,7 +141,7 @@ fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
-    let long = Header { magic: REQUEST, kind: 9, length: 100, ..Header::default() };
+    let long = Header { length: 100, ..UNHANDLED };
     for bytes in [keepalive(KEEP_REQUEST)[..10].to_vec(), long.bytes()] {
         for reset in [false, true] {
             let mut peer = env.connected(PEER)?;
@@ -174,7 +174,7 @@ fn flood(env: &mut TestEnv) -> Result<(), Error> {
 /// working.
 fn never_reads(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
-    let request = Header { magic: REQUEST, kind: 9, ..Header::default() }.bytes().repeat(1000);
+    let request = UNHANDLED.bytes().repeat(1000);
     let mut sent = 0;
     super::floods::measured(env, |_| {
         sent = peer.flood(&request, 64 << 20)?;
@@ -185,14 +185,13 @@ fn never_reads(env: &mut TestEnv) -> Result<(), Error> {
     }
     env.expect_no_line(LOST)?;
     // Once the peer reads, the subject answers all requests that it has received.
-    let request = Header { magic: REQUEST, kind: 9, ..Header::default() };
     peer.mute = true;
     for _ in 0..sent / HEADER {
-        expect_status(&mut peer, request, 1)?;
+        expect_status(&mut peer, UNHANDLED, 1)?;
     }
     if sent % HEADER > 0 {
-        peer.send(&request.bytes()[sent % HEADER..]);
-        expect_status(&mut peer, request, 1)?;
+        peer.send(&UNHANDLED.bytes()[sent % HEADER..]);
+        expect_status(&mut peer, UNHANDLED, 1)?;
     }
     peer.mute = false;
     env.expect_no_line(LOST)

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use uo2cb_tests::guest::Error;
-use uo2cb_tests::o2net_wire::{Header, REQUEST};
+use uo2cb_tests::o2net_wire::Header;
 
-use super::{LOST, PEER, SHUTDOWN, Scenario};
+use super::{LOST, PEER, SHUTDOWN, Scenario, UNHANDLED, expect_closed_by_subject};
 use crate::o2net_interop::test_env::TestEnv;
 
 pub(super) const ALL: &[Scenario] = &[
@@ -40,7 +40,7 @@ fn silent(env: &mut TestEnv) -> Result<(), Error> {
 
 fn half(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
-    let request = Header { magic: REQUEST, kind: 9, number: 5, ..Header::default() };
+    let request = Header { number: 5, ..UNHANDLED };
     peer.send(&request.bytes()[..10]);
     expect_idle(env)?;
     peer.send(&request.bytes()[10..]);
@@ -51,7 +51,7 @@ fn half(env: &mut TestEnv) -> Result<(), Error> {
 /// Only complete messages reset the idle timer. Single bytes do not.
 fn slow(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
-    let request = Header { magic: REQUEST, kind: 9, number: 5, ..Header::default() };
+    let request = Header { number: 5, ..UNHANDLED };
     let message = request.with(&[0; 60]);
     let begin = Instant::now();
     let (mut sent, mut logged) = (0, false);
@@ -68,14 +68,11 @@ fn slow(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line(SHUTDOWN)
 }
 
-/// When a peer stops heartbeating, the subject closes the connection. It logs the `LOST` line, but no
-/// `SHUTDOWN` line.
+/// When a peer stops heartbeating, the subject closes the connection.
 fn dies(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connected(PEER)?;
     env.beats.silence(PEER);
-    peer.closed()?;
-    env.expect_line(LOST)?;
-    env.expect_no_line(SHUTDOWN)?;
+    expect_closed_by_subject(env, &mut peer)?;
     env.alive(PEER, false)?;
     env.up(PEER)?;
     env.connected(PEER).map(drop)
@@ -87,9 +84,7 @@ fn dies(env: &mut TestEnv) -> Result<(), Error> {
 fn restarts(env: &mut TestEnv) -> Result<(), Error> {
     let mut old = env.connected(PEER)?;
     env.beats.up(PEER);
-    old.closed()?;
-    env.expect_line(LOST)?;
-    env.expect_no_line(SHUTDOWN)?;
+    expect_closed_by_subject(env, &mut old)?;
     env.alive(PEER, true)?;
     env.connected(PEER).map(drop)
 }

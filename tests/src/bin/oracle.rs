@@ -37,7 +37,7 @@ fn print() -> Result<(), Error> {
             every.map_or_else(|| OpList::load(arg.as_ref()), Ok)?
         });
     }
-    let series = std::env::var("UO2CB_GUEST_KERNEL").unwrap_or_else(|_| guest::DEFAULT_SERIES.into());
+    let series = guest::default_series();
     for (list, results) in lists.iter().zip(oracle::run_lists(&series, tree, &lists, &Monitor::default())?) {
         println!("# {}", list.name);
         for ((_, operation), result) in list.operations().zip(results) {

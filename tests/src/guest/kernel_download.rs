@@ -9,17 +9,16 @@ use uo2cb::core::Release;
 use uo2cb::vm::Kernel;
 
 use super::Error;
-use crate::host_programs;
+use crate::host_programs::{output, target_dir};
 
-/// The environment variable that overrides the default kernel series, for example with `6.12` or [`NEWEST`].
-const SERIES_VARIABLE: &str = "UO2CB_GUEST_KERNEL";
 /// The series that guests boot by default.
 pub const DEFAULT_SERIES: &str = "6.1";
 /// The newest kernel available for Debian stable.
 pub const NEWEST: &str = "newest";
 
-pub(super) fn default_series() -> String {
-    std::env::var(SERIES_VARIABLE).unwrap_or_else(|_| DEFAULT_SERIES.into())
+/// The value of `UO2CB_GUEST_KERNEL`, for example `6.12` or [`NEWEST`], or else [`DEFAULT_SERIES`].
+pub fn default_series() -> String {
+    std::env::var("UO2CB_GUEST_KERNEL").unwrap_or_else(|_| DEFAULT_SERIES.into())
 }
 
 /// The version of the kernel that guests of this series boot. Downloads the kernel if necessary.
@@ -44,7 +43,7 @@ pub(super) fn get(series: &str) -> Result<Kernel, Error> {
 pub(super) fn directory(series: &str) -> Result<PathBuf, Error> {
     let name =
         if series == DEFAULT_SERIES { "guest-kernel".into() } else { format!("guest-kernel-{series}") };
-    let target = host_programs::target_dir()?;
+    let target = target_dir()?;
     let cache = target.join(&name);
     if !cache.is_dir() {
         // The lock makes concurrent threads and processes share one download.
@@ -74,9 +73,9 @@ fn fetch(cache: &Path, series: &str) -> Result<(), Error> {
     };
     let (downloaded, extracted) = (work.path().join("loaded"), work.path().join("unpacked"));
     fs::create_dir(&downloaded)?;
-    host_programs::output(apt.command("apt-get").arg("download").args(&packages).current_dir(&downloaded))?;
+    output(apt.command("apt-get").arg("download").args(&packages).current_dir(&downloaded))?;
     for file in fs::read_dir(&downloaded)? {
-        host_programs::output(Command::new("dpkg").arg("-x").arg(file?.path()).arg(&extracted))?;
+        output(Command::new("dpkg").arg("-x").arg(file?.path()).arg(&extracted))?;
     }
     Ok(fs::rename(&extracted, cache)?)
 }
@@ -90,7 +89,7 @@ impl Apt {
     fn backports(host: &Self, dir: &Path) -> Result<Self, Error> {
         let format =
             ["indextargets", "--format", "$(RELEASE) $(REPO_URI)", "Created-By: Packages", "Origin: Debian"];
-        let archives = host_programs::output(host.command("apt-get").args(format))?;
+        let archives = output(host.command("apt-get").args(format))?;
         // Use the mirror of the main suite. Other suites, such as the security updates, may be on different
         // mirrors.
         let main = archives
@@ -112,7 +111,7 @@ impl Apt {
             option("Dir::Cache", &dir.join("cache")),
             "-oAcquire::Languages=none".into(),
         ]);
-        host_programs::output(apt.command("apt-get").args(["-qq", "--error-on=any", "update"]))?;
+        output(apt.command("apt-get").args(["-qq", "--error-on=any", "update"]))?;
         Ok(apt)
     }
 
@@ -136,8 +135,7 @@ impl Apt {
     }
 
     fn search(&self, pattern: &str) -> Result<Vec<String>, Error> {
-        let found =
-            host_programs::output(self.command("apt-cache").args(["search", "--names-only", pattern]))?;
+        let found = output(self.command("apt-cache").args(["search", "--names-only", pattern]))?;
         Ok(found.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect())
     }
 }

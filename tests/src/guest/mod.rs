@@ -25,7 +25,7 @@ use uo2cb::vm::Initramfs;
 
 use crate::dedicated_thread::Worker;
 use crate::log_lines::Line;
-pub use kernel_download::{DEFAULT_SERIES, NEWEST, release};
+pub use kernel_download::{DEFAULT_SERIES, NEWEST, default_series, release};
 pub use program_upload::Program;
 use shell::{DRAIN_TIMEOUT, Shell};
 
@@ -51,7 +51,7 @@ pub fn can_boot() -> Result<(), Error> {
     let qemu = Command::new(QEMU).arg("-version").stdout(Stdio::null()).status();
     qemu.map_err(|error| format!("no {QEMU} (package qemu-system-x86): {error}"))?;
     crate::host_programs::busybox()?;
-    kernel_download::directory(&kernel_download::default_series()).map(drop)
+    kernel_download::directory(&default_series()).map(drop)
 }
 
 /// The error type of all test helpers.
@@ -69,8 +69,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Sets the kernel series, such as [`DEFAULT_SERIES`] or [`NEWEST`]. The default is the value of
-    /// `UO2CB_GUEST_KERNEL`, or else [`DEFAULT_SERIES`].
+    /// Sets the kernel series, such as [`DEFAULT_SERIES`] or [`NEWEST`], in place of [`default_series`].
     #[must_use]
     pub fn kernel(mut self, series: &str) -> Self {
         self.software.series = Some(series.to_owned());
@@ -190,7 +189,7 @@ struct Software {
 
 impl Software {
     fn series(&self) -> String {
-        self.series.clone().unwrap_or_else(kernel_download::default_series)
+        self.series.clone().unwrap_or_else(default_series)
     }
 
     /// Boots the kernel. `environment` holds the environment variables for the guest's `init.sh`.

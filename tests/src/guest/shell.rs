@@ -1,12 +1,12 @@
 //! The shell on the guest's second serial port.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::process::{Child, ChildStdin};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use super::Error;
-use crate::log_lines::Lines;
+use crate::log_lines::{Lines, read_lines};
 
 /// Prefix of the line that terminates a command's output and carries its exit status.
 const DONE: &str = "@@done ";
@@ -31,14 +31,7 @@ impl Shell {
             return Err("qemu was started without pipes".into());
         };
         let (sender, lines) = channel();
-        std::thread::spawn(move || {
-            for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                let line = String::from_utf8_lossy(&line).trim_end_matches('\r').to_owned();
-                if sender.send(line).is_err() {
-                    break;
-                }
-            }
-        });
+        std::thread::spawn(move || read_lines(output).try_for_each(|line| sender.send(line)));
         Ok(Self { input, lines, console: Lines::collect(console) })
     }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use uo2cb::control::{Client, sockets_in};
 use uo2cb::{CRASH_STATUS, FastClock};
@@ -17,7 +17,7 @@ use crate::partition::NodeExit;
 use crate::switch::netns::NetNamespace;
 
 use super::cluster::{self, Call, Cluster, Region};
-use super::{Kind, Node, wait_for};
+use super::{Node, wait_for};
 
 /// How long to wait for the last log lines of an exited daemon, or for the first output of `uo2cb hold`.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -97,10 +97,6 @@ impl DaemonNode {
         Ok(daemon)
     }
 
-    fn drain_log(&self) {
-        self.log.wait_for_eof(OUTPUT_TIMEOUT);
-    }
-
     /// Returns the lines collected so far. A fast clock skips idle time, so the real time at which a line was
     /// read is meaningless. In that case each line gets the time of the timestamp in its text.
     fn timed(&self, lines: &Lines) -> Vec<Line> {
@@ -113,10 +109,6 @@ impl DaemonNode {
 }
 
 impl Node for DaemonNode {
-    fn kind(&self) -> Kind {
-        Kind::Daemon
-    }
-
     fn run(&mut self, command: &str) -> Result<String, Error> {
         let (tree, mut shell) = (self.mount.root(), host_programs::shell(command)?);
         shell.env("UO2CB_RUNTIME_DIR", &self.runtime);
@@ -134,16 +126,15 @@ impl Node for DaemonNode {
         self.netns.run(move || cluster::apply(&root, &calls))?
     }
 
-    fn start(&mut self) -> Result<(Instant, Duration), Error> {
+    fn start(&mut self) -> Result<(), Error> {
         if self.members.is_empty() {
             return super::start(self);
         }
         let path = self.region.path();
         let link = |node: &u8| Call::Link(format!("cluster/c/node/n{node}"), format!("{path}/n{node}"));
-        let calls: Vec<_> =
-            [Call::Mkdir(path.clone())].into_iter().chain(self.members.iter().map(link)).collect();
-        self.call(&calls)?;
-        Ok((Instant::now(), Duration::ZERO))
+        let mut calls = vec![Call::Mkdir(path.clone())];
+        calls.extend(self.members.iter().map(link));
+        self.call(&calls)
     }
 
     fn leave_async(&mut self) -> Result<(), Error> {
@@ -187,7 +178,7 @@ impl Node for DaemonNode {
 
     fn kill(&mut self) -> Result<(), Error> {
         self.mount.kill()?;
-        self.drain_log();
+        self.log.wait_for_eof(OUTPUT_TIMEOUT);
         self.exit = Some(NodeExit::Killed);
         Ok(())
     }
@@ -213,12 +204,10 @@ impl Node for DaemonNode {
     fn try_wait(&mut self) -> Result<Option<NodeExit>, Error> {
         if self.exit.is_none() {
             if let Some(status) = self.mount.try_wait()? {
-                self.drain_log();
-                let fenced = status.code() == Some(CRASH_STATUS);
-                self.exit = Some(if fenced {
-                    NodeExit::Fenced
-                } else {
-                    NodeExit::Other(format!("our daemon: {status}"))
+                self.log.wait_for_eof(OUTPUT_TIMEOUT);
+                self.exit = Some(match status.code() {
+                    Some(CRASH_STATUS) => NodeExit::Fenced,
+                    _ => NodeExit::Other(format!("our daemon: {status}")),
                 });
             }
         }

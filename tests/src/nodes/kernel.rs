@@ -4,14 +4,14 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::guest::{Builder, DEBUGFS, Error, Guest, TREE};
 use crate::log_lines::{self, Line};
 use crate::partition::NodeExit;
 
+use super::Node;
 use super::cluster::{self, Call, Cluster, Region};
-use super::{Kind, Node};
 
 const BOOT_TIMEOUT: Duration = Duration::from_secs(300);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
@@ -20,7 +20,7 @@ const SORRY: &str = "ocfs2 is very sorry to be fencing this system";
 
 pub struct KernelNode {
     /// The guest. Its console remains readable after it has exited.
-    pub guest: Guest,
+    guest: Guest,
     monitor: PathBuf,
     exit: Option<NodeExit>,
     /// Whether the guest self-fences by panicking. If so, the test kills QEMU as soon as the kernel logs that
@@ -37,8 +37,7 @@ impl KernelNode {
         let guest = guest.module("ocfs2_nodemanager").disk(cluster.image()).setup("dmesg -n 7");
         let socket = format!("unix:{},server=on,wait=off", monitor.display());
         let guest = guest.argument("-monitor").argument(&socket);
-        let guest = cluster.switch.guest(cluster::port(node), guest)?;
-        let guest = guest.boot(BOOT_TIMEOUT)?;
+        let guest = cluster.switch.guest(cluster::port(node), guest)?.boot(BOOT_TIMEOUT)?;
         let mut kernel = Self { guest, monitor, exit: None, panics: false };
         let (path, Region { start_block, blocks, .. }) = (cluster.region.path(), &cluster.region);
         let variables = format!("r={TREE}/{path} disk=/dev/vda start={start_block} blocks={blocks}");
@@ -55,13 +54,13 @@ impl KernelNode {
         self.run("echo 0 > /proc/sys/kernel/panic")?;
         self.call(&[Call::Write("cluster/c/fence_method".into(), "panic".into())])
     }
+
+    fn has_logged_fence(&self) -> bool {
+        self.guest.console().iter().any(|line| line.text.contains(SORRY))
+    }
 }
 
 impl Node for KernelNode {
-    fn kind(&self) -> Kind {
-        Kind::Kernel
-    }
-
     fn run(&mut self, command: &str) -> Result<String, Error> {
         Ok(self.guest.run(command, COMMAND_TIMEOUT)?.join("\n"))
     }
@@ -70,7 +69,7 @@ impl Node for KernelNode {
         self.run(&cluster::command(calls)).map(drop)
     }
 
-    fn start(&mut self) -> Result<(Instant, Duration), Error> {
+    fn start(&mut self) -> Result<(), Error> {
         super::start(self)
     }
 
@@ -120,15 +119,13 @@ impl Node for KernelNode {
 
     fn try_wait(&mut self) -> Result<Option<NodeExit>, Error> {
         if self.exit.is_none() {
-            let sorry = self.guest.console().iter().any(|line| line.text.contains(SORRY));
-            if self.panics && sorry {
+            if self.panics && self.has_logged_fence() {
                 self.kill()?;
                 self.exit = Some(NodeExit::Fenced);
             } else if let Some(status) = self.guest.try_wait()? {
                 // Search for the fencing message again. The console output is certain to be complete only now
                 // that QEMU has exited.
-                let sorry = self.guest.console().iter().any(|line| line.text.contains(SORRY));
-                let fenced = status.success() && sorry;
+                let fenced = status.success() && self.has_logged_fence();
                 self.exit =
                     Some(if fenced { NodeExit::Fenced } else { NodeExit::Other(format!("QEMU: {status}")) });
             }

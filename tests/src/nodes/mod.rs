@@ -38,8 +38,6 @@ impl Kind {
 
 /// Controls and inspects a node. Operations on a node that has exited fail.
 pub trait Node: Send {
-    fn kind(&self) -> Kind;
-
     /// Runs a shell command on the node and returns its output. `$c` is the cluster directory, `$r` the
     /// region directory and `$debug` the debugfs root. `$disk`, `$start` and `$blocks` give the location of
     /// the region.
@@ -48,8 +46,8 @@ pub trait Node: Send {
     /// Applies calls to the node's tree. If one fails, the error includes the errno's message.
     fn call(&mut self, calls: &[Call]) -> Result<(), Error>;
 
-    /// Creates and starts the region. Returns the start time and how long the region took to become steady.
-    fn start(&mut self) -> Result<(Instant, Duration), Error>;
+    /// Creates and starts the region. Returns when the region is steady.
+    fn start(&mut self) -> Result<(), Error>;
 
     /// Enables a log mask, such as `QUORUM`.
     fn enable_log_mask(&mut self, mask: &str) -> Result<(), Error>;
@@ -101,19 +99,17 @@ pub trait Node: Send {
 }
 
 /// Implements [`Node::start`] for the disk heartbeat.
-fn start(node: &mut dyn Node) -> Result<(Instant, Duration), Error> {
+fn start(node: &mut dyn Node) -> Result<(), Error> {
     node.run(
         "mkdir $r && echo 512 >$r/block_bytes && echo $start >$r/start_block && echo $blocks >$r/blocks",
     )?;
-    let begin = Instant::now();
-    node.run("exec 7<>$disk; echo 7 >$r/dev && exec 7>&-")?;
-    Ok((begin, begin.elapsed()))
+    node.run("exec 7<>$disk; echo 7 >$r/dev && exec 7>&-").map(drop)
 }
 
 /// Checks that this host permits the network namespaces and FUSE mounts that nodes need.
-pub fn can_run() -> Result<(), String> {
+pub fn can_run() -> Result<(), Error> {
     netns::can_run()?;
-    uo2cb::mountpoint::may_mount(false).map_err(|error| error.to_string())
+    Ok(uo2cb::mountpoint::may_mount(false)?)
 }
 
 /// Parses the node numbers in a debugfs file.

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process};
 use uo2cb_core::heartbeat::disk::PERIOD;
 
 use super::args::Args;
@@ -45,7 +45,7 @@ impl Probe {
         let mut command = Command::new("/proc/self/exe");
         command.arg("--one").args(self.paths.to_args()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn()?;
-        let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw).ok_or(Failure::Invalid)?;
+        let pid = Pid::from_child(&process);
         let (Some(mut input), Some(mut output)) = (process.stdin.take(), process.stdout.take()) else {
             return Err(Failure::Invalid);
         };
@@ -92,9 +92,7 @@ impl Probe {
         while Instant::now() < until {
             let text = std::fs::read_to_string(&path)?;
             let call = text.split(' ').next().and_then(|word| word.parse().ok());
-            if call.is_some_and(|call: i64| {
-                [libc::SYS_write, libc::SYS_unlinkat, libc::SYS_mkdirat].contains(&call)
-            }) {
+            if matches!(call, Some(libc::SYS_write | libc::SYS_unlinkat | libc::SYS_mkdirat)) {
                 return Ok(String::new());
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -166,11 +164,6 @@ fn sleep(args: &mut Args<'_>) -> OpResult {
     let seconds: f64 = args.number()?;
     std::thread::sleep(Duration::try_from_secs_f64(seconds).map_err(|_| Failure::Invalid)?);
     Ok(String::new())
-}
-
-/// Makes the kernel kill this process when its parent exits.
-pub(super) fn die_with_parent() -> std::io::Result<()> {
-    Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
 /// Restores the default action of the termination signals. The tests may have inherited some as ignored, for

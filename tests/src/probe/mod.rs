@@ -33,7 +33,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::ExitCode;
 
 use rustix::io::Errno;
-use rustix::process::{Gid, Uid};
+use rustix::process::{Gid, Signal, Uid, set_parent_process_death_signal};
 use rustix::thread;
 
 use args::Args;
@@ -123,7 +123,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let outcome = match args.as_slice() {
         [flag, root] if flag == "--clean" => tree_reset::clean(root.as_ref()),
         [flag, rest @ ..] if flag == "--one" => BasePaths::parse(rest).and_then(|paths| {
-            background_ops::die_with_parent()?;
+            set_parent_process_death_signal(Some(Signal::KILL))?;
             background_ops::reset_signals()?;
             background_ops::catch_signal()?;
             run(paths)

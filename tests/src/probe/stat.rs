@@ -1,6 +1,6 @@
 //! Probe operations for stat(2) and statfs(2). Their results omit values that vary between runs.
 
-use rustix::fs::{self, AtFlags, CWD, Stat};
+use rustix::fs::{self, AtFlags, CWD, Stat, StatFs};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::args::Args;
@@ -25,17 +25,20 @@ impl Probe {
             "ltimes" => self.times(args, AtFlags::SYMLINK_NOFOLLOW),
             "atimes" => atimes(args),
             "statfs" => {
-                let fs = fs::statfs(args.path()?)?;
+                let StatFs {
+                    f_bsize,
+                    f_frsize,
+                    f_blocks,
+                    f_bfree,
+                    f_bavail,
+                    f_files,
+                    f_ffree,
+                    f_namelen,
+                    ..
+                } = fs::statfs(args.path()?)?;
                 Ok(format!(
-                    "bsize={} frsize={} blocks={} bfree={} bavail={} files={} ffree={} namelen={}",
-                    fs.f_bsize,
-                    fs.f_frsize,
-                    fs.f_blocks,
-                    fs.f_bfree,
-                    fs.f_bavail,
-                    fs.f_files,
-                    fs.f_ffree,
-                    fs.f_namelen
+                    "bsize={f_bsize} frsize={f_frsize} blocks={f_blocks} bfree={f_bfree} bavail={f_bavail} \
+                     files={f_files} ffree={f_ffree} namelen={f_namelen}"
                 ))
             }
             "fstype" => Ok(format!("{:x}", fs::statfs(args.path()?)?.f_type)),
@@ -50,8 +53,8 @@ impl Probe {
         let name = args.token()?;
         let times = Times::of(&stat(args, AtFlags::SYMLINK_NOFOLLOW)?);
         self.marks.insert(name.to_owned(), times);
-        let start = coarse_now();
-        while coarse_now() == start {
+        let start = clock_gettime(ClockId::RealtimeCoarse);
+        while clock_gettime(ClockId::RealtimeCoarse) == start {
             std::thread::yield_now();
         }
         Ok(String::new())
@@ -81,11 +84,6 @@ impl Times {
             change: join(stat.st_ctime, stat.st_ctime_nsec),
         }
     }
-}
-
-fn coarse_now() -> (i64, i64) {
-    let now = clock_gettime(ClockId::RealtimeCoarse);
-    (now.tv_sec, now.tv_nsec)
 }
 
 fn relation(left: i128, right: i128) -> char {

@@ -32,9 +32,7 @@ pub(super) fn clean(root: &Path) -> io::Result<()> {
 /// Removes the contents of `directory` depth first. Ignores errors, because default groups and attributes
 /// cannot be removed.
 fn empty(directory: &Path) {
-    let Ok(entries) = fs::read_dir(directory) else {
-        return;
-    };
+    let Ok(entries) = fs::read_dir(directory) else { return };
     let paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     for path in &paths {
         let _ = unlinkat(CWD, path, AtFlags::empty());

@@ -28,10 +28,8 @@ const CONNECTION_EVENTS: [(&str, &str); 7] = [
 impl Topic {
     pub(super) fn events(self, log: Vec<Line>, nodes: &[u8]) -> Vec<(Instant, String)> {
         let strip_prefix = |Line { at, text }: Line| {
-            let text = log_lines::kernel_message(&text)
-                .unwrap_or_else(|| log_lines::daemon_message(&text))
-                .to_owned();
-            Line { at, text }
+            let text = log_lines::kernel_message(&text).unwrap_or_else(|| log_lines::daemon_message(&text));
+            Line { at, text: text.to_owned() }
         };
         let lines = log_lines::expand_repeats(log.into_iter().map(strip_prefix).collect()).into_iter();
         let event = |text: &str| match self {

@@ -38,7 +38,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::disk_latency_monitor::DiskLatency;
 use crate::guest::Error;
 use crate::host_programs;
-use crate::log_lines::Line;
+use crate::log_lines::{self, Line};
 use crate::nodes::cluster::{Cluster, address, port};
 use crate::nodes::{Node, wait_for};
 use crate::o2net_wire::{Capture, Header, KEEP_REQUEST, KEEP_RESPONSE};
@@ -86,7 +86,7 @@ pub trait Target: Send {
     /// Returns text to print when a scenario fails. The default is the tail of the log.
     fn diagnostics(&mut self) -> String {
         let log = self.log();
-        log[log.len().saturating_sub(80)..].iter().map(|line| format!("{}\n", line.text)).collect()
+        log_lines::join(&log[log.len().saturating_sub(80)..])
     }
 }
 
@@ -129,10 +129,9 @@ pub fn run_script(
     let mut steps = first.iter().map(String::as_str).chain(steps.lines());
     let result = steps.try_for_each(|line| runner.step(line));
     if result.is_err() {
-        runner
-            .nodes
-            .iter_mut()
-            .for_each(|(node, target)| println!("== {name}: {node}\n{}", target.diagnostics()));
+        for (node, target) in &mut runner.nodes {
+            println!("== {name}: {node}\n{}", target.diagnostics());
+        }
     }
     for (step, mut times) in runner.timings {
         times.sort_by(f64::total_cmp);
@@ -335,11 +334,8 @@ impl Runner<'_> {
             }
             ["part"] => {
                 self.last_action = now;
-                let ports = step
-                    .targets
-                    .iter()
-                    .map(|name| Ok(port(number(name)?)))
-                    .collect::<Result<Vec<_>, Error>>()?;
+                let ports = step.targets.iter().map(|name| number(name).map(port));
+                let ports = ports.collect::<Result<Vec<_>, _>>()?;
                 let pairs = ports.iter().flat_map(|from| ports.iter().map(|to| (*from, *to)));
                 self.cluster.switch.drop_traffic(pairs.filter(|(from, to)| from != to));
                 Ok(())
@@ -359,8 +355,7 @@ impl Runner<'_> {
     fn run(&mut self, step: &Step<'_>) -> Result<(), Error> {
         if step.targets.contains(&"host") {
             for (name, target) in &self.nodes {
-                let log: String = target.log().iter().map(|line| format!("{}\n", line.text)).collect();
-                std::fs::write(self.cluster.dir().join(name), log)?;
+                std::fs::write(self.cluster.dir().join(name), log_lines::join(&target.log()))?;
             }
         }
         // If the output is checked, ignore the exit status.
@@ -420,10 +415,8 @@ impl Runner<'_> {
         let own = address(number(name)?);
         // Returns (sent by this node, time in seconds) for each message with the magic number `magic`.
         let times = |magic| {
-            let fits = capture
-                .messages
-                .iter()
-                .filter(|message| message.header.is_some_and(|header| header.magic == magic));
+            let messages = capture.messages.iter();
+            let fits = messages.filter(|message| message.header.is_some_and(|header| header.magic == magic));
             fits.map(|message| (message.from.0 == own, message.at.as_secs_f64())).collect::<Vec<_>>()
         };
         let (requests, responses) = (times(KEEP_REQUEST), times(KEEP_RESPONSE));
@@ -503,7 +496,7 @@ fn mismatch(actual: &str, expected: &str) -> Error {
 }
 
 /// Seconds from `from` to `to`. The result is negative if `to` is earlier.
-fn seconds(from: Instant, to: Instant) -> f64 {
+pub fn seconds(from: Instant, to: Instant) -> f64 {
     to.saturating_duration_since(from).as_secs_f64() - from.saturating_duration_since(to).as_secs_f64()
 }
 
@@ -580,15 +573,10 @@ mod tests {
     fn scripts_are_parsed_into_sections_and_steps() {
         let text = "* first\n== a\n# no step\nn1: one &&\n    two\nn2 boots\n";
         let parsed = sections(text);
-        assert_eq!(
-            (&parsed[""][..], &parsed["a"][..]),
-            (&["* first".to_owned()][..], &["n1: one &&\n    two".to_owned(), "n2 boots".into()][..])
-        );
+        assert_eq!(parsed[""], ["* first"]);
+        assert_eq!(parsed["a"], ["n1: one &&\n    two", "n2 boots"]);
         let step = Step::parse("", "n1 | n2 sees n3 in 1..2.5 beats: a: b => c *").unwrap();
-        assert_eq!(
-            (&step.targets[..], step.any, &step.verb[..]),
-            (&["n1", "n2"][..], true, &["sees", "n3"][..])
-        );
+        assert_eq!((step.targets, step.any, step.verb), (vec!["n1", "n2"], true, vec!["sees", "n3"]));
         assert_eq!((step.body, step.expected), ("a: b", Some("c *")));
         let limits = step.limits.unwrap();
         assert_eq!((limits.since, limits.min, limits.max, limits.beats), ("in", 1.0, 2.5, true));

@@ -165,14 +165,8 @@ impl Process {
         let (path, own) = (self.root.join(region), format!("w{}-", self.number));
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         let names = self.timed(|| fs::read_dir(&path)?.map(name).collect::<io::Result<Vec<_>>>())?;
-        let links = |names: Vec<String>| {
-            names
-                .iter()
-                .filter(|name| name.starts_with(&own))
-                .map(|name| format!("{region}/{name}"))
-                .collect()
-        };
-        Ok(names.map(links))
+        let link = |name: &String| name.starts_with(&own).then(|| format!("{region}/{name}"));
+        Ok(names.map(|names| names.iter().filter_map(link).collect()))
     }
 
     fn list(&mut self, region: &str) -> Step {

@@ -73,8 +73,7 @@ pub fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
 
 /// Prints a line with a single write, so that a killed worker never leaves a partial line.
 fn report(line: &str) {
-    let done = io::stdout().lock().write_all(format!("{line}\n").as_bytes());
-    if done.is_err() {
+    if io::stdout().lock().write_all(format!("{line}\n").as_bytes()).is_err() {
         // The test has stopped reading this worker's output.
         std::process::exit(1);
     }

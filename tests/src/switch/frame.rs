@@ -55,17 +55,14 @@ pub(super) fn reset(frame: &[u8]) -> Option<Vec<u8>> {
     if incoming.flags & RST != 0 {
         return None;
     }
-    let mut tcp = Vec::new();
-    tcp.extend_from_slice(&incoming.to.1.to_be_bytes());
-    tcp.extend_from_slice(&incoming.from.1.to_be_bytes());
     let (seq, ack, flags) = if incoming.flags & ACK != 0 {
         (incoming.ack, 0, RST)
     } else {
         let taken = u32::try_from(incoming.data.len()).ok()? + (incoming.flags & (SYN | FIN)).count_ones();
         (0, incoming.seq.wrapping_add(taken), RST | ACK)
     };
-    tcp.extend_from_slice(&seq.to_be_bytes());
-    tcp.extend_from_slice(&ack.to_be_bytes());
+    let mut tcp = [incoming.to.1, incoming.from.1].map(u16::to_be_bytes).concat();
+    tcp.extend([seq, ack].map(u32::to_be_bytes).concat());
     tcp.extend_from_slice(&[5 << 4, flags, 0, 0, 0, 0, 0, 0]);
     let length = u16::try_from(tcp.len()).ok()?;
     let mut summed = [incoming.to.0.octets(), incoming.from.0.octets()].concat();

@@ -29,7 +29,9 @@ impl NetNamespace {
 
     /// Adds an IP address to the interface.
     pub fn add_address(&self, address: Ipv4Addr) -> Result<(), Error> {
-        self.run(move || ip(&format!("address add {address}/24 dev eth0")))?
+        let mut ip = Command::new("ip");
+        ip.args(["address", "add", &format!("{address}/24"), "dev", "eth0"]);
+        self.run(move || host_programs::output(&mut ip))?.map(drop)
     }
 
     /// Creates the interface of `node` with the node's address, and returns the file through which the switch
@@ -40,14 +42,10 @@ impl NetNamespace {
 }
 
 /// Checks that this process can create network namespaces.
-pub fn can_run() -> Result<(), String> {
+pub fn can_run() -> Result<(), Error> {
     if !rustix::process::geteuid().is_root() {
         return Err("it needs root".into());
     }
     // In a restricted container, even root may not create a namespace.
-    NetNamespace::new().map(drop).map_err(|error| error.to_string())
-}
-
-fn ip(arguments: &str) -> Result<(), Error> {
-    host_programs::output(Command::new("ip").args(arguments.split(' '))).map(drop)
+    NetNamespace::new().map(drop)
 }

@@ -32,10 +32,8 @@ impl Capture {
     pub(super) fn write(&mut self, frame: &[u8]) {
         let now = unix_now(self.1.as_ref());
         let length = u32::try_from(frame.len()).unwrap_or(0);
-        let mut record = Vec::with_capacity(RECORD + frame.len());
-        for number in [u32::try_from(now.as_secs()).unwrap_or(0), now.subsec_nanos(), length, length] {
-            record.extend_from_slice(&number.to_le_bytes());
-        }
+        let header = [u32::try_from(now.as_secs()).unwrap_or(0), now.subsec_nanos(), length, length];
+        let mut record = header.map(u32::to_le_bytes).concat();
         record.extend_from_slice(frame);
         // Write the whole record with one call, because the file is read concurrently. Ignore errors such as
         // a full disk, because readers of the capture will notice the missing frames.

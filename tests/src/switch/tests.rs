@@ -17,19 +17,16 @@ struct Net {
 
 /// Connects nodes 1 and 2 to one switch. Skips the test and returns `None` if the host does not allow that.
 fn net(test: &str) -> Option<Net> {
-    let make = || {
-        let dir = tempfile::tempdir()?;
-        let switch = Switch::start(dir.path(), None)?;
-        let [one, two] = [NetNamespace::new()?, NetNamespace::new()?];
-        switch.join(1, &one)?;
-        switch.join(2, &two)?;
-        Ok::<_, Error>(Net { switch, one, two, _dir: dir })
-    };
     if let Err(why) = netns::can_run() {
         skip(&format!("switch, {test}: {why}"));
         return None;
     }
-    Some(make().unwrap())
+    let dir = tempfile::tempdir().unwrap();
+    let switch = Switch::start(dir.path(), None).unwrap();
+    let [one, two] = [NetNamespace::new().unwrap(), NetNamespace::new().unwrap()];
+    switch.join(1, &one).unwrap();
+    switch.join(2, &two).unwrap();
+    Some(Net { switch, one, two, _dir: dir })
 }
 
 fn to_one() -> SocketAddr {
