@@ -62,7 +62,7 @@ impl DiskLatency {
 
     /// Returns how much delay the disk may have caused between these two instants.
     #[must_use]
-    pub fn delay_between(&self, from: Instant, to: Instant) -> Duration {
+    pub(crate) fn delay_between(&self, from: Instant, to: Instant) -> Duration {
         let part = |(due, end): (Instant, Instant)| end.min(to).saturating_duration_since(from.max(due));
         self.writes().into_iter().map(part).sum()
     }

@@ -96,7 +96,7 @@ impl Mount {
     }
 
     /// The mount point that was passed to `option`, if any.
-    pub fn extra_mount(&self, option: &str) -> Option<&Path> {
+    pub(crate) fn extra_mount(&self, option: &str) -> Option<&Path> {
         self.extra_mounts.iter().find(|(known, _)| *known == option).map(|(_, dir)| dir.path())
     }
 
@@ -105,7 +105,7 @@ impl Mount {
     }
 
     /// Kills the server. Its stale mounts are unmounted when this value is dropped.
-    pub fn kill(&mut self) -> Result<(), Error> {
+    pub(crate) fn kill(&mut self) -> Result<(), Error> {
         self.server.kill()?;
         self.server.wait()?;
         Ok(())
@@ -116,7 +116,7 @@ impl Mount {
     }
 
     /// Takes the server's standard error, if it is a pipe. Later calls return `None`.
-    pub fn stderr(&mut self) -> Option<ChildStderr> {
+    pub(crate) fn stderr(&mut self) -> Option<ChildStderr> {
         self.server.stderr.take()
     }
 }

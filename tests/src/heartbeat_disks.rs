@@ -17,10 +17,10 @@ const DISKS: [(u64, u32, bool); 4] =
 
 /// Empty images of every disk. They are deleted when this value is dropped.
 #[derive(Debug)]
-pub struct Images(TempDir);
+pub(crate) struct Images(TempDir);
 
 impl Images {
-    pub fn new() -> Result<Self, Error> {
+    pub(crate) fn new() -> Result<Self, Error> {
         let images = Self(tempfile::tempdir()?);
         for (image, (bytes, ..)) in images.all() {
             File::create(image)?.set_len(bytes)?;
@@ -32,7 +32,7 @@ impl Images {
         DISKS.into_iter().enumerate().map(|(at, disk)| (self.0.path().join(format!("disk{at}")), disk))
     }
 
-    pub fn add_to(&self, guest: Builder) -> Builder {
+    pub(crate) fn add_to(&self, guest: Builder) -> Builder {
         self.all().fold(guest, |guest, (image, (_, bytes, read_only))| {
             // Only this guest uses the images, so QEMU may use the host's page cache. A slow host disk then
             // cannot delay the guest's heartbeats.
@@ -44,7 +44,7 @@ impl Images {
     }
 }
 
-/// Loop devices on the host, backed by [`Images`]. They are detached when this value is dropped.
+/// Loop devices on the host, backed by `Images`. They are detached when this value is dropped.
 #[derive(Debug)]
 pub struct Loops {
     devices: Vec<LoopDevice>,
@@ -62,7 +62,7 @@ impl Loops {
     }
 
     /// The device paths, as arguments for the `probe` program.
-    pub fn paths(&self) -> impl Iterator<Item = OsString> {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = OsString> {
         self.devices.iter().map(|device| device.path().into())
     }
 }

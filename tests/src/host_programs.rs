@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 use crate::guest::Error;
 
 /// Cargo's target directory, found from the path of the running executable.
-pub fn target_dir() -> Result<PathBuf, Error> {
+pub(crate) fn target_dir() -> Result<PathBuf, Error> {
     if let Some(dir) = std::env::var_os("CARGO_TARGET_DIR") {
         return Ok(dir.into());
     }
@@ -34,7 +34,7 @@ pub fn uo2cb() -> Result<PathBuf, Error> {
 }
 
 /// The path of a release build of `uo2cb`, for benchmarks. The environment variable `UO2CB` overrides it.
-pub fn release_uo2cb() -> Result<PathBuf, Error> {
+pub(crate) fn release_uo2cb() -> Result<PathBuf, Error> {
     build_uo2cb("release", "--package=uo2cb", "release/uo2cb")
 }
 
@@ -56,7 +56,7 @@ fn build_uo2cb(profile: &'static str, packages: &str, binary: &str) -> Result<Pa
 
 /// Formats an image as a heartbeat disk. `uo2cb format` writes every block, so the image is not sparse. With
 /// a sparse image, QEMU would write each heartbeat as 4096 bytes and overwrite the neighboring slots.
-pub fn format_disk(uo2cb: &Path, image: &Path) -> Result<(), Error> {
+pub(crate) fn format_disk(uo2cb: &Path, image: &Path) -> Result<(), Error> {
     output(Command::new(uo2cb).arg("format").arg(image)).map(drop)
 }
 
@@ -75,7 +75,7 @@ fn is_static(program: &[u8]) -> bool {
 
 /// Sets `PR_SET_PDEATHSIG`, so that the child receives `signal` when the thread that spawned it exits or is
 /// killed.
-pub fn set_death_signal(command: &mut Command, signal: Signal) {
+pub(crate) fn set_death_signal(command: &mut Command, signal: Signal) {
     let set = move || Ok(set_parent_process_death_signal(Some(signal))?);
     // SAFETY: between fork and exec, the closure makes one system call and accesses only its own data.
     unsafe { command.pre_exec(set) };

@@ -18,7 +18,7 @@ pub struct Line {
 impl Line {
     /// Replaces the time at which the line was read with the timestamp in its text, if it has one.
     #[must_use]
-    pub fn at_timestamp(self) -> Self {
+    pub(crate) fn at_timestamp(self) -> Self {
         let stamp = self.text.split_whitespace().find_map(|word| word.parse::<uo2cb::protocol::Time>().ok());
         // Use one reference point for all lines, so that lines with equal timestamps keep their order.
         static REFERENCE: LazyLock<(Instant, Duration)> =
@@ -30,25 +30,25 @@ impl Line {
 }
 
 /// Joins the texts of `lines`, with a newline after each.
-pub fn join(lines: &[Line]) -> String {
+pub(crate) fn join(lines: &[Line]) -> String {
     lines.iter().map(|line| format!("{}\n", line.text)).collect()
 }
 
 /// Reads lines until end of file. Replaces invalid UTF-8, and strips the carriage returns of a serial port.
-pub fn read_lines(output: impl Read) -> impl Iterator<Item = String> {
+pub(crate) fn read_lines(output: impl Read) -> impl Iterator<Item = String> {
     let lines = BufReader::new(output).split(b'\n').map_while(Result::ok);
     lines.map(|line| String::from_utf8_lossy(&line).trim_end_matches('\r').to_owned())
 }
 
 /// Collects lines in a background thread until end of file.
 #[derive(Debug)]
-pub struct Lines {
+pub(crate) struct Lines {
     lines: Arc<Mutex<Vec<Line>>>,
     reader: JoinHandle<()>,
 }
 
 impl Lines {
-    pub fn collect(output: impl Read + Send + 'static) -> Self {
+    pub(crate) fn collect(output: impl Read + Send + 'static) -> Self {
         let lines = Arc::new(Mutex::new(Vec::new()));
         let shared = Arc::clone(&lines);
         let reader = std::thread::spawn(move || {
@@ -57,18 +57,18 @@ impl Lines {
         Self { lines, reader }
     }
 
-    pub fn so_far(&self) -> Vec<Line> {
+    pub(crate) fn so_far(&self) -> Vec<Line> {
         self.lines.lock().clone()
     }
 
     /// All lines so far, joined into one string.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         join(&self.lines.lock())
     }
 
     /// Waits up to `timeout` for end of file, and returns whether it was reached. Until then, lines written
     /// just before the program exited may be missing.
-    pub fn wait_for_eof(&self, timeout: Duration) -> bool {
+    pub(crate) fn wait_for_eof(&self, timeout: Duration) -> bool {
         let until = Instant::now() + timeout;
         while !self.reader.is_finished() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(2));
@@ -79,7 +79,7 @@ impl Lines {
 
 /// Strips the timestamp and the masklog prefixes, `(comm,pid,cpu):function:line` and `ERROR:`, from a kernel
 /// console line. Returns `None` if the line is not a kernel message.
-pub fn kernel_message(line: &str) -> Option<&str> {
+pub(crate) fn kernel_message(line: &str) -> Option<&str> {
     let (_, text) = line.strip_prefix('[')?.split_once("] ")?;
     let masked = text.strip_prefix('(').and_then(|text| text.split_once("):")).and_then(|(_, rest)| {
         let (_, text) = rest.split_once(' ')?;
@@ -90,7 +90,7 @@ pub fn kernel_message(line: &str) -> Option<&str> {
 
 /// Converts a quorum line from the kernel console to the daemon's format, such as `o2quo_hb_down node 1, 1
 /// total`. Returns `None` for other lines.
-pub fn quorum_message(line: &str) -> Option<String> {
+pub(crate) fn quorum_message(line: &str) -> Option<String> {
     let (_, text) = line.strip_prefix('[')?.split_once("):o2quo_")?;
     let (location, text) = text.split_once(' ')?;
     let (function, _) = location.split_once(':')?;
@@ -112,7 +112,7 @@ pub fn hold_message(text: &str) -> Option<String> {
 
 /// Replaces each `last message repeated N times` in the daemon's log with N copies of the previous line. The
 /// lines must have no timestamp or level.
-pub fn expand_repeats(lines: Vec<Line>) -> Vec<Line> {
+pub(crate) fn expand_repeats(lines: Vec<Line>) -> Vec<Line> {
     let mut all: Vec<Line> = Vec::new();
     for line in lines {
         let rest = line.text.strip_prefix("last message repeated ");
@@ -126,7 +126,7 @@ pub fn expand_repeats(lines: Vec<Line>) -> Vec<Line> {
 }
 
 /// Strips the timestamp and the level from a daemon log line. Returns other lines unchanged.
-pub fn daemon_message(line: &str) -> &str {
+pub(crate) fn daemon_message(line: &str) -> &str {
     let level = line.split_once("Z ").filter(|(time, _)| !time.contains(' '));
     level.and_then(|(_, rest)| rest.split_once(' ')).map_or(line, |(_, text)| text.trim_start())
 }

@@ -5,7 +5,7 @@
 //! and 4096-byte writes readable. That form is decoded but never produced.
 
 /// Encodes `bytes` as one token.
-pub fn escape(bytes: &[u8]) -> String {
+pub(crate) fn escape(bytes: &[u8]) -> String {
     if bytes.is_empty() {
         return "%".to_owned();
     }

@@ -42,7 +42,7 @@ impl OpList {
     }
 
     /// Loads every `*.ops` file in a directory, sorted by name.
-    pub fn load_all(dir: &Path) -> io::Result<Vec<Self>> {
+    pub(crate) fn load_all(dir: &Path) -> io::Result<Vec<Self>> {
         let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         let lists = paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "ops"));
         let mut lists = lists.map(|path| Self::load(path)).collect::<io::Result<Vec<_>>>()?;
@@ -56,7 +56,7 @@ impl OpList {
     }
 
     /// The number of disks that the list needs. `+0` refers to the first disk.
-    pub fn disks(&self) -> usize {
+    pub(crate) fn disks(&self) -> usize {
         let disk = |operation: &str| {
             // Look for `+N` only after a verb in `DISK_VERBS`. In other operations, `+1` is a value to write
             // and not a disk.
@@ -66,7 +66,7 @@ impl OpList {
         self.text.lines().filter_map(disk).max().map_or(0, |last| last + 1)
     }
 
-    pub fn switches_user(&self) -> bool {
+    pub(crate) fn switches_user(&self) -> bool {
         self.text.lines().any(|operation| operation.starts_with("as "))
     }
 
@@ -74,7 +74,7 @@ impl OpList {
     /// removed, the copy gets a new name. It needs its own recording of kernel results, because omitting an
     /// operation can change later results.
     #[must_use]
-    pub fn rootless(&self) -> Self {
+    pub(crate) fn rootless(&self) -> Self {
         let kept = self.text.lines().filter(|operation| !is_privileged(operation));
         let text: String = kept.flat_map(|operation| [operation, "\n"]).collect();
         let suffix = if text == self.text { "" } else { "+rootless" };

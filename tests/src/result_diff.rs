@@ -12,14 +12,14 @@ const MAX_SUMMARY_ENTRIES: usize = 10;
 
 /// An operation for which the kernel and uo2cb returned different results.
 #[derive(Clone, Debug)]
-pub struct Difference {
-    pub list: String,
+struct Difference {
+    list: String,
     /// The line in the list, counted from 1.
-    pub line: usize,
-    pub operation: String,
-    pub kernel: String,
+    line: usize,
+    operation: String,
+    kernel: String,
     /// The result from the tree under test.
-    pub ours: String,
+    ours: String,
 }
 
 impl Difference {
@@ -58,7 +58,7 @@ pub struct Table(Vec<KnownDifference>);
 
 impl Table {
     /// Parses the table of known differences. Skips empty lines and lines that start with `#`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut entries = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let fields: Vec<String> = line.splitn(4, " | ").map(|field| field.trim().to_owned()).collect();
@@ -71,7 +71,7 @@ impl Table {
 
     /// Keeps the entries that apply to this kernel version. An entry is limited to some versions if its
     /// reason begins with a prefix such as `since 7.2.0: ` or `before 7.2.0: `.
-    pub fn for_kernel(self, kernel: Release) -> Result<Self, String> {
+    pub(crate) fn for_kernel(self, kernel: Release) -> Result<Self, String> {
         let mut entries = Vec::new();
         for mut known in self.0 {
             let range = known.reason.split_once(": ").and_then(|(range, reason)| {
@@ -143,7 +143,7 @@ const NOT_ALWAYS: &str = "not always: ";
 
 /// The accumulated results of a comparison.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub(crate) struct Report {
     total: usize,
     /// The number of identical results and the total number of results, for each tree.
     trees: BTreeMap<&'static str, (usize, usize)>,
@@ -153,7 +153,7 @@ pub struct Report {
 
 impl Report {
     /// Compares the results of one list and adds them to the report.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         tree: &'static str,
         table: &Table,
@@ -178,7 +178,7 @@ impl Report {
     }
 
     /// Adds the results of another report that used the same table.
-    pub fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.total += other.total;
         for (tree, (identical, all)) in other.trees {
             let counts = self.trees.entry(tree).or_default();
@@ -189,13 +189,13 @@ impl Report {
     }
 
     /// The differences that are not in the table.
-    pub fn unexplained(&self) -> Vec<String> {
+    pub(crate) fn unexplained(&self) -> Vec<String> {
         self.unknown.iter().map(Difference::to_string).collect()
     }
 
     /// Prints the differences, the counts and the failures. Returns true if every difference is in the table
     /// and, if `is_complete` is set, every table entry was matched.
-    pub fn conclude(&self, table: &Table, is_complete: bool) -> bool {
+    pub(crate) fn conclude(&self, table: &Table, is_complete: bool) -> bool {
         self.unknown.iter().for_each(|difference| println!("{difference}"));
         let mut failed: Vec<String> =
             self.unknown.iter().take(MAX_SUMMARY_ENTRIES).map(Difference::to_string).collect();

@@ -23,7 +23,7 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A buffer that is aligned and sized for direct I/O with any sector size.
 #[repr(align(4096))]
-pub struct Page(pub [u8; 4096]);
+pub(crate) struct Page(pub [u8; 4096]);
 
 /// A detected write of a heartbeat block.
 #[derive(Clone, Copy, Debug)]

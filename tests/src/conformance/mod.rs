@@ -55,7 +55,7 @@ pub fn full_sessions(series: &str) -> Result<Vec<Session>, Error> {
 }
 
 /// Returns the sessions that root in a user namespace can run. They omit the random lists, the lists that
-/// need block devices, and the [privileged operations](OpList::rootless).
+/// need block devices, and the privileged operations (see `OpList::rootless`).
 pub fn rootless_sessions() -> Result<Vec<Session>, Error> {
     let mut sessions = sessions(false)?;
     sessions.retain(|session| session.lists.iter().all(|list| list.disks() == 0));

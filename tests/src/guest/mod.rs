@@ -1,7 +1,7 @@
 //! A real kernel under QEMU, with a shell to run commands in it.
 //!
 //! The guest boots an extracted kernel package and a generated initramfs. Its first serial port is the
-//! console, whose lines are stored with timestamps. The second port carries a shell, to which [`Guest::run`]
+//! console, whose lines are stored with timestamps. The second port carries a shell, to which `Guest::run`
 //! sends commands. QEMU uses only software emulation, so it needs no privileges. Dropping the guest kills
 //! QEMU.
 //!
@@ -44,7 +44,7 @@ const MACHINE_ARGUMENTS: &str = "-accel tcg -cpu qemu64,+rdrand -m 256M -smp 1 -
 const KERNEL_ARGUMENTS: &str = "console=ttyS0 panic=-1 quiet no_timer_check \
                                 cryptomgr.notests mitigations=off norandmaps pci=noacpi,lastbus=0";
 pub const TREE: &str = "/sys/kernel/config";
-pub const DEBUGFS: &str = "/sys/kernel/debug";
+pub(crate) const DEBUGFS: &str = "/sys/kernel/debug";
 
 /// Checks that guests can boot on this host. Downloads their kernel if necessary.
 pub fn can_boot() -> Result<(), Error> {
@@ -107,7 +107,7 @@ impl Builder {
     /// Like [`Self::disk`], with extra properties for QEMU's `-drive` and `virtio-blk-pci`. Each property
     /// must begin with a comma.
     #[must_use]
-    pub fn disk_with(mut self, image: impl Into<PathBuf>, drive: &str, device: &str) -> Self {
+    pub(crate) fn disk_with(mut self, image: impl Into<PathBuf>, drive: &str, device: &str) -> Self {
         self.disks.push((image.into(), drive.to_owned(), device.to_owned()));
         self
     }
@@ -264,24 +264,24 @@ impl Guest {
     }
 
     /// The process ID of QEMU.
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Runs one shell command and returns its output lines. If the command times out or the guest exits, the
     /// error includes the tail of the console.
-    pub fn run(&mut self, command: &str, timeout: Duration) -> Result<Vec<String>, Error> {
+    pub(crate) fn run(&mut self, command: &str, timeout: Duration) -> Result<Vec<String>, Error> {
         self.shell.run(command, timeout)
     }
 
     /// The console output so far.
-    pub fn console(&self) -> Vec<Line> {
+    pub(crate) fn console(&self) -> Vec<Line> {
         self.shell.console().so_far()
     }
 
     /// Returns QEMU's exit status if it has exited, after reading the rest of the console. If the guest
     /// reboots, QEMU exits with status 0.
-    pub fn try_wait(&mut self) -> Result<Option<ExitStatus>, Error> {
+    pub(crate) fn try_wait(&mut self) -> Result<Option<ExitStatus>, Error> {
         let status = self.child.try_wait()?;
         if status.is_some() {
             self.shell.console().wait_for_eof(DRAIN_TIMEOUT);
@@ -290,7 +290,7 @@ impl Guest {
     }
 
     /// Kills the guest, as in a power loss. Its console output remains available.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         // Both calls fail only if QEMU has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();

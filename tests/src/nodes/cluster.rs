@@ -17,7 +17,7 @@ use crate::switch::{PORT, Switch, frame};
 /// 16 s after its last write.
 pub const DEAD_THRESHOLD: u32 = 7;
 /// The path of the default region in the tree.
-pub const REGION: &str = "cluster/c/heartbeat/R1";
+pub(crate) const REGION: &str = "cluster/c/heartbeat/R1";
 /// The first block of the default region on the image.
 pub const START_BLOCK: u64 = 1;
 /// The block size in bytes.
@@ -85,12 +85,12 @@ impl Cluster {
         self.disk.path()
     }
 
-    pub fn socket(&self, name: &str) -> PathBuf {
+    pub(crate) fn socket(&self, name: &str) -> PathBuf {
         self.sockets.path().join(name)
     }
 
     /// Returns the calls that configure the cluster on node `local`.
-    pub fn setup_calls(&self, local: u8, dead_threshold: u32) -> Vec<Call> {
+    pub(crate) fn setup_calls(&self, local: u8, dead_threshold: u32) -> Vec<Call> {
         let mut calls = vec![Call::Mkdir("cluster/c".into())];
         for (attribute, value) in [
             ("keepalive_delay_ms", 1000),
@@ -115,11 +115,11 @@ impl Region {
 
 /// The switch port of a node, which is also the last octet of its IP address. It equals the node number,
 /// except that node 0 uses port 10, because an address that ends in 0 denotes the network.
-pub fn port(node: u8) -> u8 {
+pub(crate) fn port(node: u8) -> u8 {
     if node == 0 { 10 } else { node }
 }
 
-pub fn address(node: u8) -> Ipv4Addr {
+pub(crate) fn address(node: u8) -> Ipv4Addr {
     frame::address(port(node))
 }
 
@@ -145,7 +145,7 @@ pub enum Call {
 }
 
 /// Applies calls to a tree mounted on the host. Stops at the first error.
-pub fn apply(root: &Path, calls: &[Call]) -> Result<(), Error> {
+pub(crate) fn apply(root: &Path, calls: &[Call]) -> Result<(), Error> {
     for call in calls {
         let result = match call {
             Call::Mkdir(path) => fs::create_dir(root.join(path)),
@@ -160,7 +160,7 @@ pub fn apply(root: &Path, calls: &[Call]) -> Result<(), Error> {
 }
 
 /// Formats calls as one command for a guest's shell.
-pub fn command(calls: &[Call]) -> String {
+pub(crate) fn command(calls: &[Call]) -> String {
     let line = |call: &Call| match call {
         Call::Mkdir(path) => format!("mkdir {TREE}/{path}"),
         Call::Rmdir(path) => format!("rmdir {TREE}/{path}"),

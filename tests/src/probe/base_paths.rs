@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 /// The base paths that an operation list can refer to.
 #[derive(Clone, Debug, Default)]
-pub struct BasePaths {
+pub(super) struct BasePaths {
     /// `@`: the root of the tree.
-    pub root: PathBuf,
+    pub(super) root: PathBuf,
     /// `^`: a scratch directory outside the tree.
-    pub scratch: PathBuf,
+    pub(super) scratch: PathBuf,
     /// `~`: the debugfs root.
-    pub debugfs: PathBuf,
+    pub(super) debugfs: PathBuf,
     /// `+0` and so on: block devices.
-    pub disks: Vec<PathBuf>,
+    pub(super) disks: Vec<PathBuf>,
 }
 
 impl BasePaths {

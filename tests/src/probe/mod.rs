@@ -37,7 +37,7 @@ use rustix::process::{Gid, Signal, Uid, set_parent_process_death_signal};
 use rustix::thread;
 
 use args::Args;
-pub use base_paths::BasePaths;
+use base_paths::BasePaths;
 
 /// Any result of an operation other than `ok`.
 enum Failure {
@@ -65,7 +65,7 @@ type OpResult = Result<String, Failure>;
 
 /// Runs operations against one tree; holds the descriptors that they open.
 #[derive(Default)]
-pub struct Probe {
+struct Probe {
     paths: BasePaths,
     descriptors: HashMap<String, OwnedFd>,
     streams: HashMap<String, readdir::Stream>,
@@ -75,7 +75,7 @@ pub struct Probe {
 
 impl Probe {
     /// Executes one line and formats its result.
-    pub fn run_line(&mut self, line: &str) -> String {
+    fn run_line(&mut self, line: &str) -> String {
         match self.execute(line) {
             Ok(data) if data.is_empty() => "ok".to_owned(),
             Ok(data) => format!("ok {data}"),
@@ -164,6 +164,6 @@ fn run(paths: BasePaths) -> std::io::Result<()> {
 }
 
 /// Whether a line is an operation, as opposed to an empty line or a comment.
-pub fn is_operation(line: &str) -> bool {
+pub(crate) fn is_operation(line: &str) -> bool {
     !line.is_empty() && !line.starts_with('#')
 }

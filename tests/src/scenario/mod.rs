@@ -49,7 +49,7 @@ use crate::slot_monitor::SlotMonitor;
 use log_events::{Topic, match_prefix};
 
 /// How long to wait for a command to finish or for a node to exit.
-pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// Part of the error for a node that went down as expected, but whose log lacks the expected message.
 pub const MISSING_LAST_MESSAGE: &str = "the node went down without logging";
 /// How long to wait for a log event, which may take several heartbeat periods.

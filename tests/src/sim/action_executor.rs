@@ -13,7 +13,7 @@ use super::{PERIOD, SEC, Us};
 const SETTLE_TIME: Us = 120 * SEC;
 
 impl Simulation {
-    pub fn perform(&mut self, n: usize, action: Action) {
+    pub(super) fn perform(&mut self, n: usize, action: Action) {
         match action {
             Action::Deliver { consumer, event } => self.deliver(n, consumer, &event),
             Action::Listen { request, address, port, .. } => {

@@ -14,7 +14,7 @@ const EPOCH: i64 = 1_800_000_000;
 
 impl Simulation {
     /// Returns a node's current clock readings. The monotonic clock starts at boot and is never faulty.
-    pub fn clocks(&self, n: usize) -> Now {
+    pub(super) fn clocks(&self, n: usize) -> Now {
         let node = &self.nodes[n];
         let mut wall = self.now;
         let mut reads = None;
@@ -38,14 +38,14 @@ impl Simulation {
 
     /// Records the sequence number found in the node's own slot by the first read of a region. The node's own
     /// sequence numbers continue from that value. A value too large to come from a clock is replaced by 0.
-    pub fn base_seq(&mut self, n: usize, region: usize, found: &Found) {
+    pub(super) fn base_seq(&mut self, n: usize, region: usize, found: &Found) {
         let seq = if found.good { found.block.seq } else { 0 };
         self.nodes[n].regions[region].seq = if seq < SEQ_LIMIT { seq } else { 0 };
     }
 
     /// Checks the sequence number of a write. It must be the wall-clock time in seconds or the previous
     /// sequence number plus 1, whichever is greater. No value is therefore written twice.
-    pub fn check_seq(&mut self, n: usize, region: usize, block: &Block) {
+    pub(super) fn check_seq(&mut self, n: usize, region: usize, block: &Block) {
         let clock = self.clocks(n).unix.as_secs();
         let last = &mut self.nodes[n].regions[region].seq;
         let (seq, before) = (block.seq, *last);

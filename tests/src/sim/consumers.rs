@@ -12,21 +12,21 @@ use super::node::Purpose;
 use super::{MS, SEC};
 
 /// The consumer that watches all regions.
-pub const WATCHER: ConsumerId = ConsumerId(1);
+pub(super) const WATCHER: ConsumerId = ConsumerId(1);
 const HOLDER: ConsumerId = ConsumerId(2);
 const MAP_INVARIANT: &str = "a consumer's map and its events are the live map";
 
 /// A consumer's view of the cluster.
 #[derive(Debug, Default)]
-pub struct Consumer {
+pub(super) struct Consumer {
     /// The nodes that are up, according to the map at registration and the events since.
-    pub up: BTreeSet<u8>,
+    pub(super) up: BTreeSet<u8>,
     /// Whether the last event is still unacknowledged.
-    pub delivering: bool,
+    delivering: bool,
 }
 
 impl Simulation {
-    pub fn subscribe(&mut self, n: usize, consumer: ConsumerId, region: Option<&str>, priority: i32) {
+    pub(super) fn subscribe(&mut self, n: usize, consumer: ConsumerId, region: Option<&str>, priority: i32) {
         let request = self.nodes[n].request(Purpose::Call);
         let region = region.map(str::as_bytes);
         let (edge, each_region, timeout) = (None, false, None);
@@ -46,7 +46,7 @@ impl Simulation {
     }
 
     /// Schedules the holding consumer to register on a random region after a random delay.
-    pub fn schedule_hold(&mut self, n: usize) {
+    pub(super) fn schedule_hold(&mut self, n: usize) {
         let regions = u64::from(self.config.regions);
         let (wait, region) = (self.rngs[n].below(40 * SEC), self.rngs[n].below(regions) as usize);
         self.later(wait, n, move |sim| sim.hold(n, region));
@@ -72,7 +72,7 @@ impl Simulation {
     }
 
     /// Releases the held region, if any.
-    pub fn release(&mut self, n: usize) {
+    pub(super) fn release(&mut self, n: usize) {
         if self.nodes[n].consumers.remove(&HOLDER).is_some() {
             self.input(n, Input::Unsubscribe(HOLDER), Completion::None);
             self.schedule_hold(n);
@@ -80,7 +80,7 @@ impl Simulation {
     }
 
     /// Delivers an event to a consumer, which acknowledges it after a random delay.
-    pub fn deliver(&mut self, n: usize, id: ConsumerId, event: &Event) {
+    pub(super) fn deliver(&mut self, n: usize, id: ConsumerId, event: &Event) {
         let node = &mut self.nodes[n];
         let (edge, num) = (event.edge, event.node.num.get());
         let mut valid = true;
@@ -111,7 +111,7 @@ impl Simulation {
 
     /// Checks that every consumer's view equals the live map derived from the node's disk reads. Skips the
     /// check while an event is unacknowledged.
-    pub fn check_consumers(&self, n: usize) {
+    pub(super) fn check_consumers(&self, n: usize) {
         let node = &self.nodes[n];
         // A shutdown unregisters the consumers, so they do not receive the down events that it causes.
         if node.stopping || node.consumers.values().any(|consumer| consumer.delivering) {

@@ -8,7 +8,7 @@ use super::run_config::{Fault, Kind, Misconfiguration};
 impl Simulation {
     /// Describes the first unmet condition, if any. Every node must see all nodes as live, be connected to
     /// them, and have no pending request.
-    pub fn unsettled(&self) -> Option<String> {
+    pub(super) fn unsettled(&self) -> Option<String> {
         // If two nodes share a slot, the cluster never settles, so there is nothing to check.
         let shares = |fault: &Fault| matches!(fault.kind, Kind::Config(Misconfiguration::Number(_)));
         if self.config.faults.iter().any(shares) {

@@ -10,11 +10,11 @@ use super::event_loop::Simulation;
 use super::run_config::{ALL, DiskFault, Fault, Kind};
 
 /// The size of a slot in bytes.
-pub const SLOT: usize = 512;
+pub(super) const SLOT: usize = 512;
 
 /// A disk with one region.
 #[derive(Debug)]
-pub struct Disk {
+pub(super) struct Disk {
     slots: Vec<u8>,
     /// The data that stale reads return. A snapshot is taken when a `StaleRead` fault starts, and is keyed by
     /// the fault's index.
@@ -22,12 +22,12 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn new(slots: usize) -> Self {
+    pub(super) fn new(slots: usize) -> Self {
         Self { slots: vec![0; slots * SLOT], snapshots: BTreeMap::new() }
     }
 
     /// Takes a snapshot of all slots for the fault with this index.
-    pub fn snapshot(&mut self, fault: usize) {
+    pub(super) fn snapshot(&mut self, fault: usize) {
         self.snapshots.insert(fault, self.slots.clone());
     }
 
@@ -39,7 +39,7 @@ impl Disk {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum IoKind {
+pub(super) enum IoKind {
     /// Opens the device. The field is the generation that the region will use.
     Open(u64),
     /// Reads or writes slots. `OpId` is the engine's ID for the request.
@@ -48,31 +48,31 @@ pub enum IoKind {
 
 /// A request in flight.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Io {
+pub(super) struct Io {
     /// The incarnation of the node that submitted the request.
-    pub incarnation: u32,
+    pub(super) incarnation: u32,
     /// The directory of the region.
-    pub item: ItemId,
+    pub(super) item: ItemId,
     /// The ID that was assigned when the disk was opened. It distinguishes this request from those issued
     /// before the disk was closed and reopened.
-    pub session: u64,
+    pub(super) session: u64,
     /// The index of the region, which is also the index of the disk.
-    pub region: usize,
-    pub kind: IoKind,
+    pub(super) region: usize,
+    pub(super) kind: IoKind,
     /// The data of a read. It is captured at completion, or earlier under some faults.
-    pub found: Option<Vec<u8>>,
+    pub(super) found: Option<Vec<u8>>,
     /// Whether `found` comes from a stale snapshot.
-    pub stale: bool,
+    pub(super) stale: bool,
     /// How many bytes of a write reach the disk at completion.
-    pub persists: usize,
+    pub(super) persists: usize,
     /// Whether the request completes with an error.
-    pub fails: bool,
+    pub(super) fails: bool,
 }
 
 impl Simulation {
     /// Submits a request to its disk. For a write, returns whether other nodes will see it. That requires the
     /// whole block to reach the disk with a new sequence number.
-    pub fn submit(&mut self, n: usize, mut io: Io) -> bool {
+    pub(super) fn submit(&mut self, n: usize, mut io: Io) -> bool {
         let touches = |(number, fault): (usize, &Fault)| match fault.kind {
             Kind::Disk(disk, kind) => {
                 let here =

@@ -15,11 +15,11 @@ use super::{SEC, Us};
 use crate::rng::Rng;
 
 /// A scheduled callback.
-pub type Event = Box<dyn FnOnce(&mut Simulation)>;
+pub(super) type Event = Box<dyn FnOnce(&mut Simulation)>;
 
 /// Describes the disk request that an input completes, for the invariant checks.
 #[derive(Debug)]
-pub enum Completion {
+pub(super) enum Completion {
     /// The input is not a completion.
     None,
     /// An open has completed. The fields are the region and, on success, the generation.
@@ -37,31 +37,31 @@ pub type Counters = BTreeMap<&'static str, u64>;
 /// A cluster in virtual time.
 #[derive(Default)]
 pub struct Simulation {
-    pub config: SimConfig,
-    pub now: Us,
+    pub(super) config: SimConfig,
+    pub(super) now: Us,
     queue: BTreeMap<(Us, usize, u64), Event>,
     sequence: u64,
-    pub nodes: Vec<Node>,
-    pub rngs: Vec<Rng>,
-    pub disks: Vec<Disk>,
+    pub(super) nodes: Vec<Node>,
+    pub(super) rngs: Vec<Rng>,
+    pub(super) disks: Vec<Disk>,
     /// The connections, by number.
-    pub tcps: BTreeMap<u64, Tcp>,
+    pub(super) tcps: BTreeMap<u64, Tcp>,
     /// The number of the last connection.
-    pub last_tcp: u64,
+    pub(super) last_tcp: u64,
     /// Nodes that fenced themselves, and when.
     pub fences: Vec<(Us, usize)>,
     /// Nodes that fenced themselves because of quorum, and when.
-    pub quorum_fences: Vec<(Us, usize)>,
+    pub(super) quorum_fences: Vec<(Us, usize)>,
     /// The start time of the last partition for which a check was scheduled.
-    pub checked_partition: Option<Us>,
+    pub(super) checked_partition: Option<Us>,
     /// The trace of the run, if tracing is enabled. The same configuration always gives the same trace.
     pub trace: Option<String>,
     /// The log lines of all nodes, if tracing is enabled.
     pub log: Vec<(Us, usize, String)>,
     /// How often engines have been called.
-    pub steps: u64,
+    pub(super) steps: u64,
     /// Counts of other events.
-    pub counters: Counters,
+    pub(super) counters: Counters,
     /// Steps since virtual time last advanced.
     steps_now: u32,
 }
@@ -115,11 +115,11 @@ impl Simulation {
         sim
     }
 
-    pub fn count(&mut self, what: &'static str) {
+    pub(super) fn count(&mut self, what: &'static str) {
         *self.counters.entry(what).or_default() += 1;
     }
 
-    pub fn trace(&mut self, n: usize, what: Arguments<'_>) {
+    pub(super) fn trace(&mut self, n: usize, what: Arguments<'_>) {
         if let Some(text) = &mut self.trace {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{}.{:06} n{n} {what}", self.now / SEC, self.now % SEC);
@@ -179,12 +179,12 @@ impl Simulation {
     }
 
     /// Schedules an event. The node `n` determines the order of simultaneous events.
-    pub fn schedule(&mut self, at: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
+    pub(super) fn schedule(&mut self, at: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
         self.sequence += 1;
         self.queue.insert((at, n, self.sequence), Box::new(event));
     }
 
-    pub fn timeout(&mut self, n: usize) {
+    pub(super) fn timeout(&mut self, n: usize) {
         self.trace(n, format_args!("timeout"));
         let clocks = self.clocks(n);
         self.with_engine(n, Completion::None, |engine| engine.handle_timeout(clocks));
@@ -196,7 +196,7 @@ impl Simulation {
     }
 
     /// Hands an input to an engine, and carries out its actions.
-    pub fn input(&mut self, n: usize, input: Input<'_>, completion: Completion) {
+    pub(super) fn input(&mut self, n: usize, input: Input<'_>, completion: Completion) {
         if self.trace.is_some() {
             match &input {
                 Input::Disk(disk, DiskResult::Done(op, result)) => {
@@ -221,7 +221,7 @@ impl Simulation {
     }
 
     /// Records when the engine's earliest timer is due.
-    pub fn set_wake(&mut self, n: usize) {
+    pub(super) fn set_wake(&mut self, n: usize) {
         let delay = self.slowdown(n);
         let node = &mut self.nodes[n];
         let due = node.engine.as_ref().and_then(|engine| engine.poll_timeout());

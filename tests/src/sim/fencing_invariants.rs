@@ -38,14 +38,14 @@ use super::slot_model::Slot;
 use super::{PERIOD, Us};
 
 /// How long a node may keep running without a good heartbeat.
-pub fn write_timeout(dead_threshold: u32) -> Us {
+pub(super) fn write_timeout(dead_threshold: u32) -> Us {
     Us::from(dead_threshold - 1) * PERIOD
 }
 
 impl Simulation {
     /// Expires the due write timeouts of node `n`. Returns whether the node's engine must self-fence in the
     /// current call.
-    pub fn expire(&mut self, n: usize) -> bool {
+    pub(super) fn expire(&mut self, n: usize) -> bool {
         let (now, global) = (self.now, self.config.global);
         let mut expired = false;
         let regions = &mut self.nodes[n].regions;
@@ -64,7 +64,7 @@ impl Simulation {
     }
 
     /// The earliest time at which a write timeout of node `n` expires.
-    pub fn deadline(&self, n: usize) -> Option<Us> {
+    pub(super) fn deadline(&self, n: usize) -> Option<Us> {
         self.nodes[n].regions.iter().filter_map(|region| region.active.as_ref()?.deadline).min()
     }
 
@@ -90,7 +90,7 @@ impl Simulation {
     /// Skips a region in which `b` has never seen `num` live. Also skips a region until `b` has read the slot
     /// three times since `num` resumed heartbeating. One good heartbeat makes `num` alive again, but `b` must
     /// see the slot change twice to know that.
-    pub fn check_dead(&self, b: usize, num: u8) {
+    pub(super) fn check_dead(&self, b: usize, num: u8) {
         let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
         for (at, (written, observed)) in writer.regions.iter().zip(&observer.regions).enumerate() {
             let (Some(run), Some(view)) = (&written.active, &observed.active) else { continue };
@@ -105,7 +105,7 @@ impl Simulation {
     }
 
     /// Checks that observer `b` is allowed to consider node `num` silent in a region.
-    pub fn check_silent(&mut self, b: usize, region: usize, num: u8, slot: &Slot) {
+    pub(super) fn check_silent(&mut self, b: usize, region: usize, num: u8, slot: &Slot) {
         self.count("silences");
         let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
         let run = [writer, observer].map(|node| node.regions.get(region)?.active.as_ref());

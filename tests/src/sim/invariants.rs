@@ -15,7 +15,13 @@ use super::tree_setup;
 impl Simulation {
     /// Checks and performs the actions that resulted from an input. If `must_fence` is set, they must include
     /// a fence.
-    pub fn carry_out(&mut self, n: usize, actions: Vec<Action>, completion: Completion, must_fence: bool) {
+    pub(super) fn carry_out(
+        &mut self,
+        n: usize,
+        actions: Vec<Action>,
+        completion: Completion,
+        must_fence: bool,
+    ) {
         self.steps += 1;
         if self.trace.is_some() {
             for action in &actions {

@@ -16,7 +16,7 @@ use super::fencing_invariants::write_timeout;
 
 impl Simulation {
     /// Checks a region's log record if it belongs to a negotiation.
-    pub fn check_negotiation(&mut self, n: usize, note: &Note) {
+    pub(super) fn check_negotiation(&mut self, n: usize, note: &Note) {
         let Note::Disk { region, note, .. } = note else { return };
         let (now, delayed) = (self.now, self.may_be_delayed(n));
         let node = &mut self.nodes[n];

@@ -15,7 +15,7 @@ use super::region_model::{LastBlock, Region};
 use super::slot_model::LiveMap;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Purpose {
+pub(super) enum Purpose {
     /// A call that completes immediately. The caller inspects the reply.
     Call,
     /// The write to the configfs attribute `dev` of the region with this index.
@@ -27,72 +27,72 @@ pub enum Purpose {
 }
 
 #[derive(Default)]
-pub struct Node {
+pub(super) struct Node {
     /// The engine, or `None` while the node is down.
-    pub engine: Option<Engine>,
+    pub(super) engine: Option<Engine>,
     /// How many times the node has booted.
-    pub incarnation: u32,
+    pub(super) incarnation: u32,
     /// The boot time, which is the origin of the node's monotonic clock.
-    pub started_at: Us,
+    pub(super) started_at: Us,
     /// The offset of the node's wall clock, in seconds.
-    pub wall_offset: i64,
+    pub(super) wall_offset: i64,
     /// The node's own node number. It differs from the node's index only if it is misconfigured.
-    pub own: u8,
-    pub dead_threshold: u32,
+    pub(super) own: u8,
+    pub(super) dead_threshold: u32,
     /// The node's number of slots in each region.
-    pub blocks: u32,
-    pub paused_until: Us,
+    pub(super) blocks: u32,
+    pub(super) paused_until: Us,
     /// When the engine's earliest timer is due.
-    pub due: Option<Us>,
+    pub(super) due: Option<Us>,
     /// When the simulator will call the engine for the timer in `due`. This is later than `due` on a slow
     /// node, and `None` on a paused node.
-    pub wake: Option<Us>,
+    pub(super) wake: Option<Us>,
     /// Events that arrived while the node was paused.
-    pub queued: VecDeque<Event>,
-    pub last_request: u64,
+    pub(super) queued: VecDeque<Event>,
+    pub(super) last_request: u64,
     /// Requests that have no reply yet.
-    pub requests: BTreeMap<RequestId, Purpose>,
+    pub(super) requests: BTreeMap<RequestId, Purpose>,
     /// The reply to the last call.
-    pub reply: Option<Result<Reply, Refusal>>,
+    pub(super) reply: Option<Result<Reply, Refusal>>,
     /// The regions, one for each disk.
-    pub regions: Vec<Region>,
+    pub(super) regions: Vec<Region>,
     /// The open disks, keyed by the directory of their region. The value is a random ID that is assigned each
     /// time the disk is opened.
-    pub open: BTreeMap<ItemId, u64>,
+    pub(super) open: BTreeMap<ItemId, u64>,
     /// The stopped regions, keyed by directory. The value is the region's index and the state of its final
     /// heartbeat block.
-    pub last_blocks: BTreeMap<ItemId, (usize, LastBlock)>,
+    pub(super) last_blocks: BTreeMap<ItemId, (usize, LastBlock)>,
     /// The live nodes, derived from the data that the node has read from the disks.
-    pub live: LiveMap,
+    pub(super) live: LiveMap,
     /// The up and down events that the watching consumer must receive next, in order.
-    pub expected: VecDeque<(Edge, u8)>,
+    pub(super) expected: VecDeque<(Edge, u8)>,
     /// The sequence number that the next event for the watching consumer must have.
-    pub next_event: u64,
-    pub consumers: BTreeMap<ConsumerId, Consumer>,
+    pub(super) next_event: u64,
+    pub(super) consumers: BTreeMap<ConsumerId, Consumer>,
     /// Whether the node is shutting down cleanly.
-    pub stopping: bool,
+    pub(super) stopping: bool,
     /// Whether the host is powered on. This stays true if only the process has exited.
-    pub powered: bool,
+    pub(super) powered: bool,
     /// The address and port on which the node listens.
-    pub listens: Option<([u8; 4], u16)>,
+    pub(super) listens: Option<([u8; 4], u16)>,
     /// Maps the engine's connection IDs to the simulator's connection number and the index of this node's
     /// endpoint.
-    pub sockets: BTreeMap<ConnectionId, (u64, usize)>,
+    pub(super) sockets: BTreeMap<ConnectionId, (u64, usize)>,
     /// The connection whose closure the simulator is currently reporting to the engine. The engine may still
     /// send on it, because the engine runs its due timers before it handles the report.
-    pub closing: Option<ConnectionId>,
-    pub last_accepted: u64,
+    pub(super) closing: Option<ConnectionId>,
+    pub(super) last_accepted: u64,
     /// Whether the node's idle timeout differs from the cluster's.
-    pub timeouts_differ: bool,
+    pub(super) timeouts_differ: bool,
     /// The debugfs file that lists the quorum regions.
-    pub quorum_file: Option<Object>,
+    pub(super) quorum_file: Option<Object>,
     /// The reference state of quorum and connections, derived from the received data.
-    pub quorum: QuorumModel,
+    pub(super) quorum: QuorumModel,
 }
 
 impl Node {
     /// Stops the node, as in a power loss. Its wall clock keeps running, and IDs are never reused.
-    pub fn halt(&mut self) {
+    pub(super) fn halt(&mut self) {
         *self = Self {
             incarnation: self.incarnation,
             wall_offset: self.wall_offset,
@@ -107,13 +107,13 @@ impl Node {
     }
 
     /// Converts an instant of the node's monotonic clock to virtual time.
-    pub fn virtual_time(&self, at: Instant) -> Us {
+    pub(super) fn virtual_time(&self, at: Instant) -> Us {
         // Round up, so that the result is never before the instant.
         self.started_at + at.since_start().as_nanos().div_ceil(1000) as Us
     }
 
     /// Allocates an ID for a new request, and records its purpose.
-    pub fn request(&mut self, purpose: Purpose) -> RequestId {
+    pub(super) fn request(&mut self, purpose: Purpose) -> RequestId {
         self.last_request += 1;
         let request = RequestId(self.last_request);
         self.requests.insert(request, purpose);
@@ -121,12 +121,12 @@ impl Node {
     }
 
     /// The region that has this directory.
-    pub fn region_of(&self, item: ItemId) -> Option<usize> {
+    pub(super) fn region_of(&self, item: ItemId) -> Option<usize> {
         self.regions.iter().position(|region| region.item == Some(item))
     }
 
     /// Stops a region's heartbeat. Every node that was live in the region leaves it.
-    pub fn stop_region(&mut self, region: usize) {
+    pub(super) fn stop_region(&mut self, region: usize) {
         let Some(run) = self.regions[region].active.take() else { return };
         for (num, _) in run.slots.iter().enumerate().filter(|(_, slot)| slot.live) {
             self.expected.extend(self.live.leave(num as u8));

@@ -17,7 +17,7 @@ const HEARTBEAT: &str = "cluster/c/heartbeat";
 impl Simulation {
     /// Boots a node by creating and configuring an engine and registering a consumer. The regions start
     /// shortly afterwards.
-    pub fn boot(&mut self, n: usize) {
+    pub(super) fn boot(&mut self, n: usize) {
         let config = &self.config;
         let node = &mut self.nodes[n];
         if node.engine.is_some() {
@@ -76,7 +76,7 @@ impl Simulation {
     }
 
     /// Creates a region without starting it.
-    pub fn create_region(&mut self, n: usize, region: usize) {
+    pub(super) fn create_region(&mut self, n: usize, region: usize) {
         let name = format!("R{region}");
         for (path, text) in tree_setup::region(&name, self.nodes[n].blocks) {
             self.call(n, View::Config, &path, text.as_deref());
@@ -90,7 +90,7 @@ impl Simulation {
     }
 
     /// Starts a region by writing to its `dev` attribute.
-    pub fn start(&mut self, n: usize, region: usize) {
+    pub(super) fn start(&mut self, n: usize, region: usize) {
         let node = &mut self.nodes[n];
         let Some(state) = node.regions.get(region) else { return };
         let started = state.active.is_some() || state.dev.is_some();
@@ -103,7 +103,7 @@ impl Simulation {
     }
 
     /// Removes a region, and recreates it `wait` after the removal has completed.
-    pub fn remove(&mut self, n: usize, region: usize, wait: Us) {
+    pub(super) fn remove(&mut self, n: usize, region: usize, wait: Us) {
         let node = &self.nodes[n];
         if node.regions[region].item.is_none() || node.regions[region].removing || node.stopping {
             return;
@@ -119,7 +119,7 @@ impl Simulation {
     }
 
     /// Reads a debugfs file.
-    pub fn read(&mut self, n: usize, file: Option<Object>) -> String {
+    pub(super) fn read(&mut self, n: usize, file: Option<Object>) -> String {
         let Some(Object::Attribute(item, attribute)) = file else { panic!("setup: no file: {file:?}") };
         let request = self.nodes[n].request(Purpose::Call);
         self.tree(n, request, View::Debugfs, Op::Show { item, attribute });
@@ -130,7 +130,7 @@ impl Simulation {
     }
 
     /// Creates a directory, or writes `text` to a file. The engine must reply immediately.
-    pub fn call(&mut self, n: usize, view: View, path: &str, text: Option<&str>) {
+    pub(super) fn call(&mut self, n: usize, view: View, path: &str, text: Option<&str>) {
         let request = self.nodes[n].request(Purpose::Call);
         self.send_request(n, request, view, path, text);
         let reply = self.nodes[n].reply.take();
@@ -146,7 +146,7 @@ impl Simulation {
     }
 
     /// Passes a tree operation to the engine.
-    pub fn tree(&mut self, n: usize, request: RequestId, view: View, op: Op<'_>) {
+    pub(super) fn tree(&mut self, n: usize, request: RequestId, view: View, op: Op<'_>) {
         self.input(n, Input::Tree { request, caller: CALLER, view, op }, Completion::None);
     }
 }

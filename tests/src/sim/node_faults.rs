@@ -12,7 +12,7 @@ use super::{MS, SEC, Us};
 
 impl Simulation {
     /// Starts the configured fault with this index.
-    pub fn begin_fault(&mut self, number: usize) {
+    pub(super) fn begin_fault(&mut self, number: usize) {
         let fault = self.config.faults[number];
         self.trace(0, format_args!("fault {number}: {fault:?}"));
         let (n, end) = (usize::from(fault.node), fault.end);
@@ -52,7 +52,7 @@ impl Simulation {
     }
 
     /// How much the active `Slow` faults delay a node's events and timers.
-    pub fn slowdown(&self, n: usize) -> Us {
+    pub(super) fn slowdown(&self, n: usize) -> Us {
         let delay = |fault: &Fault| match fault.kind {
             Kind::Slow(delay) if usize::from(fault.node) == n => delay,
             _ => 0,
@@ -61,18 +61,18 @@ impl Simulation {
     }
 
     /// Sends an event to a node's process now. A slow node handles it late.
-    pub fn notify(&mut self, n: usize, event: impl FnOnce(&mut Self) + 'static) {
+    fn notify(&mut self, n: usize, event: impl FnOnce(&mut Self) + 'static) {
         self.dispatch(n, self.nodes[n].incarnation, Box::new(event));
     }
 
     /// Sends an event to a node's process after `wait`, unless the process has exited by then.
-    pub fn later(&mut self, wait: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
+    pub(super) fn later(&mut self, wait: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
         let incarnation = self.nodes[n].incarnation;
         self.schedule(self.now + wait, n, move |sim| sim.receive(n, incarnation, Box::new(event)));
     }
 
     /// Like [`notify`](Self::notify), but for a specific incarnation of the node.
-    pub fn dispatch(&mut self, n: usize, incarnation: u32, event: Event) {
+    pub(super) fn dispatch(&mut self, n: usize, incarnation: u32, event: Event) {
         match self.slowdown(n) {
             0 => self.receive(n, incarnation, event),
             delay => self.schedule(self.now + delay, n, move |sim| sim.receive(n, incarnation, event)),
@@ -92,7 +92,7 @@ impl Simulation {
     }
 
     /// Resumes a paused node. Its timers and its queued events run in a random order.
-    pub fn resume(&mut self, n: usize) {
+    fn resume(&mut self, n: usize) {
         if self.nodes[n].engine.is_none() || self.now < self.nodes[n].paused_until {
             return;
         }
@@ -118,7 +118,7 @@ impl Simulation {
     }
 
     /// Passes the completion of a disk request to the engine.
-    pub fn io_done(&mut self, n: usize, io: Io) {
+    pub(super) fn io_done(&mut self, n: usize, io: Io) {
         let Io { item: disk, session, region, kind, found, stale, fails, .. } = io;
         let node = &mut self.nodes[n];
         if node.open.get(&disk) != Some(&session) {
@@ -153,7 +153,7 @@ impl Simulation {
     }
 
     /// Halts a node that has self-fenced, and schedules its reboot.
-    pub fn fenced(&mut self, n: usize) {
+    pub(super) fn fenced(&mut self, n: usize) {
         self.count("fences");
         self.fences.push((self.now, n));
         let restart_at = self.now + 5 * SEC + self.rngs[n].below(30 * SEC) + MS;

@@ -42,7 +42,7 @@ const LATENCY: Us = 200 * MS;
 impl Simulation {
     /// Called when a partition starts. Schedules a check of which nodes self-fence, if the cluster is healthy
     /// and no other fault interferes. Partitions that start at the same instant share one check.
-    pub fn begin_partition(&mut self) {
+    pub(super) fn begin_partition(&mut self) {
         let keepalive = Us::from(self.config.timeouts[1]) * MS;
         let at = self.now;
         let decision = at + self.config.decision_delay();

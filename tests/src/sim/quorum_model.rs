@@ -53,12 +53,12 @@ struct PeerState {
 
 /// The state of a node's quorum, and of the connections that it depends on.
 #[derive(Clone, Debug, Default)]
-pub struct QuorumModel {
+pub(super) struct QuorumModel {
     streams: BTreeMap<ConnectionId, Stream>,
     peers: BTreeMap<u8, PeerState>,
     heartbeating: BTreeSet<u8>,
     /// The connected nodes, including the local node.
-    pub connected: BTreeSet<u8>,
+    pub(super) connected: BTreeSet<u8>,
     held: BTreeSet<u8>,
     pending: bool,
     /// Whether a quorum hold was released while a decision was pending. Only such a release triggers the
@@ -68,12 +68,12 @@ pub struct QuorumModel {
 
 impl QuorumModel {
     /// Whether there are no holds and no pending or scheduled decisions.
-    pub fn quiet(&self) -> bool {
+    pub(super) fn quiet(&self) -> bool {
         self.held.is_empty() && !self.pending && self.peers.values().all(|peer| peer.due.is_none())
     }
 
     /// Whether every connection has received a message since this time.
-    pub fn heard_since(&self, since: Us) -> bool {
+    pub(super) fn heard_since(&self, since: Us) -> bool {
         self.streams.values().all(|stream| stream.idle_since >= since)
     }
 
@@ -114,12 +114,12 @@ impl QuorumModel {
 
 impl Simulation {
     /// Whether any fault of the run can delay this node's events and timers.
-    pub fn may_be_delayed(&self, n: usize) -> bool {
+    pub(super) fn may_be_delayed(&self, n: usize) -> bool {
         self.config.faults.iter().any(|fault| fault.delays(n))
     }
 
     /// Records the bytes that a node has received.
-    pub fn record_received(&mut self, n: usize, connection: ConnectionId, peer: u8, bytes: &[u8]) {
+    pub(super) fn record_received(&mut self, n: usize, connection: ConnectionId, peer: u8, bytes: &[u8]) {
         let now = self.now;
         let stream = self.nodes[n].quorum.streams.entry(connection).or_default();
         stream.peer = peer;
@@ -141,7 +141,7 @@ impl Simulation {
     }
 
     /// Checks that a node waits for the idle timeout before it reconnects after losing a connection.
-    pub fn check_attempt(&self, n: usize, peer: u8) {
+    pub(super) fn check_attempt(&self, n: usize, peer: u8) {
         let (node, idle) = (&self.nodes[n], self.config.idle_timeout());
         let lost = node.quorum.peers.get(&peer).and_then(|contact| contact.lost);
         let early = lost.is_some_and(|lost| self.now < lost + idle);
@@ -153,12 +153,12 @@ impl Simulation {
     }
 
     /// Discards the receive state of a closed connection.
-    pub fn forget_stream(&mut self, n: usize, connection: ConnectionId) {
+    pub(super) fn forget_stream(&mut self, n: usize, connection: ConnectionId) {
         self.nodes[n].quorum.streams.remove(&connection);
     }
 
     /// Checks a node's log records about connections and quorum.
-    pub fn check_quorum(&mut self, n: usize, actions: &[Action]) {
+    pub(super) fn check_quorum(&mut self, n: usize, actions: &[Action]) {
         let mut fenced = None;
         for action in actions {
             match action {
@@ -275,12 +275,12 @@ impl Simulation {
 
     /// Whether to run the checks that iterate over all peers. In very large clusters, they run only on every
     /// 16th call.
-    pub fn full_checks_due(&self) -> bool {
+    pub(super) fn full_checks_due(&self) -> bool {
         self.nodes.len() <= 32 || self.steps % 16 == 0
     }
 
     /// Checks that no timeout is overdue after a node's timers have run.
-    pub fn check_overdue(&self, n: usize) {
+    pub(super) fn check_overdue(&self, n: usize) {
         let node = &self.nodes[n];
         if node.stopping || self.may_be_delayed(n) || node.timeouts_differ {
             return;
@@ -302,7 +302,7 @@ impl Simulation {
     }
 
     /// Checks that quorum's set of heartbeating nodes equals the live map derived from the disks.
-    pub fn check_heartbeating(&self, n: usize) {
+    pub(super) fn check_heartbeating(&self, n: usize) {
         let node = &self.nodes[n];
         let same = node.stopping
             || self.config.user

@@ -8,95 +8,95 @@ use super::slot_model::Slot;
 use super::{PERIOD, SEC, Us};
 
 #[derive(Debug, Default)]
-pub struct Region {
+pub(super) struct Region {
     /// The region's directory.
-    pub item: Option<ItemId>,
+    pub(super) item: Option<ItemId>,
     /// The heartbeat state, while the region is running.
-    pub active: Option<ActiveRegion>,
+    pub(super) active: Option<ActiveRegion>,
     /// The pending write to the configfs attribute `dev`, which starts the region.
-    pub dev: Option<RequestId>,
+    pub(super) dev: Option<RequestId>,
     /// How many consecutive writes to the configfs attribute `dev` have failed.
-    pub failures: u32,
+    pub(super) failures: u32,
     /// A rmdir has been requested.
-    pub removing: bool,
+    pub(super) removing: bool,
     /// With global heartbeat, whether the engine lists the region in `quorum_regions`.
-    pub quorum: bool,
+    pub(super) quorum: bool,
     /// The region's number with global heartbeat.
-    pub num: u32,
+    pub(super) num: u32,
     /// The last sequence number that the node wrote in this region. Before the first write, this is the
     /// number that the node found in its slot.
-    pub seq: u64,
+    pub(super) seq: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct BeatWrite {
+pub(super) struct BeatWrite {
     /// When the write was submitted.
-    pub issued: Us,
+    pub(super) issued: Us,
     /// Whether other nodes will see the write. That requires the whole block to reach the disk with a new
     /// sequence number.
-    pub visible: bool,
+    pub(super) visible: bool,
 }
 
 /// A region that heartbeats.
 #[derive(Debug, Default)]
-pub struct ActiveRegion {
+pub(super) struct ActiveRegion {
     /// The generation chosen when the region started.
-    pub generation: u64,
-    pub slots: Vec<Slot>,
+    pub(super) generation: u64,
+    pub(super) slots: Vec<Slot>,
     /// Whether the region's first read has completed. That read is the baseline, with which the first
     /// heartbeat is compared.
-    pub baseline: bool,
+    pub(super) baseline: bool,
     /// How many good heartbeats without a membership change make the region steady.
-    pub needs: u32,
+    pub(super) needs: u32,
     /// How many heartbeats have started.
-    pub beats: u32,
+    pub(super) beats: u32,
     /// When the last heartbeat or the baseline read completed.
-    pub completed: Us,
+    pub(super) completed: Us,
     /// When the current heartbeat started.
-    pub began: Us,
+    pub(super) began: Us,
     /// The start time of the last heartbeat in which unchanged samples counted towards the dead threshold.
-    pub counted: Option<Us>,
+    pub(super) counted: Option<Us>,
     /// The write in flight.
-    pub write: Option<BeatWrite>,
+    pub(super) write: Option<BeatWrite>,
     /// The outcome of the current heartbeat. The first flag is true if the node's own slot was intact, and
     /// the second if any node joined or left.
-    pub beat: (bool, bool),
+    pub(super) beat: (bool, bool),
     /// The number of good heartbeats in which no node joined or left. Only these count towards becoming
     /// steady.
-    pub steady_beats: u32,
+    pub(super) steady_beats: u32,
     /// The write of the last good heartbeat. A heartbeat is good if the node found its own slot intact, and
     /// the write succeeded within the write timeout.
-    pub last_good: Option<BeatWrite>,
+    pub(super) last_good: Option<BeatWrite>,
     /// Whether the region is steady, which means that the write to the configfs attribute `dev` has returned.
-    pub steady: bool,
+    pub(super) steady: bool,
     /// When the region's write timeout expires.
-    pub deadline: Option<Us>,
+    pub(super) deadline: Option<Us>,
     /// The completion time of the first good heartbeat after the last interruption. Interruptions are the
     /// region's start, an expired write timeout, an extension, and a write that no other node saw.
-    pub recovered: Us,
+    pub(super) recovered: Us,
     /// The start times of the last three heartbeats that read the slots, oldest first.
-    pub samples: [Us; 3],
+    pub(super) samples: [Us; 3],
     /// With global heartbeat, whether this is a quorum region whose write timeout has expired.
-    pub failed: bool,
+    pub(super) failed: bool,
     /// The time from which a pending write counts as hung. It is halfway between the last restart of the
     /// write timeout and `deadline`.
-    pub hung_at: Us,
+    pub(super) hung_at: Us,
     /// Whether the last heartbeat failed with an I/O error. While this is set, the node must not report a
     /// hung write.
-    pub failing: bool,
+    pub(super) failing: bool,
     /// The nodes that have requested an extension since the last approval or good heartbeat.
-    pub requesters: BTreeSet<u8>,
+    pub(super) requesters: BTreeSet<u8>,
     /// Whether this node is the master of the timeout negotiation (the lowest live node) and is waiting for
     /// requests. The master checks once per second whether all nodes have requested an extension.
-    pub polling: bool,
+    pub(super) polling: bool,
     /// Whether the write timeout was extended since the last good heartbeat.
-    pub extended: bool,
+    pub(super) extended: bool,
 }
 
 impl ActiveRegion {
     /// Restarts the write timeout at `from`, after a good write or an extension. Never moves the deadline
     /// earlier.
-    pub fn arm(&mut self, from: Us, timeout: Us, now: Us) {
+    pub(super) fn arm(&mut self, from: Us, timeout: Us, now: Us) {
         let deadline = self.deadline.unwrap_or_default().max(from + timeout);
         self.deadline = Some(deadline);
         self.hung_at = (now + deadline.saturating_sub(now).div_ceil(2)).max(from + 3 * SEC);
@@ -105,14 +105,14 @@ impl ActiveRegion {
     }
 
     /// Restarts the write timeout after the lowest live node has approved an extension.
-    pub fn extend(&mut self, timeout: Us, now: Us) {
+    pub(super) fn extend(&mut self, timeout: Us, now: Us) {
         self.arm(now, timeout, now);
         (self.failed, self.extended) = (false, true);
     }
 
     /// Whether unchanged samples in the current heartbeat count towards the dead threshold. If they do,
     /// records the heartbeat's start time in `counted`.
-    pub fn counts(&mut self) -> bool {
+    pub(super) fn counts(&mut self) -> bool {
         let counts = self.counted.is_none_or(|last| self.began >= last + PERIOD);
         if counts {
             self.counted = Some(self.began);
@@ -123,7 +123,7 @@ impl ActiveRegion {
 
 /// The state of the final heartbeat block that a stopped region writes. That block has generation 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LastBlock {
+pub(super) enum LastBlock {
     /// The block must still be written.
     Due,
     Submitted,

@@ -155,12 +155,12 @@ pub enum Misconfiguration {
 
 impl Fault {
     /// Whether the fault delays the events and timers of node `n`.
-    pub fn delays(&self, n: usize) -> bool {
+    pub(super) fn delays(&self, n: usize) -> bool {
         usize::from(self.node) == n && matches!(self.kind, Kind::Pause | Kind::Slow(_))
     }
 
     /// Whether the fault partitions the network, or filters or resets connections.
-    pub fn disrupts_network(&self) -> bool {
+    pub(super) fn disrupts_network(&self) -> bool {
         matches!(self.kind, Kind::Blackhole(_) | Kind::Partition(_) | Kind::Filtered(_) | Kind::Break(_))
     }
 }
@@ -171,7 +171,7 @@ impl SimConfig {
     }
 
     /// The time from a partition until a node makes its quorum decision.
-    pub fn decision_delay(&self) -> Us {
+    pub(super) fn decision_delay(&self) -> Us {
         self.idle_timeout() + quorum_delay(self.dead_threshold)
     }
 }

@@ -33,7 +33,7 @@ const ARP_TIMEOUT: Us = 3_070 * MS;
 
 /// An event on a socket, to be reported to its node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum SocketEvent {
+pub(super) enum SocketEvent {
     /// Another node has connected.
     Accepted,
     /// The node's own attempt has succeeded.
@@ -43,11 +43,11 @@ pub enum SocketEvent {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Endpoint {
-    pub node: usize,
+pub(super) struct Endpoint {
+    pub(super) node: usize,
     pub(super) incarnation: u32,
     /// The engine's ID for the connection, or `None` until the node has accepted it.
-    pub id: Option<ConnectionId>,
+    pub(super) id: Option<ConnectionId>,
     /// Whether the process has this endpoint open.
     pub(super) open: bool,
     /// Whether the send buffer has overflowed. The process then receives `Closing::Full`, and any further
@@ -74,20 +74,20 @@ pub(super) struct Flow {
 
 /// A connection or a connection attempt.
 #[derive(Clone, Debug)]
-pub struct Tcp {
+pub(super) struct Tcp {
     /// The connecting endpoint, followed by the accepting endpoint.
-    pub ends: [Endpoint; 2],
+    pub(super) ends: [Endpoint; 2],
     pub(super) flows: [Flow; 2],
     pub(super) established: bool,
     to: [u8; 4],
     port: u16,
     from: [u8; 4],
     /// Whether a reset will interrupt the next message.
-    pub breaks: bool,
+    pub(super) breaks: bool,
 }
 
 impl Simulation {
-    pub fn net_request(&mut self, n: usize, request: NetRequest) {
+    pub(super) fn net_request(&mut self, n: usize, request: NetRequest) {
         match request {
             NetRequest::Connect { connection, from, to, port } => {
                 self.connect(n, connection, from.0, to.0, port)

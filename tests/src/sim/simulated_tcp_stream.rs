@@ -70,7 +70,7 @@ impl Simulation {
         self.forget(number);
     }
 
-    pub(super) fn send_reset(&mut self, number: u64, side: usize) {
+    fn send_reset(&mut self, number: u64, side: usize) {
         let Some(tcp) = self.tcps.get(&number) else { return };
         let (n, other, behind) = (tcp.ends[side].node, tcp.ends[1 - side].node, tcp.flows[side].arrival);
         if self.passes(n, other) {
@@ -86,7 +86,7 @@ impl Simulation {
     }
 
     /// Transmits the unacknowledged data of one direction.
-    pub(super) fn transmit(&mut self, number: u64, side: usize) {
+    fn transmit(&mut self, number: u64, side: usize) {
         let Some(tcp) = self.tcps.get(&number) else { return };
         let (n, other) = (tcp.ends[side].node, tcp.ends[1 - side].node);
         let forward = self.nodes[n].powered && self.nodes[other].powered && self.passes(n, other);
@@ -131,7 +131,7 @@ impl Simulation {
 
     /// Handles the exit of a node's process. If the host is still `powered`, its kernel closes the process's
     /// connections.
-    pub fn drop_sockets(&mut self, n: usize, powered: bool) {
+    pub(super) fn drop_sockets(&mut self, n: usize, powered: bool) {
         self.nodes[n].powered = powered;
         self.nodes[n].listens = None;
         let mine = |tcp: &Tcp| (0..2).find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
@@ -152,7 +152,7 @@ impl Simulation {
     }
 
     /// Makes the connection between two nodes reset in the middle of its next message.
-    pub fn break_next(&mut self, a: usize, b: usize) {
+    pub(super) fn break_next(&mut self, a: usize, b: usize) {
         let between = |tcp: &&mut Tcp| {
             let nodes = [tcp.ends[0].node, tcp.ends[1].node];
             tcp.established && (nodes == [a, b] || nodes == [b, a])

@@ -8,30 +8,30 @@ use uo2cb_core::heartbeat::disk::{Block, Found, Left, SlotVerdict};
 
 /// A node's view of one slot in one region.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Slot {
+pub(super) struct Slot {
     /// The sequence number and the generation of the last sample.
-    pub last: (u64, u64),
+    pub(super) last: (u64, u64),
     /// The numbers of unchanged and of changed samples since each counter was last reset.
     equal: u32,
     changed: u32,
     /// Whether the slot's node is live in this region.
-    pub live: bool,
+    pub(super) live: bool,
     /// Whether a read of this slot has returned stale data. The flag is cleared when the slot's node becomes
     /// live, or when the slot changes while its node is live.
-    pub stale: bool,
+    pub(super) stale: bool,
     /// Whether the node has been live in this region with its current generation.
-    pub was_live: bool,
+    pub(super) was_live: bool,
 }
 
 impl Slot {
     /// Creates the state from the baseline read, which precedes the first heartbeat.
-    pub fn new(found: &Found) -> Self {
+    pub(super) fn new(found: &Found) -> Self {
         Self { last: (found.block.seq, found.block.generation), ..Self::default() }
     }
 
     /// Evaluates one sample of the slot. An unchanged sample counts towards the dead threshold only if
     /// `counts` is true. Pass true if a full heartbeat period has passed since the last sample that counted.
-    pub fn judge(&mut self, found: &Found, dead_threshold: u32, counts: bool) -> SlotVerdict {
+    pub(super) fn judge(&mut self, found: &Found, dead_threshold: u32, counts: bool) -> SlotVerdict {
         let Block { seq, generation, .. } = found.block;
         let (changed, restarted) =
             (found.good && seq != self.last.0, found.good && generation != self.last.1);
@@ -69,12 +69,12 @@ impl Slot {
 /// The number of regions in which each node is live. A node goes up when it joins its first region, and down
 /// when it leaves its last.
 #[derive(Debug, Default)]
-pub struct LiveMap(pub BTreeMap<u8, u32>);
+pub(super) struct LiveMap(pub(super) BTreeMap<u8, u32>);
 
 impl LiveMap {
     /// Records that node `num` joined a region. Returns an up event if the node was not live in any other
     /// region.
-    pub fn join(&mut self, num: u8) -> Option<(Edge, u8)> {
+    pub(super) fn join(&mut self, num: u8) -> Option<(Edge, u8)> {
         let count = self.0.entry(num).or_default();
         *count += 1;
         (*count == 1).then_some((Edge::Up, num))
@@ -82,14 +82,14 @@ impl LiveMap {
 
     /// Records that node `num` left a region. Returns a down event if the node is not live in any other
     /// region.
-    pub fn leave(&mut self, num: u8) -> Option<(Edge, u8)> {
+    pub(super) fn leave(&mut self, num: u8) -> Option<(Edge, u8)> {
         let count = self.0.get_mut(&num)?;
         *count -= 1;
         (*count == 0).then(|| self.0.remove(&num)).map(|_| (Edge::Down, num))
     }
 
     /// Whether exactly these nodes are live.
-    pub fn is(&self, nodes: &BTreeSet<u8>) -> bool {
+    pub(super) fn is(&self, nodes: &BTreeSet<u8>) -> bool {
         self.0.keys().eq(nodes)
     }
 }

@@ -4,10 +4,10 @@ use uo2cb_core::tree::{Object, Op};
 use uo2cb_core::{Caller, Engine, ItemId, View};
 
 /// The process identity that is passed with every request to the engine.
-pub const CALLER: Caller = Caller { pid: 1, uid: 0, gid: 0 };
+pub(super) const CALLER: Caller = Caller { pid: 1, uid: 0, gid: 0 };
 
 /// Looks up a path in a tree.
-pub fn find(engine: &Engine, view: View, path: &str) -> Option<Object> {
+pub(super) fn find(engine: &Engine, view: View, path: &str) -> Option<Object> {
     let items = engine.tree(view).items();
     path.split('/').try_fold(Object::Dir(ItemId::ROOT), |at, name| match at {
         Object::Dir(dir) => items.child(dir, name.as_bytes()),
@@ -16,7 +16,7 @@ pub fn find(engine: &Engine, view: View, path: &str) -> Option<Object> {
 }
 
 /// The directory at a path of the config tree.
-pub fn dir(engine: &Engine, path: &str) -> ItemId {
+pub(super) fn dir(engine: &Engine, path: &str) -> ItemId {
     match find(engine, View::Config, path) {
         Some(Object::Dir(dir)) => dir,
         other => panic!("setup: {path}: {other:?}"),
@@ -25,7 +25,7 @@ pub fn dir(engine: &Engine, path: &str) -> ItemId {
 
 /// Builds the operation that writes `text` to the file at `path`. If `text` is `None`, the operation creates
 /// the directory `path` in the config tree instead.
-pub fn call<'a>(engine: &Engine, view: View, path: &'a str, text: Option<&'a str>) -> Op<'a> {
+pub(super) fn call<'a>(engine: &Engine, view: View, path: &'a str, text: Option<&'a str>) -> Op<'a> {
     match (text, find(engine, view, path)) {
         (Some(text), Some(Object::Attribute(item, attribute))) => {
             Op::Store { item, attribute, data: text.as_bytes() }
@@ -41,7 +41,7 @@ pub fn call<'a>(engine: &Engine, view: View, path: &'a str, text: Option<&'a str
 /// Returns the paths and texts for [`call`] that configure a cluster of `nodes` nodes, with `own` as the
 /// local node. `timeouts` holds the idle timeout, keepalive delay and reconnect delay. The node
 /// `wrong_address` is configured with an unused address.
-pub fn cluster(
+pub(super) fn cluster(
     nodes: u8,
     own: u8,
     timeouts: [u32; 3],
@@ -74,7 +74,7 @@ pub fn cluster(
 }
 
 /// Returns the paths and texts for [`call`] that configure a region, except for its device.
-pub fn region(name: &str, blocks: u32) -> Vec<(String, Option<String>)> {
+pub(super) fn region(name: &str, blocks: u32) -> Vec<(String, Option<String>)> {
     let dir = format!("cluster/c/heartbeat/{name}");
     let files = [("block_bytes", 512), ("start_block", 1), ("blocks", blocks)];
     let files = files.map(|(file, number)| (format!("{dir}/{file}"), Some(number.to_string())));

@@ -13,7 +13,7 @@ const REGION: &str = "cluster/c/heartbeat/R0";
 
 impl Simulation {
     /// Creates the region and schedules the symlinks for all nodes, starting with the local node.
-    pub fn boot_user(&mut self, n: usize) {
+    pub(super) fn boot_user(&mut self, n: usize) {
         self.call(n, View::Config, REGION, None);
         self.nodes[n].regions[0].item =
             self.nodes[n].engine.as_ref().map(|engine| tree_setup::dir(engine, REGION));
@@ -24,7 +24,7 @@ impl Simulation {
     }
 
     /// Creates or removes the symlink for a node, unless it is already in that state.
-    pub fn link(&mut self, n: usize, num: u8, up: bool) {
+    pub(super) fn link(&mut self, n: usize, num: u8, up: bool) {
         let node = &mut self.nodes[n];
         let (Some(dir), Some(engine)) = (node.regions[0].item, &node.engine) else { return };
         if node.stopping || node.live.0.contains_key(&num) == up {

@@ -30,7 +30,7 @@ pub const SHARED: &str = "cluster/c/heartbeat/shared";
 pub const SHARED_NODE: &str = "cluster/c/node/s1";
 
 /// Why a worker exits early.
-pub(crate) enum Stop {
+enum Stop {
     /// The server has exited.
     Gone,
     /// A call returned an unexpected result.
@@ -40,7 +40,7 @@ pub(crate) enum Stop {
 type Step<T = ()> = Result<T, Stop>;
 
 /// The state of one worker.
-pub(crate) struct Process {
+struct Process {
     root: PathBuf,
     number: u32,
     rng: Rng,

@@ -8,22 +8,22 @@ use uo2cb::lan::frame::{checksum, ip, ipv4, packet, refusal};
 const TCP: u8 = 6;
 /// The TCP flag that opens a connection. The first segment of a connection has no other flag.
 pub const SYN: u8 = 2;
-pub const FIN: u8 = 1;
-pub const RST: u8 = 4;
+pub(crate) const FIN: u8 = 1;
+pub(crate) const RST: u8 = 4;
 const ACK: u8 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Segment<'a> {
-    pub from: (Ipv4Addr, u16),
-    pub to: (Ipv4Addr, u16),
-    pub seq: u32,
-    pub ack: u32,
+pub(crate) struct Segment<'a> {
+    pub(crate) from: (Ipv4Addr, u16),
+    pub(crate) to: (Ipv4Addr, u16),
+    pub(crate) seq: u32,
+    ack: u32,
     /// The TCP flags: a combination of `FIN`, `SYN`, `RST` and `ACK`.
-    pub flags: u8,
-    pub data: &'a [u8],
+    pub(crate) flags: u8,
+    pub(crate) data: &'a [u8],
 }
 
-pub fn segment(frame: &[u8]) -> Option<Segment<'_>> {
+pub(crate) fn segment(frame: &[u8]) -> Option<Segment<'_>> {
     let (packet, header) = ipv4(frame)?;
     if packet[9] != TCP {
         return None;

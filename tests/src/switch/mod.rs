@@ -5,7 +5,7 @@
 pub mod frame;
 mod guest_port;
 pub mod netns;
-pub mod pcap;
+pub(crate) mod pcap;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ pub struct Switch {
 impl Switch {
     /// Starts a switch without ports. Its sockets and the captures `delivered.pcap` and `dropped.pcap` are
     /// created in `dir`.
-    pub fn start(dir: &Path, clock: Option<&FastClock>) -> Result<Self, Error> {
+    pub(crate) fn start(dir: &Path, clock: Option<&FastClock>) -> Result<Self, Error> {
         let filters = Filters::default();
         let inspector = FilterAndCapture {
             filters: Arc::clone(&filters),
@@ -114,7 +114,7 @@ impl Switch {
 }
 
 /// All ordered pairs of members of different groups.
-pub fn between(groups: &[&[u8]]) -> BTreeSet<(u8, u8)> {
+fn between(groups: &[&[u8]]) -> BTreeSet<(u8, u8)> {
     let mut pairs = BTreeSet::new();
     for (at, one) in groups.iter().enumerate() {
         for other in groups.iter().enumerate().filter(|(other, _)| *other != at).map(|(_, other)| other) {

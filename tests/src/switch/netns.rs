@@ -42,7 +42,7 @@ impl NetNamespace {
 }
 
 /// Checks that this process can create network namespaces.
-pub fn can_run() -> Result<(), Error> {
+pub(crate) fn can_run() -> Result<(), Error> {
     if !rustix::process::geteuid().is_root() {
         return Err("it needs root".into());
     }

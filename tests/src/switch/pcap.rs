@@ -43,7 +43,7 @@ impl Capture {
 
 /// Reads the frames captured so far, each with its time since the epoch. Fails if the file is not a pcap
 /// file.
-pub fn read(path: &Path) -> io::Result<Vec<(Duration, Vec<u8>)>> {
+pub(crate) fn read(path: &Path) -> io::Result<Vec<(Duration, Vec<u8>)>> {
     let bytes = std::fs::read(path)?;
     let unit = match bytes.first_chunk().map(|magic| u32::from_le_bytes(*magic)) {
         Some(MAGIC) => 1,
