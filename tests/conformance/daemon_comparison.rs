@@ -4,7 +4,7 @@
 
 use uo2cb_tests::conformance::{self, Recording, Session};
 use uo2cb_tests::guest::{DEFAULT_SERIES, Error, NEWEST};
-use uo2cb_tests::heartbeat_disks::Loops;
+use uo2cb_tests::heartbeat_disks::LoopDevices;
 use uo2cb_tests::{parallel, skip};
 
 use crate::namespaces::run_as_mapped_root;
@@ -37,7 +37,8 @@ fn full_lists_match_the_newest_kernel() {
 }
 
 fn compare_as_root(series: &str, is_complete: bool) {
-    match uo2cb::mountpoint::may_mount(true).map_err(Error::from).and_then(|()| Loops::new(1).map(drop)) {
+    match uo2cb::mountpoint::may_mount(true).map_err(Error::from).and_then(|()| LoopDevices::new(1).map(drop))
+    {
         Ok(()) => compare(series, conformance::full_sessions(series), is_complete),
         Err(why) => skip(&format!("root, FUSE and loop devices: {why}")),
     }

@@ -20,6 +20,6 @@ fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {
         let names: Vec<_> =
             std::fs::read_dir(env.at("cluster")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, ["heartbeat_available_modes", "heartbeat_mode"]);
-        env.fill();
+        env.create_cluster();
     }
 }

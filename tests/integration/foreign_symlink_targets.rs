@@ -190,7 +190,7 @@ fn a_target_on_a_hung_file_system_times_out() {
 fn a_hung_working_directory_affects_only_relative_targets() {
     let Some(env) = TestEnv::mountable() else { return };
     let cwd = env.outside().join("silent");
-    let _silent = HungMount::new(&cwd);
+    let _hung = HungMount::new(&cwd);
     let link = env.at(SHARED).join("x");
     assert_eq!(ln(&cwd, env.at(SHARED_NODE), &link), "");
     fs::remove_file(&link).unwrap();

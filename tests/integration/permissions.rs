@@ -15,13 +15,13 @@ fn can_switch_user() -> bool {
     can_mount_as_root("callers of other users and namespaces")
 }
 
-fn mode(path: &Path, mode: u32) {
+fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
 /// Returns the script's standard error. In the script, `$M` is the mount point and `$O` is its parent
 /// directory.
-fn as_other(env: &TestEnv, script: &str) -> String {
+fn as_other_user(env: &TestEnv, script: &str) -> String {
     stderr_under(env, &["setpriv", "--reuid=54321", "--regid=54321", "--clear-groups"], script)
 }
 
@@ -39,9 +39,9 @@ fn targets_are_resolved_with_the_callers_permissions() {
     }
     let env = TestEnv::new();
     // Let all users enter the tree and create symlinks in the region.
-    mode(env.outside(), 0o755);
-    mode(&env.at(SHARED), 0o777);
-    let ln = |target: &str| as_other(&env, &format!(r#"ln -sT {target} "$M/{SHARED}/x""#));
+    chmod(env.outside(), 0o755);
+    chmod(&env.at(SHARED), 0o777);
+    let ln = |target: &str| as_other_user(&env, &format!(r#"ln -sT {target} "$M/{SHARED}/x""#));
     let unlink = || fs::remove_file(env.at(SHARED).join("x")).unwrap();
     let (denied, node) = ("Permission denied", r#""$M/cluster/c/node/s1""#);
     assert_eq!(ln(node), "");
@@ -50,26 +50,26 @@ fn targets_are_resolved_with_the_callers_permissions() {
     let closed = env.outside().join("closed");
     fs::create_dir_all(closed.join("directory")).unwrap();
     fs::write(closed.join("file"), "").unwrap();
-    mode(&closed, 0o700);
+    chmod(&closed, 0o700);
     for name in ["directory", "file", "none", "../config/cluster/c/node/s1"] {
         let stderr = ln(&format!(r#""$O/closed/{name}""#));
         assert!(stderr.ends_with(denied), "{name}: {stderr}");
     }
     env.until_line("/closed/file\", at \"file\" (EACCES), from pid ");
     // Inside the tree, the same permission rules apply as in configfs.
-    mode(&env.at("cluster/c/node"), 0o700);
+    chmod(&env.at("cluster/c/node"), 0o700);
     let stderr = ln(node);
     assert!(stderr.ends_with(denied), "{stderr}");
     chown(env.at("cluster/c/node"), Some(UID), None).unwrap();
     assert_eq!(ln(node), "");
     unlink();
-    mode(&env.at("cluster/c/node"), 0o600);
+    chmod(&env.at("cluster/c/node"), 0o600);
     assert!(ln(node).ends_with(denied));
     // Root without capabilities has the rights of any other user.
     let stderr =
         stderr_under(&env, &["setpriv", "--bounding-set=-all"], &format!(r#"ln -sT {node} "$M/{SHARED}/x""#));
     assert!(stderr.ends_with(denied), "{stderr}");
-    mode(&env.at("cluster/c/node"), 0o755);
+    chmod(&env.at("cluster/c/node"), 0o755);
     assert_eq!(ln(node), "");
 }
 
@@ -80,19 +80,19 @@ fn dev_requires_a_read_write_descriptor_from_other_users() {
         return;
     }
     let env = TestEnv::disk();
-    mode(env.outside(), 0o755);
+    chmod(env.outside(), 0o755);
     let region = env.at("cluster/c/heartbeat/R");
-    mode(&region.join("dev"), 0o666);
+    chmod(&region.join("dev"), 0o666);
     let (owned, readable) = (env.outside().join("his"), env.outside().join("readable"));
     for file in [&owned, &readable] {
         fs::write(file, vec![0; 1 << 17]).unwrap();
     }
     chown(&owned, Some(UID), None).unwrap();
-    mode(&owned, 0o600);
-    mode(&readable, 0o644);
+    chmod(&owned, 0o600);
+    chmod(&readable, 0o644);
     let dev = |opened: &str| {
         let script = format!(r#"exec 7{opened}; exec /bin/echo 7 > "$M/cluster/c/heartbeat/R/dev""#);
-        as_other(&env, &script)
+        as_other_user(&env, &script)
     };
     for opened in [r#"< "$O/readable""#, r#"< "$O/his""#, r#">> "$O/his""#] {
         let stderr = dev(opened);
@@ -117,7 +117,7 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
         return;
     }
     let env = TestEnv::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
-    env.fill();
+    env.create_cluster();
     // The daemon cannot find the caller's working directory, because the caller is outside its PID namespace.
     let link = r#""$M/cluster/c/heartbeat/shared/x""#;
     let stderr = stderr_under(&env, &["env"], &format!(r#"cd "$M/cluster/c/node"; ln -sT s1 {link}"#));

@@ -34,9 +34,9 @@ fn stress(time: Duration, seed: u64) {
     let mut workers = Workers::start(env.root(), PROCESSES, seed);
     // Warm up before measuring memory, because buffers and caches still grow at the start.
     workers.work(time / 4, &watcher);
-    let start = env.memory();
+    let start = env.resident_kib();
     workers.work(time - time / 4, &watcher);
-    let end = env.memory();
+    let end = env.resident_kib();
     workers.stop(&watcher);
     assert!(workers.all_finished_with("end"));
     watcher.check();

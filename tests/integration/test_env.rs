@@ -16,7 +16,7 @@ pub(crate) struct TestEnv {
     dir: TempDir,
     daemon: Child,
     /// The daemon's PID inside its own PID namespace, or `None` if it has no such namespace.
-    inner: Option<u32>,
+    namespace_pid: Option<u32>,
 }
 
 pub(crate) fn can_mount() -> bool {
@@ -61,7 +61,7 @@ impl TestEnv {
     /// `shared`.
     pub(crate) fn new() -> Self {
         let env = Self::start("user", &[], None);
-        env.fill();
+        env.create_cluster();
         env
     }
 
@@ -75,18 +75,18 @@ impl TestEnv {
         env
     }
 
-    /// Starts a daemon with an empty tree. `wrapper` is an optional command that runs the daemon. `inner` is
-    /// the daemon's PID in the namespace that the wrapper creates.
-    pub(crate) fn start(method: &'static str, wrapper: &[&str], inner: Option<u32>) -> Self {
+    /// Starts a daemon with an empty tree. `wrapper` is an optional command that runs the daemon.
+    /// `namespace_pid` is the daemon's PID in the namespace that the wrapper creates.
+    pub(crate) fn start(method: &'static str, wrapper: &[&str], namespace_pid: Option<u32>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("config")).unwrap();
         let daemon = spawn(dir.path(), method, wrapper);
-        let mut env = Self { dir, daemon, inner };
+        let mut env = Self { dir, daemon, namespace_pid };
         env.wait_until_mounted();
         env
     }
 
-    pub(crate) fn fill(&self) {
+    pub(crate) fn create_cluster(&self) {
         fs::create_dir(self.at("cluster/c")).unwrap();
         configfs_setup::node(&self.at(SHARED_NODE), 200, "10.0.1.1", 7777, false).unwrap();
         fs::create_dir(self.at(SHARED)).unwrap();
@@ -129,7 +129,7 @@ impl TestEnv {
     }
 
     fn socket(&self) -> PathBuf {
-        let number = self.inner.unwrap_or(self.daemon.id());
+        let number = self.namespace_pid.unwrap_or(self.daemon.id());
         self.dir.path().join(format!("run/{number}.sock"))
     }
 
@@ -146,7 +146,7 @@ impl TestEnv {
     }
 
     /// The daemon's resident memory in KiB.
-    pub(crate) fn memory(&self) -> u64 {
+    pub(crate) fn resident_kib(&self) -> u64 {
         host_programs::resident_kib(self.daemon.id()).unwrap()
     }
 }
@@ -177,7 +177,7 @@ fn spawn(dir: &Path, method: &str, wrapper: &[&str]) -> Child {
 impl Drop for TestEnv {
     fn drop(&mut self) {
         // unshare(1) ignores SIGTERM while it waits for its child.
-        let signal = if self.inner.is_some() { Signal::KILL } else { Signal::TERM };
+        let signal = if self.namespace_pid.is_some() { Signal::KILL } else { Signal::TERM };
         host_programs::terminate(&mut self.daemon, signal, TIMEOUT);
         let root = self.root();
         while uo2cb::mountpoint::ours(&root) && uo2cb::mountpoint::detach(&root).is_ok() {}

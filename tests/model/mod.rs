@@ -26,8 +26,8 @@ fn list(seed: u64) -> Vec<Op> {
     let length = 20 + rng.below(41) as usize;
     let mut ops = match rng.below(8) {
         0 => Vec::new(),
-        1 | 2 => vec![Op::Cluster(0), Op::Node(0), Op::Complete(0, 1), Op::Region(0)],
-        _ => vec![Op::Mode(1), Op::Cluster(0), Op::Node(0), Op::Complete(0, 1), Op::Region(0)],
+        1 | 2 => vec![Op::Cluster(0), Op::Node(0), Op::Configure(0, 1), Op::Region(0)],
+        _ => vec![Op::Mode(1), Op::Cluster(0), Op::Node(0), Op::Configure(0, 1), Op::Region(0)],
     };
     ops.extend((ops.len()..length).map(|_| Op::random(&mut rng)));
     ops

@@ -25,7 +25,7 @@ pub(crate) enum Op {
     RemoveNode(u8),
     RemoveRegion(u8),
     /// Sets the port, address and number of a node.
-    Complete(u8, u8),
+    Configure(u8, u8),
     Local(u8, bool),
     /// Writes all numeric attributes that a disk region needs, and then the attribute `dev`.
     Start(u8),
@@ -90,7 +90,7 @@ impl Op {
             18 => RemoveCluster,
             19..23 => RemoveNode(a),
             23..26 => RemoveRegion(a),
-            26..32 => Complete(a, b),
+            26..32 => Configure(a, b),
             32..36 => Local(a, b & 3 != 0),
             36..38 => Start(a),
             38..46 => Store(wide, c),
@@ -123,7 +123,7 @@ impl Op {
         if let Some(calls) = self.on_tree(model) {
             return calls.into_iter().map(|(path, call)| Call::Tree(ids.request(), path, call)).collect();
         }
-        self.other(model, ids).into_iter().collect()
+        self.non_tree_call(model, ids).into_iter().collect()
     }
 
     fn on_tree(self, model: &Reference) -> Option<Vec<(String, TreeCall)>> {
@@ -139,7 +139,7 @@ impl Op {
             RemoveCluster => (model.cluster()?, Remove),
             RemoveNode(n) => (pick(&nodes(), n)?, Remove),
             RemoveRegion(n) => (pick(&model.regions(), n)?, Remove),
-            Complete(node, n) => {
+            Configure(node, n) => {
                 // Occasionally write only the first one or two attributes.
                 let files = match n {
                     0..240 => 3,
@@ -205,7 +205,7 @@ impl Op {
         Some(vec![(path, call)])
     }
 
-    fn other(self, model: &Reference, ids: &mut Ids) -> Option<Call> {
+    fn non_tree_call(self, model: &Reference, ids: &mut Ids) -> Option<Call> {
         Some(match self {
             Listening(n, ok) => {
                 let result = Resolution::Listening((!ok).then_some(Errno(99)));
@@ -230,11 +230,11 @@ impl Op {
             }
             Unsubscribe(n) => Call::Unsubscribe(pick(&model.consumers(), n)?),
             Delivered => {
-                let (consumer, event) = model.running()?;
+                let (consumer, event) = model.unacked()?;
                 Call::Delivered(consumer, event)
             }
             StaleDelivered(consumer, event) => {
-                let (running, current) = model.running().unwrap_or((0, 0));
+                let (running, current) = model.unacked().unwrap_or((0, 0));
                 let event = if event % 2 == 0 { current } else { u64::from(event / 2) };
                 let other =
                     pick(&model.consumers(), consumer).filter(|other| *other != running || event != current);

@@ -15,7 +15,7 @@ fn a_revoked_bind_does_not_make_the_node_local() {
     run(&[
         Cluster(0),
         Node(0),
-        Complete(0, 1),
+        Configure(0, 1),
         Local(0, true),
         Local(0, false),
         Local(0, true),
@@ -26,7 +26,7 @@ fn a_revoked_bind_does_not_make_the_node_local() {
 
 #[test]
 fn a_node_is_removed_when_the_bind_it_waited_for_has_failed() {
-    run(&[Cluster(0), Node(0), Complete(0, 1), Local(0, true), RemoveNode(0), Listening(0, false)]);
+    run(&[Cluster(0), Node(0), Configure(0, 1), Local(0, true), RemoveNode(0), Listening(0, false)]);
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn a_canceled_removal_leaves_the_node_usable() {
     run(&[
         Cluster(0),
         Node(0),
-        Complete(0, 1),
+        Configure(0, 1),
         Local(0, true),
         RemoveNode(0),
         Cancel(0),
@@ -52,7 +52,7 @@ fn a_local_node_being_removed_cannot_be_pinned() {
         Mode(1),
         Cluster(0),
         Node(0),
-        Complete(0, 1),
+        Configure(0, 1),
         Region(0),
         Local(0, true),
         Local(0, false),

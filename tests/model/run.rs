@@ -16,7 +16,7 @@ use uo2cb_core::{
 
 use crate::model::ops::{Ids, Op};
 use crate::model::reference::{Reference, leaf, parent};
-use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL, refused, reply};
+use crate::model::shared_inputs::{Attr, Call, Resolution, TreeCall, WALL_CLOCK_START, refused, reply};
 
 /// Returns the number of calls. Panics at the first difference between the engine and the model.
 pub(crate) fn run(ops: &[Op]) -> u64 {
@@ -49,7 +49,7 @@ struct Run {
 
 impl Run {
     fn new() -> Self {
-        let now = Now { mono: Instant::at(Duration::ZERO), unix: WALL };
+        let now = Now { mono: Instant::at(Duration::ZERO), unix: WALL_CLOCK_START };
         let mut run = Self {
             engine: Engine::new(&Config::default(), uo2cb_core::heartbeat::methods(), now),
             model: Reference::new(),
@@ -68,7 +68,7 @@ impl Run {
     }
 
     fn now(&self) -> Now {
-        Now { mono: Instant::at(self.mono), unix: self.mono + WALL }
+        Now { mono: Instant::at(self.mono), unix: self.mono + WALL_CLOCK_START }
     }
 
     fn step(&mut self, op: Op) {

@@ -8,7 +8,7 @@ use uo2cb_core::heartbeat::Edge;
 use uo2cb_core::tree::Forbidden;
 
 /// The wall-clock time at which the monotonic clock starts.
-pub(crate) const WALL: Duration = Duration::from_secs(1_700_000_000);
+pub(crate) const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
 
 /// An input for both the engine and the reference model. It identifies objects by path instead of by the
 /// engine's IDs.

@@ -92,6 +92,6 @@ fn reset(env: &mut TestEnv) -> Result<(), Error> {
     for node in 1..=4 {
         env.leave(node)?;
     }
-    env.settled()?;
-    env.alive(PEER, true)
+    env.wait_for_no_sockets()?;
+    env.wait_for_liveness(PEER, true)
 }

@@ -17,14 +17,14 @@ use uo2cb_tests::nodes::cluster::{BLOCK, DEAD_THRESHOLD, START_BLOCK};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes the heartbeats of the peers until it is dropped.
-pub(crate) struct Beats {
+pub(crate) struct PeerHeartbeats {
     image: Arc<File>,
     /// The heartbeating nodes, each with its generation.
     alive: Arc<Mutex<BTreeMap<u8, u64>>>,
     _beats: PeriodicJob,
 }
 
-impl Beats {
+impl PeerHeartbeats {
     pub(crate) fn start(image: &Path) -> Result<Self, Error> {
         let image = Arc::new(File::options().write(true).open(image)?);
         let alive = Arc::<Mutex<BTreeMap<u8, u64>>>::default();

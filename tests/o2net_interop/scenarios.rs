@@ -50,7 +50,7 @@ fn expect_disconnect(env: &TestEnv, state: u8) -> Result<(), Error> {
 
 /// Waits until the subject itself closes the connection. It must log the `LOST` line, but no `SHUTDOWN` line.
 fn expect_closed_by_subject(env: &TestEnv, peer: &mut Peer) -> Result<(), Error> {
-    peer.closed()?;
+    peer.expect_close()?;
     env.expect_line(LOST)?;
     env.expect_no_line(SHUTDOWN)
 }

@@ -39,7 +39,7 @@ impl Peer {
     }
 
     /// Reads and checks the subject's handshake.
-    pub(crate) fn handshake(&mut self) -> Result<(), Error> {
+    pub(crate) fn expect_handshake(&mut self) -> Result<(), Error> {
         let mut bytes = [0; HANDSHAKE];
         self.stream.read_exact(&mut bytes).map_err(|error| format!("no handshake: {error}"))?;
         if bytes[..] != Handshake::VALID.bytes() {
@@ -84,7 +84,7 @@ impl Peer {
     }
 
     /// Waits until the subject closes the connection. Only keepalives may arrive before that.
-    pub(crate) fn closed(&mut self) -> Result<(), Error> {
+    pub(crate) fn expect_close(&mut self) -> Result<(), Error> {
         match self.next()? {
             Received::Closed => Ok(()),
             got @ Received::Message(..) => Err(format!("{got:?} instead of a close").into()),
@@ -92,13 +92,13 @@ impl Peer {
     }
 
     /// Waits until the subject closes the connection. No data may arrive before that.
-    pub(crate) fn closed_without_data(&mut self) -> Result<(), Error> {
+    pub(crate) fn expect_close_without_data(&mut self) -> Result<(), Error> {
         let length = self.read(&mut [0; HANDSHAKE])?;
         if length > 0 { Err(format!("{length} bytes, and no close").into()) } else { Ok(()) }
     }
 
     /// Waits for a keepalive response. Only keepalive requests may arrive before it.
-    pub(crate) fn keepalive_response(&mut self) -> Result<(), Error> {
+    pub(crate) fn expect_keepalive_response(&mut self) -> Result<(), Error> {
         loop {
             let mut header = [0; HEADER];
             if self.read(&mut header)? < HEADER {
@@ -117,7 +117,7 @@ impl Peer {
 
     pub(crate) fn ping(&mut self) -> Result<(), Error> {
         self.send(&keepalive(KEEP_REQUEST));
-        self.keepalive_response()
+        self.expect_keepalive_response()
     }
 
     /// Reads until `into` is full or the connection is closed. Returns the number of bytes read.
@@ -160,7 +160,7 @@ impl Peer {
         Ok(rustix::net::sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO))?)
     }
 
-    pub(crate) fn finish(&mut self) -> Result<(), Error> {
+    pub(crate) fn shutdown_write(&mut self) -> Result<(), Error> {
         Ok(self.stream.shutdown(std::net::Shutdown::Write)?)
     }
 

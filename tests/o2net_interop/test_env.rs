@@ -15,7 +15,7 @@ use uo2cb_tests::slot_monitor::SlotMonitor;
 use uo2cb_tests::switch::netns::NetNamespace;
 use uo2cb_tests::switch::{PORT, frame};
 
-use crate::o2net_interop::peer_heartbeats::Beats;
+use crate::o2net_interop::peer_heartbeats::PeerHeartbeats;
 use crate::o2net_interop::scripted_peer::Peer;
 
 /// Peers with higher node numbers connect to the subject. The subject connects to peers with lower numbers.
@@ -37,7 +37,7 @@ pub(crate) fn wait(what: &str, condition: impl FnMut() -> Result<bool, Error>) -
 pub(crate) struct TestEnv {
     pub(crate) kind: Kind,
     pub(crate) subject: Box<dyn Node>,
-    pub(crate) beats: Beats,
+    pub(crate) beats: PeerHeartbeats,
     pub(crate) blocks: SlotMonitor,
     netns: NetNamespace,
     /// The reference point for measured times.
@@ -61,7 +61,8 @@ impl TestEnv {
             Kind::Daemon => Box::new(DaemonNode::start(&cluster, SUBJECT, DEAD_THRESHOLD, &[])?),
         };
         subject.start()?;
-        let (beats, blocks) = (Beats::start(&cluster.image())?, SlotMonitor::watch(&cluster.image())?);
+        let (beats, blocks) =
+            (PeerHeartbeats::start(&cluster.image())?, SlotMonitor::watch(&cluster.image())?);
         let now = Instant::now();
         Ok(Self { kind, subject, beats, blocks, netns, begin: now, mark: now, marks: 0, _cluster: cluster })
     }
@@ -96,7 +97,7 @@ impl TestEnv {
     }
 
     /// Waits for a log line that contains `text`. Returns the line's time in seconds since the last `mark` or
-    /// `connected` call.
+    /// `establish` call.
     pub(crate) fn expect_line(&self, text: &str) -> Result<f64, Error> {
         wait_for(&format!("the line {text:?}"), WAIT_TIMEOUT, || {
             let line = self.lines().into_iter().find(|line| line.text.contains(text));
@@ -129,12 +130,12 @@ impl TestEnv {
     pub(crate) fn greet(&self, from: u8, bytes: &[u8]) -> Result<Peer, Error> {
         let mut peer = self.connect(from)?;
         peer.send(bytes);
-        peer.handshake()?;
+        peer.expect_handshake()?;
         Ok(peer)
     }
 
     /// Establishes a connection from a live node, including both handshakes.
-    pub(crate) fn connected(&mut self, from: u8) -> Result<Peer, Error> {
+    pub(crate) fn establish(&mut self, from: u8) -> Result<Peer, Error> {
         self.mark();
         let mut peer = self.greet(from, &Handshake::VALID.bytes())?;
         self.expect_line(&format!(
@@ -157,26 +158,26 @@ impl TestEnv {
 
     pub(crate) fn up(&mut self, node: u8) -> Result<(), Error> {
         self.beats.up(node);
-        self.alive(node, true)
+        self.wait_for_liveness(node, true)
     }
 
     pub(crate) fn leave(&mut self, node: u8) -> Result<(), Error> {
         self.beats.leave(node);
-        self.alive(node, false)
+        self.wait_for_liveness(node, false)
     }
 
-    pub(crate) fn alive(&mut self, node: u8, alive: bool) -> Result<(), Error> {
+    pub(crate) fn wait_for_liveness(&mut self, node: u8, alive: bool) -> Result<(), Error> {
         let what = format!("node {node} alive: {alive}");
         wait(&what, || Ok(numbers(&self.subject.debug("o2hb/livenodes")?).contains(&node) == alive))
     }
 
     /// Waits until the subject has no open o2net sockets.
-    pub(crate) fn settled(&mut self) -> Result<(), Error> {
+    pub(crate) fn wait_for_no_sockets(&mut self) -> Result<(), Error> {
         wait("no sockets", || Ok(self.subject.debug("o2net/stats")?.trim().is_empty()))
     }
 
     /// Checks that `call` fails. `errno` is the expected `strerror` text.
-    pub(crate) fn refused(&mut self, call: Call, errno: &str) -> Result<(), Error> {
+    pub(crate) fn expect_errno(&mut self, call: Call, errno: &str) -> Result<(), Error> {
         match self.subject.call(std::slice::from_ref(&call)) {
             Ok(()) => Err(format!("{call:?}: not refused").into()),
             Err(error) if error.to_string().contains(errno) => Ok(()),

@@ -24,12 +24,12 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
     let daemons = capture_daemons(uo2cb)?;
     let expected = [Handshake::VALID.bytes(), keepalive(KEEP_REQUEST), keepalive(KEEP_RESPONSE)];
     for (source, messages) in [("kernels", &kernels), ("ours", &daemons)] {
-        let messages: BTreeSet<_> = messages.iter().map(|messages| messages.bytes.clone()).collect();
+        let messages: BTreeSet<_> = messages.iter().map(|message| message.bytes.clone()).collect();
         if messages != BTreeSet::from(expected.clone()) {
             return Err(format!("{source} say {messages:02x?}, and not {expected:02x?}").into());
         }
     }
-    for side in daemons.iter().filter(|messages| messages.header.is_none()) {
+    for side in daemons.iter().filter(|message| message.header.is_none()) {
         // Match on both endpoints. The listening endpoint alone is ambiguous, because an earlier connection
         // attempt may have used it too.
         let count = |ends, magic| {

@@ -57,14 +57,14 @@ fn only_daemons() {
 fn on_the_fast_clock() {
     parallel::run_group("partition", nodes::can_run(), |uo2cb| {
         let selectors = parallel::selectors();
-        let lines = selectors.iter().any(|selector| selector == "lines");
+        let print_lines = selectors.iter().any(|selector| selector == "lines");
         let is_selected = |scenario: &&Scenario| selectors.iter().any(|selector| selector == scenario.name);
         let is_all = !scenarios::all().any(|scenario| is_selected(&scenario));
         let passed = scenarios::all()
             .filter(|scenario| is_all && scenario.name != HOST_DEPENDENT || is_selected(scenario))
             .map(|scenario| {
                 let case = Case { scenario, kinds: vec![Kind::Daemon; scenario.nodes.into()] };
-                report(&case, runner::run_scenario(scenario, &case.kinds, true, uo2cb), lines)
+                report(&case, runner::run_scenario(scenario, &case.kinds, true, uo2cb), print_lines)
             });
         Ok(passed.filter(|passed| !passed).count() == 0)
     });
@@ -81,7 +81,7 @@ fn with_kernels() {
 fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
     let begin = Instant::now();
     let mut selectors = parallel::selectors();
-    let lines = selectors.iter().any(|selector| selector == "lines");
+    let print_lines = selectors.iter().any(|selector| selector == "lines");
     selectors.retain(|selector| selector != "lines");
     let mut cases = select_cases(selectors)?;
     cases.retain(|case| case.kinds.contains(&Kind::Kernel) == with_kernel);
@@ -96,7 +96,7 @@ fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
         let (now, later) = rest.split_at(fits.count().max(1));
         let jobs = now.iter().map(|case| || runner::run_scenario(case.scenario, &case.kinds, false, uo2cb));
         for (case, result) in now.iter().zip(parallel::all(jobs)) {
-            failed += usize::from(!report(case, result, lines));
+            failed += usize::from(!report(case, result, print_lines));
         }
         rest = later;
     }
@@ -143,10 +143,10 @@ fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
 }
 
 /// Prints the observed behavior next to that recorded on kernels. Returns whether all checks passed.
-fn report(case: &Case, result: Result<History, Error>, lines: bool) -> bool {
+fn report(case: &Case, result: Result<History, Error>, print_lines: bool) -> bool {
     let letters: String = case.kinds.iter().map(|kind| kind.letter()).collect();
-    let Scenario { name, description: what, .. } = case.scenario;
-    println!("\npartition: {name} {letters}: {what}");
+    let Scenario { name, description, .. } = case.scenario;
+    println!("\npartition: {name} {letters}: {description}");
     let history = match result {
         Ok(history) => history,
         Err(error) => {
@@ -155,21 +155,21 @@ fn report(case: &Case, result: Result<History, Error>, lines: bool) -> bool {
         }
     };
     let verdicts = check(case.scenario, &history);
-    for Verdict { what, kernel, observed: seen, passed: good } in &verdicts {
-        let verdict = if *good { "" } else { "  <-- WRONG" };
-        println!("  {what:<100.100} | {kernel:<44} | {seen}{verdict}");
+    for Verdict { what, kernel, observed, passed } in &verdicts {
+        let verdict = if *passed { "" } else { "  <-- WRONG" };
+        println!("  {what:<100.100} | {kernel:<44} | {observed}{verdict}");
     }
-    let good = verdicts.iter().all(|checked| checked.passed);
-    if lines || !good {
+    let all_passed = verdicts.iter().all(|verdict| verdict.passed);
+    if print_lines || !all_passed {
         for (at, node, line) in history.lines.iter().filter(|(at, ..)| *at > -30.0) {
             println!("  {at:>8.2}  {node}  {line}");
         }
     }
-    match verdicts.iter().find(|checked| !checked.passed) {
+    match verdicts.iter().find(|verdict| !verdict.passed) {
         None => println!("partition: {name} {letters}: good"),
-        Some(Verdict { what, kernel, observed: seen, .. }) => {
-            println!("failed: {name} {letters}: {what}: {seen} instead of {kernel}");
+        Some(Verdict { what, kernel, observed, .. }) => {
+            println!("failed: {name} {letters}: {what}: {observed} instead of {kernel}");
         }
     }
-    good
+    all_passed
 }

@@ -8,7 +8,7 @@ use uo2cb_sys::fast_clock::{Waiter, unix_now};
 use uo2cb_tests::disk_latency_monitor::DiskLatency;
 use uo2cb_tests::guest::{Error, Guest};
 use uo2cb_tests::log_lines::{self, Line};
-use uo2cb_tests::nodes::cluster::{self, DEAD_THRESHOLD};
+use uo2cb_tests::nodes::cluster::{Cluster, DEAD_THRESHOLD};
 use uo2cb_tests::nodes::{DaemonNode, KernelNode, Kind, Node, numbers, wait_for};
 use uo2cb_tests::o2net_wire::{Capture, CapturedMessage};
 use uo2cb_tests::parallel;
@@ -28,7 +28,7 @@ const WARMUP_SECS: f64 = 40.0;
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-struct Cluster {
+struct Runner {
     nodes: Vec<Box<dyn Node>>,
     blocks: SlotMonitor,
     daemons: Vec<u8>,
@@ -39,7 +39,7 @@ struct Cluster {
     /// Keeps a fast clock from skipping time, except while this runner is waiting.
     waiter: Waiter,
     // Dropped last, because the other fields use files in its directories.
-    shared: cluster::Cluster,
+    cluster: Cluster,
 }
 
 pub(crate) fn run_scenario(
@@ -48,46 +48,46 @@ pub(crate) fn run_scenario(
     fast: bool,
     uo2cb: &Path,
 ) -> Result<History, Error> {
-    let mut cluster = Cluster::make(scenario, kinds, fast, uo2cb)?;
+    let mut runner = Runner::new(scenario, kinds, fast, uo2cb)?;
     for step in scenario.before {
-        cluster.apply(*step)?;
+        runner.apply(*step)?;
     }
-    let begin = cluster.waiter.now();
-    cluster.start_regions(scenario)?;
+    let begin = runner.waiter.now();
+    runner.start_regions(scenario)?;
     let zero = if scenario.before.is_empty() {
-        cluster.connected()?;
+        runner.wait_until_connected()?;
         let planned = begin + Duration::from_secs_f64(WARMUP_SECS);
-        if cluster.daemons.iter().any(|node| scenario.fault(*node, WARMUP_SECS).is_some()) {
-            if cluster.waiter.now() > planned {
+        if runner.daemons.iter().any(|node| scenario.fault(*node, WARMUP_SECS).is_some()) {
+            if runner.waiter.now() > planned {
                 return Err(format!("not connected within {WARMUP_SECS} s").into());
             }
             planned
         } else {
-            cluster.waiter.now()
+            runner.waiter.now()
         }
     } else {
         begin
     };
     let mut exits = Vec::new();
     for (at, step) in scenario.steps {
-        cluster.watch(zero + Duration::from_secs_f64(*at), zero, &mut exits)?;
-        cluster.apply(*step)?;
+        runner.watch_exits(zero + Duration::from_secs_f64(*at), zero, &mut exits)?;
+        runner.apply(*step)?;
     }
-    cluster.watch(zero + Duration::from_secs_f64(scenario.until), zero, &mut exits)?;
-    cluster.collect_history(zero, exits)
+    runner.watch_exits(zero + Duration::from_secs_f64(scenario.until), zero, &mut exits)?;
+    runner.collect_history(zero, exits)
 }
 
-impl Cluster {
-    fn make(scenario: &Scenario, kinds: &[Kind], fast: bool, uo2cb: &Path) -> Result<Self, Error> {
-        let mut shared = cluster::Cluster::new(uo2cb, 1..=scenario.nodes)?;
+impl Runner {
+    fn new(scenario: &Scenario, kinds: &[Kind], fast: bool, uo2cb: &Path) -> Result<Self, Error> {
+        let mut cluster = Cluster::new(uo2cb, 1..=scenario.nodes)?;
         if fast {
-            shared.use_fast_clock()?;
+            cluster.use_fast_clock()?;
         }
-        let (waiter, shared) = (Waiter::new(shared.clock.as_ref()), shared);
-        let blocks = SlotMonitor::watch_on(&shared.image(), waiter.clock())?;
+        let (waiter, cluster) = (Waiter::new(cluster.clock.as_ref()), cluster);
+        let blocks = SlotMonitor::watch_on(&cluster.image(), waiter.clock())?;
         let make = |node: u8, kind: Kind| -> Result<Box<dyn Node>, Error> {
             if kind == Kind::Kernel {
-                let mut kernel = KernelNode::boot(&shared, node, DEAD_THRESHOLD, Guest::builder())?;
+                let mut kernel = KernelNode::boot(&cluster, node, DEAD_THRESHOLD, Guest::builder())?;
                 if scenario.hangs() {
                     kernel.fence_by_panic()?;
                 }
@@ -96,16 +96,16 @@ impl Cluster {
             let fault = scenario.fault(node, WARMUP_SECS).map(|fault| ["--fault".to_owned(), fault.spec()]);
             let user = scenario.user.then(|| ["--heartbeat-mode".to_owned(), "user".to_owned()]);
             let options = [fault, user].into_iter().flatten().flatten().collect::<Vec<_>>();
-            Ok(Box::new(DaemonNode::start(&shared, node, DEAD_THRESHOLD, &options)?))
+            Ok(Box::new(DaemonNode::start(&cluster, node, DEAD_THRESHOLD, &options)?))
         };
         let (make, members) = (&make, (1..).zip(kinds));
         let nodes = parallel::all(members.clone().map(|(node, kind)| move || make(node, *kind)));
         let nodes = nodes.into_iter().collect::<Result<_, _>>()?;
         let daemons = members.filter(|(_, kind)| **kind == Kind::Daemon).map(|(node, _)| node).collect();
-        let latency = (!fast).then(|| DiskLatency::measure(shared.dir())).transpose()?;
-        let mut cluster = Self { nodes, blocks, daemons, holders: Vec::new(), latency, waiter, shared };
-        cluster.nodes.iter_mut().try_for_each(|node| node.enable_log_mask("QUORUM"))?;
-        Ok(cluster)
+        let latency = (!fast).then(|| DiskLatency::measure(cluster.dir())).transpose()?;
+        let mut runner = Self { nodes, blocks, daemons, holders: Vec::new(), latency, waiter, cluster };
+        runner.nodes.iter_mut().try_for_each(|node| node.enable_log_mask("QUORUM"))?;
+        Ok(runner)
     }
 
     fn node(&mut self, node: u8) -> Result<&mut Box<dyn Node>, Error> {
@@ -115,21 +115,21 @@ impl Cluster {
 
     /// Starts the region on all nodes at the same time.
     fn start_regions(&mut self, scenario: &Scenario) -> Result<(), Error> {
-        let Self { nodes, blocks, waiter, shared, .. } = self;
-        let (hold, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
+        let Self { nodes, blocks, waiter, cluster, .. } = self;
+        let (clock_guard, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
         let started = thread::scope(|scope| {
             // Keep a fast clock from skipping time until every node has begun to heartbeat. It would
             // otherwise skip while the writes to `dev` block.
             scope.spawn(|| {
-                if hold.clock().is_some() && !scenario.user {
+                if clock_guard.clock().is_some() && !scenario.user {
                     let have_begun = || Ok((1..=count).all(|node| blocks.last(node).is_some()).then_some(()));
                     let _ = wait_for("all nodes heartbeat", CONNECT_TIMEOUT, have_begun);
                 }
-                drop(hold);
+                drop(clock_guard);
             });
             parallel::all(nodes.iter_mut().map(|node| || node.start()))
         });
-        *waiter = Waiter::new(shared.clock.as_ref());
+        *waiter = Waiter::new(cluster.clock.as_ref());
         started.into_iter().collect()
     }
 
@@ -137,11 +137,11 @@ impl Cluster {
     fn blocking(&mut self, node: u8, call: fn(&mut dyn Node) -> Result<(), Error>) -> Result<(), Error> {
         self.waiter = Waiter::new(None);
         let result = call(&mut **self.node(node)?);
-        self.waiter = Waiter::new(self.shared.clock.as_ref());
+        self.waiter = Waiter::new(self.cluster.clock.as_ref());
         result
     }
 
-    fn connected(&mut self) -> Result<(), Error> {
+    fn wait_until_connected(&mut self) -> Result<(), Error> {
         let all: Vec<u8> = (1..).take(self.nodes.len()).collect();
         for (node, own) in self.nodes.iter_mut().zip(1..) {
             let others: Vec<u8> = all.iter().copied().filter(|node| *node != own).collect();
@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     /// Waits until `until`, and records the nodes that exit in the meantime.
-    fn watch(
+    fn watch_exits(
         &mut self,
         until: Instant,
         zero: Instant,
@@ -188,11 +188,11 @@ impl Cluster {
 
     fn apply(&mut self, step: Step) -> Result<(), Error> {
         match step {
-            Step::Blackhole(pairs) => self.shared.switch.drop_traffic(pairs.iter().copied()),
-            Step::Split(groups) => self.shared.switch.partition(groups),
-            Step::Heal => self.shared.switch.heal_all(),
-            Step::Filter(node, filter) => self.shared.switch.filter(node, Some(filter)),
-            Step::Open(node) => self.shared.switch.filter(node, None),
+            Step::Blackhole(pairs) => self.cluster.switch.drop_traffic(pairs.iter().copied()),
+            Step::Split(groups) => self.cluster.switch.partition(groups),
+            Step::Heal => self.cluster.switch.heal_all(),
+            Step::Filter(node, filter) => self.cluster.switch.filter(node, Some(filter)),
+            Step::Open(node) => self.cluster.switch.filter(node, None),
             Step::Hang(nodes) => self.hang(nodes, true)?,
             Step::Release(nodes) => self.hang(nodes, false)?,
             Step::Kill(node) => self.node(node)?.kill()?,
@@ -242,9 +242,9 @@ impl Cluster {
             history.notifications.extend(node.notifications().into_iter().map(timed));
         }
         history.lines.sort_by(|one, other| one.0.total_cmp(&other.0));
-        let blocks = self.blocks.found().into_iter();
+        let blocks = self.blocks.writes().into_iter();
         history.block_reads =
-            blocks.clone().map(|seen| (seconds(zero, seen.before), seconds(zero, seen.at))).collect();
+            blocks.clone().map(|write| (seconds(zero, write.before), seconds(zero, write.at))).collect();
         history.blocks = blocks.map(|BlockWrite { at, node, .. }| (seconds(zero, at), node)).collect();
         let writes = self.latency.as_ref().map(DiskLatency::writes).unwrap_or_default();
         history.writes = writes.iter().map(|(due, end)| (seconds(zero, *due), seconds(zero, *end))).collect();
@@ -252,7 +252,7 @@ impl Cluster {
         let zero = unix_now(self.waiter.clock()).as_secs_f64() - seconds(zero, self.waiter.now());
         let relative = |at: Duration| at.as_secs_f64() - zero;
         for delivered in [true, false] {
-            let capture = Capture::read(&self.shared.switch.capture(!delivered))?;
+            let capture = Capture::read(&self.cluster.switch.capture(!delivered))?;
             let syns = capture.control_segments.iter().filter(|(.., flags)| *flags == frame::SYN);
             history.syns.extend(syns.map(|(at, from, to, _)| Syn {
                 at: relative(*at),
@@ -266,7 +266,7 @@ impl Cluster {
                     let [from, to] = [message.from, message.to].map(|(address, _)| address.octets()[3]);
                     (relative(message.at), from, to, hex(&message.bytes))
                 };
-                history.messages = capture.others().map(message).collect();
+                history.messages = capture.requests_and_statuses().map(message).collect();
             }
         }
         Ok(history)

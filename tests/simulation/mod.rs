@@ -16,7 +16,7 @@ use crate::env_number;
 fn report(config: SimConfig, failure: &str) -> String {
     let seed = config.seed;
     let small = shrink::shrink(config, failure);
-    let (sim, found) = Simulation::attempt(&small, true, Simulation::run);
+    let (sim, found) = Simulation::try_run(&small, true, Simulation::run);
     format!(
         "seed {seed}: {failure}\nshrunk: {found:?}\n{small:#?}\n{}\n\
          again: UO2CB_SIM_FIRST={seed} UO2CB_SIM_SEEDS=1 cargo test --test system simulation::seeds\n",
@@ -63,7 +63,7 @@ fn seeds() {
 #[test]
 fn equal_seeds_make_equal_traces() {
     let text = |seed| {
-        Simulation::attempt(&SimConfig::from_seed(seed), true, Simulation::run).0.trace.unwrap_or_default()
+        Simulation::try_run(&SimConfig::from_seed(seed), true, Simulation::run).0.trace.unwrap_or_default()
     };
     let texts = [0, 3, 7, 12, 41].map(|seed| {
         let texts = [text(seed), text(seed)];

@@ -36,14 +36,14 @@ impl Run {
 
     /// Checks that exactly these nodes self-fence, once each, within this time range.
     #[track_caller]
-    fn fence(&self, nodes: &[usize], times: std::ops::Range<f64>) {
+    fn assert_fenced(&self, nodes: &[usize], times: std::ops::Range<f64>) {
         assert_eq!(self.fenced(), nodes, "{:?}", self.fences);
         assert!(self.fences.iter().all(|(at, _)| times.contains(at)), "{:?}", self.fences);
     }
 
     /// Checks that a node logs `text` exactly once, within this time range. Returns the time.
     #[track_caller]
-    fn once(&self, node: usize, text: &str, times: std::ops::Range<f64>) -> f64 {
+    fn assert_once(&self, node: usize, text: &str, times: std::ops::Range<f64>) -> f64 {
         let found = self.times(node, text);
         assert!(found.len() == 1 && times.contains(&found[0]), "{text}: {found:?}, not once in {times:?}");
         found[0]
@@ -55,7 +55,7 @@ fn simulate(nodes: u8, seconds: Us, faults: &[Fault], check: impl Fn(&Run)) {
         let (length, faults) = (FAULT_START + seconds * SEC, faults.to_vec());
         let config = SimConfig { start_spread: MS, timeouts: [5000, 1000, 1000], ..SimConfig::default() };
         let config = SimConfig { seed, nodes, length, faults, ..config };
-        let (sim, result) = Simulation::attempt(&config, true, Simulation::run_to_end);
+        let (sim, result) = Simulation::try_run(&config, true, Simulation::run_to_end);
         assert!(result.is_ok(), "seed {seed}: {result:?}\n{}", sim.tail(40));
         let since = |at: Us| (at as f64 - FAULT_START as f64) / SEC as f64;
         let log = sim.log.iter().map(|(at, n, line)| (since(*at), *n, line.clone())).collect();
@@ -83,11 +83,11 @@ fn hang(node: u8, seconds: Us) -> Fault {
 const DECISION: std::ops::Range<f64> = 21.9..23.3;
 
 #[test]
-fn run_2a_all_three_nodes_survive_one_broken_link() {
+fn scenario_2a_all_three_nodes_survive_one_broken_link() {
     simulate(3, 50, &break_link(0, 1, 300), |run| {
-        run.fence(&[], DECISION);
+        run.assert_fenced(&[], DECISION);
         for node in [0, 1] {
-            run.once(node, "not fencing this node, heartbeating: 3, connected: 2", DECISION);
+            run.assert_once(node, "not fencing this node, heartbeating: 3, connected: 2", DECISION);
             let idle = run.times(node, "has been idle for 5.0 secs.");
             let regular = idle.windows(2).all(|two| (two[1] - two[0] - 5.0).abs() < 0.01);
             assert!(idle.len() >= 9 && regular, "{idle:?}");
@@ -99,18 +99,18 @@ fn run_2a_all_three_nodes_survive_one_broken_link() {
 }
 
 #[test]
-fn run_2d_a_connection_survives_a_partition_of_40_s() {
+fn scenario_2d_a_connection_survives_a_partition_of_40_s() {
     simulate(3, 80, &break_link(0, 1, 40), |run| {
-        run.fence(&[], DECISION);
+        run.assert_fenced(&[], DECISION);
         for node in [0, 1] {
-            run.once(node, "o2quo_conn_up", 40.0..56.0);
+            run.assert_once(node, "o2quo_conn_up", 40.0..56.0);
             assert!(run.times(node, "onnected to").is_empty(), "the same connection, no line");
         }
     });
 }
 
 #[test]
-fn run_8a_8b_a_flapping_link_fences_no_node() {
+fn scenario_8a_8b_a_flapping_link_fences_no_node() {
     for (flaps, length) in [(20, 4), (5, 9)] {
         let flap = |number: Us| {
             let at = FAULT_START + number * (length + 6) * SEC;
@@ -118,7 +118,7 @@ fn run_8a_8b_a_flapping_link_fences_no_node() {
         };
         let faults: Vec<_> = (0..flaps).map(flap).collect();
         simulate(2, flaps * (length + 6) + 20, &faults, |run| {
-            run.fence(&[], DECISION);
+            run.assert_fenced(&[], DECISION);
             for node in 0..2 {
                 let idle = run.times(node, "has been idle").len() as Us;
                 assert!(idle <= 2 * flaps && (idle >= flaps || length < 5), "{idle} idle lines");
@@ -132,7 +132,7 @@ fn run_8a_8b_a_flapping_link_fences_no_node() {
 }
 
 #[test]
-fn run_9_a_filtered_port_is_retried_at_the_kernels_rate() {
+fn scenario_9_a_filtered_port_is_retried_at_the_kernels_rate() {
     // `lines` is the expected number of connection attempts between 65 and 115 s. `interval` is the number of
     // seconds within which the nodes must connect once the port is open.
     for (filter, lines, interval) in
@@ -140,7 +140,7 @@ fn run_9_a_filtered_port_is_retried_at_the_kernels_rate() {
     {
         let filtered = Fault { at: 0, ..fault(0, 120, Kind::Filtered(filter)) };
         simulate(2, 130, &[filtered], |run| {
-            run.fence(&[], DECISION);
+            run.assert_fenced(&[], DECISION);
             let message = match filter {
                 Filter::Drop => "No connection established with node 0 after 5.0 seconds",
                 Filter::Refuse => "Connection to node n0 (num 0) at 10.0.0.0:7777 shutdown, state 7",
@@ -150,21 +150,21 @@ fn run_9_a_filtered_port_is_retried_at_the_kernels_rate() {
             };
             let times = run.times(1, message).into_iter().filter(|at| (65.0..115.0).contains(at)).count();
             assert!((lines - 2..=lines + 2).contains(&times), "{filter:?}: {times} lines");
-            let reached = run.once(1, "Connected to node n0 (num 0)", 120.0..120.0 + interval + 0.1);
-            run.once(0, "Accepted connection from node n1 (num 1)", reached - 0.1..reached + 0.1);
+            let reached = run.assert_once(1, "Connected to node n0 (num 0)", 120.0..120.0 + interval + 0.1);
+            run.assert_once(0, "Accepted connection from node n1 (num 1)", reached - 0.1..reached + 0.1);
             assert!(run.times(0, "fencing").is_empty() && run.times(1, "fencing").is_empty());
         });
     }
 }
 
 #[test]
-fn run_10_a_clean_leave_of_the_lower_node_saves_the_higher_one_only_before_its_decision() {
-    for (leaves, gone) in [(8, vec![]), (30, vec![1])] {
+fn scenario_10_a_clean_leave_of_the_lower_node_saves_the_higher_one_only_before_its_decision() {
+    for (leaves, fenced) in [(8, vec![]), (30, vec![1])] {
         let stop = Fault { at: FAULT_START + leaves * SEC, ..fault(0, 300, Kind::Shutdown) };
         simulate(2, 43, &[partition(1), stop], |run| {
-            assert_eq!(run.fenced(), gone);
-            if gone.is_empty() {
-                run.once(1, "o2quo_hb_down node 0, 1 total", 8.0..10.2);
+            assert_eq!(run.fenced(), fenced);
+            if fenced.is_empty() {
+                run.assert_once(1, "o2quo_hb_down node 0, 1 total", 8.0..10.2);
                 assert!(run.times(1, "fencing this node").is_empty());
             }
         });
@@ -172,11 +172,11 @@ fn run_10_a_clean_leave_of_the_lower_node_saves_the_higher_one_only_before_its_d
 }
 
 #[test]
-fn run_1a_1d_no_node_fences_when_all_writes_hang() {
+fn scenario_1a_1d_no_node_fences_when_all_writes_hang() {
     for (nodes, approvals) in [(2, 7..=8), (3, 6..=8)] {
         let faults: Vec<_> = (0..nodes).map(|node| hang(node, 50)).collect();
         simulate(nodes, 60, &faults, |run| {
-            run.fence(&[], DECISION);
+            run.assert_fenced(&[], DECISION);
             let extensions = run.times(0, "all nodes hb write hung, maybe region R0 (sd0) is down.");
             assert!(approvals.contains(&extensions.len()), "{extensions:?}");
             // The 6 s in this message are measured from the last good heartbeat, which was up to 2 s before
@@ -200,16 +200,16 @@ fn run_1a_1d_no_node_fences_when_all_writes_hang() {
 }
 
 #[test]
-fn run_1b_1c_1d2_hung_nodes_fence_if_another_node_is_healthy() {
+fn scenario_1b_1c_1d2_hung_nodes_fence_if_another_node_is_healthy() {
     for (nodes, hangs) in [(2, vec![0]), (2, vec![1]), (3, vec![0, 2])] {
         let faults: Vec<_> = hangs.iter().map(|node| hang(*node, 300)).collect();
         simulate(nodes, 30, &faults, |run| {
-            let gone: Vec<_> = hangs.iter().map(|node| usize::from(*node)).collect();
-            run.fence(&gone, 9.9..12.2);
+            let fenced: Vec<_> = hangs.iter().map(|node| usize::from(*node)).collect();
+            run.assert_fenced(&fenced, 9.9..12.2);
             for node in 0..usize::from(nodes) {
                 assert!(run.times(node, "all nodes hb write hung").is_empty());
                 assert!(run.times(node, "approved").is_empty());
-                let asks = usize::from(gone.contains(&node));
+                let asks = usize::from(fenced.contains(&node));
                 assert_eq!(run.times(node, "hb write hung for 6s").len(), asks);
             }
         });
@@ -217,27 +217,27 @@ fn run_1b_1c_1d2_hung_nodes_fence_if_another_node_is_healthy() {
 }
 
 #[test]
-fn run_1e_hung_writes_and_a_partition_fence_both_nodes() {
-    simulate(2, 30, &[hang(0, 300), hang(1, 300), partition(1)], |run| run.fence(&[0, 1], 9.9..12.2));
+fn scenario_1e_hung_writes_and_a_partition_fence_both_nodes() {
+    simulate(2, 30, &[hang(0, 300), hang(1, 300), partition(1)], |run| run.assert_fenced(&[0, 1], 9.9..12.2));
 }
 
 #[test]
-fn run_1f_1h_the_node_whose_disk_stays_hung_fences() {
+fn scenario_1f_1h_the_node_whose_disk_stays_hung_fences() {
     for (back, stays) in [(0, 1), (1, 0)] {
         simulate(2, 40, &[hang(back, 17), hang(stays, 300)], |run| {
             let extensions = run.times(0, "all nodes hb write hung");
             let last = *extensions.last().expect("time was given");
-            run.fence(&[stays.into()], last + 11.9..last + 12.2);
+            run.assert_fenced(&[stays.into()], last + 11.9..last + 12.2);
             assert!(last < 17.1, "{extensions:?}");
         });
     }
 }
 
 #[test]
-fn run_1g_extensions_stop_when_the_master_is_killed() {
+fn scenario_1g_extensions_stop_when_the_master_is_killed() {
     let killed = Fault { at: FAULT_START + 10 * SEC, ..fault(0, 300, Kind::Crash) };
     simulate(3, 40, &[hang(0, 300), hang(1, 300), hang(2, 300), killed], |run| {
         let last_extension = run.times(1, "approved").into_iter().fold(0.0, f64::max);
-        run.fence(&[1, 2], last_extension + 11.9..last_extension + 12.3);
+        run.assert_fenced(&[1, 2], last_extension + 11.9..last_extension + 12.3);
     });
 }

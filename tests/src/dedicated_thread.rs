@@ -10,12 +10,12 @@ type Job = Box<dyn FnOnce() + Send>;
 /// A thread that runs jobs one at a time. It is needed because the parent-death signal of a child process is
 /// tied to the thread that spawned it, and because a network namespace is entered per thread.
 #[derive(Debug)]
-pub struct Worker {
+pub struct DedicatedThread {
     jobs: Option<Sender<Job>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Worker {
+impl DedicatedThread {
     /// Starts the thread. It exits when this value is dropped.
     pub fn new() -> Result<Self, Error> {
         let (jobs, todo) = channel::<Job>();
@@ -37,7 +37,7 @@ impl Worker {
     }
 }
 
-impl Drop for Worker {
+impl Drop for DedicatedThread {
     fn drop(&mut self) {
         drop(self.jobs.take());
         // If the thread has panicked, the reason has been printed already.

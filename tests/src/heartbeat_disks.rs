@@ -46,12 +46,12 @@ impl Images {
 
 /// Loop devices on the host, backed by `Images`. They are detached when this value is dropped.
 #[derive(Debug)]
-pub struct Loops {
+pub struct LoopDevices {
     devices: Vec<LoopDevice>,
     _images: Images,
 }
 
-impl Loops {
+impl LoopDevices {
     /// Creates loop devices for the first `count` disks.
     pub fn new(count: usize) -> Result<Self, Error> {
         let images = Images::new()?;

@@ -161,7 +161,7 @@ impl Capture {
     }
 
     /// The messages other than handshakes and keepalives.
-    pub fn others(&self) -> impl Iterator<Item = &CapturedMessage> {
+    pub fn requests_and_statuses(&self) -> impl Iterator<Item = &CapturedMessage> {
         let is_keepalive = |header: Header| [KEEP_REQUEST, KEEP_RESPONSE].contains(&header.magic);
         self.messages.iter().filter(move |message| !message.header.is_none_or(is_keepalive))
     }

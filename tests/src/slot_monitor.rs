@@ -39,7 +39,7 @@ pub struct BlockWrite {
 /// Polls the slots of nodes 0 to 6 until it is dropped.
 #[derive(Debug)]
 pub struct SlotMonitor {
-    found: Arc<Mutex<Vec<BlockWrite>>>,
+    writes: Arc<Mutex<Vec<BlockWrite>>>,
     _poller: Option<PeriodicJob>,
     /// With a fast clock, the timer that drives the polling instead of `_poller`.
     timer: Option<Arc<Participant>>,
@@ -61,8 +61,8 @@ impl SlotMonitor {
     pub fn watch_on(image: &Path, clock: Option<&FastClock>) -> Result<Self, Error> {
         // Use direct I/O, because the nodes' writes bypass the page cache.
         let file = DirectFile::open_to_read(image)?;
-        let found = Arc::<Mutex<Vec<BlockWrite>>>::default();
-        let (all, mut known, mut before) = (Arc::clone(&found), Page([0; 4096]), now(clock));
+        let writes = Arc::<Mutex<Vec<BlockWrite>>>::default();
+        let (all, mut known, mut before) = (Arc::clone(&writes), Page([0; 4096]), now(clock));
         let time_source = clock.cloned();
         let mut poll = move || {
             let (mut page, poll) = (Page([0; 4096]), now(time_source.as_ref()));
@@ -77,7 +77,7 @@ impl SlotMonitor {
             before = poll;
         };
         let Some(clock) = clock else {
-            return Ok(Self { found, _poller: Some(PeriodicJob::every(POLL_INTERVAL, poll)), timer: None });
+            return Ok(Self { writes, _poller: Some(PeriodicJob::every(POLL_INTERVAL, poll)), timer: None });
         };
         let timer = Arc::new(Participant::join(clock)?);
         let rearm = |timer: &Participant| {
@@ -91,17 +91,17 @@ impl SlotMonitor {
                 rearm(&running);
             });
         });
-        Ok(Self { found, _poller: None, timer: Some(timer) })
+        Ok(Self { writes, _poller: None, timer: Some(timer) })
     }
 
     /// All writes detected so far, in order.
-    pub fn found(&self) -> Vec<BlockWrite> {
-        self.found.lock().clone()
+    pub fn writes(&self) -> Vec<BlockWrite> {
+        self.writes.lock().clone()
     }
 
     /// The last block of a node, if it has written any.
     pub fn last(&self, node: u8) -> Option<BlockWrite> {
-        self.found.lock().iter().rfind(|write| write.node == node).copied()
+        self.writes.lock().iter().rfind(|write| write.node == node).copied()
     }
 }
 

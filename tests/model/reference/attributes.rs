@@ -11,7 +11,7 @@ impl Reference {
         if self.attribute(dir, name).is_none_or(|(_, mode, _)| mode & 0o222 == 0) {
             return Err(Errno::EACCES);
         }
-        if self.dropping(dir) {
+        if self.is_being_removed(dir) {
             return Err(Errno::ENOENT);
         }
         let started = self.opening.iter().any(|opening| opening.dir.as_deref() == Some(dir));
@@ -57,7 +57,7 @@ impl Reference {
                 if new >= 255 {
                     return Err(Errno::ERANGE);
                 }
-                if self.set(dir, "ipv4_address").is_none() || self.set(dir, "ipv4_port").is_none() {
+                if self.written(dir, "ipv4_address").is_none() || self.written(dir, "ipv4_port").is_none() {
                     return Err(Errno::EINVAL);
                 }
                 self.set_once(dir, name, format!("{new}\n"), true)?;
@@ -122,11 +122,11 @@ impl Reference {
     }
 
     fn set_once(&mut self, dir: &str, name: &'static str, text: String, unique: bool) -> Res<()> {
-        let taken = |node: &String| self.set(node, name) == Some(&text);
+        let taken = |node: &String| self.written(node, name) == Some(&text);
         if unique && self.all(&[Kind::Node]).iter().any(taken) {
             return Err(Errno::EEXIST);
         }
-        if self.set(dir, name).is_some() {
+        if self.written(dir, name).is_some() {
             return Err(Errno::EBUSY);
         }
         self.set_text(dir, name, text);
@@ -135,7 +135,7 @@ impl Reference {
 
     fn store_local(&mut self, request: u64, dir: &str, value: &[u8]) -> Res<bool> {
         let wanted = attribute_values::number(value)? != 0;
-        if ["num", "ipv4_port", "ipv4_address"].iter().any(|name| self.set(dir, name).is_none()) {
+        if ["num", "ipv4_port", "ipv4_address"].iter().any(|name| self.written(dir, name).is_none()) {
             return Err(Errno::EINVAL);
         }
         let now = self.local.clone().or(self.starting.clone().map(|(node, _)| node));

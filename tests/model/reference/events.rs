@@ -6,11 +6,11 @@ use uo2cb_core::Errno;
 use uo2cb_core::heartbeat::Edge;
 
 use super::{Consumer, Event, Kind, Reference, Res, leaf};
-use crate::model::shared_inputs::{Subscription, WALL};
+use crate::model::shared_inputs::{Subscription, WALL_CLOCK_START};
 
 impl Reference {
     pub(super) fn event(&mut self, now: Duration, request: u64, edge: Edge, node: &str, region: &str) {
-        let (num, at) = (self.number(node, "num"), now + WALL);
+        let (num, at) = (self.number(node, "num"), now + WALL_CLOCK_START);
         let text = format!("{edge} {num} {} {} {request} {at:?}", leaf(node), leaf(region));
         self.queue.push(Event { number: self.next_event, edge, region: region.to_owned(), text });
         self.next_event += 1;
@@ -25,7 +25,7 @@ impl Reference {
         if let Some(name) = &subscription.region {
             let path = self.regions().into_iter().find(|path| leaf(path) == name).ok_or(Errno::ENOENT)?;
             let local = self.local.clone().ok_or(Errno::EINVAL)?;
-            if self.dropping(&path) || self.dropping(&local) {
+            if self.is_being_removed(&path) || self.is_being_removed(&local) {
                 return Err(Errno::ENOENT);
             }
             region = Some(path.clone());
@@ -64,15 +64,15 @@ impl Reference {
     }
 
     pub(super) fn unsubscribe(&mut self, consumer: u64) {
-        let going = self.consumers.iter().find(|other| other.id == consumer).cloned();
-        going.iter().for_each(|going| self.release(going));
+        let removed = self.consumers.iter().find(|other| other.id == consumer).cloned();
+        removed.iter().for_each(|removed| self.release(removed));
         self.consumers.retain(|other| other.id != consumer);
         self.acknowledge(consumer);
     }
 
     pub(super) fn acknowledge(&mut self, consumer: u64) {
-        self.running.retain(|running| running.0 != consumer);
-        if self.running.is_empty() {
+        self.unacked.retain(|delivery| delivery.0 != consumer);
+        if self.unacked.is_empty() {
             self.slow = None;
         }
     }
@@ -96,29 +96,29 @@ impl Reference {
     pub(super) fn next_may_join(&self) -> bool {
         self.next_consumer().is_some_and(|next| {
             next.subscription.timeout.is_some()
-                && self.running.iter().all(|(_, priority, deadline, _)| {
+                && self.unacked.iter().all(|(_, priority, deadline, _)| {
                     deadline.is_some() && *priority == next.subscription.priority
                 })
         })
     }
 
-    pub(super) fn pump(&mut self, now: Duration) {
+    pub(super) fn deliver_events(&mut self, now: Duration) {
         // If an expired deadline is noticed late, extend it once. The daemon may have been paused while the
         // consumer's acknowledgment was waiting to be read.
-        for (.., deadline, extended) in self.running.iter_mut().filter(|running| !running.3) {
+        for (.., deadline, extended) in self.unacked.iter_mut().filter(|delivery| !delivery.3) {
             if deadline.is_some_and(|at| at + Duration::from_millis(50) < now) {
                 (*deadline, *extended) = (Some(now + Duration::from_secs(1)), true);
             }
         }
         while let Some(event) = self.queue.first().cloned() {
-            let late = self.running.iter().find(|(.., deadline, _)| deadline.is_some_and(|at| at <= now));
+            let late = self.unacked.iter().find(|(.., deadline, _)| deadline.is_some_and(|at| at <= now));
             if let Some(consumer) = late.map(|late| late.0) {
                 self.unsubscribe(consumer);
                 self.out.push(format!("{consumer} is expelled"));
                 continue;
             }
             self.slow.take_if(|slow| *slow <= now);
-            if !self.running.is_empty() && (self.slow.is_some() || !self.next_may_join()) {
+            if !self.unacked.is_empty() && (self.slow.is_some() || !self.next_may_join()) {
                 break;
             }
             let Some(next) = self.next_consumer() else {
@@ -127,16 +127,16 @@ impl Reference {
                 continue;
             };
             let (consumer, Subscription { priority, timeout, .. }) = (next.id, next.subscription.clone());
-            if self.running.is_empty() {
+            if self.unacked.is_empty() {
                 self.slow = timeout.map(|timeout| now + timeout / 16);
             }
-            self.running.push((consumer, priority, timeout.map(|timeout| now + timeout), false));
+            self.unacked.push((consumer, priority, timeout.map(|timeout| now + timeout), false));
             self.notified.push(consumer);
             self.out.push(format!("{consumer} is told: {} {}", event.number, event.text));
         }
         let delivered = self.queue.first().map_or(self.next_event, |event| event.number);
-        while self.held.first().is_some_and(|(until, ..)| *until <= delivered) {
-            let (_, request, result) = self.held.remove(0);
+        while self.deferred_replies.first().is_some_and(|(until, ..)| *until <= delivered) {
+            let (_, request, result) = self.deferred_replies.remove(0);
             self.reply(request, result);
         }
     }
@@ -148,10 +148,10 @@ impl Reference {
         self.stopped = true;
         self.consumers.clear();
         self.users = 0;
-        self.running.clear();
+        self.unacked.clear();
         self.slow = None;
         self.pinned.clear();
-        for (_, request, result) in std::mem::take(&mut self.held) {
+        for (_, request, result) in std::mem::take(&mut self.deferred_replies) {
             self.reply(request, result);
         }
         self.stop_regions();

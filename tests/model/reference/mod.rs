@@ -74,7 +74,7 @@ pub(crate) enum Content {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// The position in creation order. A newer entry has a higher value.
-    pub(crate) age: u64,
+    pub(crate) serial: u64,
     pub(crate) content: Content,
     /// The attributes that have been written.
     texts: BTreeMap<&'static str, String>,
@@ -119,7 +119,7 @@ pub(crate) struct Reference {
     pub(crate) entries: BTreeMap<String, Entry>,
     /// Changed permission bits, by path.
     modes: BTreeMap<String, u16>,
-    age: u64,
+    serial: u64,
     pub(crate) method: &'static str,
     dead_threshold: u32,
     disk_mode: &'static str,
@@ -132,7 +132,7 @@ pub(crate) struct Reference {
     users: u32,
     pinned: BTreeSet<String>,
     /// Pending rmdir requests, as (directory, request).
-    parked: Vec<(String, u64)>,
+    pending_rmdirs: Vec<(String, u64)>,
     queue: Vec<Event>,
     next_event: u64,
     consumers: Vec<Consumer>,
@@ -141,13 +141,13 @@ pub(crate) struct Reference {
     notified: Vec<u64>,
     /// The consumers that have received the current event but have not acknowledged it, as (consumer,
     /// priority, deadline, whether the deadline was extended).
-    running: Vec<(u64, i32, Option<Duration>, bool)>,
+    unacked: Vec<(u64, i32, Option<Duration>, bool)>,
     /// The time at which the first notified consumer starts to count as slow. From then on, other consumers
     /// may be notified concurrently.
     slow: Option<Duration>,
     /// Deferred replies, as (event number, request, result). A reply is sent once all events with a lower
     /// number have been delivered.
-    held: Vec<(u64, u64, Res<String>)>,
+    deferred_replies: Vec<(u64, u64, Res<String>)>,
     out: Vec<String>,
     stopped: bool,
 }

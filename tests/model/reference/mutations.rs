@@ -8,12 +8,12 @@ use uo2cb_core::heartbeat::Edge;
 use uo2cb_core::tree::Forbidden;
 
 use super::{Content, Entry, Kind, Opening, Pending, Reference, Res, join, leaf, parent};
-use crate::model::shared_inputs::{Call, Resolution, TreeCall, WALL, refused, reply};
+use crate::model::shared_inputs::{Call, Resolution, TreeCall, WALL_CLOCK_START, refused, reply};
 
 impl Reference {
     pub(super) fn insert(&mut self, path: &str, content: Content) {
-        self.age += 1;
-        let entry = Entry { age: self.age, content, texts: BTreeMap::new() };
+        self.serial += 1;
+        let entry = Entry { serial: self.serial, content, texts: BTreeMap::new() };
         self.entries.insert(path.to_owned(), entry);
     }
 
@@ -50,13 +50,13 @@ impl Reference {
                     self.tree_call(now, *request, path, tree_call).transpose()
                 };
                 if let Some(result) = result {
-                    if let (Err(errno), Some((call, value))) = (&result, described(tree_call)) {
+                    if let (Err(errno), Some((call, value))) = (&result, log_fields(tree_call)) {
                         self.out.push(refused(call, path, value, *errno));
                     }
                     // A call that caused an event gets its reply only after all consumers have acknowledged
                     // the event.
                     if self.next_event > before {
-                        self.held.push((self.next_event, *request, result));
+                        self.deferred_replies.push((self.next_event, *request, result));
                     } else {
                         self.reply(*request, result);
                     }
@@ -89,7 +89,7 @@ impl Reference {
             Call::Tick => {}
             Call::Shutdown => self.shut_down(),
         }
-        self.pump(now);
+        self.deliver_events(now);
         std::mem::take(&mut self.out)
     }
 
@@ -186,10 +186,10 @@ impl Reference {
         if kind.is_default() {
             return Err(Errno::EPERM);
         }
-        if self.dropping(path) {
+        if self.is_being_removed(path) {
             return Err(Errno::ENOENT);
         }
-        if self.holds(path) > 0 || self.linked_by(path) {
+        if self.holds(path) > 0 || self.is_link_target(path) {
             return Err(Errno::EBUSY);
         }
         let below = format!("{path}/");
@@ -200,7 +200,7 @@ impl Reference {
             return Err(Errno::ENOTEMPTY);
         }
         if self.pending.iter().any(|pending| pending.dir == path) {
-            self.parked.push((path.to_owned(), request));
+            self.pending_rmdirs.push((path.to_owned(), request));
             return Ok(false);
         }
         self.remove(path);
@@ -217,13 +217,13 @@ impl Reference {
             return Err(Errno::ENOENT);
         }
         let kind = self.kind(target).ok_or(Errno::ENOTDIR)?;
-        if self.dropping(target) {
+        if self.is_being_removed(target) {
             return Err(Errno::ENOENT);
         }
         if kind != Kind::Node {
             return Err(Errno::EPERM);
         }
-        if self.set(target, "num").is_none() {
+        if self.written(target, "num").is_none() {
             return Err(Errno::EINVAL);
         }
         let same =
@@ -231,7 +231,7 @@ impl Reference {
         if self.children(dir).iter().any(|(_, entry)| same(entry)) {
             return Err(Errno::EEXIST);
         }
-        self.insert(path, Content::Link { target: target.clone(), since: now + WALL });
+        self.insert(path, Content::Link { target: target.clone(), since: now + WALL_CLOCK_START });
         self.event(now, request, Edge::Up, target, dir);
         Ok(())
     }
@@ -243,9 +243,9 @@ impl Reference {
         if let Some(errno) = errno {
             self.out.push(refused("store", &join(&dir, attribute), Some(&value), errno));
         }
-        let parked = self.parked.iter().position(|(parked, _)| *parked == dir);
-        let parked = parked.filter(|_| !self.pending.iter().any(|pending| pending.dir == dir));
-        let removed = parked.map(|at| self.parked.remove(at));
+        let rmdir = self.pending_rmdirs.iter().position(|(path, _)| *path == dir);
+        let rmdir = rmdir.filter(|_| !self.pending.iter().any(|pending| pending.dir == dir));
+        let removed = rmdir.map(|at| self.pending_rmdirs.remove(at));
         if removed.is_some() {
             self.remove(&dir);
         }
@@ -256,8 +256,8 @@ impl Reference {
     }
 
     fn cancel(&mut self, request: u64) {
-        if let Some(at) = self.parked.iter().position(|(_, parked)| *parked == request) {
-            let (path, _) = self.parked.remove(at);
+        if let Some(at) = self.pending_rmdirs.iter().position(|(_, rmdir)| *rmdir == request) {
+            let (path, _) = self.pending_rmdirs.remove(at);
             self.out.push(refused("rmdir", &path, None, Errno::EINTR));
             self.reply(request, Err(Errno::EINTR));
         }
@@ -268,9 +268,9 @@ impl Reference {
 
     /// Fails the pending writes to `dev`, because no region can start without a local node.
     pub(super) fn stop_regions(&mut self) {
-        let age = |opening: &Opening| Some(self.entries.get(opening.dir.as_ref()?)?.age);
+        let serial = |opening: &Opening| Some(self.entries.get(opening.dir.as_ref()?)?.serial);
         let mut waiting: Vec<_> =
-            self.opening.iter().filter_map(|opening| Some((age(opening)?, opening.request))).collect();
+            self.opening.iter().filter_map(|opening| Some((serial(opening)?, opening.request))).collect();
         waiting.sort_unstable();
         waiting.iter().for_each(|(_, request)| self.finish(*request, Some(Errno::EIO)));
     }
@@ -284,7 +284,7 @@ impl Reference {
 }
 
 /// Returns the operation name and the argument that the log shows for a failed call.
-fn described(call: &TreeCall) -> Option<(&'static str, Option<&[u8]>)> {
+fn log_fields(call: &TreeCall) -> Option<(&'static str, Option<&[u8]>)> {
     Some(match call {
         TreeCall::Mkdir => ("mkdir", None),
         TreeCall::Rmdir => ("rmdir", None),

@@ -46,15 +46,15 @@ impl Reference {
     }
 
     pub(crate) fn cancelable(&self) -> Vec<u64> {
-        self.parked.iter().map(|(_, request)| *request).chain(self.pending(false)).collect()
+        self.pending_rmdirs.iter().map(|(_, request)| *request).chain(self.pending(false)).collect()
     }
 
     pub(crate) fn consumers(&self) -> Vec<u64> {
         self.consumers.iter().map(|consumer| consumer.id).collect()
     }
 
-    pub(crate) fn running(&self) -> Option<(u64, u64)> {
-        Some((self.running.first()?.0, self.queue.first()?.number))
+    pub(crate) fn unacked(&self) -> Option<(u64, u64)> {
+        Some((self.unacked.first()?.0, self.queue.first()?.number))
     }
 
     pub(crate) fn stopped(&self) -> bool {
@@ -63,13 +63,13 @@ impl Reference {
 
     pub(crate) fn deadline(&self) -> Option<Duration> {
         let slow = self.slow.filter(|_| self.next_may_join());
-        self.running.iter().filter_map(|(.., deadline, _)| *deadline).chain(slow).min()
+        self.unacked.iter().filter_map(|(.., deadline, _)| *deadline).chain(slow).min()
     }
 
     pub(super) fn children(&self, dir: &str) -> Vec<(&String, &Entry)> {
         let inside = |path: &str| !path.is_empty() && parent(path) == dir;
         let mut children: Vec<_> = self.entries.iter().filter(|(path, _)| inside(path)).collect();
-        children.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.age));
+        children.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.serial));
         children
     }
 
@@ -81,7 +81,7 @@ impl Reference {
         self.modes.get(path).copied().unwrap_or(otherwise)
     }
 
-    pub(super) fn set(&self, dir: &str, name: &str) -> Option<&String> {
+    pub(super) fn written(&self, dir: &str, name: &str) -> Option<&String> {
         self.entries.get(dir)?.texts.get(name)
     }
 
@@ -92,7 +92,7 @@ impl Reference {
             "dead_threshold" => format!("{}\n", self.dead_threshold),
             "mode" => format!("{}\n", self.disk_mode),
             "local" => format!("{}\n", u8::from(self.local.as_deref() == Some(dir))),
-            _ => match (self.set(dir, name), self.attribute(dir, name)) {
+            _ => match (self.written(dir, name), self.attribute(dir, name)) {
                 (Some(text), _) => text.clone(),
                 (None, Some((.., first))) => (*first).to_owned(),
                 (None, None) => String::new(),
@@ -136,7 +136,7 @@ impl Reference {
     /// The nodes that are up, as (region, node number, node name, up since).
     pub(crate) fn up(&self) -> Vec<(String, u64, String, Duration)> {
         let mut regions = self.regions();
-        regions.sort_by_key(|path| self.entries[path].age);
+        regions.sort_by_key(|path| self.entries[path].serial);
         let mut up = Vec::new();
         for region in regions {
             let mut here = Vec::new();
@@ -160,19 +160,19 @@ impl Reference {
 
     /// The number of requests that have no reply yet.
     pub(crate) fn waiting(&self) -> usize {
-        self.pending.len() + self.parked.len() + self.held.len()
+        self.pending.len() + self.pending_rmdirs.len() + self.deferred_replies.len()
     }
 
-    pub(super) fn linked_by(&self, path: &str) -> bool {
+    pub(super) fn is_link_target(&self, path: &str) -> bool {
         self.entries
             .values()
             .any(|entry| matches!(&entry.content, Content::Link { target, .. } if target == path))
     }
 
     /// Whether an rmdir is pending for this directory or, if it is a default group, for its parent.
-    pub(super) fn dropping(&self, path: &str) -> bool {
+    pub(super) fn is_being_removed(&self, path: &str) -> bool {
         let default = self.kind(path).is_some_and(Kind::is_default) && path != "cluster" && !path.is_empty();
         let item = if default { parent(path) } else { path };
-        self.parked.iter().any(|(parked, _)| parked == item)
+        self.pending_rmdirs.iter().any(|(dir, _)| dir == item)
     }
 }

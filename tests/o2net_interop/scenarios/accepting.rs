@@ -19,7 +19,7 @@ pub(super) const ALL: &[Scenario] = &[
 fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(2)?;
     peer.send(&Handshake::VALID.bytes());
-    peer.closed_without_data()?;
+    peer.expect_close_without_data()?;
     let message =
         "o2net: Unexpected connect attempt seen at node 'n5' (5, 10.9.0.5:7777) from node 'n2' (2, 10.9.0.2:";
     env.expect_line(&format!("{message}{})", peer.port))?;
@@ -30,10 +30,10 @@ fn lower_node(env: &mut TestEnv) -> Result<(), Error> {
 /// by default.
 fn not_beating(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(7)?;
-    peer.closed_without_data()?;
+    peer.expect_close_without_data()?;
     let mut peer = env.connect(7)?;
     peer.send(&Handshake::VALID.bytes());
-    peer.closed_without_data()?;
+    peer.expect_close_without_data()?;
     env.expect_no_line("Accepted")
 }
 
@@ -41,7 +41,7 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
     env.mark();
     let mut peer = env.connect(PEER)?;
     // The subject sends its handshake without waiting for the peer's.
-    peer.handshake()?;
+    peer.expect_handshake()?;
     env.expect_no_line("Accepted")?;
     peer.send(&Handshake::VALID.bytes());
     env.expect_line("o2net: Accepted connection from node n6 (num 6) at 10.9.0.6:7777")?;
@@ -56,18 +56,18 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
 fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     const DECISION: &str = "not fencing this node, heartbeating: 2, connected: 2, lowest: 5 (reachable)";
     for _ in 0..2 {
-        drop(env.connected(PEER)?);
+        drop(env.establish(PEER)?);
         expect_disconnect(env, 8)?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
     }
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     // Wait for the quorum delay plus the slack of the kernel's timers. No log line marks the end of the
     // delay.
     peer.stay_open(Duration::from_secs(22))?;
     drop(peer);
     expect_disconnect(env, 8)?;
     env.expect_no_line(DECISION)?;
-    env.settled()?;
+    env.wait_for_no_sockets()?;
     let begin = Instant::now();
     let _peer = env.greet(PEER, &Handshake::VALID.bytes())?;
     env.expect_line(DECISION)?;
@@ -79,12 +79,12 @@ fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
 
 /// A subject that leaves closes its connections without logging their shutdown.
 fn rejoin(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     env.subject.leave()?;
     expect_closed_by_subject(env, &mut peer)?;
     let mut early = env.connect(PEER)?;
-    early.closed_without_data()?;
+    early.expect_close_without_data()?;
     env.subject.start()?;
-    env.alive(PEER, true)?;
-    env.connected(PEER).map(drop)
+    env.wait_for_liveness(PEER, true)?;
+    env.establish(PEER).map(drop)
 }

@@ -62,7 +62,7 @@ fn accept_twice(
     for bytes in payloads {
         let mut peer = accept(&listener)?;
         begun.push(Instant::now());
-        peer.handshake()?;
+        peer.expect_handshake()?;
         peer.send(bytes);
         finish(peer)?;
     }
@@ -75,13 +75,13 @@ fn connect_and_leave(env: &mut TestEnv) -> Result<(), Error> {
     env.up(LOWER)?;
     let mut peer = accept(&listener)?;
     // The subject sends its handshake without waiting for the peer's.
-    peer.handshake()?;
+    peer.expect_handshake()?;
     env.expect_no_line("Connected to")?;
     peer.send(&Handshake::VALID.bytes());
     env.expect_line(CONNECTED)?;
     peer.ping()?;
     env.beats.leave(LOWER);
-    peer.closed()?;
+    peer.expect_close()?;
     env.expect_line(LOST)?;
     env.expect_no_line("shutdown, state")?;
     env.leave(LOWER)
@@ -101,7 +101,7 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_line(NO_CONNECTION)?;
     let listener = env.listen(LOWER)?;
     let mut peer = accept(&listener)?;
-    peer.handshake()?;
+    peer.expect_handshake()?;
     peer.send(&Handshake::VALID.bytes());
     env.expect_line(CONNECTED)?;
     env.leave(LOWER)
@@ -116,7 +116,7 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
     wait("a line of the shutdown", || Ok(env.count(STATE_7) + env.count(STATE_8) > 0))?;
     // The subject tries again after the reconnect delay.
     let mut peer = accept(&listener)?;
-    peer.handshake()?;
+    peer.expect_handshake()?;
     peer.send(&Handshake::VALID.bytes());
     env.expect_line(CONNECTED)?;
     env.expect_no_line(LOST)?;
@@ -126,8 +126,8 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
 /// The peer never completes its handshake. After the idle timeout, the subject closes the connection and
 /// connects again.
 fn silent(env: &mut TestEnv) -> Result<(), Error> {
-    let listener = accept_twice(env, [&Handshake::VALID.bytes()[..20], &[]], |mut peer| peer.closed())?;
-    accept(&listener)?.handshake()?;
+    let listener = accept_twice(env, [&Handshake::VALID.bytes()[..20], &[]], |mut peer| peer.expect_close())?;
+    accept(&listener)?.expect_handshake()?;
     logged_twice(env, NO_CONNECTION)?;
     env.leave(LOWER)
 }
@@ -137,7 +137,7 @@ fn differs(env: &mut TestEnv) -> Result<(), Error> {
     let message =
         "o2net: node n2 (num 2) at 10.9.0.2:7777 Advertised net protocol version 12 but 11 is required.";
     let other = Handshake { version: 12, ..Handshake::VALID }.bytes();
-    let _listener = accept_twice(env, [&other; 2], |mut peer| peer.closed())?;
+    let _listener = accept_twice(env, [&other; 2], |mut peer| peer.expect_close())?;
     logged_twice(env, message)?;
     env.expect_line(NO_CONNECTION)?;
     env.leave(LOWER)
@@ -156,7 +156,7 @@ fn lost(env: &mut TestEnv) -> Result<(), Error> {
 /// it connects again.
 fn garbage(env: &mut TestEnv) -> Result<(), Error> {
     let garbage = [Handshake::VALID.bytes(), vec![0x5a; 24]].concat();
-    let _listener = accept_twice(env, [&garbage; 2], |mut peer| peer.closed())?;
+    let _listener = accept_twice(env, [&garbage; 2], |mut peer| peer.expect_close())?;
     logged_twice(env, CONNECTED)?;
     env.expect_line(LOST)?;
     env.expect_line(NO_CONNECTION)?;

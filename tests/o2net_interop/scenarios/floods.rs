@@ -63,14 +63,14 @@ impl Usage {
 
 /// Runs `flood`, then checks the subject's heartbeat and resource usage. `flood` returns the number of
 /// operations that it performed.
-pub(super) fn measured(
+pub(super) fn run_flood(
     env: &mut TestEnv,
     flood: impl FnOnce(&mut TestEnv) -> Result<usize, Error>,
 ) -> Result<(), Error> {
     let (before, begin) = (Usage::of(env)?, Instant::now());
     let done = flood(env);
     let (took, count) = (begin.elapsed(), done?);
-    let beats = env.blocks.found().into_iter().filter(|block| block.node == SUBJECT && block.at > begin);
+    let beats = env.blocks.writes().into_iter().filter(|block| block.node == SUBJECT && block.at > begin);
     let beats: Vec<_> =
         [begin].into_iter().chain(beats.map(|block| block.at)).chain([Instant::now()]).collect();
     let gap = beats.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
@@ -106,7 +106,7 @@ pub(super) fn measured(
 }
 
 /// Checks that there were `count` log lines with the text `of`, including the lines that were suppressed.
-fn counted(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
+fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
     let total = || -> usize {
         let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
         let (mut total, mut last) = (0, false);
@@ -153,9 +153,9 @@ fn duplicates(env: &mut TestEnv) -> Result<(), Error> {
 /// Floods the subject with connections that it must reject. The log line for a rejection consists of
 /// `prefix`, the port and `suffix`. An established connection must keep working.
 fn connections(env: &mut TestEnv, from: u8, prefix: &str, suffix: &str) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let (count, mut ports) = (flood_size(env, 3000), Vec::new());
-    measured(env, |env| {
+    run_flood(env, |env| {
         for _ in 0..10 {
             ports.extend(env.connect_often(from, count / 10)?);
             peer.ping()?;
@@ -165,65 +165,68 @@ fn connections(env: &mut TestEnv, from: u8, prefix: &str, suffix: &str) -> Resul
     for port in &ports[..LOG_BURST] {
         env.expect_line(&format!("{prefix}{port}{suffix}"))?;
     }
-    counted(env, prefix, count)?;
+    expect_logged(env, prefix, count)?;
     peer.ping()?;
     env.expect_no_line(LOST)
 }
 
 fn short_connections(env: &mut TestEnv) -> Result<(), Error> {
     let count = flood_size(env, 2000);
-    measured(env, |env| {
+    run_flood(env, |env| {
         for turn in 0..count {
             let mut peer = env.greet(PEER, &Handshake::VALID.bytes())?;
             peer.ping()?;
-            peer.finish()?;
-            peer.closed().map_err(|error| format!("{turn}: {error}"))?;
+            peer.shutdown_write()?;
+            peer.expect_close().map_err(|error| format!("{turn}: {error}"))?;
         }
         Ok(count)
     })?;
-    counted(env, "o2net: Accepted connection from node n6", count)?;
-    counted(env, LOST, count)?;
-    env.connected(PEER).map(drop)
+    expect_logged(env, "o2net: Accepted connection from node n6", count)?;
+    expect_logged(env, LOST, count)?;
+    env.establish(PEER).map(drop)
 }
 
 fn mismatches(env: &mut TestEnv) -> Result<(), Error> {
     let count = flood_size(env, 2000);
-    measured(env, |env| {
+    run_flood(env, |env| {
         for _ in 0..count {
             let mut peer = env.greet(PEER, &Handshake { idle: 6000, ..Handshake::VALID }.bytes())?;
-            peer.closed()?;
+            peer.expect_close()?;
         }
         Ok(count)
     })?;
     let line = "uses a network idle timeout of 6000 ms, but we use 5000 ms locally. Disconnecting.";
-    counted(env, line, count)?;
-    env.connected(PEER).map(drop)
+    expect_logged(env, line, count)?;
+    env.establish(PEER).map(drop)
 }
 
 fn requests(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let request = |number| Header { number, ..UNHANDLED }.with(&[7; 40]);
     let count = if env.kind == Kind::Kernel { 5000 } else { 200_000 };
     let requests: Vec<_> = (0..count).map(request).collect();
-    measured(env, |_| peer.pipeline(&requests, 1).map(|()| requests.len()))?;
+    run_flood(env, |_| peer.pipeline(&requests, 1).map(|()| requests.len()))?;
     peer.ping()?;
     env.expect_no_line("o2net:")
 }
 
 fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let count = flood_size(env, 100_000);
     let request = Header { magic: REQUEST, kind: TIMEOUT, key: KEY, ..Header::default() };
     let requests: Vec<_> = (0..count).map(|number| request.with(&[[6, 7, 8][number % 3]])).collect();
-    measured(env, |_| peer.pipeline(&requests, 0).map(|()| count))?;
-    counted(env, "o2hb: receive negotiate timeout message from node", count)?;
+    run_flood(env, |_| peer.pipeline(&requests, 0).map(|()| count))?;
+    expect_logged(env, "o2hb: receive negotiate timeout message from node", count)?;
     peer.ping()?;
     env.expect_no_line(LOST)
 }
 
 /// Runs `action` while all `peers` send requests as fast as possible. Returns the result of `action` and the
 /// number of requests sent.
-fn busy<T>(peers: &mut [Peer], action: impl FnOnce() -> Result<T, Error>) -> Result<(T, usize), Error> {
+fn while_flooding<T>(
+    peers: &mut [Peer],
+    action: impl FnOnce() -> Result<T, Error>,
+) -> Result<(T, usize), Error> {
     let requests = vec![UNHANDLED.with(&[7; 40]); 1000];
     let stop = AtomicBool::new(false);
     let send_all = &|peer: &mut Peer| {
@@ -249,11 +252,11 @@ fn busy<T>(peers: &mut [Peer], action: impl FnOnce() -> Result<T, Error>) -> Res
 fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
     let peers = [PEER, 7, 8];
     peers[1..].iter().try_for_each(|node| env.up(*node))?;
-    let mut all = peers.iter().map(|node| env.connected(*node)).collect::<Result<Vec<_>, _>>()?;
+    let mut all = peers.iter().map(|node| env.establish(*node)).collect::<Result<Vec<_>, _>>()?;
     env.mark();
     let long = Duration::from_secs(if env.kind == Kind::Kernel { 1 } else { 8 });
     let mut attempts = 0;
-    measured(env, |env| {
+    run_flood(env, |env| {
         let begin = Instant::now();
         let connect = || {
             while begin.elapsed() < long {
@@ -261,9 +264,9 @@ fn all_sides(env: &mut TestEnv) -> Result<(), Error> {
             }
             Ok(attempts)
         };
-        busy(&mut all, connect).map(|(attempts, requests)| attempts + requests)
+        while_flooding(&mut all, connect).map(|(attempts, requests)| attempts + requests)
     })?;
-    counted(env, "Attempt to connect from unknown node at 10.9.0.99:", attempts)?;
+    expect_logged(env, "Attempt to connect from unknown node at 10.9.0.99:", attempts)?;
     env.expect_no_line("No longer connected")?;
     all.iter_mut().try_for_each(Peer::ping)?;
     drop(all);
@@ -279,7 +282,7 @@ fn out_of_descriptors(env: &mut TestEnv) -> Result<(), Error> {
     };
     let limit = |limit: Rlimit| prlimit(Some(pid), Resource::Nofile, limit);
     [7, 8, 9].iter().try_for_each(|node| env.up(*node))?;
-    let mut all = [PEER, 8, 9].iter().map(|node| env.connected(*node)).collect::<Result<Vec<_>, _>>()?;
+    let mut all = [PEER, 8, 9].iter().map(|node| env.establish(*node)).collect::<Result<Vec<_>, _>>()?;
     env.mark();
     // Set the limit to the lowest free descriptor number, so that none can be allocated.
     let open = |number: &u64| fs::symlink_metadata(format!("/proc/{pid}/fd/{number}")).is_ok();
@@ -287,16 +290,16 @@ fn out_of_descriptors(env: &mut TestEnv) -> Result<(), Error> {
     let before = limit(Rlimit { current: Some(free), maximum: getrlimit(Resource::Nofile).maximum })?;
     let mut other = env.connect(7)?;
     other.send(&Handshake::VALID.bytes());
-    busy(&mut all, || {
+    while_flooding(&mut all, || {
         std::thread::sleep(Duration::from_millis(500));
         let refused = env.expect_no_line("Accepted");
         limit(before)?;
         let accepted = env.expect_line("o2net: Accepted connection from node n7 (num 7) at 10.9.0.7:7777");
         refused.and(accepted)
     })?;
-    other.handshake()?;
+    other.expect_handshake()?;
     env.expect_no_line(LOST)?;
     drop(all);
     [7, 8, 9].iter().try_for_each(|node| env.leave(*node))?;
-    other.closed()
+    other.expect_close()
 }

@@ -38,15 +38,15 @@ fn refused(env: &mut TestEnv) -> Result<(), Error> {
         expect_rejected(env, &handshake.bytes(), reason)?;
         env.expect_no_line(LOST)?;
         env.expect_no_line("shutdown, state")?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
     }
     // The next valid handshake is accepted immediately.
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }
 
 fn expect_rejected(env: &mut TestEnv, bytes: &[u8], reason: &str) -> Result<(), Error> {
     env.mark();
-    env.greet(PEER, bytes)?.closed()?;
+    env.greet(PEER, bytes)?.expect_close()?;
     env.expect_line(&format!("o2net: node n6 (num 6) at 10.9.0.6:7777 {reason}. Disconnecting."))?;
     env.expect_no_line("Accepted")
 }
@@ -64,7 +64,7 @@ fn accepted(env: &mut TestEnv) -> Result<(), Error> {
         peer.ping()?;
         drop(peer);
         expect_disconnect(env, 8)?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
     }
     Ok(())
 }
@@ -72,12 +72,12 @@ fn accepted(env: &mut TestEnv) -> Result<(), Error> {
 fn duplicate(env: &mut TestEnv) -> Result<(), Error> {
     env.mark();
     let mut peer = env.greet(PEER, &[Handshake::VALID.bytes(), Handshake::VALID.bytes()].concat())?;
-    peer.closed()?;
+    peer.expect_close()?;
     env.expect_line(LOST)?;
-    env.settled()?;
-    let mut peer = env.connected(PEER)?;
+    env.wait_for_no_sockets()?;
+    let mut peer = env.establish(PEER)?;
     peer.send(&Handshake::VALID.bytes());
-    peer.closed()?;
+    peer.expect_close()?;
     env.expect_line(LOST)?;
     env.expect_no_line("shutdown, state")
 }
@@ -87,7 +87,7 @@ fn with_message(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.connect(PEER)?;
     let request = Header { key: 1, number: 3, ..UNHANDLED };
     peer.send(&[Handshake::VALID.bytes(), keepalive(KEEP_REQUEST), request.bytes()].concat());
-    peer.handshake()?;
+    peer.expect_handshake()?;
     env.expect_line("o2net: Accepted connection from node n6 (num 6)")?;
     super::messages::expect_status(&mut peer, request, 1)
 }
@@ -103,9 +103,9 @@ fn garbage(env: &mut TestEnv) -> Result<(), Error> {
         let version = bytes.first_chunk().map_or(0, |version| u64::from_be_bytes(*version));
         let reason = format!("Advertised net protocol version {version} but 11 is required");
         expect_rejected(env, &bytes, &reason)?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
     }
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }
 
 /// If fewer bytes than a full handshake arrive, the subject waits until the idle timeout expires, regardless
@@ -115,11 +115,11 @@ fn incomplete(env: &mut TestEnv) -> Result<(), Error> {
     for bytes in [half, keepalive(KEEP_REQUEST), Vec::new()] {
         env.mark();
         let mut peer = env.greet(PEER, &bytes)?;
-        peer.closed()?;
+        peer.expect_close()?;
         env.expect_line("o2net: No connection established with node 6 after 5.0 seconds, check network and cluster configuration.")?;
         env.expect_no_line("Accepted")?;
         env.expect_no_line(LOST)?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
     }
     Ok(())
 }
@@ -130,13 +130,13 @@ fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
         let mut peer = env.connect(PEER)?;
         peer.send(&Handshake::VALID.bytes()[..length]);
         drop(peer);
-        env.settled()?;
+        env.wait_for_no_sockets()?;
         let mut peer = env.connect(PEER)?;
         peer.send(&Handshake::VALID.bytes()[..length]);
         peer.reset()?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
         env.expect_no_line(LOST)?;
         env.expect_no_line("Accepted")?;
     }
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }

@@ -55,18 +55,18 @@ fn invalid(env: &mut TestEnv) -> Result<(), Error> {
         if bytes.len() > HEADER && env.kind == Kind::Kernel {
             continue;
         }
-        let mut peer = env.connected(PEER)?;
+        let mut peer = env.establish(PEER)?;
         peer.send(&bytes);
-        peer.closed().map_err(|error| format!("{:02x?}: {error}", &bytes[..HEADER]))?;
+        peer.expect_close().map_err(|error| format!("{:02x?}: {error}", &bytes[..HEADER]))?;
         env.expect_line(LOST)?;
         env.expect_no_line(SHUTDOWN)?;
-        env.settled()?;
+        env.wait_for_no_sockets()?;
     }
     Ok(())
 }
 
 fn unhandled(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let request = Header { magic: REQUEST, ..Header::default() };
     for (request, data) in [
         // The request that a kernel sends when it mounts a volume.
@@ -88,7 +88,7 @@ fn unhandled(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 fn too_long(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     for (kind, length) in [(TIMEOUT, 2), (APPROVAL, 2), (TIMEOUT, 5), (TIMEOUT, PAYLOAD_MAX)] {
         let request = Header { magic: REQUEST, kind, key: KEY, number: 9, ..Header::default() };
         peer.send(&request.with(&vec![PEER; length]));
@@ -98,7 +98,7 @@ fn too_long(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 fn ignored(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let status = Header { magic: STATUS, kind: TIMEOUT, key: KEY, number: 5, ..Header::default() };
     for bytes in [
         status.bytes(),
@@ -124,7 +124,7 @@ fn ignored(env: &mut TestEnv) -> Result<(), Error> {
 
 /// The subject does not check the node number in the payload against the actual sender.
 fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let request = Header { magic: REQUEST, key: KEY, number: 9, ..Header::default() };
     for (kind, sender, expected) in [
         (TIMEOUT, PEER, "o2hb: receive negotiate timeout message from node 6 on region R1 ("),
@@ -144,7 +144,7 @@ fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
     let long = Header { length: 100, ..UNHANDLED };
     for bytes in [keepalive(KEEP_REQUEST)[..10].to_vec(), long.bytes()] {
         for reset in [false, true] {
-            let mut peer = env.connected(PEER)?;
+            let mut peer = env.establish(PEER)?;
             peer.send(&bytes);
             if reset {
                 peer.reset()?;
@@ -152,18 +152,18 @@ fn interrupted(env: &mut TestEnv) -> Result<(), Error> {
                 drop(peer);
             }
             expect_disconnect(env, if reset { 7 } else { 8 })?;
-            env.settled()?;
+            env.wait_for_no_sockets()?;
         }
     }
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }
 
 fn flood(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     for _ in 0..20 {
         peer.send(&keepalive(KEEP_REQUEST).repeat(500));
         for _ in 0..500 {
-            peer.keepalive_response()?;
+            peer.expect_keepalive_response()?;
         }
     }
     peer.ping()?;
@@ -173,10 +173,10 @@ fn flood(env: &mut TestEnv) -> Result<(), Error> {
 /// The subject buffers only a bounded amount of data for a peer that never reads, and otherwise keeps
 /// working.
 fn never_reads(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let request = UNHANDLED.bytes().repeat(1000);
     let mut sent = 0;
-    super::floods::measured(env, |_| {
+    super::floods::run_flood(env, |_| {
         sent = peer.flood(&request, 64 << 20)?;
         Ok(sent)
     })?;

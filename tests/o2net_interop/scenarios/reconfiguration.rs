@@ -35,55 +35,55 @@ fn recreate(node: u8, address: u8) -> Vec<Call> {
 }
 
 fn timeouts(env: &mut TestEnv) -> Result<(), Error> {
-    let peer = env.connected(PEER)?;
+    let peer = env.establish(PEER)?;
     for (attribute, name, other, same) in [
         ("idle_timeout_ms", "idle timeout", 6000, 5000),
         ("keepalive_delay_ms", "keepalive delay", 900, 1000),
     ] {
-        env.refused(write(attribute, other), EINVAL)?;
+        env.expect_errno(write(attribute, other), EINVAL)?;
         let refusal = "after the first peer has agreed to it.  1 connected peers";
         env.expect_line(&format!("o2net: cannot change {name} {refusal}"))?;
         env.subject.call(&[write(attribute, same)])?;
     }
     env.subject.call(&[1500, 1000].map(|delay| write("reconnect_delay_ms", delay)))?;
     drop(peer);
-    env.settled()?;
+    env.wait_for_no_sockets()?;
     env.subject.call(&[6000, 5000].map(|idle| write("idle_timeout_ms", idle)))
 }
 
 fn nodes(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
-    env.refused(rmdir(PEER), EBUSY)?;
-    env.refused(write("node/n6/local", 1), EBUSY)?;
+    let mut peer = env.establish(PEER)?;
+    env.expect_errno(rmdir(PEER), EBUSY)?;
+    env.expect_errno(write("node/n6/local", 1), EBUSY)?;
     peer.ping()?;
     // A node without a connection can be removed and recreated.
     env.subject.call(&recreate(8, 8))?;
     env.subject.call(&[Call::Mkdir("cluster/c/node/x".into())])?;
-    env.refused(Call::Write("cluster/c/node/x/ipv4_address".into(), "10.9.0.8".into()), EEXIST)?;
+    env.expect_errno(Call::Write("cluster/c/node/x/ipv4_address".into(), "10.9.0.8".into()), EEXIST)?;
     env.subject.call(&[Call::Rmdir("cluster/c/node/x".into())])?;
     drop(peer);
     env.expect_line(LOST)?;
-    env.settled()?;
+    env.wait_for_no_sockets()?;
     // A live node without a connection can be removed too. Its connections are then rejected as coming from
     // an unknown node.
     env.subject.call(&[rmdir(PEER)])?;
     env.mark();
     let mut unknown = env.connect(PEER)?;
-    unknown.closed_without_data()?;
+    unknown.expect_close_without_data()?;
     env.expect_line(&format!("o2net: Attempt to connect from unknown node at 10.9.0.6:{}", unknown.port))?;
     env.subject.call(&make_node(PEER, frame::address(PEER)))?;
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }
 
 fn renumbered(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     for (attribute, value) in [("num", "9"), ("num", "200"), ("num", "6"), ("ipv4_port", "7778")] {
         let call = Call::Write(format!("cluster/c/node/n6/{attribute}"), value.to_owned());
         let errno = if value == "9" || value == "6" { EEXIST } else { EBUSY };
-        env.refused(call, errno)?;
+        env.expect_errno(call, errno)?;
     }
     for (address, errno) in [("10.9.0.9", EEXIST), ("10.9.0.99", EBUSY), ("10.9.0.6", EEXIST)] {
-        env.refused(Call::Write("cluster/c/node/n6/ipv4_address".into(), address.to_owned()), errno)?;
+        env.expect_errno(Call::Write("cluster/c/node/n6/ipv4_address".into(), address.to_owned()), errno)?;
     }
     peer.ping()?;
     env.expect_no_line(LOST)
@@ -93,16 +93,16 @@ fn moved(env: &mut TestEnv) -> Result<(), Error> {
     env.subject.call(&recreate(PEER, UNKNOWN_NODE))?;
     env.mark();
     let mut old = env.connect(PEER)?;
-    old.closed_without_data()?;
+    old.expect_close_without_data()?;
     env.expect_line(&format!("o2net: Attempt to connect from unknown node at 10.9.0.6:{}", old.port))?;
     let mut new = env.greet(UNKNOWN_NODE, &Handshake::VALID.bytes())?;
     env.expect_line("o2net: Accepted connection from node n6 (num 6) at 10.9.0.99:7777")?;
     new.ping()?;
-    env.refused(rmdir(PEER), EBUSY)?;
+    env.expect_errno(rmdir(PEER), EBUSY)?;
     drop(new);
-    env.settled()?;
+    env.wait_for_no_sockets()?;
     env.subject.call(&recreate(PEER, PEER))?;
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }
 
 /// The handler key of the negotiation messages is derived only from the region's name, so two regions whose
@@ -111,7 +111,7 @@ fn keys(env: &mut TestEnv) -> Result<(), Error> {
     let [one, other] = ["uejgtcuo", "iiwucoup"].map(|name| format!("cluster/c/heartbeat/{name}"));
     for (one, other) in [(&one, &other), (&other, &one)] {
         env.subject.call(&[Call::Mkdir(one.clone())])?;
-        env.refused(Call::Mkdir(other.clone()), EEXIST)?;
+        env.expect_errno(Call::Mkdir(other.clone()), EEXIST)?;
         env.subject.call(&[Call::Rmdir(one.clone())])?;
     }
     Ok(())
@@ -145,7 +145,7 @@ fn debug(env: &mut TestEnv) -> Result<(), Error> {
             return Err(format!("{file} without a connection: {text:?}").into());
         }
     }
-    let peer = env.connected(PEER)?;
+    let peer = env.establish(PEER)?;
     let [connected, stats, sockets, sends] = files.map(|file| read(env, file));
     let (connected, stats, sockets, sends) = (connected?, stats?, sockets?, sends?);
     if connected != "6 " || stats != "1,6,0,0,0,0,0,0" || !sends.is_empty() {

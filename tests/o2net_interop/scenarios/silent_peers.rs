@@ -31,7 +31,7 @@ fn expect_idle(env: &TestEnv) -> Result<(), Error> {
 }
 
 fn silent(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     expect_idle(env)?;
     env.expect_no_line(LOST)?;
     // Answer the keepalive requests that have arrived in the meantime. The connection must still work.
@@ -39,7 +39,7 @@ fn silent(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 fn half(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let request = Header { number: 5, ..UNHANDLED };
     peer.send(&request.bytes()[..10]);
     expect_idle(env)?;
@@ -50,7 +50,7 @@ fn half(env: &mut TestEnv) -> Result<(), Error> {
 
 /// Only complete messages reset the idle timer. Single bytes do not.
 fn slow(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     let request = Header { number: 5, ..UNHANDLED };
     let message = request.with(&[0; 60]);
     let begin = Instant::now();
@@ -70,21 +70,21 @@ fn slow(env: &mut TestEnv) -> Result<(), Error> {
 
 /// When a peer stops heartbeating, the subject closes the connection.
 fn dies(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.connected(PEER)?;
+    let mut peer = env.establish(PEER)?;
     env.beats.silence(PEER);
     expect_closed_by_subject(env, &mut peer)?;
-    env.alive(PEER, false)?;
+    env.wait_for_liveness(PEER, false)?;
     env.up(PEER)?;
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }
 
 /// A peer restarts while its old connection is still open. The subject sees the peer's new generation in its
 /// next heartbeat cycle and closes that connection. Until then, it would reject a new connection from the
 /// peer.
 fn restarts(env: &mut TestEnv) -> Result<(), Error> {
-    let mut old = env.connected(PEER)?;
+    let mut old = env.establish(PEER)?;
     env.beats.up(PEER);
     expect_closed_by_subject(env, &mut old)?;
-    env.alive(PEER, true)?;
-    env.connected(PEER).map(drop)
+    env.wait_for_liveness(PEER, true)?;
+    env.establish(PEER).map(drop)
 }

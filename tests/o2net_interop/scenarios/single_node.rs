@@ -38,5 +38,5 @@ fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
     }
     env.expect_no_line("Heartbeat write timeout")?;
     env.up(PEER)?;
-    env.connected(PEER).map(drop)
+    env.establish(PEER).map(drop)
 }

@@ -10,7 +10,7 @@ use uo2cb::core::Release;
 
 use crate::fuse_server::Mount;
 use crate::guest::{self, Error};
-use crate::heartbeat_disks::Loops;
+use crate::heartbeat_disks::LoopDevices;
 use crate::op_list::OpList;
 use crate::oracle::Tree;
 use crate::result_diff::{Report, Table};
@@ -148,7 +148,7 @@ fn compare_session(
     let (tree, release) = (session.tree, recording.release());
     // Declare the loop devices before the mount, so that the mount is dropped first.
     let disks = session.lists.iter().map(OpList::disks).max().unwrap_or(0);
-    let loops = Loops::new(disks)?;
+    let loops = LoopDevices::new(disks)?;
     let mut report = Report::default();
     let mut compare = |label, mount: Mount, lists: &[OpList]| {
         monitor.watch(mount.pid());

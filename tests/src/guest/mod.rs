@@ -23,7 +23,7 @@ use std::time::{Duration, SystemTime};
 use rustix::process::Signal;
 use uo2cb::vm::Initramfs;
 
-use crate::dedicated_thread::Worker;
+use crate::dedicated_thread::DedicatedThread;
 use crate::log_lines::Line;
 pub use kernel_download::{DEFAULT_SERIES, NEWEST, default_series, release};
 pub use program_upload::Program;
@@ -244,7 +244,7 @@ pub struct Guest {
     child: Child,
     shell: Shell,
     // The thread that spawned QEMU. It must stay alive, because its exit kills QEMU (`PR_SET_PDEATHSIG`).
-    _worker: Worker,
+    _thread: DedicatedThread,
 }
 
 impl Guest {
@@ -254,11 +254,11 @@ impl Guest {
     }
 
     fn start(mut qemu: Command, timeout: Duration) -> Result<Self, Error> {
-        let worker = Worker::new()?;
+        let thread = DedicatedThread::new()?;
         let mut child =
-            worker.run(move || qemu.spawn())?.map_err(|error| format!("cannot start {QEMU}: {error}"))?;
+            thread.run(move || qemu.spawn())?.map_err(|error| format!("cannot start {QEMU}: {error}"))?;
         let shell = Shell::new(&mut child)?;
-        let mut guest = Self { child, shell, _worker: worker };
+        let mut guest = Self { child, shell, _thread: thread };
         guest.shell.wait_ready(timeout)?;
         Ok(guest)
     }

@@ -128,7 +128,7 @@ impl Node for DaemonNode {
 
     fn start(&mut self) -> Result<(), Error> {
         if self.members.is_empty() {
-            return super::start(self);
+            return super::start_disk_heartbeat(self);
         }
         let path = self.region.path();
         let link = |node: &u8| Call::Link(format!("cluster/c/node/n{node}"), format!("{path}/n{node}"));

@@ -16,7 +16,7 @@ use super::cluster::{self, Call, Cluster, Region};
 const BOOT_TIMEOUT: Duration = Duration::from_secs(300);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 /// The last line that a kernel logs when it self-fences.
-const SORRY: &str = "ocfs2 is very sorry to be fencing this system";
+const FENCE_MESSAGE: &str = "ocfs2 is very sorry to be fencing this system";
 
 pub struct KernelNode {
     /// The guest. Its console remains readable after it has exited.
@@ -56,7 +56,7 @@ impl KernelNode {
     }
 
     fn has_logged_fence(&self) -> bool {
-        self.guest.console().iter().any(|line| line.text.contains(SORRY))
+        self.guest.console().iter().any(|line| line.text.contains(FENCE_MESSAGE))
     }
 }
 
@@ -70,11 +70,11 @@ impl Node for KernelNode {
     }
 
     fn start(&mut self) -> Result<(), Error> {
-        super::start(self)
+        super::start_disk_heartbeat(self)
     }
 
-    fn enable_log_mask(&mut self, subject: &str) -> Result<(), Error> {
-        self.run(&format!("echo allow > /sys/fs/o2cb/logmask/{subject}")).map(drop)
+    fn enable_log_mask(&mut self, mask: &str) -> Result<(), Error> {
+        self.run(&format!("echo allow > /sys/fs/o2cb/logmask/{mask}")).map(drop)
     }
 
     fn add_address(&mut self, address: Ipv4Addr) -> Result<(), Error> {

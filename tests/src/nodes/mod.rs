@@ -99,7 +99,7 @@ pub trait Node: Send {
 }
 
 /// Implements [`Node::start`] for the disk heartbeat.
-fn start(node: &mut dyn Node) -> Result<(), Error> {
+fn start_disk_heartbeat(node: &mut dyn Node) -> Result<(), Error> {
     node.run(
         "mkdir $r && echo 512 >$r/block_bytes && echo $start >$r/start_block && echo $blocks >$r/blocks",
     )?;

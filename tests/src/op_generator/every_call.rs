@@ -75,7 +75,7 @@ pub fn lists(tree: Tree) -> Vec<OpList> {
             ("VALUE", value),
             ("FLAGS", flags),
             ("TARGET", target),
-            ("FOLDER", dir),
+            ("DIRECTORY", dir),
             ("OTHER", other),
             ("LAST", last),
         ];
@@ -129,10 +129,10 @@ mknod OBJECT reg
 mknod OBJECT fifo
 MAKE
 symlink TARGET OBJECT
-link OBJECT FOLDER/x
+link OBJECT DIRECTORY/x
 link ^/f OBJECT
 unlink OBJECT
-rename OBJECT FOLDER/x
+rename OBJECT DIRECTORY/x
 rename ^/f OBJECT
 rename OBJECT OBJECT exchange
 rename OBJECT OTHER exchange

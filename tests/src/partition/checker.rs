@@ -122,7 +122,7 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
                 passed: missing.is_none(),
             }
         }
-        Expect::Messages { round, count: times } => check_messages(history, round, times),
+        Expect::Messages { round, count } => check_messages(history, round, count),
         Expect::Never { nodes, text } => {
             // Use a plain substring search, so that the forbidden text `fencing this node` also matches `not
             // fencing this node`. This module's `contains` function would ignore that match.
@@ -154,7 +154,7 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
                 passed: found == 0,
             }
         }
-        Expect::Attempts { to, count: times } => {
+        Expect::Attempts { to, count } => {
             let opened =
                 scenario.steps.iter().find(|(_, step)| matches!(step, Step::Open(node) if *node == to));
             let until = opened.map_or(scenario.until, |(at, _)| *at);
@@ -162,9 +162,9 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
             let found = found.map(|syn| syn.port).collect::<BTreeSet<_>>().len();
             Verdict {
                 what: format!("attempts to connect to {to} while it is closed"),
-                kernel: format!("{} to {}", times.0, times.1),
+                kernel: format!("{} to {}", count.0, count.1),
                 observed: found.to_string(),
-                passed: count_in_range(found, times),
+                passed: count_in_range(found, count),
             }
         }
     };
@@ -194,15 +194,15 @@ fn check_node_lists(history: &History, node: u8, live: &[u8], connected: &[u8]) 
 /// Checks that the captured o2net messages consist only of repetitions of the sequence `round`.
 fn check_messages(history: &History, round: &[(u8, u8, &str)], count: (usize, usize)) -> Verdict {
     let observed = || history.messages.iter().filter(|(at, ..)| *at >= 0.0);
-    let wrong = observed().zip(round.iter().cycle()).find(|((_, from, to, bytes), expected)| {
+    let mismatch = observed().zip(round.iter().cycle()).find(|((_, from, to, bytes), expected)| {
         (*from, *to, bytes.as_str()) != (expected.0, expected.1, expected.2.replace(' ', "").as_str())
     });
     let rounds = observed().count() as f64 / round.len() as f64;
     Verdict {
         what: "messages on the wire, byte by byte".into(),
         kernel: format!("{} to {} rounds of {}", count.0, count.1, round.len()),
-        observed: wrong.map_or_else(|| format!("{rounds} rounds"), |(found, _)| format!("{found:?}")),
-        passed: wrong.is_none() && (count.0..=count.1).contains(&(rounds.ceil() as usize)),
+        observed: mismatch.map_or_else(|| format!("{rounds} rounds"), |(found, _)| format!("{found:?}")),
+        passed: mismatch.is_none() && (count.0..=count.1).contains(&(rounds.ceil() as usize)),
     }
 }
 
@@ -339,11 +339,11 @@ mod tests {
 
     #[test]
     fn a_block_that_was_read_late_does_not_make_an_event_early() {
-        for (previous_read, good) in [(2.0, true), (2.98, false)] {
+        for (previous_read, passes) in [(2.0, true), (2.98, false)] {
             let block_reads = vec![(previous_read, 3.0)];
-            let record = History { blocks: vec![(3.0, 2)], block_reads, ..History::default() };
-            let verdict = check_timing(&record, &[16.0], "", (Since::Block(2), DEAD_WINDOW, (1, 1)));
-            assert_eq!(verdict.passed, good);
+            let history = History { blocks: vec![(3.0, 2)], block_reads, ..History::default() };
+            let verdict = check_timing(&history, &[16.0], "", (Since::Block(2), DEAD_WINDOW, (1, 1)));
+            assert_eq!(verdict.passed, passes);
         }
     }
 
@@ -395,7 +395,7 @@ mod tests {
     #[test]
     fn a_daemon_exit_may_delay_a_quorum_decision() {
         let line = |at: f64, text: &str| (at, 1, text.to_owned());
-        let record = |daemons: &[u8], decided: f64| History {
+        let history = |daemons: &[u8], decided: f64| History {
             lines: vec![
                 line(5.5, "o2quo_set_hold node 2, 1 total"),
                 line(19.0, "o2quo_hb_down node 2, 1 total"),
@@ -408,8 +408,8 @@ mod tests {
         let why = "fencing this node because of 2";
         let fence = Expect::Fence { nodes: &[1], why, since: Since::Begin, window: (4.0, 5.0) };
         let spec = scenario("", "", 2, 40.0).expect(vec![fence].leak());
-        for (daemons, decided, good) in [(&[2][..], 19.0, true), (&[2], 30.0, false), (&[], 19.0, false)] {
-            assert_eq!(check(&spec, &record(daemons, decided))[0].passed, good, "{decided}");
+        for (daemons, decided, passes) in [(&[2][..], 19.0, true), (&[2], 30.0, false), (&[], 19.0, false)] {
+            assert_eq!(check(&spec, &history(daemons, decided))[0].passed, passes, "{decided}");
         }
     }
 
@@ -418,8 +418,8 @@ mod tests {
         let up = |window| Expect::Line { node: 1, text: "up", since: Since::Begin, window, count: (1, 1) };
         let spec = scenario("", "", 2, 10.0).expect(vec![up((0.0, 4.5)), up((0.0, 3.0))].leak());
         let verdicts = |writes: &[(f64, f64)]| {
-            let record = History { writes: writes.to_vec(), ..history() };
-            [0, 1].map(|at| check(&spec, &record)[at].passed)
+            let history = History { writes: writes.to_vec(), ..history() };
+            [0, 1].map(|at| check(&spec, &history)[at].passed)
         };
         assert_eq!(verdicts(&[(1.0, 1.2), (8.9, 12.0)]), [false, false]);
         assert_eq!(verdicts(&[(1.0, 1.2), (5.0, 5.4)]), [true, false]);

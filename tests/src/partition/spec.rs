@@ -46,8 +46,8 @@ impl Scenario {
         Self { steps, ..self }
     }
 
-    pub(super) const fn expect(self, must: &'static [Expect]) -> Self {
-        Self { expect: must, ..self }
+    pub(super) const fn expect(self, expect: &'static [Expect]) -> Self {
+        Self { expect, ..self }
     }
 }
 

@@ -17,8 +17,8 @@ const NOW: Timestamps = Timestamps {
 pub(super) fn clean(root: &Path) -> io::Result<()> {
     // Run two passes. The target of a symlink cannot be removed before the symlink, and the first pass may
     // reach the target first.
-    empty(root);
-    empty(root);
+    remove_contents(root);
+    remove_contents(root);
     reset_heartbeat(&root.join("cluster"))?;
     for permanent in permanent(root)? {
         chown(&permanent, Some(0), Some(0))?;
@@ -31,7 +31,7 @@ pub(super) fn clean(root: &Path) -> io::Result<()> {
 
 /// Removes the contents of `directory` depth first. Ignores errors, because default groups and attributes
 /// cannot be removed.
-fn empty(directory: &Path) {
+fn remove_contents(directory: &Path) {
     let Ok(entries) = fs::read_dir(directory) else { return };
     let paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     for path in &paths {
@@ -39,7 +39,7 @@ fn empty(directory: &Path) {
     }
     for path in paths {
         if path.is_dir() {
-            empty(&path);
+            remove_contents(&path);
             let _ = unlinkat(CWD, &path, AtFlags::REMOVEDIR);
         }
     }
@@ -64,8 +64,8 @@ fn reset_heartbeat(subsystem: &Path) -> io::Result<()> {
     fs::remove_dir(cluster)
 }
 
-/// Lists all directories of the tree. Call this after `empty`, when only the directories of a fresh mount
-/// remain.
+/// Lists all directories of the tree. Call this after `remove_contents`, when only the directories of a
+/// fresh mount remain.
 fn permanent(root: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![root.to_path_buf()];
     let mut next = 0;

@@ -308,9 +308,11 @@ impl Runner<'_> {
                 let describe = |of: Header| {
                     format!("{:x}:{}:{:x}+{}:{}:{}", of.magic, of.kind, of.key, of.length, of.sys, of.status)
                 };
-                let messages = self.captured(one)?;
-                let messages: Vec<_> =
-                    messages.others().filter_map(|messages| messages.header.map(describe)).collect();
+                let capture = self.captured(one)?;
+                let messages: Vec<_> = capture
+                    .requests_and_statuses()
+                    .filter_map(|message| message.header.map(describe))
+                    .collect();
                 let messages = messages.join(" ");
                 if messages == step.body { Ok(()) } else { Err(mismatch(&messages, step.body)) }
             }
@@ -364,13 +366,13 @@ impl Runner<'_> {
         let outputs = parallel::all(chosen.map(|(_, target)| || target.run(command)));
         let outputs = outputs.into_iter().collect::<Result<Vec<_>, _>>()?;
         let outputs: Vec<_> =
-            outputs.iter().map(|outputs| outputs.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+            outputs.iter().map(|output| output.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         if outputs.len() != step.targets.len() {
             return Err("not all of them have booted".into());
         }
         self.variables.insert("it".into(), outputs[0].clone());
         let Some(expected) = step.expected else { return Ok(()) };
-        let matching = outputs.iter().filter(|outputs| matches(expected, outputs)).count();
+        let matching = outputs.iter().filter(|output| matches(expected, output)).count();
         if matching == outputs.len() || step.any && matching > 0 {
             Ok(())
         } else {
@@ -432,7 +434,7 @@ impl Runner<'_> {
         let count = |message: &[(bool, f64)], own| message.iter().filter(|(by, _)| *by == own).count();
         let open = [true, false].map(|own| count(&requests, own).abs_diff(count(&responses, !own)));
         let (requests, responses) = (requests.len(), responses.len());
-        let (edges, others) = (capture.control_segments.len(), capture.others().count());
+        let (edges, others) = (capture.control_segments.len(), capture.requests_and_statuses().count());
         let message = format!(
             "in {time:.0} s {requests} keepalive requests, at most {longest:.2} s apart, {responses} answers, {others} other messages, \
              {edges} ends of connections"

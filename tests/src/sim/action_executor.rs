@@ -76,15 +76,19 @@ impl Simulation {
     fn check_beat_time(&mut self, n: usize, region: usize) {
         let now = self.now;
         let delayed = self.may_be_delayed(n);
-        let Some(run) = &mut self.nodes[n].regions[region].active else { return };
-        if run.baseline {
-            let due = if run.beats == 0 { run.completed } else { run.completed.max(run.began + PERIOD) };
-            let early = now < due && !run.steady;
+        let Some(active) = &mut self.nodes[n].regions[region].active else { return };
+        if active.baseline {
+            let due = if active.beats == 0 {
+                active.completed
+            } else {
+                active.completed.max(active.began + PERIOD)
+            };
+            let early = now < due && !active.steady;
             let late = now > due && !delayed;
             assert!(!early && !late, "beats are two seconds apart: node {n} region {region}, due at {due}");
-            run.beats += 1;
+            active.beats += 1;
         }
-        run.began = now;
+        active.began = now;
     }
 
     fn write_slot(&mut self, n: usize, disk: ItemId, op: OpId, slot: u32, block: Block) {
@@ -96,7 +100,7 @@ impl Simulation {
                 (*index, 0)
             }
             (Some(region), None) => {
-                (region, node.regions[region].active.as_ref().map_or(0, |run| run.generation))
+                (region, node.regions[region].active.as_ref().map_or(0, |active| active.generation))
             }
             (None, None) => panic!("a stopped region writes nothing: node {n} writes {block:?}"),
         };
@@ -107,8 +111,8 @@ impl Simulation {
         self.check_seq(n, index, &block);
         let visible = self.submit_io(n, disk, IoKind::Slots(op, Access::Write { slot, block }));
         let issued = self.now;
-        if let Some(run) = region.and_then(|region| self.nodes[n].regions[region].active.as_mut()) {
-            run.write = Some(BeatWrite { issued, visible });
+        if let Some(active) = region.and_then(|region| self.nodes[n].regions[region].active.as_mut()) {
+            active.write = Some(BeatWrite { issued, visible });
         }
     }
 

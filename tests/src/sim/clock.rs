@@ -38,7 +38,7 @@ impl Simulation {
 
     /// Records the sequence number found in the node's own slot by the first read of a region. The node's own
     /// sequence numbers continue from that value. A value too large to come from a clock is replaced by 0.
-    pub(super) fn base_seq(&mut self, n: usize, region: usize, found: &Found) {
+    pub(super) fn record_initial_seq(&mut self, n: usize, region: usize, found: &Found) {
         let seq = if found.good { found.block.seq } else { 0 };
         self.nodes[n].regions[region].seq = if seq < SEQ_LIMIT { seq } else { 0 };
     }

@@ -41,7 +41,7 @@ impl Simulation {
             Some(Ok(Reply::Subscribed(up))) => up.iter().map(|up| up.node.num.get()).collect(),
             other => panic!("a region can be held: node {n}: {other:?}"),
         };
-        assert!(node.live.is(&up), "{MAP_INVARIANT}: node {n}: {up:?} at registration");
+        assert!(node.live.equals(&up), "{MAP_INVARIANT}: node {n}: {up:?} at registration");
         node.consumers.insert(consumer, Consumer { up, delivering: false });
     }
 
@@ -49,7 +49,7 @@ impl Simulation {
     pub(super) fn schedule_hold(&mut self, n: usize) {
         let regions = u64::from(self.config.regions);
         let (wait, region) = (self.rngs[n].below(40 * SEC), self.rngs[n].below(regions) as usize);
-        self.later(wait, n, move |sim| sim.hold(n, region));
+        self.notify_after(wait, n, move |sim| sim.hold(n, region));
     }
 
     /// Registers `HOLDER` on a region, which need not have started yet. If that is not possible now,
@@ -68,7 +68,7 @@ impl Simulation {
             return;
         }
         let wait = self.rngs[n].below(60 * SEC);
-        self.later(wait, n, move |sim| sim.release(n));
+        self.notify_after(wait, n, move |sim| sim.release(n));
     }
 
     /// Releases the held region, if any.
@@ -102,7 +102,7 @@ impl Simulation {
         let ok = edge == Edge::Up || !self.config.faults.is_empty();
         assert!(ok, "without faults nothing fails: node {n}: {event}");
         let (wait, event) = (MS / 10 + self.rngs[n].below(20 * MS), event.number);
-        self.later(wait, n, move |sim| {
+        self.notify_after(wait, n, move |sim| {
             let consumer = sim.nodes[n].consumers.get_mut(&id);
             consumer.into_iter().for_each(|consumer| consumer.delivering = false);
             sim.input(n, Input::Delivered { consumer: id, event }, Completion::None);
@@ -117,8 +117,8 @@ impl Simulation {
         if node.stopping || node.consumers.values().any(|consumer| consumer.delivering) {
             return;
         }
-        let same =
-            node.expected.is_empty() && node.consumers.values().all(|consumer| node.live.is(&consumer.up));
+        let same = node.expected.is_empty()
+            && node.consumers.values().all(|consumer| node.live.equals(&consumer.up));
         assert!(same, "{MAP_INVARIANT}: node {n}: {:?}", node.consumers);
     }
 }

@@ -8,17 +8,17 @@ use super::run_config::{Fault, Kind, Misconfiguration};
 impl Simulation {
     /// Describes the first unmet condition, if any. Every node must see all nodes as live, be connected to
     /// them, and have no pending request.
-    pub(super) fn unsettled(&self) -> Option<String> {
+    pub(super) fn convergence_problem(&self) -> Option<String> {
         // If two nodes share a slot, the cluster never settles, so there is nothing to check.
         let shares = |fault: &Fault| matches!(fault.kind, Kind::Config(Misconfiguration::Number(_)));
         if self.config.faults.iter().any(shares) {
             return None;
         }
         let mut nodes = 0..self.nodes.len();
-        nodes.find_map(|n| self.unsteady(n)).or_else(|| self.unconnected())
+        nodes.find_map(|n| self.heartbeat_problem(n)).or_else(|| self.connection_problem())
     }
 
-    fn unsteady(&self, n: usize) -> Option<String> {
+    fn heartbeat_problem(&self, n: usize) -> Option<String> {
         let node = &self.nodes[n];
         let Some(engine) = &node.engine else { return Some(format!("node {n} does not run")) };
         if u32::from(node.own) >= node.blocks {
@@ -29,14 +29,14 @@ impl Simulation {
         }
         if self.config.user {
             // Every node must have a symlink for all nodes, because network faults do not affect symlinks.
-            let all = node.live.is(&(0..self.config.nodes).collect());
+            let all = node.live.equals(&(0..self.config.nodes).collect());
             return (!all).then(|| format!("node {n} has links to {:?}", node.live));
         }
         node.regions.iter().enumerate().find_map(|(at, region)| {
-            let Some(run) = region.active.as_ref().filter(|run| run.steady) else {
+            let Some(active) = region.active.as_ref().filter(|active| active.steady) else {
                 return Some(format!("node {n} region {at} is not steady"));
             };
-            let mut slots = run.slots.iter().zip(&self.nodes).enumerate();
+            let mut slots = active.slots.iter().zip(&self.nodes).enumerate();
             let (num, _) = slots.find(|(num, (slot, node))| slot.live != (node.blocks as usize > *num))?;
             Some(format!("node {n} has the wrong state of {num} in region {at}"))
         })
@@ -60,7 +60,7 @@ impl Simulation {
 
     /// Describes the first problem between two compatible nodes: a missing connection, a pending request or a
     /// quorum hold.
-    fn unconnected(&self) -> Option<String> {
+    fn connection_problem(&self) -> Option<String> {
         let all = 0..self.nodes.len();
         all.clone().find_map(|a| {
             let status = self.nodes[a].engine.as_ref()?.status();

@@ -45,9 +45,9 @@ pub struct Simulation {
     pub(super) rngs: Vec<Rng>,
     pub(super) disks: Vec<Disk>,
     /// The connections, by number.
-    pub(super) tcps: BTreeMap<u64, Tcp>,
+    pub(super) connections: BTreeMap<u64, Tcp>,
     /// The number of the last connection.
-    pub(super) last_tcp: u64,
+    pub(super) last_connection: u64,
     /// Nodes that fenced themselves, and when.
     pub fences: Vec<(Us, usize)>,
     /// Nodes that fenced themselves because of quorum, and when.
@@ -74,14 +74,14 @@ const MAX_STEPS_PER_INSTANT: u32 = 200_000;
 
 /// Runs a simulation and returns its counters, or the message of the failed check.
 pub fn run(config: &SimConfig) -> Result<Counters, String> {
-    let (sim, result) = Simulation::attempt(config, false, Simulation::run);
+    let (sim, result) = Simulation::try_run(config, false, Simulation::run);
     result.map(|()| sim.counters)
 }
 
 impl Simulation {
     /// Runs `body` on a new simulation. If a check fails, returns its message in the form `INVARIANT:
     /// DETAILS`.
-    pub fn attempt(config: &SimConfig, traced: bool, body: fn(&mut Self)) -> (Self, Result<(), String>) {
+    pub fn try_run(config: &SimConfig, traced: bool, body: fn(&mut Self)) -> (Self, Result<(), String>) {
         let mut sim = Self::new(config, traced);
         let result = catch_unwind(AssertUnwindSafe(|| body(&mut sim)));
         let message = |panic: Box<dyn std::any::Any + Send>| match panic.downcast::<String>() {
@@ -143,14 +143,14 @@ impl Simulation {
         loop {
             self.run_to_end();
             self.now = self.config.length;
-            let wrong = self.unsettled();
+            let problem = self.convergence_problem();
             // Recovery can take longer than the configured duration for two reasons. Nodes that start
             // simultaneously keep each other from becoming steady. After a long partition, a connection stays
             // idle until TCP retransmits, which can take two minutes.
-            let trying = self.nodes.iter().flat_map(|node| &node.regions).any(|region| region.failures > 0);
-            let unconnected = wrong.is_some() && self.config.faults.iter().any(Fault::disrupts_network);
-            if !(trying || unconnected) || self.now >= planned + MAX_EXTENSION {
-                assert!(wrong.is_none(), "all is well at the end: {}", wrong.unwrap_or_default());
+            let retrying = self.nodes.iter().flat_map(|node| &node.regions).any(|region| region.failures > 0);
+            let unconnected = problem.is_some() && self.config.faults.iter().any(Fault::disrupts_network);
+            if !(retrying || unconnected) || self.now >= planned + MAX_EXTENSION {
+                assert!(problem.is_none(), "all is well at the end: {}", problem.unwrap_or_default());
                 return;
             }
             self.config.length += EXTENSION;
@@ -171,7 +171,7 @@ impl Simulation {
         assert!(!livelock, "virtual time advances: node {n} is called without end");
         self.now = self.now.max(at);
         if queued != Some((at, n)) {
-            self.timeout(n);
+            self.run_timers(n);
         } else if let Some((_, event)) = self.queue.pop_first() {
             event(self);
         }
@@ -184,7 +184,7 @@ impl Simulation {
         self.queue.insert((at, n, self.sequence), Box::new(event));
     }
 
-    pub(super) fn timeout(&mut self, n: usize) {
+    pub(super) fn run_timers(&mut self, n: usize) {
         self.trace(n, format_args!("timeout"));
         let clocks = self.clocks(n);
         self.with_engine(n, Completion::None, |engine| engine.handle_timeout(clocks));
@@ -213,11 +213,11 @@ impl Simulation {
     }
 
     fn with_engine(&mut self, n: usize, completion: Completion, what: impl FnOnce(&mut Engine)) {
-        let must_fence = self.expire(n);
+        let must_fence = self.expire_write_timeouts(n);
         let Some(engine) = &mut self.nodes[n].engine else { return };
         what(engine);
         let actions = std::iter::from_fn(|| engine.poll_action()).collect();
-        self.carry_out(n, actions, completion, must_fence);
+        self.check_and_perform(n, actions, completion, must_fence);
     }
 
     /// Records when the engine's earliest timer is due.

@@ -45,21 +45,23 @@ pub(super) fn write_timeout(dead_threshold: u32) -> Us {
 impl Simulation {
     /// Expires the due write timeouts of node `n`. Returns whether the node's engine must self-fence in the
     /// current call.
-    pub(super) fn expire(&mut self, n: usize) -> bool {
+    pub(super) fn expire_write_timeouts(&mut self, n: usize) -> bool {
         let (now, global) = (self.now, self.config.global);
         let mut expired = false;
         let regions = &mut self.nodes[n].regions;
         for region in regions.iter_mut() {
             let quorum = region.quorum;
-            let Some(run) = &mut region.active else { continue };
-            if run.deadline.take_if(|deadline| *deadline <= now).is_some() {
-                run.failed = quorum;
+            let Some(active) = &mut region.active else { continue };
+            if active.deadline.take_if(|deadline| *deadline <= now).is_some() {
+                active.failed = quorum;
                 expired = true;
             }
         }
         let quorum = regions.iter().filter(|region| region.quorum).count();
-        let failed =
-            regions.iter().filter(|region| region.active.as_ref().is_some_and(|run| run.failed)).count();
+        let failed = regions
+            .iter()
+            .filter(|region| region.active.as_ref().is_some_and(|active| active.failed))
+            .count();
         expired && (!global || failed * 2 >= quorum)
     }
 
@@ -69,18 +71,18 @@ impl Simulation {
     }
 
     /// The node that writes to this slot, if there is exactly one.
-    fn writer(&self, num: u8) -> Option<&Node> {
+    fn sole_writer(&self, num: u8) -> Option<&Node> {
         let mut writers = self.nodes.iter().filter(|node| node.own == num);
         writers.next().filter(|_| writers.next().is_none())
     }
 
     /// Whether the protocol guarantees that `observer` sees `writer` as live. The module comment lists the
     /// cases in which it does not.
-    fn is_guaranteed_live(&self, writer: &Node, run: &ActiveRegion, observer: &Node, slot: &Slot) -> bool {
-        run.deadline.is_some_and(|deadline| deadline > self.now)
-            && run.last_good.is_some_and(|good| good.visible)
+    fn is_guaranteed_live(&self, writer: &Node, active: &ActiveRegion, observer: &Node, slot: &Slot) -> bool {
+        active.deadline.is_some_and(|deadline| deadline > self.now)
+            && active.last_good.is_some_and(|good| good.visible)
             && !slot.stale
-            && !run.extended
+            && !active.extended
             && observer.dead_threshold >= writer.dead_threshold
     }
 
@@ -91,14 +93,14 @@ impl Simulation {
     /// three times since `num` resumed heartbeating. One good heartbeat makes `num` alive again, but `b` must
     /// see the slot change twice to know that.
     pub(super) fn check_dead(&self, b: usize, num: u8) {
-        let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
+        let (observer, Some(writer)) = (&self.nodes[b], self.sole_writer(num)) else { return };
         for (at, (written, observed)) in writer.regions.iter().zip(&observer.regions).enumerate() {
-            let (Some(run), Some(view)) = (&written.active, &observed.active) else { continue };
+            let (Some(active), Some(view)) = (&written.active, &observed.active) else { continue };
             let Some(slot) = view.slots.get(usize::from(num)) else { continue };
-            let known = slot.was_live && view.samples[0] > run.recovered;
-            let wrong = known && self.is_guaranteed_live(writer, run, observer, slot);
+            let known = slot.was_live && view.samples[0] > active.recovered;
+            let alive = known && self.is_guaranteed_live(writer, active, observer, slot);
             assert!(
-                !wrong,
+                !alive,
                 "a node declared dead has fenced: node {b} declares {num} dead, which is alive in region {at}"
             );
         }
@@ -107,13 +109,13 @@ impl Simulation {
     /// Checks that observer `b` is allowed to consider node `num` silent in a region.
     pub(super) fn check_silent(&mut self, b: usize, region: usize, num: u8, slot: &Slot) {
         self.count("silences");
-        let (observer, Some(writer)) = (&self.nodes[b], self.writer(num)) else { return };
-        let run = [writer, observer].map(|node| node.regions.get(region)?.active.as_ref());
-        let [Some(written), Some(observed)] = run else { return };
+        let (observer, Some(writer)) = (&self.nodes[b], self.sole_writer(num)) else { return };
+        let active = [writer, observer].map(|node| node.regions.get(region)?.active.as_ref());
+        let [Some(written), Some(observed)] = active else { return };
         // The observer's last read counts only if it started after the writer resumed heartbeating. A slow
         // read may return data that is as old as the start of the read.
-        let wrong = observed.samples[2] > written.recovered
+        let alive = observed.samples[2] > written.recovered
             && self.is_guaranteed_live(writer, written, observer, slot);
-        assert!(!wrong, "a silent node is past its deadline: node {b} finds {num} silent in region {region}");
+        assert!(!alive, "a silent node is past its deadline: node {b} finds {num} silent in region {region}");
     }
 }

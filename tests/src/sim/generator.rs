@@ -130,14 +130,14 @@ impl SimConfig {
                 (node, at, end, Kind::Clock(ClockFault::Reads(reads)))
             }
             _ => {
-                let wrong = match rng.below(5) {
+                let error = match rng.below(5) {
                     0 => Misconfiguration::DeadThreshold(3 + rng.below(10) as u32),
                     1 => Misconfiguration::Number(rng.below(nodes) as u8),
                     2 => Misconfiguration::Blocks(1 + rng.below(nodes) as u32),
                     3 => Misconfiguration::IdleTimeout(self.timeouts[0] + 1),
                     _ => Misconfiguration::Address(rng.below(nodes) as u8),
                 };
-                (node, 0, Us::MAX, Kind::Config(wrong))
+                (node, 0, Us::MAX, Kind::Config(error))
             }
         };
         self.faults.push(Fault { node, at, end, kind });

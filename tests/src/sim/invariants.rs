@@ -15,7 +15,7 @@ use super::tree_setup;
 impl Simulation {
     /// Checks and performs the actions that resulted from an input. If `must_fence` is set, they must include
     /// a fence.
-    pub(super) fn carry_out(
+    pub(super) fn check_and_perform(
         &mut self,
         n: usize,
         actions: Vec<Action>,
@@ -47,7 +47,7 @@ impl Simulation {
             assert!(!self.config.user, "no self-fence with the user heartbeat: node {n}");
             assert!(!actions.iter().any(Action::writes), "no write after a fence: node {n}");
             assert!(!self.config.faults.is_empty(), "without faults nothing fails: node {n} fences");
-            return self.fenced(n);
+            return self.on_self_fence(n);
         }
         let beats = matches!(completion, Completion::Read(..) | Completion::Written(..));
         self.check_completion(n, completion, &actions);
@@ -87,7 +87,7 @@ impl Simulation {
         let find = || tree_setup::find(node.engine.as_ref()?, View::Debugfs, "o2hb/quorum_regions");
         let file = node.quorum_file.or_else(find);
         node.quorum_file = file;
-        let text = self.read(n, file);
+        let text = self.read_debugfs(n, file);
         let numbers: Vec<u32> = text.split_whitespace().filter_map(|token| token.parse().ok()).collect();
         for region in &mut self.nodes[n].regions {
             region.quorum = region.active.is_some() && numbers.contains(&region.num);
@@ -108,28 +108,28 @@ impl Simulation {
             }
             Completion::Written(region, ok) => {
                 let timeout = write_timeout(node.dead_threshold);
-                let Some(run) = &mut node.regions[region].active else { return };
-                run.completed = now;
-                run.failing = !ok;
-                let (Some(write), (good, changed)) = (run.write.take(), run.beat) else { return };
+                let Some(active) = &mut node.regions[region].active else { return };
+                active.completed = now;
+                active.failing = !ok;
+                let (Some(write), (good, changed)) = (active.write.take(), active.beat) else { return };
                 if ok && good && now < write.issued + timeout {
-                    run.steady_beats += u32::from(!changed);
-                    let false_ack = run.last_good.is_some_and(|good| !good.visible);
-                    run.last_good = Some(write);
-                    run.failed = false;
-                    if run.deadline.is_none() || run.extended || false_ack {
-                        run.recovered = now;
+                    active.steady_beats += u32::from(!changed);
+                    let false_ack = active.last_good.is_some_and(|good| !good.visible);
+                    active.last_good = Some(write);
+                    active.failed = false;
+                    if active.deadline.is_none() || active.extended || false_ack {
+                        active.recovered = now;
                     }
-                    if run.steady {
-                        run.arm(write.issued, timeout, now);
+                    if active.steady {
+                        active.arm(write.issued, timeout, now);
                     }
                     self.count("good beats");
                 }
             }
             Completion::Read(region, first, bytes, stale) => {
-                if let Some(run) = &mut node.regions[region].active {
-                    run.completed = now;
-                    run.failing |= bytes.is_none();
+                if let Some(active) = &mut node.regions[region].active {
+                    active.completed = now;
+                    active.failing |= bytes.is_none();
                 }
                 let (Some(bytes), Some(item)) = (bytes, node.regions[region].item) else { return };
                 let written = actions.iter().find_map(|action| match action {
@@ -158,19 +158,19 @@ impl Simulation {
         let node = &mut self.nodes[n];
         let (own, dead_threshold) = (node.own, node.dead_threshold);
         let regions = node.regions.iter().filter(|region| region.item.is_some()).count();
-        let Some(run) = &mut node.regions[region].active else { return };
+        let Some(active) = &mut node.regions[region].active else { return };
         let samples = bytes.chunks_exact(SLOT).map(Block::decode);
-        if !run.baseline {
-            run.baseline = true;
-            run.needs = if self.config.global && regions == 1 { 5 } else { 3 };
-            run.slots.iter_mut().zip(samples.clone()).for_each(|(slot, found)| *slot = Slot::new(&found));
+        if !active.baseline {
+            active.baseline = true;
+            active.steady_threshold = if self.config.global && regions == 1 { 5 } else { 3 };
+            active.slots.iter_mut().zip(samples.clone()).for_each(|(slot, found)| *slot = Slot::new(&found));
             let own = samples.clone().nth(own.into()).unwrap_or_default();
-            return self.base_seq(n, region, &own);
+            return self.record_initial_seq(n, region, &own);
         }
         let block = written.unwrap_or_else(|| panic!("every beat writes: node {n} region {region}"));
-        let counts = run.counts();
+        let counts = active.counts();
         let (mut good, mut changed, mut silent) = (false, false, Vec::new());
-        for ((num, slot), mut found) in (0..=u8::MAX).zip(&mut run.slots).skip(first).zip(samples) {
+        for ((num, slot), mut found) in (0..=u8::MAX).zip(&mut active.slots).skip(first).zip(samples) {
             if num == own {
                 let (seq, generation) = slot.last;
                 let Block { node, seq: found_seq, generation: found_generation, .. } = found.block;
@@ -194,8 +194,8 @@ impl Simulation {
             changed |= event.is_some();
             node.expected.extend(event);
         }
-        run.beat = (good, changed);
-        run.samples = [run.samples[1], run.samples[2], run.began];
+        active.beat = (good, changed);
+        active.samples = [active.samples[1], active.samples[2], active.began];
         for (num, slot, dead) in silent {
             self.check_silent(n, region, num, &slot);
             if dead {
@@ -220,17 +220,20 @@ impl Simulation {
                         let failures = &mut node.regions[region].failures;
                         let wait = 2 * SEC + self.rngs[n].below((8 * SEC) << (*failures).min(3));
                         *failures += 1;
-                        self.later(wait, n, move |sim| sim.start(n, region));
+                        self.notify_after(wait, n, move |sim| sim.start_region(n, region));
                     }
                     return;
                 }
                 let timeout = write_timeout(node.dead_threshold);
                 node.regions[region].failures = 0;
-                let run = node.regions[region].active.as_mut().filter(|run| run.steady_beats == run.needs);
-                let run = run.unwrap_or_else(|| panic!("dev returns from a steady region: node {n}"));
-                run.steady = true;
-                if let Some(good) = run.last_good {
-                    run.arm(good.issued, timeout, self.now);
+                let active = node.regions[region]
+                    .active
+                    .as_mut()
+                    .filter(|active| active.steady_beats == active.steady_threshold);
+                let active = active.unwrap_or_else(|| panic!("dev returns from a steady region: node {n}"));
+                active.steady = true;
+                if let Some(good) = active.last_good {
+                    active.arm(good.issued, timeout, self.now);
                 }
             }
             Purpose::Rmdir(region, wait) => {
@@ -247,12 +250,12 @@ impl Simulation {
                     written,
                     "a stopped region wrote its last block: node {n} region {region}: {entry:?}"
                 );
-                self.later(wait, n, move |sim| {
+                self.notify_after(wait, n, move |sim| {
                     // Do not recreate the region during a shutdown. On a real node, the programs that create
                     // regions would have exited.
                     if !sim.nodes[n].stopping {
                         sim.create_region(n, region);
-                        sim.start(n, region);
+                        sim.start_region(n, region);
                     }
                 });
             }
@@ -271,7 +274,7 @@ impl Simulation {
         let mut removed: Vec<_> = node.regions.iter().enumerate().filter_map(removed).collect();
         removed.sort_unstable();
         for (item, at) in removed {
-            if node.regions[at].active.as_ref().is_some_and(|run| run.steady) {
+            if node.regions[at].active.as_ref().is_some_and(|active| active.steady) {
                 node.last_blocks.insert(item, (at, LastBlock::Due));
             }
             node.stop_region(at);

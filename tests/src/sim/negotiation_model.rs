@@ -23,26 +23,26 @@ impl Simulation {
         let (own, timeout) = (node.own, write_timeout(node.dead_threshold));
         let number = region.to_string().strip_prefix('R').and_then(|number| number.parse::<usize>().ok());
         let region = number.and_then(|number| node.regions.get_mut(number));
-        let Some(run) = region.and_then(|region| region.active.as_mut()) else { return };
+        let Some(active) = region.and_then(|region| region.active.as_mut()) else { return };
         match note {
             DiskNote::TimeAsked { said: other, .. } => {
-                run.requesters.insert(*other);
+                active.requesters.insert(*other);
             }
             DiskNote::Hung { node: other, master, .. } => {
-                let due = run.deadline.map(|_| run.hung_at);
+                let due = active.deadline.map(|_| active.hung_at);
                 // Accept a report of a hung write even after the write timeout has expired, if the node was
                 // paused or slow. This can happen only with global heartbeat, where a node can survive a
                 // failed region.
                 let failed = due.is_none() && delayed && self.config.global;
                 let lowest = node.live.0.keys().next().copied();
                 let ok = *other == uo2cb_core::NodeNum::new(own.into()).unwrap_or(*other)
-                    && !run.failing
+                    && !active.failing
                     && (failed
-                        || due.is_some_and(|due| now == due || (now > due && (delayed || run.polling))))
+                        || due.is_some_and(|due| now == due || (now > due && (delayed || active.polling))))
                     && master.map_or(Some(own), |master| Some(master.get())) == lowest;
-                run.polling = master.is_none();
+                active.polling = master.is_none();
                 if master.is_none() {
-                    run.requesters.insert(own);
+                    active.requesters.insert(own);
                 }
                 assert!(
                     ok,
@@ -50,13 +50,13 @@ impl Simulation {
                 );
             }
             DiskNote::AllHung => {
-                let asked = core::mem::take(&mut run.requesters);
-                let (all, live) = (node.live.is(&asked), &node.live);
+                let asked = core::mem::take(&mut active.requesters);
+                let (all, live) = (node.live.equals(&asked), &node.live);
                 assert!(all, "time is given when every live node has asked: node {n}: {asked:?} of {live:?}");
-                run.extend(timeout, now);
+                active.extend(timeout, now);
                 self.count("extensions");
             }
-            DiskNote::TimeGiven if run.steady => run.extend(timeout, now),
+            DiskNote::TimeGiven if active.steady => active.extend(timeout, now),
             _ => {}
         }
     }

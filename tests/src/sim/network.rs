@@ -10,7 +10,7 @@ impl Simulation {
     }
 
     /// Whether packets from `from` currently reach `to`.
-    pub(super) fn passes(&self, from: usize, to: usize) -> bool {
+    pub(super) fn can_reach(&self, from: usize, to: usize) -> bool {
         !self.active_faults().any(|fault| match fault.kind {
             Kind::Blackhole(other) => (usize::from(fault.node), usize::from(other)) == (from, to),
             Kind::Partition(group) => (group >> from ^ group >> to) & 1 == 1,
@@ -28,7 +28,7 @@ impl Simulation {
     }
 
     /// The filter, if any, that currently applies to connection attempts from a node to an address.
-    pub(super) fn filter(&self, from: usize, to: [u8; 4]) -> Option<Filter> {
+    pub(super) fn connect_filter(&self, from: usize, to: [u8; 4]) -> Option<Filter> {
         self.active_faults().find_map(|fault| match fault.kind {
             Kind::Filtered(filter) if fault.node == to[3] && usize::from(fault.node) != from => Some(filter),
             _ => None,

@@ -127,8 +127,8 @@ impl Node {
 
     /// Stops a region's heartbeat. Every node that was live in the region leaves it.
     pub(super) fn stop_region(&mut self, region: usize) {
-        let Some(run) = self.regions[region].active.take() else { return };
-        for (num, _) in run.slots.iter().enumerate().filter(|(_, slot)| slot.live) {
+        let Some(active) = self.regions[region].active.take() else { return };
+        for (num, _) in active.slots.iter().enumerate().filter(|(_, slot)| slot.live) {
             self.expected.extend(self.live.leave(num as u8));
         }
     }

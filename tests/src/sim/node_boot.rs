@@ -32,8 +32,8 @@ impl Simulation {
         (node.dead_threshold, node.blocks, node.own) = (config.dead_threshold, config.nodes.into(), n as u8);
         let (mut timeouts, mut wrong_address) = (config.timeouts, None);
         for fault in config.faults.iter().filter(|fault| usize::from(fault.node) == n) {
-            let Kind::Config(wrong) = fault.kind else { continue };
-            match wrong {
+            let Kind::Config(error) = fault.kind else { continue };
+            match error {
                 Misconfiguration::DeadThreshold(threshold) => node.dead_threshold = threshold,
                 Misconfiguration::Number(number) => node.own = number.min(config.nodes - 1),
                 Misconfiguration::Blocks(blocks) => node.blocks = blocks.min(config.nodes.into()),
@@ -71,7 +71,7 @@ impl Simulation {
         for region in 0..self.disks.len() {
             self.create_region(n, region);
             let wait = 10 * MS + self.rngs[n].below(if simultaneous { MS } else { start_spread });
-            self.later(wait, n, move |sim| sim.start(n, region));
+            self.notify_after(wait, n, move |sim| sim.start_region(n, region));
         }
     }
 
@@ -84,13 +84,16 @@ impl Simulation {
         let Some(engine) = &self.nodes[n].engine else { return };
         let item = Some(tree_setup::dir(engine, &format!("{HEARTBEAT}/{name}")));
         let num_file = tree_setup::find(engine, View::Debugfs, &format!("o2hb/{name}/num"));
-        let num =
-            if self.config.global { self.read(n, num_file).trim().parse().unwrap_or(u32::MAX) } else { 0 };
+        let num = if self.config.global {
+            self.read_debugfs(n, num_file).trim().parse().unwrap_or(u32::MAX)
+        } else {
+            0
+        };
         self.nodes[n].regions[region] = Region { item, num, ..Region::default() };
     }
 
     /// Starts a region by writing to its `dev` attribute.
-    pub(super) fn start(&mut self, n: usize, region: usize) {
+    pub(super) fn start_region(&mut self, n: usize, region: usize) {
         let node = &mut self.nodes[n];
         let Some(state) = node.regions.get(region) else { return };
         let started = state.active.is_some() || state.dev.is_some();
@@ -103,7 +106,7 @@ impl Simulation {
     }
 
     /// Removes a region, and recreates it `wait` after the removal has completed.
-    pub(super) fn remove(&mut self, n: usize, region: usize, wait: Us) {
+    pub(super) fn remove_region(&mut self, n: usize, region: usize, wait: Us) {
         let node = &self.nodes[n];
         if node.regions[region].item.is_none() || node.regions[region].removing || node.stopping {
             return;
@@ -115,14 +118,14 @@ impl Simulation {
         let dir = tree_setup::dir(engine, HEARTBEAT);
         node.regions[region].removing = true;
         let request = node.request(Purpose::Rmdir(region, wait));
-        self.tree(n, request, View::Config, Op::Rmdir { dir, name: format!("R{region}").as_bytes() });
+        self.tree_op(n, request, View::Config, Op::Rmdir { dir, name: format!("R{region}").as_bytes() });
     }
 
     /// Reads a debugfs file.
-    pub(super) fn read(&mut self, n: usize, file: Option<Object>) -> String {
+    pub(super) fn read_debugfs(&mut self, n: usize, file: Option<Object>) -> String {
         let Some(Object::Attribute(item, attribute)) = file else { panic!("setup: no file: {file:?}") };
         let request = self.nodes[n].request(Purpose::Call);
-        self.tree(n, request, View::Debugfs, Op::Show { item, attribute });
+        self.tree_op(n, request, View::Debugfs, Op::Show { item, attribute });
         match self.nodes[n].reply.take() {
             Some(Ok(Reply::Tree(Answer::Text(text)))) => String::from_utf8_lossy(&text).into_owned(),
             other => panic!("setup: {file:?}: {other:?}"),
@@ -142,11 +145,11 @@ impl Simulation {
     fn send_request(&mut self, n: usize, request: RequestId, view: View, path: &str, text: Option<&str>) {
         let Some(engine) = &self.nodes[n].engine else { return };
         let op = tree_setup::call(engine, view, path, text);
-        self.tree(n, request, view, op);
+        self.tree_op(n, request, view, op);
     }
 
     /// Passes a tree operation to the engine.
-    pub(super) fn tree(&mut self, n: usize, request: RequestId, view: View, op: Op<'_>) {
+    pub(super) fn tree_op(&mut self, n: usize, request: RequestId, view: View, op: Op<'_>) {
         self.input(n, Input::Tree { request, caller: CALLER, view, op }, Completion::None);
     }
 }

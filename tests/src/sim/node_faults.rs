@@ -34,14 +34,14 @@ impl Simulation {
             }
             Kind::Recreate(region) if usize::from(region) < self.disks.len() => {
                 let wait = end - fault.at;
-                self.notify(n, move |sim| sim.remove(n, region.into(), wait));
+                self.notify(n, move |sim| sim.remove_region(n, region.into(), wait));
             }
             Kind::Break(other) => self.break_next(n, other.into()),
             Kind::Leave(other) => {
                 // On a slow node, `notify` delays the removal of the symlink. Delay its recreation by the
                 // same amount, so that the two steps stay in order.
                 let back = end + self.slowdown(n) - self.now;
-                self.later(back, n, move |sim| sim.link(n, other, true));
+                self.notify_after(back, n, move |sim| sim.link(n, other, true));
                 self.notify(n, move |sim| sim.link(n, other, false));
             }
             Kind::Blackhole(_) | Kind::Partition(_) => self.begin_partition(),
@@ -66,7 +66,7 @@ impl Simulation {
     }
 
     /// Sends an event to a node's process after `wait`, unless the process has exited by then.
-    pub(super) fn later(&mut self, wait: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
+    pub(super) fn notify_after(&mut self, wait: Us, n: usize, event: impl FnOnce(&mut Self) + 'static) {
         let incarnation = self.nodes[n].incarnation;
         self.schedule(self.now + wait, n, move |sim| sim.receive(n, incarnation, Box::new(event)));
     }
@@ -98,13 +98,13 @@ impl Simulation {
         }
         self.trace(n, format_args!("runs again"));
         if self.rngs[n].chance(50) {
-            self.timeout(n);
+            self.run_timers(n);
         }
         while let Some(event) = self.nodes[n].queued.pop_front() {
             event(self);
         }
         if self.nodes[n].engine.is_some() {
-            self.timeout(n);
+            self.run_timers(n);
         }
     }
 
@@ -153,7 +153,7 @@ impl Simulation {
     }
 
     /// Halts a node that has self-fenced, and schedules its reboot.
-    pub(super) fn fenced(&mut self, n: usize) {
+    pub(super) fn on_self_fence(&mut self, n: usize) {
         self.count("fences");
         self.fences.push((self.now, n));
         let restart_at = self.now + 5 * SEC + self.rngs[n].below(30 * SEC) + MS;

@@ -52,15 +52,15 @@ impl Simulation {
                 && fault.at == at
                 && fault.end > until
         };
-        let elsewhere = |fault: &Fault| fault.at > until || fault.end < at;
-        let alone = self.config.faults.iter().all(|fault| lasts(fault) || elsewhere(fault));
-        let known = self.checked_partition == Some(at);
-        let in_flight = self.tcps.values().any(|tcp| tcp.flows.iter().any(|flow| flow.arrival >= at));
-        if !alone || known || in_flight || !self.is_healthy(at, at.saturating_sub(keepalive + LATENCY)) {
+        let disjoint = |fault: &Fault| fault.at > until || fault.end < at;
+        let isolated = self.config.faults.iter().all(|fault| lasts(fault) || disjoint(fault));
+        let checked = self.checked_partition == Some(at);
+        let in_flight = self.connections.values().any(|tcp| tcp.flows.iter().any(|flow| flow.arrival >= at));
+        if !isolated || checked || in_flight || !self.is_healthy(at, at.saturating_sub(keepalive + LATENCY)) {
             return;
         }
         let nodes = self.nodes.len();
-        let reaches = |a: usize, b: usize| a == b || (self.passes(a, b) && self.passes(b, a));
+        let reaches = |a: usize, b: usize| a == b || (self.can_reach(a, b) && self.can_reach(b, a));
         let must_fence = |n: &usize| {
             let connected = (0..nodes).filter(|other| reaches(*n, *other)).count();
             connected * 2 < nodes || (connected * 2 == nodes && !reaches(*n, 0))
@@ -77,14 +77,15 @@ impl Simulation {
             // Require a good write within the last period. Just after a disk fault, a region can still be
             // steady although its write timeout is about to expire.
             let since = at.saturating_sub(PERIOD + LATENCY) + write_timeout(node.dead_threshold);
-            let beats =
-                |run: &ActiveRegion| run.steady && run.deadline.is_some_and(|deadline| deadline >= since);
+            let beats = |active: &ActiveRegion| {
+                active.steady && active.deadline.is_some_and(|deadline| deadline >= since)
+            };
             let regions = node.regions.iter().all(|region| region.active.as_ref().is_some_and(beats));
-            let lives = node.engine.is_some() && !node.stopping && at >= node.paused_until && regions;
-            lives
+            let running = node.engine.is_some() && !node.stopping && at >= node.paused_until && regions;
+            running
                 && node.live.0.len() == nodes
                 && node.quorum.connected.len() == nodes
-                && node.quorum.quiet()
+                && node.quorum.is_quiet()
                 && node.quorum.heard_since(heard)
         })
     }

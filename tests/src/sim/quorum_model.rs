@@ -68,7 +68,7 @@ pub(super) struct QuorumModel {
 
 impl QuorumModel {
     /// Whether there are no holds and no pending or scheduled decisions.
-    pub(super) fn quiet(&self) -> bool {
+    pub(super) fn is_quiet(&self) -> bool {
         self.held.is_empty() && !self.pending && self.peers.values().all(|peer| peer.due.is_none())
     }
 
@@ -83,7 +83,7 @@ impl QuorumModel {
 
     /// Whether the inputs so far require a quorum decision. Simultaneous inputs are all applied before the
     /// decision is made.
-    fn decides(&self) -> bool {
+    fn must_decide(&self) -> bool {
         self.released && self.pending && self.held.is_empty()
     }
 
@@ -95,7 +95,7 @@ impl QuorumModel {
         }
     }
 
-    fn fences(&self, own: u8) -> bool {
+    fn must_fence(&self, own: u8) -> bool {
         let (all, connected) = (self.heartbeating.len(), self.connected.len());
         if all <= 1 || !self.heartbeating.contains(&own) {
             return false;
@@ -106,9 +106,9 @@ impl QuorumModel {
 
     fn check_decision(&self, own: u8, decision: &Decision) -> bool {
         let numbers = (decision.heartbeating as usize, decision.connected as usize);
-        self.decides()
+        self.must_decide()
             && numbers == (self.heartbeating.len(), self.connected.len())
-            && self.fences(own) == (decision.verdict != Verdict::Stay)
+            && self.must_fence(own) == (decision.verdict != Verdict::Stay)
     }
 }
 
@@ -143,7 +143,7 @@ impl Simulation {
     /// Checks that a node waits for the idle timeout before it reconnects after losing a connection.
     pub(super) fn check_attempt(&self, n: usize, peer: u8) {
         let (node, idle) = (&self.nodes[n], self.config.idle_timeout());
-        let lost = node.quorum.peers.get(&peer).and_then(|contact| contact.lost);
+        let lost = node.quorum.peers.get(&peer).and_then(|state| state.lost);
         let early = lost.is_some_and(|lost| self.now < lost + idle);
         let allowed = !early || node.timeouts_differ || self.config.user;
         assert!(
@@ -186,7 +186,7 @@ impl Simulation {
             }
         }
         let model = &mut self.nodes[n].quorum;
-        let decides = model.decides();
+        let decides = model.must_decide();
         model.released = false;
         assert!(!decides, "{QUORUM_RULE}: node {n} does not decide, with {model:?}");
     }
@@ -245,11 +245,11 @@ impl Simulation {
                     "a peer with different timeouts is rejected: node {n} connects to {peer}"
                 );
                 model.hold_unless(peer, model.heartbeating.contains(&peer));
-                let contact = model.peers.entry(peer).or_default();
+                let state = model.peers.entry(peer).or_default();
                 // A message on an idle connection cancels the scheduled quorum decision. Establishing a new
                 // connection does not cancel it.
-                if core::mem::take(&mut contact.silent) {
-                    contact.due = None;
+                if core::mem::take(&mut state.silent) {
+                    state.due = None;
                 }
             }
             "o2quo_conn_err" => {
@@ -292,7 +292,7 @@ impl Simulation {
         let model = &node.quorum;
         let heard = |peer: &u8| {
             let stream = model.streams.values().find(|stream| stream.peer == *peer && stream.handshake_done);
-            let silent = model.peers.get(peer).is_some_and(|contact| contact.silent);
+            let silent = model.peers.get(peer).is_some_and(|state| state.silent);
             *peer == node.own || (stream.is_some() && !silent)
         };
         let all_heard = model.connected.iter().all(heard);
@@ -307,7 +307,7 @@ impl Simulation {
         let same = node.stopping
             || self.config.user
             || node.listens.is_none()
-            || node.live.is(&node.quorum.heartbeating);
+            || node.live.equals(&node.quorum.heartbeating);
         assert!(same, "quorum tracks the heartbeating nodes: node {n}: {:?}", node.quorum.heartbeating);
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct ActiveRegion {
     /// heartbeat is compared.
     pub(super) baseline: bool,
     /// How many good heartbeats without a membership change make the region steady.
-    pub(super) needs: u32,
+    pub(super) steady_threshold: u32,
     /// How many heartbeats have started.
     pub(super) beats: u32,
     /// When the last heartbeat or the baseline read completed.

@@ -114,23 +114,24 @@ impl Simulation {
     fn connect(&mut self, n: usize, id: ConnectionId, from: [u8; 4], to: [u8; 4], port: u16) {
         self.check_attempt(n, to[3]);
         let node = &mut self.nodes[n];
-        self.last_tcp += 1;
-        let number = self.last_tcp;
+        self.last_connection += 1;
+        let number = self.last_connection;
         let new = node.sockets.insert(id, (number, 0)).is_none();
         assert!(new, "a connection has a name of its own: node {n}: {id:?}");
         let end = Endpoint { node: n, ..Endpoint::default() };
         let ends = [Endpoint { incarnation: node.incarnation, id: Some(id), open: true, ..end.clone() }, end];
         let flows = Default::default();
         let tcp = Tcp { ends, flows, established: false, to, port, from, breaks: false };
-        self.tcps.insert(number, tcp);
-        if self.filter(n, to) == Some(Filter::NoRoute) {
+        self.connections.insert(number, tcp);
+        if self.connect_filter(n, to) == Some(Filter::NoRoute) {
             return self.schedule_arrival(number, 0, NO_ROUTE, self.now);
         }
         self.schedule(self.now, n, move |sim| sim.syn(number, 0));
     }
 
     fn syn(&mut self, number: u64, retries: usize) {
-        let Some(tcp) = self.tcps.get(&number).filter(|tcp| tcp.ends[0].open && !tcp.established) else {
+        let Some(tcp) = self.connections.get(&number).filter(|tcp| tcp.ends[0].open && !tcp.established)
+        else {
             return;
         };
         let (n, to, port) = (tcp.ends[0].node, tcp.to, tcp.port);
@@ -142,12 +143,13 @@ impl Simulation {
             .filter(|usual| listens(&self.nodes[*usual]))
             .or_else(|| self.nodes.iter().position(listens));
         let host = target.or(usual.filter(|_| to[2] == 0));
-        let reached = host
-            .filter(|other| self.nodes[*other].powered && self.passes(n, *other) && self.passes(*other, n));
-        let filter = self.filter(n, to);
+        let reached = host.filter(|other| {
+            self.nodes[*other].powered && self.can_reach(n, *other) && self.can_reach(*other, n)
+        });
+        let filter = self.connect_filter(n, to);
         let Some(other) = reached.filter(|_| filter != Some(Filter::Drop)) else {
             if retries == 0 && filter.is_none() && self.rngs[n].chance(30) {
-                self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.arrives(number, 0, UNREACHABLE));
+                self.schedule(self.now + ARP_TIMEOUT, n, move |sim| sim.on_arrival(number, 0, UNREACHABLE));
             } else if retries < SYN_RETRIES {
                 self.schedule(self.now + (SEC << retries), n, move |sim| sim.syn(number, retries + 1));
             }
@@ -159,7 +161,7 @@ impl Simulation {
         }
         let incarnation = self.nodes[other].incarnation;
         let (known, accepted) = (self.now + forward + back, self.now + forward + back + forward);
-        if let Some(tcp) = self.tcps.get_mut(&number) {
+        if let Some(tcp) = self.connections.get_mut(&number) {
             tcp.established = true;
             (tcp.ends[1].node, tcp.ends[1].incarnation, tcp.ends[1].open) = (other, incarnation, true);
             (tcp.flows[0].arrival, tcp.flows[1].arrival) = (accepted, known);
@@ -169,13 +171,13 @@ impl Simulation {
     }
 
     pub(super) fn schedule_arrival(&mut self, number: u64, side: usize, event: SocketEvent, at: Us) {
-        if let Some(n) = self.tcps.get(&number).map(|tcp| tcp.ends[side].node) {
-            self.schedule(at, n, move |sim| sim.arrives(number, side, event));
+        if let Some(n) = self.connections.get(&number).map(|tcp| tcp.ends[side].node) {
+            self.schedule(at, n, move |sim| sim.on_arrival(number, side, event));
         }
     }
 
-    fn arrives(&mut self, number: u64, side: usize, event: SocketEvent) {
-        let Some(tcp) = self.tcps.get_mut(&number) else { return };
+    fn on_arrival(&mut self, number: u64, side: usize, event: SocketEvent) {
+        let Some(tcp) = self.connections.get_mut(&number) else { return };
         let (end, other) = (&tcp.ends[side], &tcp.ends[1 - side]);
         let (n, from) = (end.node, other.node);
         if tcp.established && !self.nodes[n].powered {
@@ -183,11 +185,11 @@ impl Simulation {
         }
         if !end.open {
             // The process has closed this endpoint, so incoming data is answered with RST.
-            if other.open && matches!(event, SocketEvent::Bytes(_)) && self.passes(n, from) {
+            if other.open && matches!(event, SocketEvent::Bytes(_)) && self.can_reach(n, from) {
                 let at = self.now + self.latency(n, from);
                 return self.schedule_arrival(number, 1 - side, RESET, at);
             }
-            return self.forget(number);
+            return self.forget_if_closed(number);
         }
         let pieces = match event {
             SocketEvent::Bytes(bytes) if bytes.len() > 1 && self.rngs[n].chance(20) => {
@@ -198,7 +200,7 @@ impl Simulation {
             event => vec![event],
         };
         for event in pieces {
-            let Some(end) = self.tcps.get_mut(&number).map(|tcp| &mut tcp.ends[side]) else { break };
+            let Some(end) = self.connections.get_mut(&number).map(|tcp| &mut tcp.ends[side]) else { break };
             end.inbox.push_back(event);
             let incarnation = end.incarnation;
             self.dispatch(n, incarnation, Box::new(move |sim| sim.deliver_socket_event(n, number, side)));
@@ -206,7 +208,7 @@ impl Simulation {
     }
 
     fn deliver_socket_event(&mut self, n: usize, number: u64, side: usize) {
-        let Some(tcp) = self.tcps.get_mut(&number) else { return };
+        let Some(tcp) = self.connections.get_mut(&number) else { return };
         let from = tcp.from;
         let peer = self.nodes[tcp.ends[1 - side].node].own;
         let end = &mut tcp.ends[side];

@@ -15,7 +15,7 @@ const RETRANSMIT_TIMES: [Us; 15] = [
 
 impl Simulation {
     pub(super) fn send(&mut self, number: u64, side: usize, mut bytes: Vec<u8>) {
-        let Some(tcp) = self.tcps.get_mut(&number) else { return };
+        let Some(tcp) = self.connections.get_mut(&number) else { return };
         if tcp.ends[side].full {
             return;
         }
@@ -24,7 +24,7 @@ impl Simulation {
             tcp.flows[side].bytes.append(&mut bytes);
             self.transmit(number, side);
             for side in 0..2 {
-                let Some(tcp) = self.tcps.get(&number) else { return };
+                let Some(tcp) = self.connections.get(&number) else { return };
                 let at = tcp.flows[1 - side].arrival.max(self.now);
                 self.schedule_arrival(number, side, RESET, at);
             }
@@ -43,7 +43,7 @@ impl Simulation {
 
     /// Closes an endpoint. The peer receives RST if this endpoint has unread data, and FIN otherwise.
     pub(super) fn close(&mut self, number: u64, side: usize) {
-        let Some(tcp) = self.tcps.get_mut(&number) else { return };
+        let Some(tcp) = self.connections.get_mut(&number) else { return };
         let (established, end) = (tcp.established, &mut tcp.ends[side]);
         end.open = false;
         let unread = end.inbox.iter().any(|event| matches!(event, SocketEvent::Bytes(_)));
@@ -53,7 +53,7 @@ impl Simulation {
             self.forget_stream(n, id);
         }
         if !established {
-            self.tcps.remove(&number);
+            self.connections.remove(&number);
         } else if unread {
             self.send_reset(number, side);
         } else {
@@ -62,53 +62,53 @@ impl Simulation {
     }
 
     pub(super) fn send_fin(&mut self, number: u64, side: usize) {
-        let Some(tcp) = self.tcps.get_mut(&number) else { return };
+        let Some(tcp) = self.connections.get_mut(&number) else { return };
         tcp.flows[side].fin = true;
         if tcp.flows[side].lost.is_none() {
             self.transmit(number, side);
         }
-        self.forget(number);
+        self.forget_if_closed(number);
     }
 
     fn send_reset(&mut self, number: u64, side: usize) {
-        let Some(tcp) = self.tcps.get(&number) else { return };
-        let (n, other, behind) = (tcp.ends[side].node, tcp.ends[1 - side].node, tcp.flows[side].arrival);
-        if self.passes(n, other) {
-            let at = (self.now + self.latency(n, other)).max(behind);
+        let Some(tcp) = self.connections.get(&number) else { return };
+        let (n, other, earliest) = (tcp.ends[side].node, tcp.ends[1 - side].node, tcp.flows[side].arrival);
+        if self.can_reach(n, other) {
+            let at = (self.now + self.latency(n, other)).max(earliest);
             self.schedule_arrival(number, 1 - side, RESET, at);
         }
     }
 
-    pub(super) fn forget(&mut self, number: u64) {
-        if self.tcps.get(&number).is_some_and(|tcp| tcp.ends.iter().all(|end| !end.open)) {
-            self.tcps.remove(&number);
+    pub(super) fn forget_if_closed(&mut self, number: u64) {
+        if self.connections.get(&number).is_some_and(|tcp| tcp.ends.iter().all(|end| !end.open)) {
+            self.connections.remove(&number);
         }
     }
 
     /// Transmits the unacknowledged data of one direction.
     fn transmit(&mut self, number: u64, side: usize) {
-        let Some(tcp) = self.tcps.get(&number) else { return };
+        let Some(tcp) = self.connections.get(&number) else { return };
         let (n, other) = (tcp.ends[side].node, tcp.ends[1 - side].node);
-        let forward = self.nodes[n].powered && self.nodes[other].powered && self.passes(n, other);
-        let back = self.passes(other, n);
+        let forward = self.nodes[n].powered && self.nodes[other].powered && self.can_reach(n, other);
+        let back = self.can_reach(other, n);
         let latency = self.latency(n, other);
-        let Some(tcp) = self.tcps.get_mut(&number) else { return };
+        let Some(tcp) = self.connections.get_mut(&number) else { return };
         let flow = &mut tcp.flows[side];
         if flow.bytes.is_empty() && !flow.fin {
             flow.lost = None;
             return;
         }
-        let mut arrives = Vec::new();
+        let mut arrivals = Vec::new();
         if forward {
             // If ACKs cannot get back to the sender, only the first transmission is delivered. Later data
             // waits for the acknowledgement.
             let new = flow.arrived == 0 || back;
             if new && flow.bytes.len() > flow.arrived {
-                arrives.push(SocketEvent::Bytes(flow.bytes[flow.arrived..].to_vec()));
+                arrivals.push(SocketEvent::Bytes(flow.bytes[flow.arrived..].to_vec()));
                 flow.arrived = flow.bytes.len();
             }
             if flow.fin && back {
-                arrives.push(SocketEvent::Closed(Closing::Ended));
+                arrivals.push(SocketEvent::Closed(Closing::Ended));
             }
             flow.arrival = flow.arrival.max(self.now + latency);
         }
@@ -124,7 +124,7 @@ impl Simulation {
                 self.schedule(at, n, move |sim| sim.transmit(number, side));
             }
         }
-        for event in arrives {
+        for event in arrivals {
             self.schedule_arrival(number, 1 - side, event, at);
         }
     }
@@ -135,19 +135,20 @@ impl Simulation {
         self.nodes[n].powered = powered;
         self.nodes[n].listens = None;
         let mine = |tcp: &Tcp| (0..2).find(|side| tcp.ends[*side].node == n && tcp.ends[*side].open);
-        let all: Vec<_> = self.tcps.iter().filter_map(|(number, tcp)| Some((*number, mine(tcp)?))).collect();
+        let all: Vec<_> =
+            self.connections.iter().filter_map(|(number, tcp)| Some((*number, mine(tcp)?))).collect();
         for (number, side) in all {
-            let Some(tcp) = self.tcps.get_mut(&number) else { continue };
+            let Some(tcp) = self.connections.get_mut(&number) else { continue };
             tcp.ends[side].open = false;
             tcp.ends[side].inbox.clear();
             if !tcp.established {
-                self.tcps.remove(&number);
+                self.connections.remove(&number);
             } else if powered && self.rngs[n].chance(50) {
                 self.send_fin(number, side);
             } else if powered {
                 self.send_reset(number, side);
             }
-            self.forget(number);
+            self.forget_if_closed(number);
         }
     }
 
@@ -157,7 +158,7 @@ impl Simulation {
             let nodes = [tcp.ends[0].node, tcp.ends[1].node];
             tcp.established && (nodes == [a, b] || nodes == [b, a])
         };
-        if let Some(tcp) = self.tcps.values_mut().find(between) {
+        if let Some(tcp) = self.connections.values_mut().find(between) {
             tcp.breaks = true;
         }
     }

@@ -89,7 +89,7 @@ impl LiveMap {
     }
 
     /// Whether exactly these nodes are live.
-    pub(super) fn is(&self, nodes: &BTreeSet<u8>) -> bool {
+    pub(super) fn equals(&self, nodes: &BTreeSet<u8>) -> bool {
         self.0.keys().eq(nodes)
     }
 }

@@ -19,7 +19,7 @@ impl Simulation {
             self.nodes[n].engine.as_ref().map(|engine| tree_setup::dir(engine, REGION));
         for num in 0..self.config.nodes {
             let wait = if num == self.nodes[n].own { 0 } else { self.rngs[n].below(20 * SEC) };
-            self.later(MS + wait, n, move |sim| sim.link(n, num, true));
+            self.notify_after(MS + wait, n, move |sim| sim.link(n, num, true));
         }
     }
 
@@ -37,6 +37,6 @@ impl Simulation {
         let request = node.request(Purpose::Link);
         let name = name.as_bytes();
         let op = if up { Op::Symlink { dir, name, target: Ok(target) } } else { Op::Unlink { dir, name } };
-        self.tree(n, request, View::Config, op);
+        self.tree_op(n, request, View::Config, op);
     }
 }

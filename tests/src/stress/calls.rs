@@ -8,7 +8,7 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use super::{Process, SHARED, SHARED_NODE, Step, Stop, is_below, report};
+use super::{SHARED, SHARED_NODE, Step, Stop, Worker, is_below, report};
 
 /// How many nodes and regions each worker has.
 const NODES: u64 = 3;
@@ -22,7 +22,7 @@ fn expect_eq<T: PartialEq + std::fmt::Debug>(what: &str, found: &T, expected: &T
     if found == expected { Ok(()) } else { Err(Stop::Wrong(format!("{what}: {found:?}, not {expected:?}"))) }
 }
 
-impl Process {
+impl Worker {
     fn node(&self, index: u64) -> String {
         format!("cluster/c/node/w{}-{index}", self.number)
     }
@@ -45,17 +45,17 @@ impl Process {
         let region = self.rng.below(REGIONS + 1);
         let (own, region) = (region < REGIONS, self.region(region));
         match self.rng.below(100) {
-            0..12 => self.make(&node),
+            0..12 => self.mkdir(&node),
             12..18 => self.set_number(index),
-            18..24 => self.remove(&node),
-            24..30 if own => self.make(&region),
-            30..34 if own => self.remove(&region),
+            18..24 => self.rmdir(&node),
+            24..30 if own => self.mkdir(&region),
+            30..34 if own => self.rmdir(&region),
             34..56 => self.link(&region, &node),
             56..76 => self.unlink(&region, &node),
             76..82 => self.list(&region),
             82..88 => self.read_number(index),
             88..91 => self.invalid_call(),
-            _ => self.shared(),
+            _ => self.change_shared_link(),
         }
     }
 
@@ -88,12 +88,12 @@ impl Process {
         Ok(())
     }
 
-    fn make(&mut self, name: &str) -> Step {
+    fn mkdir(&mut self, name: &str) -> Step {
         let expected = if self.has(name) { Err(Errno::EXIST) } else { Ok(()) };
         self.change(name, true, expected, |path| fs::create_dir(path))
     }
 
-    fn remove(&mut self, name: &str) -> Step {
+    fn rmdir(&mut self, name: &str) -> Step {
         let link = format!("/{}", leaf(name));
         let linked = self.objects.iter().any(|other| other.contains("/heartbeat/") && other.ends_with(&link));
         let holds = self.objects.iter().any(|other| other.starts_with(&format!("{name}/")));
@@ -193,7 +193,7 @@ impl Process {
 
     /// Creates or removes the symlink that all workers share. Losing the race to another worker is not an
     /// error.
-    fn shared(&mut self) -> Step {
+    fn change_shared_link(&mut self) -> Step {
         let link = self.root.join(SHARED).join("s1");
         let target = self.root.join(SHARED_NODE);
         let (result, other) = if self.rng.chance(50) {

@@ -40,7 +40,7 @@ enum Stop {
 type Step<T = ()> = Result<T, Stop>;
 
 /// The state of one worker.
-struct Process {
+struct Worker {
     root: PathBuf,
     number: u32,
     rng: Rng,
@@ -59,12 +59,12 @@ pub fn main(mut args: impl Iterator<Item = String>) -> ExitCode {
         return ExitCode::from(2);
     };
     let (rng, objects, slowest) = (Rng::new(seed), BTreeSet::new(), Duration::ZERO);
-    let mut process = Process { root, number, rng, objects, slowest };
-    match process.run() {
-        Ok(()) => report(&format!("end {}", process.slowest.as_micros())),
+    let mut worker = Worker { root, number, rng, objects, slowest };
+    match worker.run() {
+        Ok(()) => report(&format!("end {}", worker.slowest.as_micros())),
         Err(Stop::Gone) => report("gone"),
         Err(Stop::Wrong(text)) => {
-            report(&format!("wrong {text}; there: {:?}", process.objects));
+            report(&format!("wrong {text}; there: {:?}", worker.objects));
             return ExitCode::FAILURE;
         }
     }
@@ -79,7 +79,7 @@ fn report(line: &str) {
     }
 }
 
-impl Process {
+impl Worker {
     fn run(&mut self) -> Step {
         self.objects = self.scan()?;
         self.objects.iter().for_each(|name| report(&format!("= {name}")));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use uo2cb::FastClock;
-use uo2cb::lan::{Inspector, Switch as Wires, Verdict};
+use uo2cb::lan::{Inspector, Switch as LanSwitch, Verdict};
 
 use crate::guest::{Builder, Error};
 use netns::NetNamespace;
@@ -38,7 +38,7 @@ type Filters = Arc<Mutex<BTreeMap<u8, Filter>>>;
 /// A running switch. It stops when this value is dropped.
 #[derive(Debug)]
 pub struct Switch {
-    inner: Wires,
+    inner: LanSwitch,
     filters: Filters,
     dir: PathBuf,
     clock: Option<FastClock>,
@@ -55,7 +55,7 @@ impl Switch {
             dropped: Capture::create(&dir.join("dropped.pcap"), clock)?,
         };
         Ok(Self {
-            inner: Wires::start_with_clock(Some(Box::new(inspector)), clock)?,
+            inner: LanSwitch::start_with_clock(Some(Box::new(inspector)), clock)?,
             filters,
             dir: dir.to_owned(),
             clock: clock.cloned(),
@@ -87,7 +87,7 @@ impl Switch {
 
     /// Partitions the groups from each other, in both directions.
     pub fn partition(&self, groups: &[&[u8]]) {
-        self.drop_traffic(between(groups));
+        self.drop_traffic(pairs_between(groups));
     }
 
     /// Heals all partitions. Filters stay in place.
@@ -114,7 +114,7 @@ impl Switch {
 }
 
 /// All ordered pairs of members of different groups.
-fn between(groups: &[&[u8]]) -> BTreeSet<(u8, u8)> {
+fn pairs_between(groups: &[&[u8]]) -> BTreeSet<(u8, u8)> {
     let mut pairs = BTreeSet::new();
     for (at, one) in groups.iter().enumerate() {
         for other in groups.iter().enumerate().filter(|(other, _)| *other != at).map(|(_, other)| other) {

@@ -4,20 +4,20 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::process::Command;
 
-use crate::dedicated_thread::Worker;
+use crate::dedicated_thread::DedicatedThread;
 use crate::guest::Error;
 use crate::host_programs;
 
 /// A network namespace and the worker thread that runs in it.
 #[derive(Debug)]
-pub struct NetNamespace(Worker);
+pub struct NetNamespace(DedicatedThread);
 
 impl NetNamespace {
     /// Creates a namespace with its loopback interface up.
     pub fn new() -> Result<Self, Error> {
-        let worker = Worker::new()?;
-        worker.run(uo2cb::lan::netns::enter_new)??;
-        Ok(Self(worker))
+        let thread = DedicatedThread::new()?;
+        thread.run(uo2cb::lan::netns::enter_new)??;
+        Ok(Self(thread))
     }
 
     /// Runs `job` on the namespace's thread and waits for its result. Child processes inherit the namespace.

@@ -55,7 +55,7 @@ impl Net {
     }
 
     /// Counts the TCP segments whose payload is `data`, among either the dropped or the delivered frames.
-    fn carrying(&self, dropped: bool, data: &[u8]) -> usize {
+    fn count_segments(&self, dropped: bool, data: &[u8]) -> usize {
         let frames = pcap::read(&self.switch.capture(dropped)).unwrap();
         let segments = frames.iter().filter_map(|(_, frame)| frame::segment(frame));
         segments.filter(|segment| segment.data == data).count()
@@ -67,7 +67,7 @@ fn is_silent(end: &mut TcpStream) -> bool {
     matches!(kind, Err(ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
 
-fn arrives(end: &mut TcpStream, data: &[u8]) {
+fn expect_data(end: &mut TcpStream, data: &[u8]) {
     end.set_read_timeout(Some(poll::TIMEOUT)).unwrap();
     let mut found = vec![0; data.len()];
     end.read_exact(&mut found).unwrap();
@@ -81,20 +81,20 @@ fn a_one_way_partition_blocks_only_that_direction_until_healed() {
     let Some(net) = net("cut in one direction") else { return };
     let (mut one, mut two) = net.pair();
     two.write_all(b"before").unwrap();
-    arrives(&mut one, b"before");
+    expect_data(&mut one, b"before");
 
     net.switch.drop_traffic([(2, 1)]);
     two.write_all(b"cut").unwrap();
     one.write_all(b"other way").unwrap();
-    arrives(&mut two, b"other way");
+    expect_data(&mut two, b"other way");
     assert!(is_silent(&mut one));
-    poll::until("it is dropped", || net.carrying(true, b"cut") > 0);
-    assert_eq!((net.carrying(false, b"cut"), net.carrying(true, b"other way")), (0, 0));
+    poll::until("it is dropped", || net.count_segments(true, b"cut") > 0);
+    assert_eq!((net.count_segments(false, b"cut"), net.count_segments(true, b"other way")), (0, 0));
 
     net.switch.heal_all();
     // TCP retransmits the data.
-    arrives(&mut one, b"cut");
-    assert!(net.carrying(false, b"cut") > 0);
+    expect_data(&mut one, b"cut");
+    assert!(net.count_segments(false, b"cut") > 0);
 }
 
 #[test]
@@ -153,6 +153,9 @@ fn a_reset_filter_resets_an_open_connection() {
 
 #[test]
 fn groups_become_ordered_pairs() {
-    assert_eq!(between(&[&[1, 2], &[3]]).into_iter().collect::<Vec<_>>(), [(1, 3), (2, 3), (3, 1), (3, 2)]);
-    assert_eq!(between(&[&[1, 2]]).len(), 0);
+    assert_eq!(
+        pairs_between(&[&[1, 2], &[3]]).into_iter().collect::<Vec<_>>(),
+        [(1, 3), (2, 3), (3, 1), (3, 2)]
+    );
+    assert_eq!(pairs_between(&[&[1, 2]]).len(), 0);
 }
