@@ -16,7 +16,7 @@ use uo2cb_tests::{ocfs2_volume, parallel, skip};
 
 fn can_run() -> bool {
     let why = if !rustix::process::geteuid().is_root() {
-        "loop devices are for root".to_owned()
+        "loop devices need root".to_owned()
     } else if let Err(why) = uo2cb::mountpoint::may_mount(false) {
         why.to_string()
     } else if !std::path::Path::new("/dev/loop-control").exists() {

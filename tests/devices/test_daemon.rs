@@ -75,7 +75,7 @@ impl Daemon {
 
     #[track_caller]
     pub(crate) fn until_up(&self, nodes: &[u8]) {
-        until(&format!("up are {nodes:?}"), || self.up() == nodes);
+        until(&format!("nodes {nodes:?} are up"), || self.up() == nodes);
     }
 
     pub(crate) fn log(&self) -> String {

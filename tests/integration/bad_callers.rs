@@ -138,7 +138,7 @@ fn a_call_completes_after_its_caller_is_killed() {
     consumer.receive().unwrap();
     let mut child = Command::new("ln").args(["-sT", "--"]).args([&env.at(NODE), &link]).spawn().unwrap();
     assert_eq!(consumer.receive().unwrap()["event"]["edge"], "up");
-    assert_eq!(child.try_wait().unwrap(), None, "the event has not been dealt with");
+    assert_eq!(child.try_wait().unwrap(), None, "the event is not acknowledged yet");
     child.kill().unwrap();
     drop(consumer);
     wait_for_exit("the killed ln", &mut child);

@@ -34,7 +34,7 @@ impl EventLog {
         let member = (text(&event["region"]), text(&event["node"]["name"]));
         let up = event["edge"] == "up";
         let new = if up { self.up.insert(member.clone()) } else { self.up.remove(&member) };
-        assert!(new, "twice the same: {event}");
+        assert!(new, "duplicate event: {event}");
         *self.changes.entry((member, up)).or_default() += 1;
     }
 }

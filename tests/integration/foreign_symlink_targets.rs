@@ -157,7 +157,7 @@ fn a_target_on_a_hung_file_system_times_out() {
         let threads: Vec<_> = links.map(|link| scope.spawn(link)).collect();
         until("a lookup waits", || hung.has_pending_lookup());
         assert_responsive(&env);
-        assert!(threads.iter().any(|thread| !thread.is_finished()), "it has not waited for the others");
+        assert!(threads.iter().any(|thread| !thread.is_finished()), "the tree responds while lookups hang");
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
     let late = stderr.iter().filter(|(stderr, _)| stderr.ends_with("Connection timed out"));
@@ -180,7 +180,7 @@ fn a_target_on_a_hung_file_system_times_out() {
         fs::remove_file(&link).unwrap();
     }
     hung.release();
-    until("the stuck ones are gone", || {
+    until("the hung lookups have finished", || {
         let stderr = ln(Path::new("/"), env.outside().join("log"), &link);
         stderr.ends_with("Not a directory")
     });

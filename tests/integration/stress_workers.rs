@@ -129,7 +129,7 @@ impl Workers {
         // killed worker left behind.
         let deadline = Instant::now() + TIMEOUT;
         while self.workers.iter().any(|worker| worker.killed) {
-            assert!(Instant::now() < deadline, "a killed process does not end");
+            assert!(Instant::now() < deadline, "a killed process has not exited");
             self.listen(Instant::now() + Duration::from_millis(20), Some(watcher));
         }
         self.workers.iter_mut().for_each(|worker| worker.input = None);
@@ -211,7 +211,7 @@ impl Workers {
         let previous = std::mem::replace(&mut worker.objects, found.clone());
         for name in previous.symmetric_difference(&found) {
             let unsure = in_flight.as_ref().is_some_and(|in_flight| is_below(name, in_flight));
-            assert!(unsure, "process {number}: {name} is not as it was left; cut off: {in_flight:?}");
+            assert!(unsure, "process {number}: {name} has changed; interrupted call: {in_flight:?}");
             self.check_event(name, found.contains(name), watcher);
         }
     }

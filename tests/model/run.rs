@@ -197,9 +197,9 @@ impl Run {
                     let (Cause::Linked(pid) | Cause::Unlinked(pid)) = cause else { panic!("{cause:?}") };
                     let region = region.map(|region| text(region.name.as_bytes())).unwrap_or_default();
                     let (consumer, num, node) = (consumer.0, node.num, text(node.name.as_bytes()));
-                    Some(format!("{consumer} is told: {number} {edge} {num} {node} {region} {pid} {at:?}"))
+                    Some(format!("{consumer} receives: {number} {edge} {num} {node} {region} {pid} {at:?}"))
                 }
-                Action::Expelled { consumer } => Some(format!("{} is expelled", consumer.0)),
+                Action::Expelled { consumer } => Some(format!("{} is evicted", consumer.0)),
                 Action::Changed { view: View::Config, change, .. } => {
                     self.update_cache(change);
                     None

@@ -77,7 +77,7 @@ fn run_on_subject(kind: Kind, uo2cb: &Path, scenarios: &[Scenario]) -> Result<()
                 for line in env.lines() {
                     println!("    {}", line.text);
                 }
-                reset(&mut env).map_err(|error| format!("gone or not settled, so no more: {error}"))?;
+                reset(&mut env).map_err(|error| format!("cannot reset the subject: {error}"))?;
             }
         }
     }

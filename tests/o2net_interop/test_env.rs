@@ -107,7 +107,7 @@ impl TestEnv {
 
     pub(crate) fn expect_no_line(&self, text: &str) -> Result<(), Error> {
         match self.lines().iter().find(|line| line.text.contains(text)) {
-            Some(line) => Err(format!("a line that must not be: {:?}", line.text).into()),
+            Some(line) => Err(format!("unexpected log line: {:?}", line.text).into()),
             None => Ok(()),
         }
     }

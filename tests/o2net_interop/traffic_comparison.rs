@@ -23,10 +23,10 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
     let kernels = Capture::read(Path::new(KERNEL_CAPTURE))?.messages;
     let daemons = capture_daemons(uo2cb)?;
     let expected = [Handshake::VALID.bytes(), keepalive(KEEP_REQUEST), keepalive(KEEP_RESPONSE)];
-    for (source, messages) in [("kernels", &kernels), ("ours", &daemons)] {
+    for (source, messages) in [("kernels", &kernels), ("daemons", &daemons)] {
         let messages: BTreeSet<_> = messages.iter().map(|message| message.bytes.clone()).collect();
         if messages != BTreeSet::from(expected.clone()) {
-            return Err(format!("{source} say {messages:02x?}, and not {expected:02x?}").into());
+            return Err(format!("{source} send {messages:02x?}, and not {expected:02x?}").into());
         }
     }
     for side in daemons.iter().filter(|message| message.header.is_none()) {
@@ -40,7 +40,9 @@ pub(crate) fn compare(uo2cb: &Path) -> Result<(), Error> {
         let answered = count((side.to, side.from), KEEP_RESPONSE);
         // The connection may have closed before the last response was sent.
         if answered > asked || asked > answered + 1 {
-            return Err(format!("{asked} questions of {:?}, and {answered} answers", side.from).into());
+            return Err(
+                format!("{asked} keepalive requests from {:?}, and {answered} answers", side.from).into()
+            );
         }
     }
     Ok(())

@@ -110,7 +110,7 @@ fn kinds(letters: &str) -> Option<Vec<Kind>> {
 
 fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
     let find = |name: &str| {
-        scenarios::all().find(|scenario| scenario.name == name).ok_or_else(|| format!("no run {name}"))
+        scenarios::all().find(|scenario| scenario.name == name).ok_or_else(|| format!("no scenario {name}"))
     };
     let (letters, names): (Vec<_>, Vec<_>) =
         selectors.into_iter().partition(|selector| kinds(selector).is_some());
@@ -137,7 +137,7 @@ fn select_cases(selectors: Vec<String>) -> Result<Vec<Case>, Error> {
         cases.extend(clusters.into_iter().map(|kinds| Case { scenario, kinds }));
     }
     if cases.is_empty() {
-        return Err("nothing chosen: no run has as many nodes as letters were given".into());
+        return Err("no selected scenario can run on the given clusters".into());
     }
     Ok(cases)
 }
@@ -156,7 +156,7 @@ fn report(case: &Case, result: Result<History, Error>, print_lines: bool) -> boo
     };
     let verdicts = check(case.scenario, &history);
     for Verdict { what, kernel, observed, passed } in &verdicts {
-        let verdict = if *passed { "" } else { "  <-- WRONG" };
+        let verdict = if *passed { "" } else { "  <-- FAIL" };
         println!("  {what:<100.100} | {kernel:<44} | {observed}{verdict}");
     }
     let all_passed = verdicts.iter().all(|verdict| verdict.passed);

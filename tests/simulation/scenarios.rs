@@ -226,7 +226,7 @@ fn scenario_1f_1h_the_node_whose_disk_stays_hung_fences() {
     for (back, stays) in [(0, 1), (1, 0)] {
         simulate(2, 40, &[hang(back, 17), hang(stays, 300)], |run| {
             let extensions = run.times(0, "all nodes hb write hung");
-            let last = *extensions.last().expect("time was given");
+            let last = *extensions.last().expect("an extension");
             run.assert_fenced(&[stays.into()], last + 11.9..last + 12.2);
             assert!(last < 17.1, "{extensions:?}");
         });

@@ -33,7 +33,7 @@ pub fn run_lists(paths: &[OsString], lists: &[OpList], monitor: &Monitor) -> Res
             // Kill the probe but do not wait for it. If it is blocked in a FUSE request, it exits only when
             // the FUSE server exits.
             child.kill()?;
-            return Err(format!("{}: no end after {LIST_TIMEOUT:?}", list.name).into());
+            return Err(format!("{}: timed out after {LIST_TIMEOUT:?}", list.name).into());
         }
         child.wait()?;
         results.push(lines.so_far().into_iter().map(|line| line.text).collect());

@@ -81,7 +81,7 @@ impl Header {
     /// Encodes a message with this header and the payload `data`, and sets the length field. Panics if `data`
     /// is too long for that field.
     pub fn with(self, data: &[u8]) -> Vec<u8> {
-        let length = u16::try_from(data.len()).expect("no test sends more");
+        let length = u16::try_from(data.len()).expect("a payload below 64 KiB");
         [Self { length, ..self }.bytes(), data.to_vec()].concat()
     }
 }

@@ -201,7 +201,7 @@ impl Report {
             self.unknown.iter().take(MAX_SUMMARY_ENTRIES).map(Difference::to_string).collect();
         let more = self.unknown.len().saturating_sub(MAX_SUMMARY_ENTRIES);
         if more > 0 {
-            failed.push(format!("{more} answers more"));
+            failed.push(format!("{more} more differences"));
         }
         for (at, known) in table.0.iter().enumerate() {
             let pattern = known.patterns.join(" | ");

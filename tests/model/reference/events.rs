@@ -114,7 +114,7 @@ impl Reference {
             let late = self.unacked.iter().find(|(.., deadline, _)| deadline.is_some_and(|at| at <= now));
             if let Some(consumer) = late.map(|late| late.0) {
                 self.unsubscribe(consumer);
-                self.out.push(format!("{consumer} is expelled"));
+                self.out.push(format!("{consumer} is evicted"));
                 continue;
             }
             self.slow.take_if(|slow| *slow <= now);
@@ -132,7 +132,7 @@ impl Reference {
             }
             self.unacked.push((consumer, priority, timeout.map(|timeout| now + timeout), false));
             self.notified.push(consumer);
-            self.out.push(format!("{consumer} is told: {} {}", event.number, event.text));
+            self.out.push(format!("{consumer} receives: {} {}", event.number, event.text));
         }
         let delivered = self.queue.first().map_or(self.next_event, |event| event.number);
         while self.deferred_replies.first().is_some_and(|(until, ..)| *until <= delivered) {

@@ -92,7 +92,7 @@ pub(super) fn run_flood(
         gap.as_secs_f64(),
     );
     if after.resident > before.resident + MAX_GROWTH_KIB {
-        return Err("it takes memory".into());
+        return Err("the daemon's memory has grown".into());
     }
     let released = || Ok(Usage::of(env)?.is_some_and(|now| now.descriptors <= before.descriptors));
     wait("descriptors as before", released)?;
@@ -124,7 +124,7 @@ fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
     // Each connect timeout may cost one line, because the subject may then drop a half-established connection
     // without logging it.
     let least = || count.saturating_sub(env.count("No connection established with node"));
-    wait(&format!("{count} times {of:?}, said or counted"), || Ok(total() >= least()))?;
+    wait(&format!("{count} times {of:?}, logged or suppressed"), || Ok(total() >= least()))?;
     let (logged, total) = (env.count(of), total());
     // Allow twice as many lines from a kernel. It may check and log the same handshake a second time before
     // it has closed the rejected connection.

@@ -60,7 +60,7 @@ impl Shell {
                     None => printed.push(line),
                 },
                 Err(RecvTimeoutError::Timeout) => {
-                    return Err(format!("{command}: no end after {timeout:?}\n{}", self.tail()).into());
+                    return Err(format!("{command}: timed out after {timeout:?}\n{}", self.tail()).into());
                 }
                 Err(RecvTimeoutError::Disconnected) => return Err(self.exit_error(command)),
             }
@@ -75,7 +75,7 @@ impl Shell {
     /// failed to start.
     fn exit_error(&mut self, during: &str) -> Error {
         self.console.wait_for_eof(DRAIN_TIMEOUT);
-        format!("the guest ended during: {during}\n{}", self.tail()).into()
+        format!("the guest exited during: {during}\n{}", self.tail()).into()
     }
 
     fn tail(&self) -> String {

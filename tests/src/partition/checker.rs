@@ -55,7 +55,7 @@ fn check_exits(scenario: &Scenario, history: &History) -> Verdict {
     let mut observed: Vec<_> = history.exits.iter().map(|(_, node, exit)| (*node, exit.clone())).collect();
     observed.sort_by_key(|(node, _)| *node);
     Verdict {
-        what: "who ends".into(),
+        what: "node exits".into(),
         kernel: format!("{expected:?}"),
         observed: format!("{observed:?}"),
         passed: observed == expected,
@@ -100,7 +100,7 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
             check_timing(history, &found, &format!("{node}: {text}"), (since, window, count))
         }
         Expect::Event { node, text, since, window, count } => {
-            let what = format!("{node} holds, and is told: {text}");
+            let what = format!("{node}: the consumer receives: {text}");
             if !history.holders.contains(&node) {
                 return vec![Verdict { what, kernel: "-".into(), observed: "not held".into(), passed: true }];
             }

@@ -252,7 +252,7 @@ impl Runner<'_> {
             let assignments = assignments.into_iter().filter_map(|word| word.split_once('='));
             self.variables.extend(assignments.map(|(name, value)| (name.to_owned(), value.to_owned())));
             let part = part.join(" ");
-            let steps = self.sections.get(part.as_str()).ok_or_else(|| format!("no part {part}"))?.clone();
+            let steps = self.sections.get(part.as_str()).ok_or_else(|| format!("no section {part}"))?.clone();
             return steps.iter().try_for_each(|step| self.step(step));
         } else if !full.trim().is_empty() {
             let step = Step::parse(line, &full).ok_or_else(|| format!("{line}: no such step"))?;
@@ -293,7 +293,7 @@ impl Runner<'_> {
                     let _ = self.node(one)?.run(step.body);
                 }
                 let node = self.node(one)?;
-                wait_for("its end", COMMAND_TIMEOUT, || Ok(node.is_fenced()?.then_some(())))?;
+                wait_for("the node self-fences", COMMAND_TIMEOUT, || Ok(node.is_fenced()?.then_some(())))?;
                 let (end, log) = (Instant::now(), node.log());
                 self.exits.insert(one.to_owned(), end);
                 let expected = step.expected.unwrap_or_default();
@@ -437,7 +437,7 @@ impl Runner<'_> {
         let (edges, others) = (capture.control_segments.len(), capture.requests_and_statuses().count());
         let message = format!(
             "in {time:.0} s {requests} keepalive requests, at most {longest:.2} s apart, {responses} answers, {others} other messages, \
-             {edges} ends of connections"
+             {edges} SYN, FIN or RST segments"
         );
         println!("{}: {message}", self.name);
         let answered = open.iter().all(|open| *open < self.cluster.nodes.len());
@@ -504,7 +504,7 @@ pub fn seconds(from: Instant, to: Instant) -> f64 {
 
 /// Parses the node number from a name such as `n1`.
 pub fn number(name: &str) -> Result<u8, Error> {
-    name.trim_start_matches('n').parse().map_err(|_| format!("{name} is no node").into())
+    name.trim_start_matches('n').parse().map_err(|_| format!("{name} is not a node name").into())
 }
 
 /// The host as a target, with the working directory for its commands.
@@ -524,7 +524,7 @@ impl Target for Host {
     }
 
     fn kill(&mut self) -> Result<(), Error> {
-        Err("that is this machine".into())
+        Err("the host cannot be killed".into())
     }
 }
 

@@ -50,10 +50,10 @@ impl Simulation {
         let last = &mut self.nodes[n].regions[region].seq;
         let (seq, before) = (block.seq, *last);
         let rises = seq > before && seq < SEQ_LIMIT;
-        assert!(rises, "seq rises whatever the clock does: node {n} writes {seq} behind {before}");
+        assert!(rises, "seq rises whatever the clock does: node {n} writes {seq} after {before}");
         *last = seq;
         // The engine ignores a wall clock that is more than a thousand years ahead.
         let follows = seq == clock.max(before + 1) || clock >= SEQ_LIMIT / 2;
-        assert!(follows, "seq follows an advancing wall clock: node {n}: {seq} behind {before} at {clock}");
+        assert!(follows, "seq follows an advancing wall clock: node {n}: {seq} after {before} at {clock}");
     }
 }

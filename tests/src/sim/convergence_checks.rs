@@ -20,7 +20,7 @@ impl Simulation {
 
     fn heartbeat_problem(&self, n: usize) -> Option<String> {
         let node = &self.nodes[n];
-        let Some(engine) = &node.engine else { return Some(format!("node {n} does not run")) };
+        let Some(engine) = &node.engine else { return Some(format!("node {n} is not running")) };
         if u32::from(node.own) >= node.blocks {
             return None;
         }

@@ -150,7 +150,7 @@ impl Simulation {
             let retrying = self.nodes.iter().flat_map(|node| &node.regions).any(|region| region.failures > 0);
             let unconnected = problem.is_some() && self.config.faults.iter().any(Fault::disrupts_network);
             if !(retrying || unconnected) || self.now >= planned + MAX_EXTENSION {
-                assert!(problem.is_none(), "all is well at the end: {}", problem.unwrap_or_default());
+                assert!(problem.is_none(), "the cluster converges: {}", problem.unwrap_or_default());
                 return;
             }
             self.config.length += EXTENSION;
@@ -168,7 +168,7 @@ impl Simulation {
         };
         self.steps_now = if at > self.now { 0 } else { self.steps_now + 1 };
         let livelock = self.steps_now > MAX_STEPS_PER_INSTANT;
-        assert!(!livelock, "virtual time advances: node {n} is called without end");
+        assert!(!livelock, "virtual time advances: node {n} is in a livelock");
         self.now = self.now.max(at);
         if queued != Some((at, n)) {
             self.run_timers(n);

@@ -52,7 +52,7 @@ impl Simulation {
             DiskNote::AllHung => {
                 let asked = core::mem::take(&mut active.requesters);
                 let (all, live) = (node.live.equals(&asked), &node.live);
-                assert!(all, "time is given when every live node has asked: node {n}: {asked:?} of {live:?}");
+                assert!(all, "an extension needs all live nodes: node {n}: {asked:?} of {live:?}");
                 active.extend(timeout, now);
                 self.count("extensions");
             }

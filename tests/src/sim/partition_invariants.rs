@@ -91,7 +91,7 @@ impl Simulation {
     }
 
     fn check_partition(&mut self, at: Us, must_fence: Vec<usize>, window: (Us, Us)) {
-        self.count("judged");
+        self.count("checked partitions");
         let mut fenced: Vec<_> = self.quorum_fences.iter().filter(|(when, _)| *when >= at).copied().collect();
         fenced.sort_by_key(|(_, n)| *n);
         let in_time = fenced.iter().all(|(when, _)| (window.0..=window.1).contains(when));
@@ -101,7 +101,7 @@ impl Simulation {
         let ok = in_time && (all || (self.config.exits && first));
         assert!(
             ok,
-            "exactly those fence that the cut leaves without quorum: {fenced:?}, not {must_fence:?} within {window:?}"
+            "exactly the nodes without quorum self-fence: {fenced:?}, not {must_fence:?} within {window:?}"
         );
     }
 }

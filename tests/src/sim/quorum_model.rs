@@ -25,8 +25,8 @@ use super::event_loop::Simulation;
 use super::run_config::quorum_delay;
 
 const QUORUM_RULE: &str = "quorum decides by its rule";
-const IDLE_RULE: &str = "a silent connection is idle after its time";
-const DELAY_RULE: &str = "a decision is asked for after the quorum delay";
+const IDLE_RULE: &str = "a silent connection is reported at the idle timeout";
+const DELAY_RULE: &str = "a decision is requested after the quorum delay";
 
 /// The receive state of a connection.
 #[derive(Clone, Debug, Default)]
@@ -148,7 +148,7 @@ impl Simulation {
         let allowed = !early || node.timeouts_differ || self.config.user;
         assert!(
             allowed,
-            "a lost connection waits for its time: node {n} connects to {peer}, lost at {lost:?}"
+            "no reconnect before the idle timeout: node {n} connects to {peer}, lost at {lost:?}"
         );
     }
 

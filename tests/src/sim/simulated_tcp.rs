@@ -117,7 +117,7 @@ impl Simulation {
         self.last_connection += 1;
         let number = self.last_connection;
         let new = node.sockets.insert(id, (number, 0)).is_none();
-        assert!(new, "a connection has a name of its own: node {n}: {id:?}");
+        assert!(new, "connection IDs are unique: node {n}: {id:?}");
         let end = Endpoint { node: n, ..Endpoint::default() };
         let ends = [Endpoint { incarnation: node.incarnation, id: Some(id), open: true, ..end.clone() }, end];
         let flows = Default::default();

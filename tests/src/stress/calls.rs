@@ -188,7 +188,7 @@ impl Worker {
             }
             _ => self.timed(|| fs::remove_file(cluster.join("idle_timeout_ms")))?,
         };
-        expect_eq("what must be refused", &result.is_err(), &true)
+        expect_eq("an invalid call fails", &result.is_err(), &true)
     }
 
     /// Creates or removes the symlink that all workers share. Losing the race to another worker is not an
