@@ -53,8 +53,8 @@ pub fn selectors() -> Vec<String> {
 }
 
 /// Runs scenarios in parallel and prints their results. A scenario runs only if its name contains all
-/// `filters`, and its thread gets that name. Returns whether all passed. Failures are printed with the prefix
-/// `failed: `, which `tests/run` searches for.
+/// `filters`, and its thread gets that name. Returns whether at least one ran and all passed. Failures are
+/// printed with the prefix `failed: `, which `tests/run` searches for.
 pub fn run_scenarios<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     group: &str,
     filters: &[String],
@@ -103,7 +103,10 @@ pub fn run_at_most<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
         (failed, all)
     });
     println!("{group}: {failed} of {all} scenarios failed, {:.0} s", begin.elapsed().as_secs_f64());
-    failed == 0
+    if all == 0 {
+        println!("failed: {group}: UO2CB_SCENARIOS matches no scenario");
+    }
+    all > 0 && failed == 0
 }
 
 /// Reports that a scenario has finished, even if it has panicked.
