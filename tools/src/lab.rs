@@ -171,8 +171,8 @@ impl Lab {
         self.call("heal").map(drop)
     }
 
-    /// Replaces the faults of a node's disks, as in `lab.set_disk_faults(2, &"hang".parse()?)`. The default value
-    /// repairs the disks.
+    /// Replaces the faults of a node's disks, as in `lab.set_disk_faults(2, &"hang".parse()?)`. Pass
+    /// `Faults::default()` to repair the disks.
     pub fn set_disk_faults(&self, node: u8, faults: &Faults) -> Result<(), Error> {
         let faults = if *faults == Faults::default() { "none".to_owned() } else { faults.to_string() };
         self.run(&["disk", &node.to_string(), &faults]).map(drop)
@@ -214,7 +214,7 @@ impl Lab {
         self.wait("fenced", &node.to_string())
     }
 
-    /// Waits until each running node sees exactly the running nodes as up in a region.
+    /// Waits until the running nodes agree on `region`. Each must see all running nodes as up, and no others.
     pub fn wait_agreed(&self, region: &str) -> Result<(), Error> {
         self.wait("agreed", region)
     }
@@ -245,9 +245,9 @@ impl Lab {
     /// docs/writing-a-stack.md and apply to labs with `--mode user`.
     ///
     /// # Errors
-    /// A rule was violated, in which case the message names the rule, the region and the nodes. The check
-    /// also fails if the result is unknown because the lab was starved of CPU for some period, or if the lab
-    /// has stopped.
+    /// - A rule was violated. The message names the rule, the region and the nodes.
+    /// - The result is unknown, because the lab was starved of CPU for some period.
+    /// - The lab has stopped.
     pub fn judge(&self) -> Result<(), Error> {
         let protocol::Lab { blind, broken, .. } = self.status()?;
         let broken = broken.iter().map(|one| {

@@ -97,7 +97,8 @@ fn heartbeats_do_not_allocate() {
     let steady = |region: &uo2cb::protocol::Region| region.disk.as_ref().is_some_and(|disk| disk.steady);
     assert!(status.regions.iter().all(steady), "{status:?}");
 
-    // Writes a heartbeat for node 1 to keep it up, and then waits for the next heartbeat in every region.
+    // Writes a heartbeat for node 1 to keep it up. Then waits until the local node has written its next
+    // heartbeat in every region.
     let next = |seq: u64| {
         disks.iter().for_each(|disk| write_block(disk, seq, 1));
         let seqs = || [0, 1, 2].map(|region: usize| read_own_block(&disks[region]).seq);

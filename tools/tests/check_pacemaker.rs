@@ -104,8 +104,8 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     let marker = labs.path("my check/power/notes");
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-shrink --keep"));
-        // Simulate a lab whose switch is starved of CPU, by partitioning the network. Do so before Pacemaker
-        // starts the resources, which is well before the check injects its own fault.
+        // Partition the network, to simulate a switch that is starved of CPU. The partition must come well
+        // before the check's own fault, so do not wait for Pacemaker to start the resources.
         poll::until("Corosync has formed a ring", || {
             checked.is_finished() || read("n1.out").contains("Members[2]: 1 2")
         });
@@ -122,7 +122,8 @@ fn run_is_repeated_if_the_lab_itself_fails() {
         modified(labs.path("my check/power/node.sh")) > modified(marker),
         "the first run was not discarded"
     );
-    // The directory must hold the repeated run, which had the node crash but not this test's partition.
+    // The directory must hold the second run. That run had the node crash, but not the partition that this
+    // test injected.
     let journal = read("lab/faults.log");
     assert!(journal.contains("killed") && !journal.contains("cut"), "{journal}");
 }
@@ -168,8 +169,8 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     });
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
-    // The split brain must last at least 4 s. This shows that the mock agent delays its stop on the isolated
-    // node, because the two resources normally stop in a second each.
+    // The mock agent must delay its stop on the isolated node, so the split brain must last at least 4 s.
+    // Without that delay, the two resources would stop in a second each.
     assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
     assert!(
         checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/pause: ")),
@@ -296,8 +297,8 @@ fn diskless_sbd_needs_more_than_two_nodes() {
     );
 }
 
-/// The quorum device's vote lets the cluster survive the crash. The result is still inconclusive, because the
-/// check does not know the fence agent.
+/// A node crashes, and the cluster survives thanks to the quorum device's vote. The result is still
+/// inconclusive, because the check does not know the fence agent.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker and a quorum device"]
 fn unknown_fence_agent_makes_a_scenario_inconclusive() {

@@ -92,8 +92,8 @@ fn example_stack_passes_without_root() {
     assert_example_passes(User::Nobody, "");
 }
 
-/// While a node is not a member of a region, the lab's consumer on the node must release the region.
-/// Otherwise a stack could not leave the region and join it again.
+/// The lab keeps a region in use on each node, but must release it while the node is not a member. Otherwise
+/// a stack could not leave the region and join it again.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn region_is_released_while_its_node_is_not_a_member() {
@@ -157,11 +157,11 @@ fn buggy_stacks_are_detected() {
             "death" => "--only none".to_owned(),
             kinds => format!("--faults {kinds} --at-most {}", kinds.split(',').count()),
         };
-        // Measuring the failure detection time takes an extra run. Skip that run with `--notice`, unless the
-        // patch changes the stack's timeout.
+        // `--notice` sets the failure detection time, which saves the run that measures it. Omit the option
+        // if the patch changes the stack's timeout.
         let notice = if buggy.patch.contains("+SILENT") { "" } else { "--notice 2s" };
         let options = format!("--no-shrink --within 10s --junit tests.xml {notice} {faults}");
-        // On a busy host, a fault may miss the vulnerable moment, so try several seeds.
+        // On a busy host, a fault may come too early or too late to trigger the bug, so try several seeds.
         let found = FailedRun::first(&labs, &options, 1..10);
         let FailedRun { checked, run } = found.unwrap_or_else(|| panic!("not detected: {}", buggy.name));
         println!("found in run {run}: {}", buggy.name);
@@ -188,7 +188,8 @@ fn all_bug_patches_apply_to_the_example() {
     }
 }
 
-/// The stack links all nodes and then ignores the crash at the end of the run.
+/// The stack creates a symlink for every node. It keeps all of them, even when a node crashes at the end of
+/// the run.
 #[test]
 fn detects_a_shell_stack_that_never_removes_a_link() {
     let stack = r#"cd /sys/kernel/config/cluster/c
@@ -306,7 +307,8 @@ fn stack_that_does_not_start_is_inconclusive() {
     }
 }
 
-/// The files of an earlier check must not be mistaken for the result of an inconclusive one.
+/// An inconclusive check must replace the files of an earlier check, which would otherwise look like its own
+/// result.
 #[test]
 fn inconclusive_check_replaces_stale_results() {
     let Some(labs) = labs_with_shell_stack("") else { return };

@@ -194,7 +194,8 @@ fn conftest_ignores_pytest_items_without_fixtures() {
     assert!(stdout.contains("= 2 passed in "), "{stdout}");
 }
 
-/// Follows the documentation: uses only the files that `uo2cb examples` prints, in an empty directory.
+/// The directory has only the two pytest files from `uo2cb examples`, as the documentation describes, and no
+/// stack.
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn missing_stack_fails_its_test_immediately() {

@@ -95,7 +95,8 @@ fn usage_errors_exit_with_2() {
     }
 }
 
-/// The file must have no holes. For `SEEK_HOLE`, a preallocated block that was never written is a hole.
+/// Checks with `SEEK_HOLE` that the file has no holes. A block that was only preallocated also counts as a
+/// hole.
 #[test]
 fn format_writes_every_byte() {
     let env = TestEnv::new();
@@ -106,8 +107,8 @@ fn format_writes_every_byte() {
         file.sync_all().unwrap();
         rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).unwrap()
     };
-    // Some file systems turn even written zeros into holes. Detect that with a file of zeros, and skip the
-    // comparison there.
+    // Some file systems store written zeros as holes. Write a file of zeros to detect such a file system, and
+    // skip the comparison there.
     fs::write(env.path("zeros"), vec![0; 101 * 1024]).unwrap();
     if hole("zeros") == 101 * 1024 {
         assert_eq!(hole("disk"), 101 * 1024);
@@ -167,7 +168,8 @@ fn shutdown_is_clean_under_load() {
     }
 }
 
-/// Covers errors that come from the operating system, and calls that are possible only through a mount.
+/// Covers the errors that need a real daemon: those from the operating system, and those of calls through a
+/// mount.
 #[test]
 fn log_explains_errors_and_collapses_repeats() {
     let Some(env) = TestEnv::mountable() else { return };

@@ -184,7 +184,7 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
     assert!((20..count - 20).contains(&refused), "{refused} of {count}");
 }
 
-/// Also checks that cluster.conf may be a pipe, which can be read only once. The content must still reach
+/// The test passes cluster.conf through a pipe, which can be read only once. The content must still reach
 /// both the daemon and the sandbox's /etc.
 #[test]
 fn warns_about_a_file_that_ocfs2_tools_would_reject() {

@@ -14,7 +14,8 @@ pub(super) const DLM: &str = "/dlm";
 pub(super) const INTERNAL_DIR: &str = "/run/world";
 /// The mount point of the kernel's sysfs. A FUSE overlay covers it and keeps writes from reaching the kernel.
 pub(super) const KERNEL_SYSFS: &str = "/run/world/kernel";
-/// The mount point of the /etc settings that outlive the sandbox. It exists only on a lab node.
+/// The mount point of the directory in which a lab node stores its /etc settings, so that they outlive the
+/// sandbox. Other sandboxes do not have this mount.
 pub(super) const PERSISTENT_ETC: &str = "/run/world/kept";
 /// The directory of control sockets.
 pub(super) const RUNTIME_DIR: &str = "/run/uo2cb";

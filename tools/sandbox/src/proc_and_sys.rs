@@ -102,8 +102,8 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
     Ok(())
 }
 
-/// The directory in which a lab node stores the state named `tree`, such as the values written to /sys. All
-/// commands on the node share this state until the node reboots. Returns `None` outside a lab.
+/// The directory in which a lab node stores the values written to /sys or /proc/sys. `tree` is "sys" or
+/// "proc". All commands on the node share these values until the node reboots. Returns `None` outside a lab.
 pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
     let dir = Path::new(PERSISTENT_ETC).join("kernel").join(sandbox.boot.boot_id()).join(tree);
     sandbox.persistent_etc.is_some().then_some(dir)
@@ -136,8 +136,8 @@ pub(super) fn set_up_proc(sandbox: &Sandbox) -> io::Result<()> {
         ("kernel/random/boot_id", format!("{}\n", sandbox.boot.boot_id())),
     ];
     overlay.texts.get_mut().extend(texts.map(|(path, text)| (path.into(), text.into())));
-    // The emulated /proc/sys is mounted on top of the real one. Make the real one read-only, so that it is
-    // still protected after `umount -a`.
+    // Make the real /proc/sys read-only, and mount the emulated one on top. The real one then stays protected
+    // even if `umount -a` removes the emulated one.
     let (proc_sys, emulated) = (Path::new("/proc/sys"), Path::new(INTERNAL_DIR).join("sysctl"));
     bind(proc_sys, &emulated, true)?;
     sysctl_overlay::mount(&emulated, overlay).map_err(with_path(proc_sys))?;

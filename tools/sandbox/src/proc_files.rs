@@ -44,8 +44,8 @@ fn filter_list(name: &str, filter: impl Fn(&str) -> String + Send + Sync + 'stat
     generated_file::mount(statx::open(CWD, &list, OFlags::NOFOLLOW)?.as_fd(), Box::new(text))
 }
 
-/// Unmounts the trees of other nodes. A real node has only its own trees, and a program that stats all mounts
-/// would block on any unresponsive node.
+/// Unmounts the trees of other nodes, which a real host would not have. A program that stats all mounts would
+/// otherwise block if one of those nodes is unresponsive.
 pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     let is_own = |point: &Path| {
         own.iter().any(|own| *own == point)
@@ -58,9 +58,9 @@ pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     Ok(())
 }
 
-/// Finds the uo2cb mounts that are not at the kernel's paths. Such a mount belongs to another node, or
-/// duplicates one of this node's trees. Returns the start of each one's line in /proc/mounts: the source and
-/// the mount point.
+/// Returns a line prefix (source and mount point) for each extra uo2cb mount in /proc/mounts. A mount is
+/// extra unless it is at `CONFIG` or `DEBUGFS`. Such a mount belongs to another node, or duplicates one of
+/// this node's trees.
 fn extra_tree_prefixes(mounts: &[u8]) -> Vec<Vec<u8>> {
     let lines =
         mounts.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' ').collect::<Vec<_>>());
@@ -80,8 +80,8 @@ fn is_tree(kind: &[u8]) -> bool {
     kind.strip_prefix(b"fuse.") == Some(SUBTYPE.as_bytes())
 }
 
-/// /proc/mounts lines with these substrings are the sandbox's internal mounts, and are hidden. `fuse.apart`
-/// is the type of a `SysctlOverlay` mount.
+/// Substrings that identify the sandbox's internal mounts. A line that contains one is omitted from
+/// /proc/mounts. `fuse.apart` is the type of a `SysctlOverlay` mount.
 const INTERNAL_MOUNTS: [&[u8]; 3] = [b" /proc/", b" /run/world/", b" fuse.apart "];
 
 /// Generates /proc/mounts for the reading thread. The uo2cb trees appear with the types of the kernel's file

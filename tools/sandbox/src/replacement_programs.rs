@@ -55,7 +55,8 @@ grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf SOURCE/*
 exec mount --bind SOURCE "$2"
 "#;
 
-/// Installs the replacements in /sbin, and over the host's programs of the same names in /bin and /usr.
+/// Installs the replacements in /sbin. They also cover any programs of the same names in /bin, /usr/bin and
+/// /usr/sbin.
 pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     let target = Path::new("/sbin");
     if !target.is_dir() {
@@ -80,8 +81,8 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         ("mount.ocfs2_dlmfs", MOUNT_DLMFS_SCRIPT.replace("SOURCE", &backup_mount(DLM).to_string_lossy())),
     ];
     for (name, _) in HELPERS {
-        // Keep the host program's file name, because kmod is a multi-call binary that selects its function by
-        // that name.
+        // Make the host's program available under its usual name. The name matters, because kmod is a
+        // multi-call binary that selects its function by name.
         if let Some(host) =
             [&sbin].into_iter().chain(&others).find_map(|dir| fs::canonicalize(dir.join(name)).ok())
         {
@@ -129,8 +130,8 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     services::set_up()
 }
 
-/// Runs a helper if a replacement script has started this process, and returns the helper's exit status.
-/// Returns `None` for any other command line.
+/// If a replacement script has started this process, emulates the replaced program and returns its exit
+/// status. Otherwise, returns `None`.
 pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
     let argv: Vec<OsString> = std::env::args_os().skip(1).collect();
     let [flag, name, script, arguments @ ..] = &argv[..] else { return None };

@@ -40,15 +40,15 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let mut named = sandbox.shared_paths.clone();
     named.extend(sandbox.log.persistent.then(|| sandbox.log.path.clone()));
     let mut shared = shared_paths::paths(&named);
-    // Do not share a host disk whose path is also used by a `--device` or one of its partitions. The host
+    // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
     // disk would hide the sandbox's device.
     shared.retain(|path| {
         let name = path.strip_prefix("/dev").unwrap_or(path).to_string_lossy();
         !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
     });
     let host_mounts = HostMounts::open(&shared)?;
-    // Use /proc as the mount point of the new root. It is the only directory that the new root does not take
-    // from the host, so covering it is harmless.
+    // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
+    // the new root does not need.
     let root = Path::new("/proc");
     mount_tmpfs(root, "0755")?;
     mount_proc(&root.join("proc"))?;
@@ -110,8 +110,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    // `set_up_proc` stats the entries of /proc, so it must run before `proc_files::install` covers some of
-    // them with FUSE files that this process serves.
+    // Run `set_up_proc` first, because it stats the entries of /proc. After `proc_files::install`, some
+    // entries are FUSE files, and a stat would send a request to this very process.
     proc_and_sys::set_up_proc(sandbox)
         .and_then(|()| proc_files::install(disks))
         .map_err(with_path(Path::new("/proc")))?;

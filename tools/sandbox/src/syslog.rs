@@ -31,7 +31,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// A log at `path`, or else a temporary one that is discarded with the sandbox.
+    /// A log at `path`. If `path` is `None`, the log is temporary and is discarded with the sandbox.
     pub fn new(path: Option<PathBuf>, json: bool) -> Self {
         let path = path.map(|path| std::path::absolute(&path).unwrap_or(path));
         let persistent = path.is_some();
@@ -105,8 +105,8 @@ fn forward(socket: &UnixDatagram, log: &File, json: bool) -> Option<(u64, io::Er
     loop {
         let mut events = [PollFd::new(socket, PollFlags::IN | PollFlags::RDHUP)];
         let is_shut_down = poll(&mut events, None).is_ok() && events[0].revents().contains(PollFlags::RDHUP);
-        // Do not block, because a blocking recv(2) would return 0 both for an empty message and after the
-        // shutdown.
+        // After the shutdown, a blocking recv(2) returns 0, which looks like an empty message. A non-blocking
+        // recv(2) fails instead, so the two cases can be told apart.
         let length = match recv(socket, &mut buffer, RecvFlags::DONTWAIT) {
             Ok((length, _)) => length,
             Err(_) if is_shut_down => return lost,

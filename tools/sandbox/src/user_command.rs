@@ -17,8 +17,8 @@ use super::isolation::syscall_filter;
 use super::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
 use super::statfs::{self, IoctlHandler, Magic, TypedTree};
 
-/// Makes the kernel kill `command` when this process exits. This matters only in a joined sandbox. In a new
-/// sandbox, the command dies with the PID namespace anyway.
+/// Makes the kernel kill `command` when this process exits. This matters only if this process has joined an
+/// existing sandbox. In a new sandbox, the command dies with the PID namespace anyway.
 fn die_with_parent(command: &mut Command) {
     let parent = getpid();
     let set_death_signal = move || {

@@ -175,8 +175,8 @@ fn read_conf(path: &Path, daemon: bool) -> io::Result<Vec<u8>> {
 }
 
 impl ClusterSetup {
-    /// The cluster.conf for ocfs2-tools. A user-supplied file is returned unchanged even if the tools reject
-    /// it, as on a real host.
+    /// The cluster.conf for ocfs2-tools. A user-supplied file is returned unchanged, even if it is invalid.
+    /// The tools then reject it, as they would on a real host.
     pub(crate) fn conf(&self) -> Result<Vec<u8>, CommandError> {
         if let Some(file) = &self.file {
             return Ok(file.clone());
@@ -245,8 +245,8 @@ impl ClusterSetup {
         let disks =
             self.regions.iter().filter_map(|region| Some((region.name.clone(), region.device.clone()?)));
         let (own_disks, clock) = (self.own_disks, node.clock().cloned());
-        // Drop the waiter before checking the disks. A check may wait on the fast clock, which cannot skip
-        // while this waiter is unused.
+        // Unless `own_disks` skips the disk checks, drop the waiter now. The checks may wait on the fast
+        // clock, and an unused waiter would keep that clock from skipping.
         let waiter = own_disks.then_some(waiter);
         // Check the disks in parallel, because each check may take a while.
         let found = parallel_map(disks, move |(region, device)| {
@@ -315,8 +315,9 @@ impl NewRegion {
     }
 }
 
-/// Creates the regions of a cluster, and waits until those with a device are steady or `is_cancelled` returns
-/// true. `disks` has one entry for each region with a device, in the same order.
+/// Creates the regions of a cluster, and waits until every region with a device is steady. Stops waiting if
+/// `is_cancelled` returns true. `disks` has one entry for each region with a device, in the order of
+/// `regions`.
 fn start_all(
     node: &Node,
     cluster: &str,

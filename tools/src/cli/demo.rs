@@ -96,8 +96,8 @@ impl Demo {
     }
 }
 
-/// Runs the commands in a shell in `dir`. If the user interrupts them or their output is closed, the returned
-/// status shows that a signal killed the shell.
+/// Runs `commands` in a shell in `dir`, and returns the shell's exit status. The shell dies from a signal if
+/// the user interrupts the demo or standard output is closed.
 fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Result<ExitStatus> {
     // The script must find this executable as `uo2cb`, whatever its real name and location.
     std::os::unix::fs::symlink(env::current_exe()?, dir.join("uo2cb"))?;

@@ -174,8 +174,8 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// Joins the two words after `--fence` in `--fence exec PROGRAM` and `--fence watchdog DEVICE` into one
-/// value. clap could not distinguish a second value from the directory argument.
+/// Rewrites `--fence exec PROGRAM` as `--fence exec=PROGRAM`, and does the same for `--fence watchdog
+/// DEVICE`. Otherwise clap could not tell the second word from the directory argument.
 fn join_fence_arguments(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut joined: Vec<OsString> = Vec::new();
     let mut after_separator = false;

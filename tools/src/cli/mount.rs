@@ -282,8 +282,8 @@ impl Mount {
             None => Some(socket.with_extension("log")),
         };
         let file = path.as_deref().map(open_log).transpose()?;
-        // `log` becomes the daemon's standard error. A JSON log must not receive plain text, and it already
-        // contains the messages that go to standard error.
+        // Use the log file as the daemon's standard error, but only for a text log. Plain text would corrupt
+        // a JSON log, which contains the same messages anyway.
         let log = file.as_ref().filter(|_| self.log_format == LogFormatArg::Text);
         let log = log.and_then(|file| file.try_clone().ok());
         let target = match (file, &self.log) {
@@ -320,7 +320,8 @@ impl Mount {
         Ok(daemonize::Ready { node, text, log })
     }
 
-    /// Without a FILE for `--fast`, the node gets its own clock file next to its control socket.
+    /// Opens the clock for `--fast`. If the option names no file, the node gets its own clock file next to
+    /// its control socket.
     fn open_clock(&self, socket: &Path) -> Result<Option<FastClock>, CommandError> {
         let Some(shared) = &self.node_options.fast else { return Ok(None) };
         let file = shared.clone().unwrap_or_else(|| socket.with_extension("clock"));
@@ -388,8 +389,9 @@ impl Mount {
         if let Some(timeout) = self.consumer_timeout {
             builder = builder.client_timeout(timeout);
         }
-        // Make startup fail if a mount point was replaced after the launching process checked it. `--report`
-        // carries the identities of the checked directories. It is empty if a lab starts this node in a VM.
+        // Make startup fail if a mount point has been replaced since the launching process checked it. That
+        // process passes the identity of each directory in `--report`. The list is empty for a lab node in a
+        // VM.
         if let Some(identities) = self.report.as_ref().filter(|identities| !identities.is_empty()) {
             builder = builder.seen(identities.split(',').map(str::to_owned).collect());
         }
@@ -448,8 +450,8 @@ pub(super) fn check_log(log: Option<&Path>) -> Result<(), CommandError> {
 
 /// How long a stopping node waits for a blocked log.
 const LOG_STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Replaces `LOG_STALL_TIMEOUT` with `--trace`. It is longer, because a person may be reading the trace in a
-/// pager.
+/// Used instead of `LOG_STALL_TIMEOUT` if `--trace` is given. It is longer, because a person may be reading
+/// the trace in a pager.
 const TRACE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for standard error to accept the warning about lost log lines.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -459,9 +461,9 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles the signals that reopen the log or stop the node.
 ///
-/// The first stop signal starts a clean shutdown. A second one exits immediately, unless that would leave
-/// OCFS2 volumes mounted in the kernel without their node. The node's mounts are detached before that exit,
-/// because their mount points could otherwise be neither entered nor removed.
+/// The first stop signal starts a clean shutdown. A second one detaches the node's trees and exits
+/// immediately. Without the detach, the stale mount points could be neither entered nor removed. The process
+/// does not exit early if that would leave OCFS2 volumes mounted in the kernel without their node.
 fn handle_signals(shutdown: ShutdownHandle, log: Option<PathBuf>) -> Result<(), CommandError> {
     let mut signaled = false;
     signals::on_signal(move |request| {

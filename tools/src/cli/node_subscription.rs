@@ -12,7 +12,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Starts the watch before the first status request, so that no change between them can be missed.
+    /// Subscribes to the node's events. The status is requested only afterwards, so that no change is missed.
     pub(crate) fn new(mut client: Client) -> Result<Self, Failure> {
         client.request(&Request::Watch)?;
         Ok(Self { client, status_pending: false })

@@ -173,8 +173,8 @@ impl Run {
         .run(&self.command)
     }
 
-    /// For `--fast`, extends the daemon's `options` and adds the clock file, if any, to the `shared` paths.
-    /// The returned clock has the same ID as the daemon's clock.
+    /// Opens the clock for `--fast`, and appends the daemon's clock arguments to `options`. If the clock has
+    /// a file, adds that file to `shared`. The returned clock has the same ID as the daemon's clock.
     fn open_clock(
         &self,
         options: &mut Vec<OsString>,

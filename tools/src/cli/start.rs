@@ -90,7 +90,8 @@ impl Start {
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };
-        // Open for reading and writing. The node rejects any other mode if it runs as a different user.
+        // Open the device for reading and writing. A node that runs as another user accepts the descriptor
+        // only in that mode.
         let mut options = OpenOptions::new();
         let device = options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&self.device);
         let device = device.map_err(|error| CommandError::at(&self.device, error))?;
@@ -164,7 +165,7 @@ impl Start {
             area.check(&device).map_err(|why| CommandError::at(&self.device, why))?;
         }
         let nodes = || status.cluster.iter().flat_map(|cluster| &cluster.nodes);
-        // Without a local node there is no slot to claim, and the daemon rejects the region anyway.
+        // Claim the local node's slot. If there is no local node, the daemon rejects the region later.
         let mut slot_claim = None;
         if let Some(local_num) = nodes().find(|node| node.local).and_then(|node| node.num) {
             let address = |node: &protocol::Node| {

@@ -47,8 +47,8 @@ impl Umount {
     }
 }
 
-/// Stops the nodes one after another. Several directories may belong to one node, whose trees are all
-/// unmounted together.
+/// Stops the node of each directory in turn. Stopping a node unmounts all its trees, so a directory is
+/// skipped if its tree has disappeared in the meantime.
 fn stop_each(dirs: &[PathBuf]) -> Vec<CommandError> {
     let mounted: Vec<_> = dirs.iter().filter(|dir| is_tree(dir)).collect();
     let gone = |dir: &PathBuf| mounted.contains(&dir) && !is_tree(dir);
@@ -87,8 +87,8 @@ fn stop_one(dir: &Path) -> Result<(), CommandError> {
     if stopped.is_err() && (tree.is_none() || !may_be_exiting) {
         return stopped;
     }
-    // Wait until the mount disappears, and remove it if it becomes stale. Do so even after a failed request,
-    // because the node may already be exiting at the request of another process.
+    // Wait until the mount disappears, and remove it if it becomes stale. Wait even if the stop request has
+    // failed, because another process may already have told the node to exit.
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while tree.is_some() && Tree::at(dir).ok().flatten() == tree && !mountpoint::recover(dir)? {
         if Instant::now() > deadline {
@@ -113,8 +113,8 @@ fn stop_all() -> Vec<CommandError> {
         };
         let name = found.name();
         let mut client = found.client();
-        // Probe the node first. A paused node would otherwise find the stop request when it resumes, and stop
-        // unexpectedly.
+        // Send the stop request only if the node responds. A paused node would read the request when it
+        // resumes, and would stop unexpectedly.
         let result = client.node().and_then(|_| client.stop());
         result.err().map(|failure| CommandError::new(format!("{name}: {failure}")))
     };

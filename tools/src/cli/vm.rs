@@ -1,4 +1,4 @@
-//! Runs commands in VMs with the standard streams, signals and exit status of a local command.
+//! Runs a command in a VM. Its standard streams, signals and exit status behave as if it ran on the host.
 
 mod boot_notices;
 mod kernel;
@@ -89,8 +89,8 @@ pub(super) fn exit_like_command(argv: &[OsString], exit: Exit) -> Result<(), Com
 pub(super) struct SignalForwarder(Arc<Mutex<Option<Control>>>);
 
 impl SignalForwarder {
-    /// Blocks the signals that are to be forwarded, and starts a thread that forwards them. Until the command
-    /// runs, such a signal kills this process and its VM.
+    /// Blocks the signals to forward, and starts a thread that forwards them to the command. If the command
+    /// is not running yet, such a signal kills this process and its VM instead.
     ///
     /// Must be called before other threads exist, because each thread has its own signal mask.
     pub(super) fn start() -> Result<Self, CommandError> {
@@ -134,8 +134,8 @@ impl SignalForwarder {
         let Err(error) = written else { return Ok(Some(exit)) };
         let error = CommandError::new(format!("cannot write the command's output: {error}")).for_wrapper();
         error.report();
-        // Output was lost, so turn a success into a failure. Replace death by SIGPIPE too, because it only
-        // results from the write error: the guest then closes the command's pipe.
+        // Output was lost, so report the write error instead of a success. Also report it instead of a death
+        // by SIGPIPE, because the guest closes the command's pipe after a write error.
         let is_hidden = matches!(exit, Exit::Exited(0) | Exit::Killed(libc::SIGPIPE));
         Ok(Some(if is_hidden { Exit::Exited(error.code.into()) } else { exit }))
     }

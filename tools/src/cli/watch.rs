@@ -113,8 +113,8 @@ fn stream(
     if json {
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |error| &error.message).to_owned()),
-            // The node's reply to the release request is not printed. Copy its key `released` into this last
-            // line, because programs may wait for that key.
+            // Programs may wait for the key `released`. The node's reply with that key is not printed, so add
+            // the key here.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
             time: Some(fast_clock::unix_now(None).into()),
             what: reason_code,
@@ -175,7 +175,8 @@ fn print_events(
             return Ok(());
         }
         if let Some(event) = line.event {
-            // Ignore a send error, because the node's last lines may still be in the receive buffer.
+            // Sending fails if the node has closed the connection. Keep reading anyway, because the node's
+            // last lines may still be in the receive buffer.
             let _ = client.send(&json!({"delivered": event.number}));
         }
     }

@@ -1,4 +1,4 @@
-//! Displays and matches the names of nodes and regions, which status output may have escaped.
+//! Displays and matches the names of nodes and regions. In a status, these names are escaped.
 
 use uo2cb_core::{escape_bytes, unescape_bytes};
 

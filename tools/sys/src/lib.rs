@@ -1,8 +1,9 @@
 //! Linux helpers that know nothing about clusters.
 //!
-//! This is the lowest of uo2cb's crates that make system calls. It is an implementation detail: programs use the `uo2cb`
-//! crate. Its main types are [`mountinfo::Mounts`], a parsed mount table, and [`timeout::AdaptiveTimeout`], a timeout that
-//! distinguishes a hung peer from CPU starvation.
+//! Among the uo2cb crates that make system calls, this one is the lowest layer. It is an implementation
+//! detail, so programs should use the `uo2cb` crate instead. The main types here are:
+//! - [`mountinfo::Mounts`], a parsed mount table.
+//! - [`timeout::AdaptiveTimeout`], a timeout that distinguishes a hung peer from CPU starvation.
 
 pub mod atomic_file;
 pub mod error;

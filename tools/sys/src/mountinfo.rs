@@ -112,7 +112,7 @@ impl Mount {
     /// Opens the mount's root with `O_PATH`, without a request to its file system.
     ///
     /// # Errors
-    /// `EBUSY` if the mount point now refers to another mount, and the errors of open(2).
+    /// Fails if open(2) fails. Returns `EBUSY` if the mount point now refers to another mount.
     pub fn open(&self) -> io::Result<(OwnedFd, Id)> {
         let root = open(CWD, &self.point, OFlags::NOFOLLOW)?;
         let id = Id::of(&root)?;
@@ -158,10 +158,10 @@ impl Mounts {
         self.0.iter().find(|mount| mount.id == id)
     }
 
-    /// Returns the bottom of the stack of mounts that share a mount point with the mount `id`.
+    /// Returns the lowest mount that has the same mount point as the mount `id`.
     ///
-    /// This is needed to resolve `..` at the root of a mount. The kernel skips the whole stack, and continues
-    /// in the directory that contains the bottom mount's mount point.
+    /// This is needed to resolve `..` at the root of a mount. If several mounts are stacked there, the kernel
+    /// skips them all and continues from the lowest one's mount point.
     pub fn bottom(&self, id: u64) -> Option<&Mount> {
         let mut mount = self.find(id)?;
         // A mount table should have no cycles, but it is external data, so the loop is bounded.
@@ -214,8 +214,8 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
     let (kind, source) = (String::from_utf8_lossy(fields.next()?).into_owned(), fields.next());
     let ours = match kind.strip_prefix("fuse.") {
         Some(subtype) => subtype == SUBTYPE,
-        // In the first release, mounts made by root had no subtype and can be recognized only by their
-        // source.
+        // uo2cb's first release set no subtype when it mounted as root. Only the source identifies such a
+        // mount.
         None => kind == "fuse" && source == Some(SUBTYPE.as_bytes()),
     };
     Some(Mount { id, parent, device, root, point, kind, ours })

@@ -46,8 +46,8 @@ pub fn descendants(mut parents: Vec<Pid>) -> HashSet<Pid> {
     all
 }
 
-/// Processes that stay paused (SIGSTOP) until this value is dropped. Their pidfds are kept, because a process
-/// whose parent has exited can no longer be found in the process tree.
+/// Processes that stay paused (SIGSTOP) until this value is dropped. The value holds their pidfds, because a
+/// second search of the process tree would miss a process whose parent has exited.
 #[derive(Default)]
 pub struct Stopped(Vec<OwnedFd>);
 
@@ -79,8 +79,8 @@ pub fn stop(list: impl Fn() -> HashSet<Pid>) -> Stopped {
         let now = list();
         let new: Vec<_> = now.iter().filter(|pid| !stopped.contains_key(*pid)).copied().collect();
         if new.is_empty() {
-            // Keep pidfds instead of PIDs. Another process may kill the paused processes, and their PIDs can
-            // then be reused.
+            // Resume the processes that are no longer listed, and return the rest. Use pidfds, because a
+            // paused process can still be killed, and its PID can then be reused.
             let (ours, others): (Vec<_>, Vec<_>) =
                 stopped.into_iter().partition(|(pid, _)| now.contains(pid));
             drop(Stopped(others.into_iter().filter_map(|(_, process)| process).collect()));

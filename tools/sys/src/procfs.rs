@@ -63,8 +63,8 @@ pub fn is_own(proc: impl AsFd) -> bool {
     let is_proc = is_proc(&proc) == Ok(true);
     let Ok(status) = read(proc, "self/status") else { return false };
     let status = String::from_utf8_lossy(&status);
-    // `NSpid` lists one PID per namespace, from the namespace of /proc down to the process's own. A single
-    // PID means that they are the same namespace.
+    // `NSpid` lists one PID per namespace, from the namespace of /proc down to that of the process. If it
+    // lists only one PID, /proc belongs to the process's own namespace.
     let pids = field(&status, "NSpid").or_else(|| field(&status, "Pid"));
     is_proc && pids == Some(&getpid().as_raw_nonzero().to_string())
 }

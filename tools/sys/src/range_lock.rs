@@ -1,5 +1,7 @@
-//! Open file description locks on byte ranges; see fcntl(2). A lock lasts until the last descriptor of its open
-//! file is closed, so it also shows whether its owner is still running. It may lie beyond the end of the file.
+//! Open file description locks on byte ranges; see fcntl(2). The range may lie beyond the end of the file.
+//!
+//! A lock lasts until the last descriptor of the open file is closed. The lock therefore also shows whether
+//! its owner is still running.
 
 use std::io;
 use std::ops::Range;
@@ -27,8 +29,8 @@ pub fn unlock(file: impl AsFd, byte: u64) {
     let _ = try_set(file, libc::F_UNLCK, byte);
 }
 
-/// Looks for a lock of another open file that overlaps `bytes`. Returns the offset at which that lock starts,
-/// which may be before `bytes`.
+/// Checks whether another open file has locked any part of `bytes`. Returns the offset at which that lock
+/// starts, which may be before `bytes`.
 ///
 /// # Errors
 /// The file system does not support locks.
@@ -55,7 +57,7 @@ fn fcntl(file: impl AsFd, command: i32, kind: i32, bytes: Range<u64>) -> io::Res
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     (lock.l_type, lock.l_whence) = (kind as i16, libc::SEEK_SET as i16);
     (lock.l_start, lock.l_len) = (offset(bytes.start), offset(bytes.end - bytes.start));
-    // SAFETY: the kernel reads and may write a `flock`, which lives until the call returns.
+    // SAFETY: the kernel accesses only `lock`, which is a writable `flock` that outlives the call.
     let result = unsafe { libc::fcntl(file.as_fd().as_raw_fd(), command, &raw mut lock) };
     if result == 0 { Ok(lock) } else { Err(io::Error::last_os_error()) }
 }

@@ -98,8 +98,8 @@ pub fn open(dir: impl AsFd, path: impl Arg, extra: OFlags) -> io::Result<OwnedFd
     rustix::fs::openat(dir, path, OFlags::PATH | OFlags::CLOEXEC | extra, Mode::empty())
 }
 
-/// Looks up one component in a directory without following a symlink. Only the file system of `dir` receives
-/// a request, even if `name` is a mount point.
+/// Looks up `name` in `dir` without following a symlink. If `name` is a mount point, the mounted file system
+/// receives no request.
 pub fn step(dir: impl AsFd, name: &[u8]) -> io::Result<(OwnedFd, FileId)> {
     let fd = open(&dir, name, OFlags::NOFOLLOW)?;
     let ident = FileId::of(&fd)?;

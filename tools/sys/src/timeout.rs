@@ -2,7 +2,8 @@
 //!
 //! A timeout should detect a hang, such as an unresponsive FUSE server or a stopped process. On a busy host
 //! it can also expire although nothing hangs. An expired timeout is therefore
-//! [extended](AdaptiveTimeout::more) in short rounds, until both sides were able to run during one round.
+//! [extended](AdaptiveTimeout::more) in short steps, called rounds. The extension ends after a round in which
+//! neither the waiting thread nor its peer was starved of CPU.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -35,9 +36,10 @@ thread_local! {
     static CURRENT_WORKER: OnceCell<Worker> = const { OnceCell::new() };
 }
 
-/// Runs `call`, and keeps extending the current worker's timeout until it returns. `call` may wait for a
-/// kernel lock, but never for a file system. A long wait for such a lock is not a hang: it can occur whenever
-/// the lock's holder is starved of CPU. Calls must not be nested.
+/// Runs `call`, and extends the current worker's timeout for as long as `call` takes. A long wait for a
+/// kernel lock is not a hang, because the lock's holder may just be starved of CPU.
+///
+/// `call` must not wait for a file system, and must not call this function again.
 pub(crate) fn waiting_for_kernel_lock<T>(call: impl FnOnce() -> T) -> T {
     let count = || {
         CURRENT_WORKER
@@ -67,13 +69,13 @@ pub enum WaitTarget {
 }
 
 const MAX_ROUND: Duration = Duration::from_millis(500);
-/// The shortest round. It spans at least two ticks, because the kernel accounts CPU time in ticks of up to 10
-/// ms.
+/// The shortest step by which a timeout is extended. The kernel accounts CPU time in ticks of up to 10 ms,
+/// and a step must span at least two ticks.
 const MIN_ROUND: Duration = Duration::from_millis(20);
-/// The length of the final round. It only picks up a result that arrived at the last moment.
+/// The last step by which a timeout is extended. It serves only to pick up a result that has just arrived.
 const LAST_ROUND: Duration = Duration::from_millis(1);
 const MAX_SAMPLED_THREADS: usize = 64;
-/// The most by which a timeout is extended in total, so that a wait is bounded even on a very busy host.
+/// The limit on the total extension of a timeout. It bounds the wait even on a very busy host.
 const MAX_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Extends an expired timeout while the waiting thread or the `WaitTarget` is starved of CPU. The extension
@@ -87,16 +89,16 @@ pub struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// Starts extending a `timeout` that has expired while waiting for `target`. Each extension (round) lasts
-    /// an eighth of the timeout, but at least 20 ms and at most 500 ms.
+    /// Call this when a wait for `target` has exceeded `timeout`. Each round then lasts an eighth of
+    /// `timeout`, but at least 20 ms and at most 500 ms.
     #[must_use]
     pub fn new(target: WaitTarget, timeout: Duration) -> Self {
         let round = (timeout / 8).clamp(MIN_ROUND, MAX_ROUND);
         Self { target, round, last: None, remaining: MAX_EXTENSION }
     }
 
-    /// Returns how much longer to wait, which is the length of the next round. Returns `None` once the
-    /// awaited thread or process has had enough CPU time to respond. The first call always grants a round.
+    /// Grants another round of waiting, and returns its length. Returns `None` once the awaited thread or
+    /// process has had enough CPU time to respond. The first call always grants a round.
     pub fn more(&mut self) -> Option<Duration> {
         if self.remaining.is_zero() {
             return None;
@@ -216,8 +218,8 @@ impl SchedSample {
                 let task_dir = format!("/proc/{process}/task");
                 let names = fs::read_dir(&task_dir).into_iter().flatten().flatten();
                 let threads = names.filter_map(|name| name.file_name().to_str()?.parse().ok());
-                // Exclude the sampling thread, which is always running. It belongs to the target if a node
-                // runs in the same process as its client.
+                // If a node runs in its client's process, the list includes the current thread. Exclude that
+                // thread, because it is always running when it takes a sample.
                 let own = rustix::thread::gettid().as_raw_nonzero().get();
                 let threads = threads.filter(|thread| *thread != own).take(MAX_SAMPLED_THREADS);
                 Some(threads.filter_map(|thread| read_thread_times(Path::new(&task_dir), thread)).collect())

@@ -127,8 +127,8 @@ starts=$(wc -l <"$UO2CB_DATA/starts")
     let mut causes = checked.broken[0].why.iter().flatten();
     let suffix = " times, last with status 9; stack output: cannot parse the state file";
     let exits = causes.find_map(|cause| cause.strip_suffix(suffix)?.rsplit(' ').next()?.parse::<u32>().ok());
-    // The check must stop well before its deadline of 60 s. Restarts are at least 0.5 s apart, so running
-    // until the deadline would give about 120 exits.
+    // The check must stop well before its deadline of 60 s. By then, the stack would have exited about 120
+    // times, because it is restarted at most every 0.5 s.
     assert!(exits.is_some_and(|exits| exits < 70), "{checked:?}");
 }
 

@@ -3,8 +3,8 @@
 use super::{NO_FENCING, labs_with_example};
 use crate::common::{User, assert_contains_all, text};
 
-/// Asserts that a block of console output gives the same faults and times as the timeline that it names.
-/// Returns the timeline.
+/// Reads the timeline file that is named in `block`, a part of the console output. Asserts that both show the
+/// same faults and times. Returns the timeline.
 fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> String) -> String {
     let values = |key: &'static str| block.lines().filter_map(move |line| line.trim().strip_prefix(key));
     let page = read(values("timeline: ").next().unwrap());

@@ -34,8 +34,8 @@ impl Daemon {
         self.child.id() as i32
     }
 
-    /// After a self-fence, stderr may contain a last line that the log file lacks, because the daemon waits
-    /// only briefly for the log to be written.
+    /// Returns the daemon's stderr. After a self-fence, its last line may be missing from the log file,
+    /// because the daemon waits only briefly for the log.
     pub fn stderr(&self) -> String {
         self.env.read("err")
     }

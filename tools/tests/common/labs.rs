@@ -77,8 +77,8 @@ impl Labs {
         (lab.state.to_string(), up.map(|node| node.name).collect())
     }
 
-    /// Pauses the supervisor until n1 gives up waiting for it to acknowledge an event. The lab must have been
-    /// started with a short `UO2CB_PATIENCE`.
+    /// Pauses the supervisor, so that it cannot acknowledge an event on n1. Resumes it once n1 has given up
+    /// waiting. The lab must have been started with a short `UO2CB_PATIENCE`.
     pub fn cause_observation_gap(&self) {
         let supervisor = self.supervisor_pid();
         processes::kill(supervisor, libc::SIGSTOP);

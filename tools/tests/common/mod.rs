@@ -225,8 +225,8 @@ impl TestEnv {
         }
     }
 
-    /// Creates the 64 MiB image `name` and runs the command line `mkfs` on it. Reports a skip if the program
-    /// is not installed, and panics if it fails.
+    /// Creates the 64 MiB image `name` and runs the command line `mkfs` on it. Panics if the command fails.
+    /// If the program is not installed, reports a skip and returns false.
     #[track_caller]
     pub fn create_file_system(&self, name: &str, mkfs: &str) -> bool {
         fs::File::create(self.path(name)).unwrap().set_len(64 << 20).unwrap();
@@ -275,7 +275,8 @@ impl TestEnv {
     pub fn external(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new(program);
         command.env("UO2CB_RUNTIME_DIR", self.run_dir()).env_remove("UO2CB_MOUNT").env_remove("UO2CB_LAB");
-        // On a busy host, a test's consumer can be starved of CPU for longer than the default timeout.
+        // Give clients more time to acknowledge an event. On a busy host, a client can be starved of CPU for
+        // longer than the default timeout.
         command.env("UO2CB_PATIENCE", "60s");
         command.env("LC_ALL", "C").current_dir(self.dir.path()).stdin(Stdio::null());
         command
@@ -336,8 +337,8 @@ impl TestEnv {
         fs::create_dir(self.at("cluster/c/heartbeat/R")).unwrap();
     }
 
-    /// Creates a cluster with only the local node, and a region without a device. Returns the node's port.
-    /// Errors are returned because some tests make the daemon exit during this call.
+    /// Creates a cluster with only the local node, and a region without a device. Returns the node's port. An
+    /// error does not cause a panic, because some tests make the daemon exit during this call.
     pub fn create_disk_region(&self) -> io::Result<u16> {
         let port = reserve();
         fs::create_dir(self.at("cluster/c"))?;

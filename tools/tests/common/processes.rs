@@ -76,7 +76,8 @@ pub fn session(pid: i32) -> Option<i32> {
     stat(&pid.to_string())?.split(' ').nth(3)?.parse().ok()
 }
 
-/// For SIGSTOP, also waits until all threads have stopped, which can take a while on a busy host.
+/// Sends `signal` to a process. After SIGSTOP, waits until all its threads have stopped, which can take a
+/// while on a busy host.
 pub fn kill(pid: i32, signal: i32) {
     // SAFETY: kill takes no pointers.
     assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
@@ -116,9 +117,9 @@ pub fn kill_and_wait(pid: i32, signal: i32) {
 
 /// Makes child processes start with the default action for SIGHUP, SIGINT and SIGQUIT.
 ///
-/// A shell's background jobs ignore SIGINT and SIGQUIT, nohup(1) ignores SIGHUP, and children inherit ignored
-/// signals. This function installs a handler that does nothing for each such ignored signal. execve(2) resets
-/// a handler to the default action.
+/// A shell's background jobs ignore SIGINT and SIGQUIT, and nohup(1) ignores SIGHUP. Children inherit ignored
+/// signals, but execve(2) resets a handled signal to its default action. This function therefore installs an
+/// empty handler for each of the three signals that is ignored.
 pub fn restore_signals_in_children() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {

@@ -48,8 +48,8 @@ impl<'a> MarkedProcesses<'a> {
         processes::marked(&self.marker)
     }
 
-    /// Kills one marked process. The candidates are the processes that started first, and `oldest` is their
-    /// number. Successive values of `round` cycle through the candidates.
+    /// Kills one of the oldest marked processes. `oldest` is how many of them are candidates. Successive
+    /// values of `round` cycle through the candidates.
     pub fn kill(&mut self, round: usize, oldest: usize) {
         // Retry, because a process has no environment while it is in execve(2).
         let all = until_some("a process to kill", || Some(self.all()).filter(|all| !all.is_empty()));
@@ -72,8 +72,8 @@ impl<'a> MarkedProcesses<'a> {
 /// The namespaces of some processes, except the test's own namespaces.
 #[derive(Default)]
 struct Namespaces {
-    /// The open namespace files, by inode number. They are kept open because the kernel immediately reuses
-    /// the inode number of a destroyed namespace, often for another test.
+    /// The open namespace files, by inode number. Keeping a file open reserves its number. Otherwise the
+    /// kernel would immediately reuse the number of a destroyed namespace, often for another test.
     held: BTreeMap<u64, File>,
     /// The PID and mount namespace inode of every process that was in one of the tracked mount namespaces.
     /// Mount namespaces are not kept open, because that would keep their mounts alive.

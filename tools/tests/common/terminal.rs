@@ -18,8 +18,8 @@ pub struct Terminal {
 
 impl Terminal {
     pub fn new(env: &TestEnv, command: &str) -> Self {
-        // Restore SIGHUP. Under nohup(1), the command would otherwise not notice that its terminal was
-        // closed.
+        // Reset SIGHUP to its default action. Under nohup(1) it is ignored, so the command would not notice
+        // that its terminal was closed.
         let mut script = env.external("env");
         script.args(["--default-signal=HUP", "script", "-qec", command, "/dev/null"]).env("TERM", "xterm");
         let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

@@ -53,7 +53,8 @@ fn is_disabled() -> bool {
     !value.is_some_and(|value| value.trim_start_matches(['"', '\'']).starts_with("true"))
 }
 
-/// The mount point and options of each entry of this file system type, in a file in fstab(5) format.
+/// Reads the file `table`, which is in fstab(5) format. Returns the mount point and options of each entry
+/// whose type is `file_system`.
 fn entries(table: &str, file_system: &str) -> Vec<(String, String)> {
     let entry = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [source, point, kind, ref rest @ ..] if kind == file_system && !source.starts_with('#') => {

@@ -14,7 +14,8 @@ use crate::replacement_support::STATE;
 
 /// The search path that systemd gives to services.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The keys of `[Service]` that are implemented, or that make no difference without supervision and a journal.
+/// The supported keys of `[Service]`. Some have no effect, because the sandbox supervises no processes and
+/// has no journal.
 const SUPPORTED_KEYS: &str = "Type RemainAfterExit Environment ExecStartPre ExecStart ExecStartPost ExecStop \
     ExecStopPost ExecReload ExecRestart TimeoutSec TimeoutStartSec TimeoutStopSec Restart RestartSec KillMode \
     StandardOutput StandardError SyslogIdentifier";

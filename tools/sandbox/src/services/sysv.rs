@@ -76,7 +76,8 @@ pub(crate) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
 /// passed to the init script.
 fn perform(mut service: Service, action: &str, arguments: &[String]) -> Result<u8, CommandError> {
     service.script_arguments = arguments.to_vec();
-    // An init script treats `force-reload` as a restart, even if the service is not running.
+    // An init script's `force-reload` also starts a stopped service, so it corresponds to systemctl's
+    // `reload-or-restart`.
     let generic = if action == "force-reload" { "reload-or-restart" } else { action };
     if let Some(result) = service.perform(generic) {
         return write_output(&service.output).and(result.map(|()| 0));

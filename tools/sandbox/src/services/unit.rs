@@ -47,7 +47,7 @@ fn has_type(name: &str) -> bool {
 }
 
 impl Unit {
-    /// The name may omit `.service`. A unit that does not exist is not an error.
+    /// Loads the unit `name`, which may omit `.service`. Succeeds even if the unit does not exist.
     pub(super) fn load(name: &str) -> Result<Self, CommandError> {
         let valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.@\\".contains(&byte);
         if name.is_empty() || !name.bytes().all(valid) {

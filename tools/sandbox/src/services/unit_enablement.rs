@@ -11,7 +11,8 @@ use super::unit::{LOCAL_UNITS, Unit, file_names};
 use crate::paths::PERSISTENT_ETC;
 
 const RUNLEVEL_DIRECTORIES: [&str; 4] = ["/etc/rc2.d", "/etc/rc3.d", "/etc/rc4.d", "/etc/rc5.d"];
-/// The keys of the `[Install]` section, and the suffix of the directory in which each creates a link.
+/// Pairs of an `[Install]` key and a directory suffix. For example, enabling a unit with `WantedBy=X` creates
+/// a symlink in `X.wants`.
 const LINK_KINDS: [(&str, &str); 2] = [("WantedBy", ".wants"), ("RequiredBy", ".requires")];
 
 /// The state that `systemctl is-enabled` prints.
@@ -53,8 +54,8 @@ pub(super) fn restore() -> Result<(), CommandError> {
                 set_masked(&Unit::load(name)?, false)?;
             }
             let unit = Unit::load(name)?;
-            // Skip a missing unit. It may have existed only in the private /etc of the command that stored
-            // the setting.
+            // The unit may be missing. Each command has its own /etc, so an earlier command may have had a
+            // unit that this one lacks.
             if unit.exists() && !unit.masked {
                 set_enabled(&unit, enabled)?;
             }

@@ -165,8 +165,8 @@ const fn ret(action: u32) -> sock_filter {
 /// The socket on which the parent receives the command's seccomp listener descriptor.
 pub struct ListenerReceiver(UnixStream);
 
-/// Makes `command` install the filter when it is spawned. If the installation fails, so does the spawn. All
-/// other `pre_exec` hooks must be added before this call.
+/// Makes `command` install the filter just before exec. The spawn fails if the filter cannot be installed.
+/// Add all other `pre_exec` hooks before calling this function.
 pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<ListenerReceiver> {
     let (theirs, ours) = UnixStream::pair()?;
     let program = compile(rules);

@@ -1,5 +1,5 @@
-//! Answers intercepted calls from a pool of threads, so that a path into a hung file system does not block
-//! other calls.
+//! A pool of threads that answer the intercepted calls. A call on a hung file system blocks only one thread,
+//! so other calls are still answered.
 
 use std::collections::BTreeMap;
 use std::ffi::c_long;
@@ -19,8 +19,8 @@ use super::seccomp_notify::{Call, Listener, Next, Outcome};
 use super::{Handler, TypedTree};
 use crate::isolation::syscall_errno::last_errno;
 
-/// A statfs call that takes longer than this is passed on to the kernel, where the caller may continue to
-/// wait.
+/// How long a worker may take to answer a statfs call. After that, the call is passed on to the kernel, where
+/// it may block again.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of workers. When no worker is available, statfs calls are passed on to the kernel, and
 /// other calls fail with EAGAIN.
@@ -175,8 +175,8 @@ impl Supervisor {
         Some(match statfs {
             Ok(Some(statfs)) => match call.write(1, &statfs.bytes()) {
                 Ok(()) => Outcome::Done,
-                // Return EFAULT instead of leaving the call to the kernel. The kernel would contact the
-                // daemon before it checks the buffer's address.
+                // The buffer's address is invalid. Do not leave this error to the kernel, which contacts the
+                // daemon before it checks the address. A paused daemon would block the caller.
                 Err(Errno::FAULT) => Outcome::Fails(Errno::FAULT),
                 Err(_) => Outcome::Continue,
             },
@@ -198,7 +198,7 @@ impl Supervisor {
     }
 }
 
-/// `f_flags` for a nosuid, nodev, noexec and relatime mount, as systemd creates them. 0x20 is `ST_VALID`.
+/// The `f_flags` of a tree. These are the mount options that systemd uses, plus `ST_VALID` (0x20).
 const FLAGS: u64 = 0x20 | libc::ST_NOSUID | libc::ST_NODEV | libc::ST_NOEXEC | libc::ST_RELATIME;
 
 /// `struct statfs` for 64-bit programs: `f_type`, `f_bsize`, `f_blocks`, `f_bfree`, `f_bavail`, `f_files`,

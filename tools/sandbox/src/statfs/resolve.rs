@@ -104,7 +104,7 @@ enum Position {
 /// Where a tree was entered.
 #[derive(Clone, Debug)]
 enum Entrance {
-    /// At the root of a mount. The descriptor is the directory that contains the mount point.
+    /// The tree was entered at its mount point. The descriptor refers to the mount point's parent directory.
     Mount(Arc<OwnedFd>),
     /// At an arbitrary object, reached through a descriptor or a working directory.
     Object(Arc<OwnedFd>),

@@ -17,8 +17,7 @@ pub(super) const BASH: Shell = Shell { name: "bash", script: SCRIPT, write_candi
 /// last word, because bash also splits words at `:` and `=`. A space is appended to every candidate except a
 /// directory.
 ///
-/// The name of the shell function must not change, because users refer to it to complete their aliases for
-/// uo2cb.
+/// Do not rename the shell function. Users refer to its name to enable completion for their own aliases.
 const SCRIPT: &str = r#"_clap_complete_uo2cb() {
     local answer
     COMPREPLY=()
@@ -74,11 +73,11 @@ fn lex_line(line: &[u8], replaced: &[u8]) -> (Lexer, Lexer) {
     (Lexer::new(Dialect::Bash).read(&line[..kept]), whole)
 }
 
-/// Escapes `text` for insertion inside the open `quote`. The quote is closed at the end, except after a
+/// Escapes `text` for insertion inside the open `quote`. The result closes the quote, unless `text` is a
 /// directory, which can be completed further.
 ///
-/// If there are several candidates, bash inserts only their common prefix. Each character is therefore
-/// escaped on its own, so that even a truncated result cannot make the shell execute anything.
+/// Each character is escaped on its own, so that no prefix of the result can make the shell execute anything.
+/// This matters because bash inserts only the common prefix if there are several candidates.
 fn quoted(text: &[u8], quote: Quote) -> String {
     let (begin, end) = match quote {
         Quote::None => ("", ""),
@@ -162,8 +161,8 @@ mod tests {
             ("uo2cb hold a:b", "b", "a:", Quote::None),
             ("uo2cb hold a\\ b", "a\\ b", "", Quote::None),
             ("uo2cb hold \"a b", "a b", "", Quote::Double),
-            // The completion function of a wrapper command passes the whole word as the text to replace,
-            // including its opening quote.
+            // When uo2cb runs under a wrapper command, the wrapper's completion function passes the whole
+            // word as `replaced`. That includes the opening quote.
             ("uo2cb hold \"a b", "\"a b", "", Quote::Double),
             ("uo2cb status --mount=/a", "/a", "--mount=", Quote::None),
         ] {

@@ -12,8 +12,8 @@ use super::{Shell, candidates, description};
 
 pub(super) const FISH: Shell = Shell { name: "fish", script: SCRIPT, write_candidates };
 
-/// If this variable is set, candidates are terminated by NUL. The scripts of earlier versions expect
-/// newlines.
+/// If this variable is set, each candidate ends with NUL. Otherwise it ends with a newline, as the completion
+/// scripts of older uo2cb versions expect.
 const NUL_TERMINATED_ENV: &str = "UO2CB_COMPLETE_ZERO";
 
 /// The completion script for fish. It passes the last word as typed, because fish does not unquote an

@@ -15,8 +15,8 @@ pub(super) const ZSH: Shell = Shell { name: "zsh", script: SCRIPT, write_candida
 /// The completion script for zsh. When it is autoloaded from `$fpath`, it acts as the body of the completion
 /// function.
 ///
-/// Candidates are NUL-separated and have the form `name:description`, as `_describe` expects. Unprintable
-/// names are not offered inside an open quote, because zsh would insert a different name there.
+/// Candidates are NUL-separated and have the form `name:description`, as `_describe` expects. Inside an open
+/// quote, zsh would not insert unprintable characters correctly, so names that contain them are not offered.
 const SCRIPT: &str = r#"#compdef uo2cb
 _uo2cb() {
     local answer typed=$PREFIX

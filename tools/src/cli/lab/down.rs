@@ -59,7 +59,8 @@ impl Down {
         let (lock, errors) = stop(lab_dir)?;
         drop(progress);
         if let Some(page) = self.timeline {
-            // An error here returns before the cleanup, so the logs remain until the next `lab down`.
+            // If the timeline cannot be written, the cleanup below is skipped. The logs then remain until the
+            // next `lab down`.
             let logs = logs(lab_dir)?;
             if logs.is_empty() {
                 let why = "cannot write a timeline because all logs are empty";

@@ -278,7 +278,8 @@ impl Run {
         shm: Option<OwnedFd>,
     ) -> Result<(), CommandError> {
         let num = self.node;
-        // Other users cannot enter the lab directory, so a service account needs another path to the node's data.
+        // Make the node's data available under /run. The command may switch to another user, who could not
+        // enter the lab directory.
         let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
         // A `--join` sandbox that an older uo2cb created has no data directory.
         if !self.join || data.1.is_dir() {

@@ -16,7 +16,8 @@ use crate::cli::common_args;
 use crate::cli::mount::{self, LogFormatArg};
 use crate::cli::vm::{BootNotices, MODULES, VmOptions};
 
-/// Maximum time for the VMs to boot. Emulated VMs also have their own, shorter timeouts.
+/// How long to wait for all VMs to boot. A single VM that does not respond fails earlier, with its own
+/// timeout.
 const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Start a lab

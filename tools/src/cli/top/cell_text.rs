@@ -12,8 +12,8 @@ use crate::cli::status_text::{
     HOLD, QUORUM, describe_quorum, describe_recovery, join_or_none, name_and_number,
 };
 
-/// The most that is added to a displayed age, such as "3 s ago", for the time since the daemon's last
-/// response.
+/// A displayed age, such as "3 s ago", keeps growing between two responses of the daemon. This is the limit
+/// of that growth.
 const MAX_EXTRAPOLATION: Duration = Duration::from_secs(2);
 
 pub(super) const DIM: Style = Style::new().add_modifier(Modifier::DIM);

@@ -14,8 +14,8 @@ use super::model::{Daemon, Daemons};
 const CONNECTION_WIDTH: u16 = 30;
 const MIN_REGION_WIDTH: u16 = 19;
 const MAX_REGION_WIDTH: u16 = 34;
-/// The events always get `MIN_EVENT_LINES` lines. The legend and blank lines are shown only if the events
-/// still get `PREFERRED_EVENT_LINES` lines.
+/// The event list always has room for `MIN_EVENT_LINES` lines. The legend and blank lines are shown only if
+/// they leave room for `PREFERRED_EVENT_LINES` lines.
 const MIN_EVENT_LINES: usize = 2;
 const PREFERRED_EVENT_LINES: usize = 8;
 const TIME_WIDTH: usize = 9;
@@ -79,7 +79,8 @@ fn tabs(all: &[(usize, &Daemon)], selected: usize, width: u16, now: Instant) -> 
 /// Draws the table, the notices and the events.
 fn body(frame: &mut Frame<'_>, area: Rect, node: &Daemon, row: &mut usize, region: &mut usize, now: Instant) {
     let regions: Vec<_> = node.status.regions.iter().collect();
-    // The first column's width determines how many regions fit, so size it for all regions that might.
+    // The first column's width and the number of visible regions depend on each other. Size the column for
+    // all regions that could be visible.
     let max_columns = usize::from(area.width.div_ceil(MIN_REGION_WIDTH));
     let candidates: Vec<_> = regions.iter().skip(*region).take(max_columns).copied().collect();
     let members = cell_text::members(&node.status, &candidates);

@@ -25,7 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// many regions responds slowly, and is therefore polled less often.
 const BACKOFF_FACTOR: u32 = 20;
 
-/// Starts a thread that scans `list_sockets` for new nodes, and polls each node that is `wanted`.
+/// Starts a thread that discovers new nodes by calling `list_sockets` repeatedly. Each node that `wanted`
+/// accepts is then polled.
 pub(super) fn start(
     list_sockets: impl Fn() -> Vec<PathBuf> + Send + 'static,
     wanted: impl Fn(&Found) -> bool + Send + Sync + 'static,
@@ -110,7 +111,8 @@ fn watch(client: Client, report: &dyn Fn(Update)) -> Result<(), Failure> {
     }
 }
 
-/// Escapes invisible characters in all strings of a message, because the terminal would silently drop them.
+/// Escapes the invisible characters in every string of `message`. The terminal would silently drop such
+/// characters.
 fn escape_strings<T: Serialize + DeserializeOwned>(message: T) -> T {
     fn escape(value: &mut Value) {
         match value {

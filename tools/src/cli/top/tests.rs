@@ -62,8 +62,8 @@ impl Fixture {
     }
 }
 
-/// The status of node `local` in a cluster of `count` nodes, in which the nodes in `up` are up in all
-/// `regions`.
+/// The status that node `local` reports. The cluster has `count` nodes, and the nodes in `up` are up in every
+/// region.
 fn status(local: u64, count: u64, regions: &[&str], up: &[u64]) -> Value {
     let nodes: Vec<_> = (1..=count)
         .map(|num| json!({"name": format!("n{num}"), "num": num, "local": num == local, "up": up.contains(&num)}))

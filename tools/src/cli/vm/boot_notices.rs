@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
-/// The time between two progress lines. A normal emulated boot is shorter, so usually no line is printed.
+/// The time between two progress lines. Even an emulated VM normally boots within this time, so usually no
+/// line is printed.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Prints a line to standard error at intervals, until it is dropped.

@@ -71,9 +71,11 @@ impl Vm {
     }
 }
 
-/// Selects the newest kernel that has `modules`. If `from` or `UO2CB_KERNEL_FROM` names a directory, only
-/// that directory is searched. Otherwise, a kernel build tree that contains the working directory takes
-/// precedence over the host's kernels and the user's cache.
+/// Selects the newest kernel that has `modules`. The search covers only the first of these places that
+/// applies:
+/// 1. The directory named by `from`, or else by `UO2CB_KERNEL_FROM`.
+/// 2. The kernel build tree that contains the working directory.
+/// 3. The host's kernels and the user's cache.
 pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, CommandError> {
     let search = |dirs: &[PathBuf], hint: &str| {
         Kernel::for_machines(dirs, modules).map_err(|error| CommandError::new(format!("{error}; {hint}")))
@@ -164,8 +166,8 @@ fn fetch(kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
         }
         Ok(dir)
     };
-    // The host's package lists may be missing or stale, and only root can update them. Fall back to private
-    // lists.
+    // Try the host's package lists first. They may be missing or stale, and only root can update them. If the
+    // attempt fails, download new lists into `staging`.
     Apt::with_host_lists(staging.join("here")).and_then(|apt| fetch_with(&apt)).or_else(|_: CommandError| {
         let progress = Progress::show("downloading package lists");
         let apt = Apt::with_new_lists(staging.join("updated"))?;

@@ -1,4 +1,5 @@
-//! Decides whether time may be skipped: no participant has work in progress, and no data is in flight.
+//! Decides whether time may be skipped. The clock may skip only if no participant is busy and no data is in
+//! flight.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -7,14 +8,14 @@ use super::shared_memory::{FREE, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, S
 use super::{FastClock, nanos};
 use crate::range_lock;
 
-/// How long to wait in real time for data that may never arrive. Examples are the TCP reset from a host whose
-/// node has exited, and data sent in the direction that a one-way partition does not block.
+/// How long to wait in real time for data that may never arrive. For example, a host may send a TCP reset
+/// after its node has exited. Data may also cross a one-way partition in the open direction.
 const UNCERTAIN_DATA_TIME: Duration = Duration::from_millis(1);
-/// How long the clock must not skip after data has crossed a one-way partition, in real time.
+/// After data has crossed a one-way partition, the clock must not skip for this long in real time.
 ///
-/// Without acknowledgements, TCP still sends new data until a tail loss probe and a retransmission timeout
-/// have passed, which take about 200 ms each. Skipping would stretch that period on the fast clock, so
-/// keepalives would keep arriving for far too long.
+/// TCP keeps sending new data for a while without acknowledgements. It stops only after a tail loss probe and
+/// a retransmission timeout, which take about 200 ms each. If the clock skipped during that period, the
+/// receiver would get keepalives for far too long, as measured on the fast clock.
 const TCP_STALL_TIME: Duration = Duration::from_millis(600);
 
 /// A snapshot of the running participants.
@@ -62,7 +63,8 @@ impl<'a> Participants<'a> {
         Self { memory, slots, is_node_missing }
     }
 
-    /// Compares the two ends of each connection. The result is valid only if no node is busy.
+    /// Determines whether data is in flight, by comparing the byte counts at the two ends of each connection.
+    /// The result is valid only if no node is busy.
     pub(super) fn traffic(&self, real_time: Duration) -> Traffic {
         let nodes = || self.slots.iter().take_while(|(index, _)| *index < NODE_SLOTS);
         let mut ends = Vec::new();

@@ -42,8 +42,8 @@ pub struct FastClock(Arc<Shared>);
 struct Shared {
     mapping: Mapping,
     path: Option<PathBuf>,
-    /// How far `CLOCK_BOOTTIME` in this process is ahead of the host's, in nanoseconds. The times in the shared memory
-    /// are the host's, because each sandbox has its own time namespace.
+    /// The offset of this process's `CLOCK_BOOTTIME` from the host's clock, in nanoseconds. Each sandbox has
+    /// its own time namespace, so the times in the shared memory are based on the host's clock.
     boot_offset: i64,
     /// The slots that this value has locked. `F_OFD_GETLK` does not report an open file's own locks.
     own_slots: Mutex<BTreeSet<usize>>,
@@ -61,11 +61,11 @@ impl FastClock {
         Ok(Self::with(Mapping::anonymous()?, None))
     }
 
-    /// Opens the clock in a file, which other processes can share, as with `uo2cb mount --fast=FILE`. Creates the
-    /// clock if the file does not exist or is empty.
+    /// Opens a clock that is stored in a file. Other processes can share it, as with `uo2cb mount
+    /// --fast=FILE`. Creates the clock if the file does not exist or is empty.
     ///
     /// # Errors
-    /// The file cannot be opened, or it contains something else. Such a file is not modified.
+    /// The file cannot be opened, or it is not a clock file. Such a file is not modified.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         Ok(Self::with(Mapping::open(&path, true)?, Some(path)))
@@ -118,8 +118,8 @@ impl FastClock {
         self.memory().id.load(SeqCst)
     }
 
-    /// Gives a new clock the ID of another clock, so that its nodes can use the disks that the other clock
-    /// has claimed.
+    /// Gives this newly created clock the ID of another clock. The nodes on this clock can then use the disks
+    /// that the other clock has claimed.
     #[doc(hidden)]
     pub fn set_id(&self, id: u64) {
         self.memory().id.store(id, SeqCst);
@@ -156,10 +156,11 @@ impl FastClock {
         self.memory().notify_skipper();
     }
 
-    /// Registers the process of a supervised node, or with `None` removes it. `index` is the node's number.
+    /// Registers `pid` as the process of the supervised node number `index`. `None` removes the registration.
     ///
-    /// No time is skipped while that process is not a participant, that is, before it has joined and from its exit
-    /// until the supervisor has noticed the exit. A paused node is ignored.
+    /// No time is skipped while a registered process is not a participant. The clock thus waits for a
+    /// starting node to join, and for the supervisor to notice that a node has exited. The clock ignores a
+    /// paused node.
     #[doc(hidden)]
     pub fn supervise(&self, index: u8, pid: Option<u32>, paused: bool) {
         let entry = pid.map_or(0, |pid| pid | if paused { shared_memory::PAUSED } else { 0 });
@@ -182,8 +183,8 @@ impl FastClock {
         self.memory().notify_skipper();
     }
 
-    /// Declares how many bytes of TCP payload the network is delaying from one host to another. `None` means
-    /// that it is delaying no frames at all. Call this only while a participant is busy.
+    /// Declares that the network is delaying frames from one host to another. `bytes` is their total TCP
+    /// payload, or `None` if no frame is being delayed. Call this only while a participant is busy.
     #[doc(hidden)]
     pub fn set_delayed(&self, from: u8, to: u8, bytes: Option<u32>) {
         let entry = bytes.map_or(0, |bytes| bytes.saturating_add(1));

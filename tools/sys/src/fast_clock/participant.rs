@@ -1,4 +1,5 @@
-//! A participant of a fast clock: a node, a switch or a supervisor that has deadlines on that clock.
+//! The participants of a fast clock: nodes, switches and supervisors. Each publishes its deadlines on the
+//! clock.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -114,19 +115,19 @@ impl Participant {
             shared_memory::wake(&slot.wakeups);
         }
         if !busy {
-            // Increment `activity` first, so that a waiter that is scanning the slots starts again. This
-            // participant may have just given work to another one that the waiter has already seen as idle.
+            // Increment `activity` first, so that a waiter restarts its scan of the slots. The scan may be
+            // out of date: this participant may have just given work to a participant that was idle.
             memory.activity.fetch_add(1, SeqCst);
             slot.busy.store(0, SeqCst);
             memory.notify_skipper();
         }
     }
 
-    /// Publishes the address on which a node listens, and its connections. Call this only while the node is busy.
+    /// Publishes the node's listening address and its connections. Call this only while the node is busy.
     /// Returns false if there are too many connections, in which case the node must stay busy.
     ///
     /// # Panics
-    /// This participant did not join as a node.
+    /// Panics if this participant did not join as a node.
     #[must_use]
     pub fn set_flows(&self, address: Option<Ipv4Addr>, flows: &[Flow]) -> bool {
         let pack = |end: SocketAddrV4| u64::from(end.ip().to_bits()) << 16 | u64::from(end.port());

@@ -57,8 +57,8 @@ pub(super) struct Memory {
     pub(super) generation_count: AtomicU32,
     /// Whether all frames are dropped, indexed by sender and receiver.
     pub(super) partitioned: [[AtomicU8; 256]; 256],
-    /// Indexed by sender and receiver. 0 means that no frame is being delayed. Any other value is 1 plus the
-    /// number of TCP payload bytes in the delayed frames.
+    /// The data that the network is delaying, indexed by sender and receiver. The value is 1 plus the number
+    /// of TCP payload bytes, or 0 if no frame is being delayed.
     pub(super) delayed: [[AtomicU32; 256]; 256],
     /// The connections of the node in each slot.
     pub(super) flows: [[FlowRecord; MAX_FLOWS]; NODE_SLOTS],
@@ -114,7 +114,8 @@ pub(super) fn wake(word: &AtomicU32) {
     let _ = futex::wake(word, futex::Flags::empty(), i32::MAX.unsigned_abs());
 }
 
-/// Sleeps for at most `timeout` of real time, unless the futex no longer has the value `seen`.
+/// Sleeps on the futex `word` for at most `timeout` of real time. Returns immediately if its value differs
+/// from `seen`.
 pub(super) fn sleep(word: &AtomicU32, seen: u32, timeout: Duration) {
     // All callers check their state again, so the reason for returning does not matter.
     let _ = futex::wait(word, futex::Flags::empty(), seen, timeout.try_into().ok().as_ref());

@@ -1,4 +1,4 @@
-//! Tests of the fast clock. A test that expects time to be skipped waits for hours, so it cannot pass in real time.
+//! Tests of the fast clock. Some tests wait for hours on that clock, so they finish only if time is skipped.
 
 use std::sync::mpsc::channel;
 use std::thread;
@@ -15,7 +15,8 @@ fn skips(clock: &FastClock) -> bool {
     clock.skipped() > before
 }
 
-/// Retries, because on a busy host a single attempt can elapse in real time without any skipping.
+/// Asserts that the clock skips time. Retries, because on a busy host an attempt can end before the clock has
+/// had a chance to skip.
 fn assert_skips(clock: &FastClock) {
     uo2cb_test_support::poll::until("the clock skips", || skips(clock));
 }
@@ -139,7 +140,7 @@ fn a_file_is_shared_and_the_slot_of_a_killed_process_is_ignored() {
     assert_eq!((other.id(), other.skipped()), (one.id(), one.skipped()));
     let participant = Participant::join(&other).unwrap();
     assert!(!skips(&one));
-    // When a process is killed, the kernel releases its lock, and its slot stays as it is.
+    // Simulate a killed process: the kernel releases the lock, but the slot is left unchanged.
     crate::range_lock::unlock(&other.0.mapping.file, participant.index() as u64);
     std::mem::forget(participant);
     assert_skips(&one);

@@ -1,8 +1,8 @@
 //! Waiting on a fast clock. The clock skips time only during such a wait.
 //!
-//! If there are several waiters, all of them must be idle and must have seen the latest change. The clock
-//! never skips past the end of any wait. The waiter with the lowest slot index advances the clock, and the
-//! others sleep until it wakes them.
+//! With several waiters, the clock skips only if all of them are idle. Each must also have evaluated its
+//! condition since the last state change. The clock never skips past the end of any wait. The waiter with the
+//! lowest slot index advances the clock, and the others sleep until it wakes them.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::thread;
@@ -12,8 +12,8 @@ use super::idle::{Participants, Traffic};
 use super::shared_memory::{self, NEVER, Slot, WAITER};
 use super::{FastClock, Participant, nanos, since_boot};
 
-/// The longest pause on a fast clock. A condition can become true without an announced change, so it must be
-/// evaluated at least this often.
+/// The longest time on a fast clock between two evaluations of a waiter's condition. The limit is needed
+/// because a condition can become true without anything notifying the waiter.
 const MAX_FAST_PAUSE: Duration = Duration::from_secs(1);
 /// The longest real time that a waiter sleeps before it checks the participants' slots again. Polling is
 /// needed because a killed process cannot wake the waiters.
