@@ -19,8 +19,8 @@ use super::loop_events::{BridgeEvent, Reporter};
 
 /// The daemon considers the bridge hung after this time without a keepalive.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The lower limit of the keepalive timeout. When the ephemeral symlinks expire, this limit gives the bridge
-/// time to remove them before the daemon does.
+/// The lower limit of the keepalive timeout. It gives the bridge time to remove expired symlinks itself,
+/// before the daemon considers the bridge hung.
 const MIN_KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -48,8 +48,8 @@ impl DaemonSession {
     }
 }
 
-/// Builds a keepalive, which tells the daemon how long to wait for the next one. That timeout is shortened so
-/// that it ends at `expiry`, when the ephemeral symlinks expire.
+/// Builds a keepalive request, which tells the daemon how long to wait for the next keepalive. If the
+/// ephemeral symlinks expire soon, at `expiry`, the wait is shortened to match.
 fn keepalive_request(expiry: Option<Instant>) -> Request<'static> {
     let remaining = expiry.map_or(KEEPALIVE_TIMEOUT, |until| until.saturating_duration_since(Instant::now()));
     Request::Expect {
@@ -60,8 +60,8 @@ fn keepalive_request(expiry: Option<Instant>) -> Request<'static> {
 /// Guard for a blocking call to Corosync, which may stall for several seconds. While the guard exists,
 /// another thread sends keepalives to the daemon on behalf of the event loop.
 ///
-/// That thread stops sending when the ephemeral symlinks expire. The daemon then removes the symlinks, which
-/// the blocked event loop cannot do.
+/// The blocked event loop cannot remove the ephemeral symlinks when they expire. The other thread therefore
+/// stops sending at that time, so that the daemon removes them.
 pub(super) struct BlockingCallGuard(Option<PendingCall>);
 
 #[derive(Clone, Copy)]

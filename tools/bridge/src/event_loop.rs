@@ -129,8 +129,8 @@ fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
     })
 }
 
-/// Whether `--fence wait` is combined with Corosync's `two_node` option. With that option both nodes stay
-/// quorate in a partition, so it is unsafe to continue without a fencing confirmation.
+/// Whether `--fence wait` is combined with Corosync's `two_node` option. With `two_node`, both nodes stay
+/// quorate in a partition. Both would then continue after the wait, although neither has been fenced.
 fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
     nodes.two_node && matches!(fence, Fence::Wait(_))
 }
@@ -176,7 +176,8 @@ impl Bridge {
             self.wait(has_unsent);
             let membership = self.regions.values().filter_map(ManagedRegion::membership);
             let groups = membership.filter_map(|membership| membership.connection.as_ref()?.dispatch().err());
-            // `last` consumes the iterator, so every connection is dispatched even if an earlier one fails.
+            // `groups` dispatches the connections lazily. Use `last`, so that all of them are dispatched even
+            // after a failure.
             if let Some(fail) = self.corosync.dispatch().err().into_iter().chain(groups).last() {
                 self.on_corosync_lost(fail);
             }
@@ -232,8 +233,8 @@ impl Bridge {
         self.regions.values().for_each(|region| region.queue_job(LinkJob::CheckUnused(true)));
     }
 
-    /// Startup has failed if a region named on the command line could not be joined, and the local node has
-    /// not been up in any region.
+    /// Returns an error if the bridge could not join a region named on the command line. Returns `None`
+    /// during shutdown, or if the local node has been up in some region.
     fn startup_failure(&self) -> Option<CommandError> {
         let refused = |region: &ManagedRegion| match region.state {
             RegionState::Out(Some(why)) if region.required => Some(
@@ -328,8 +329,8 @@ impl Bridge {
                     self.regions.keys().for_each(|region| self.reporter.log(region, &why));
                 }
             }
-            // Exit without leaving the regions cleanly, because the local consumers may not have been
-            // notified.
+            // Exit without leaving the regions cleanly. The local consumers may not have received the local
+            // node's down event.
             BridgeEvent::NodeLost(why) => {
                 return Err(CommandError::new(format!("lost the node's daemon and all its regions: {why}")));
             }
@@ -338,9 +339,12 @@ impl Bridge {
         Ok(())
     }
 
-    /// Acts on the usage check that precedes leaving a region. If the region is unused, the local node leaves
-    /// cleanly. If it is in use, the request is rejected. During shutdown, the local node instead gives up
-    /// the region, so the other nodes treat it as dead and wait until it is fenced.
+    /// Leaves a region. `unused` is an error if a consumer still uses the region.
+    ///
+    /// - If the region is unused, the local node leaves cleanly.
+    /// - If it is in use, the leave request is rejected.
+    /// - If it is in use during shutdown, the local node gives up the region. The other nodes then treat the
+    ///   node as dead, and wait until it is fenced.
     fn leave(&mut self, name: &str, unused: Result<(), CommandError>, shutting_down: bool) {
         let Some(region) = self.regions.get_mut(name) else { return };
         let input = match unused {
@@ -397,7 +401,8 @@ impl Bridge {
         Ok(())
     }
 
-    /// Replies to the waiting clients, or returns an error if the region was named on the command line.
+    /// Reports a failed join to the waiting clients. If the region is `required`, returns the error instead,
+    /// so that the bridge exits.
     fn on_join_failed(&mut self, name: &str, fail: CommandError) -> Result<(), CommandError> {
         let Some(region) = self.regions.get_mut(name) else { return Ok(()) };
         region.state = RegionState::Out(region.previous_reason);

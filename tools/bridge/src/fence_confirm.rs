@@ -68,8 +68,8 @@ impl FenceConfirmation {
         let (mut submitted, mut has_rejoined) = (false, false);
         for region in regions.values_mut().filter(|region| self.applies_to(region)) {
             let Some(membership) = region.membership() else { continue };
-            // The node may have been removed from Corosync's node list since its symlink was created, so try
-            // the linked nodes first.
+            // Look up the name among the region's symlinks first. The node may have been removed from
+            // Corosync's node list since its symlink was created.
             let Some(node) = membership.node_id(name).or(listed) else { continue };
             if membership.group.takes_fence_of(node) {
                 region.handle(Some(Input::Fenced(node)), nodes, reporter);
@@ -114,7 +114,8 @@ impl FenceConfirmation {
             Some(false) => {
                 Some(error(&format!("{name} is still alive, so the fencing confirmation was ignored")))
             }
-            // Corosync has not detected the failure yet. The groups keep the confirmation until it does.
+            // Corosync has not detected the failure yet. Each region's group stores the confirmation until
+            // then.
             Some(true) if submitted_at.elapsed() < REFUTATION_TIMEOUT => None,
             _ => Some(json!({"fenced": name})),
         }

@@ -32,8 +32,8 @@ impl BridgedNode {
         }
         let about =
             About::deserialize(client.node()?).map_err(|error| CommandError::new(error.to_string()))?;
-        // Prefer the mount point that the user gave, because it is known to be valid in this process's mount
-        // namespace.
+        // Prefer the user's mount point to the one that the daemon reports. Only the user's path is known to
+        // be valid in this process's mount namespace.
         let named = mount.and_then(|mount| mount.ancestors().find(|dir| dir.join("cluster").is_dir()));
         let tree = named.or_else(|| about.mounts.get(&View::Config).map(Path::new)).unwrap_or(Path::new("-"));
         let tree = fs::canonicalize(tree).map_err(|_| {
@@ -75,8 +75,8 @@ impl BridgedNode {
         self.socket.with_extension("regions")
     }
 
-    /// Fails unless the local node has the same name in Corosync and in the configfs tree. With different
-    /// names, the symlinks would report live nodes as dead.
+    /// Fails unless the local node has the same name in Corosync and in the configfs tree. The bridge creates
+    /// symlinks under Corosync's node names, so a mismatch would make live nodes appear dead.
     pub(super) fn check_local_name(&self, corosync_name: &str) -> Result<(), CommandError> {
         let nodes = self.cluster()?.join("node");
         let is_local = |node: &fs::DirEntry| {

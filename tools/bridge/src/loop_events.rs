@@ -1,4 +1,5 @@
-//! The events that a bridge's threads send to its event loop, the bridge's log output, and its clock.
+//! The events that a bridge's threads send to its event loop. This module also has the bridge's log output
+//! and its clock.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
@@ -51,8 +52,8 @@ pub(super) enum BridgeEvent {
     Prepared(String, Result<(PathBuf, bool), CommandError>),
     /// A change in the configfs tree, as an input for the named region's membership state machine.
     Tree(String, Input),
-    /// The result of the check before leaving a region, which is an error if the region is in use. The flag
-    /// is true if the bridge is shutting down.
+    /// The bridge wants to leave the named region, and has checked it for consumers. The result is an error
+    /// if the region is in use. The flag is true if the bridge is shutting down.
     UsageChecked(String, Result<(), CommandError>, bool),
     /// The bridge has tried to remove all symlinks from the named region after leaving it. The list holds the
     /// symlinks that remain.

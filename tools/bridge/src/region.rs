@@ -16,7 +16,7 @@ use super::corosync::{GroupConnection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::symlink_worker::LinkJob;
 
-/// If one condition blocks a join for this long, the bridge logs it. A normal join is faster.
+/// The bridge logs a condition that blocks a join for this long. A normal join takes less time.
 const SLOW_JOIN_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(super) struct ManagedRegion {
@@ -26,7 +26,8 @@ pub(super) struct ManagedRegion {
     /// Whether the bridge exits if joining this region fails. This is set for a region named on the command
     /// line, until the local node is first up in it.
     pub(super) required: bool,
-    /// Why the local node gave up the region before the current join. `None` if it did not give up.
+    /// Why the local node's previous membership in the region ended. `None` unless the node gave up the
+    /// region.
     pub(super) previous_reason: Option<Reason>,
     /// The condition that blocks the join, and when it began. The time is cleared once the condition has been
     /// logged.
@@ -41,7 +42,7 @@ pub(super) struct ManagedRegion {
 pub(super) enum RegionState {
     Preparing,
     InGroup(Box<Membership>),
-    /// The local node has left or given up the region. The other nodes' symlinks are being removed.
+    /// The local node is no longer in the region, and the bridge is removing the other nodes' symlinks.
     Clearing(Option<Reason>),
     Out(Option<Reason>),
 }
@@ -52,7 +53,7 @@ pub(super) struct Membership {
     /// Messages that Corosync has not accepted yet.
     unsent: VecDeque<Message>,
     pub(super) own_link: PathBuf,
-    /// The name under which each node was linked. Corosync's node list may have changed since then.
+    /// The name of each node's symlink. Corosync's node list may have changed since the symlink was created.
     names: BTreeMap<u32, String>,
 }
 
@@ -60,7 +61,7 @@ pub(super) struct Membership {
 struct Waiter {
     stream: UnixStream,
     join: bool,
-    /// Set while a leave request waits for the check that no consumer uses the region.
+    /// Set for a leave request while the bridge checks whether the region is still in use.
     check_pending: bool,
     deadline: Instant,
 }
@@ -82,7 +83,8 @@ impl Membership {
         self.connection.as_ref().map(|connection| connection.handle)
     }
 
-    /// The name under which a node was linked, or else its name in Corosync's node list.
+    /// Returns the name of a node's symlink. If the node has no symlink, returns its name from Corosync's
+    /// node list.
     fn name(&self, node: u32, nodes: &NodeList) -> String {
         self.names.get(&node).cloned().unwrap_or_else(|| nodes.display_name(node))
     }
@@ -134,8 +136,8 @@ impl ManagedRegion {
         let _ = self.jobs.send(job);
     }
 
-    /// Passes an input to the group, or a timeout if `input` is `None`, and carries out the resulting
-    /// actions. Does nothing unless the local node is in the group.
+    /// Passes `input` to the group, and carries out the resulting actions. An `input` of `None` stands for a
+    /// timeout. Does nothing unless the local node is in the group.
     pub(super) fn handle(&mut self, input: Option<Input>, nodes: &NodeList, reporter: &Reporter) {
         let RegionState::InGroup(membership) = &mut self.state else { return };
         let (time, before) = (now(), membership.group.phase());
@@ -199,8 +201,8 @@ impl ManagedRegion {
 
     /// Handles the end of a [`LinkJob::Clear`] job, which removed all symlinks except `remaining`.
     ///
-    /// If `may_rejoin` is set, retries a join that failed because another node evicted the local node. An
-    /// eviction after the local node was up causes no retry.
+    /// With `may_rejoin`, joins again if another node evicted the local node during its join. If the local
+    /// node was already up when it was evicted, it stays out.
     pub(super) fn on_cleared(&mut self, remaining: Vec<String>, may_rejoin: bool) {
         self.remaining_links = remaining;
         let RegionState::Clearing(why) = self.state else { return };

@@ -30,8 +30,8 @@ pub(super) enum LinkJob {
     Link(Incarnation, Option<String>),
     /// Remove the symlink of the node with this ID and name. The flag is true for the local node.
     Unlink(u32, String, bool),
-    /// Check whether the region is still in use before leaving it. The flag is true if the bridge is shutting
-    /// down.
+    /// Check whether the region is still in use, because the local node wants to leave. The flag is true if
+    /// the bridge is shutting down.
     CheckUnused(bool),
     /// After the local node has left, remove the other nodes' symlinks, unless the region is still in use.
     Clear,
@@ -107,8 +107,8 @@ impl RegionLinks {
                     Ok(()) if own => {
                         BridgeEvent::Tree(region, Input::Unlinked { used: self.ensure_unused().is_err() })
                     }
-                    // The consumers have not received the local node's down event, so the other nodes must
-                    // not see a clean leave.
+                    // The local node's symlink remains, so its consumers have received no down event. The
+                    // other nodes must therefore see a failure and not a clean leave.
                     Err(error) if own => BridgeEvent::NodeLost(error.message),
                     other => {
                         other.err().iter().for_each(|error| self.reporter.log(&region, &error.message));
@@ -120,7 +120,8 @@ impl RegionLinks {
                 BridgeEvent::UsageChecked(region, self.ensure_unused(), shutting_down)
             }
             LinkJob::Clear => {
-                // If the region is still in use, its symlinks stay until this node joins again.
+                // `clear` fails if the region is still in use. The symlinks then stay until the next request
+                // to join or leave.
                 let _ = self.clear();
                 BridgeEvent::Cleared(region, list_links(&self.dir).unwrap_or_default())
             }
@@ -154,8 +155,8 @@ impl RegionLinks {
             )));
         }
         self.clear()?;
-        // `clear` forgets only the symlinks that it finds. Forget the rest too, which another process may
-        // have removed along with the region's directory.
+        // Another process may have removed symlinks along with the region's directory. `clear` does not find
+        // those symlinks, so they are still listed in `created`.
         self.created.clear();
         Ok((dir, true))
     }
@@ -171,8 +172,8 @@ impl RegionLinks {
         )))
     }
 
-    /// Removes all symlinks in the region. Call this only if a bridge created the symlinks. Fails while the
-    /// region is in use, because its consumers would consider the nodes dead.
+    /// Removes all symlinks in the region. Do not call this if another cluster stack created them. Fails
+    /// while the region is in use, because the removal would tell the consumers that the nodes are dead.
     fn clear(&mut self) -> Result<(), CommandError> {
         self.ensure_unused()?;
         for name in list_links(&self.dir)? {
@@ -248,8 +249,8 @@ fn recorded_regions(node: &BridgedNode) -> BTreeSet<String> {
 /// Serializes updates of the record file, which all region threads share.
 static RECORD_LOCK: Mutex<()> = Mutex::new(());
 
-/// Adds a region to the record file, or removes it if `linked` is false. If an unlisted region has symlinks,
-/// the next bridge assumes that another cluster stack created them, and asks the user to remove them.
+/// Sets whether the record file lists `region`. A later bridge may find symlinks in a region that is not
+/// listed. It then assumes that another cluster stack created them, and asks the user to remove them.
 fn update_record(node: &BridgedNode, region: &str, linked: bool) -> io::Result<()> {
     let _guard = RECORD_LOCK.lock();
     let mut regions = recorded_regions(node);

@@ -37,8 +37,8 @@ pub fn run_check(
     // must not look like options.
     common.output = as_operand(&common.output);
     let lock = OutputLock::acquire(&common.output);
-    // Write no JUnit report inside the output directory unless this check holds the lock. Another check may
-    // be using the directory.
+    // If locking failed, another check may be using the output directory. In that case, skip a JUnit report
+    // that would be written there.
     let junit = common.junit.clone().filter(|junit| lock.is_ok() || !is_below(junit, &common.output));
     let reporter = Reporter { json: common.json, junit };
 
@@ -48,7 +48,7 @@ pub fn run_check(
     let cleared = match (&lock, &target) {
         (Err(error), _) => Err(CommandError::new(&error.message)),
         (Ok(_), Target::Stack(config)) => campaign::clear_results(&common, config),
-        // The Pacemaker check removes its old files later, after reading the CIB, because their names depend
+        // The Pacemaker check removes old results later, after reading the CIB. The names of its files depend
         // on the cluster.
         (Ok(_), Target::Pacemaker(_)) => Ok(()),
     };

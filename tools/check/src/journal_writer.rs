@@ -38,7 +38,7 @@ pub(crate) fn record_scenario(
     append(lab_dir, healed, FaultLine { healed: Some(title.into()), ..FaultLine::default() })
 }
 
-/// Appends an entry to the journal, to which the lab supervisor appends in the same way.
+/// Appends an entry to the journal. The lab supervisor may be appending to the same file.
 fn append(lab_dir: &LabDir, time: Duration, entry: FaultLine) -> Result<(), CommandError> {
     let lab = lab_dir.path().file_name().map(|name| name.to_string_lossy().into_owned());
     append_line(&lab_dir.fault_log(), &json_line(&FaultLine { lab, time: time.into(), ..entry }))

@@ -5,8 +5,8 @@
 //! it still has that checksum.
 //!
 //! A killed check leaves no checksums, and uo2cb 0.3.0 and earlier leave no manifest. In such directories,
-//! files are recognized by their name. If a file always contains some fixed text, that text must be present
-//! too.
+//! files are recognized by their name. Some files must also contain a known text, such as the start of a
+//! timeline's title.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,7 +28,8 @@ use crate::lab_command::run_lab_command;
 const MANIFEST: &str = ".uo2cb-check";
 /// The subdirectory in which the Pacemaker check places fault markers for its mock agents.
 pub(crate) const FAULT_MARKERS: &str = "fail";
-/// The files of a Pacemaker scenario that are not specific to a node, including those of earlier versions.
+/// The files of a Pacemaker scenario, except for the per-node files. The list includes files that only
+/// earlier versions of uo2cb wrote.
 const SCENARIO_FILES: [&str; 15] = [
     "mocks",
     "node.sh",
@@ -189,9 +190,9 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     let is_unfinished = stored.as_ref().is_some_and(|manifest| manifest.checksums.is_none());
     let Some(manifest) = stored.or_else(|| Manifest::infer_legacy(dir)) else { return Ok(()) };
     if let Some(lab) = lab_in(dir) {
-        // Do not stop a running lab, because it may belong to an older uo2cb that does not take the output
-        // lock. But do stop it if the manifest has no checksums. In that case the lab's check was killed, and
-        // the lab may still be shutting down.
+        // A running lab may belong to an older uo2cb that does not take the output lock, so leave it alone.
+        // The exception is a manifest without checksums. Its check was killed, so its lab may still be
+        // shutting down and can be stopped.
         if !is_unfinished && lab.connect_supervisor().is_some() {
             let why = "a lab is running here; wait for it, or choose another directory with --output";
             return Err(CommandError::at(&dir.join(LAB_SUBDIR), why));

@@ -1,4 +1,5 @@
-//! Starts, signals and monitors the cluster stack on one node, which runs as a command under `uo2cb lab run`.
+//! Starts, signals and monitors the cluster stack on one node. The stack runs as a command under `uo2cb lab
+//! run`.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
@@ -42,9 +43,9 @@ pub(crate) struct StackLauncher {
 }
 
 impl StackLauncher {
-    /// Creates the namespaces that the node's commands share. Without this call, the namespaces would be
-    /// destroyed when the first command exits. Fails if namespaces cannot be created on this host, or if the
-    /// node has just exited.
+    /// Creates the namespaces that the node's commands share. Call this before any other command, so that the
+    /// namespaces outlive that command. Fails if this host cannot create namespaces, or if the node has just
+    /// exited.
     pub(crate) fn create_namespaces(&self, node: u8) -> io::Result<()> {
         if self.vm {
             return Ok(());
@@ -80,7 +81,8 @@ impl StackLauncher {
 }
 
 pub(crate) enum StackExit {
-    /// The stack was terminated by a fault, or its node changed state before the stack could start.
+    /// A fault terminated the stack. Or `lab run` could not start the stack, because the node was no longer
+    /// up.
     Expected,
     /// The stack exited by itself, or together with its node.
     Unprompted,

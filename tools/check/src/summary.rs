@@ -91,8 +91,8 @@ impl Reporter {
 
     /// Reports the result in all formats. `error` is the reason why the check stopped early.
     ///
-    /// A violation gives FAIL even after an error. Without a violation, an inconclusive run or any error gives
-    /// INCONCLUSIVE, including an error in writing the report.
+    /// The verdict is FAIL if there is a violation, even after an error. Otherwise, an inconclusive run or an
+    /// error makes the verdict INCONCLUSIVE. A failure to write the report counts as an error too.
     pub(crate) fn conclude(
         &self,
         mut summary: Summary,

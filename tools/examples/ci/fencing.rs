@@ -24,7 +24,8 @@ fn members(node: &Node) -> Vec<String> {
 pub fn a_node_with_a_hung_disk_is_fenced_and_declared_dead() -> Result<(), Box<dyn Error>> {
     let disk = tempfile::NamedTempFile::new()?;
     disk.as_file().set_len(8 * 512)?;
-    // Reserve a port, so that tests can run in parallel. The nodes use it on other loopback addresses.
+    // Reserve a port on 127.0.0.1, so that parallel tests get different ports. The nodes listen on the same
+    // port number at other loopback addresses.
     let reservation = TcpListener::bind("127.0.0.1:0")?;
     let port = reservation.local_addr()?.port();
     let cluster: Cluster = format!("n1=127.0.1.1:{port},n2=127.0.1.2:{port},n3=127.0.1.3:{port}").parse()?;

@@ -29,9 +29,9 @@ const LAB_TIMEOUTS: Settings = Settings {
     dead_threshold: None,
     global: None,
 };
-/// The lab's dead threshold for the disk heartbeat. A node is declared dead after 14 s of silence, which is
-/// longer than the delays that a loaded host causes. Emulated VMs can be starved of CPU for 14 s, so they
-/// keep the kernel's default of 62 s.
+/// The lab's dead threshold for the disk heartbeat, in heartbeats of 2 s. A node is thus declared dead after
+/// 14 s of silence, which exceeds the delays on a loaded host. Emulated VMs can be starved of CPU for 14 s,
+/// so they keep the kernel's default of 62 s.
 const DEAD_THRESHOLD: u32 = 7;
 
 impl LabConfig {
@@ -111,8 +111,8 @@ pub(crate) struct LabLayout {
     pub(crate) cluster: Cluster,
     mode: &'static str,
     net: NetworkMode,
-    /// Whether mount.ocfs2, instead of the lab, starts the heartbeat. If so, the lab's only region belongs to
-    /// an OCFS2 volume.
+    /// Whether the lab leaves it to mount.ocfs2 to start the heartbeat. This is set only if the lab's single
+    /// region belongs to an OCFS2 volume.
     heartbeat_on_mount: bool,
     pub(crate) log_format: LogFormat,
     release: Release,

@@ -6,7 +6,8 @@ use uo2cb_sys::escaped_names;
 
 use crate::node_status::{NodeReport, format_node_ranges};
 
-/// `Ok` describes a condition that holds. `Err` describes the current state if it does not hold yet.
+/// The result of evaluating a condition. `Ok` means that the condition holds, and `Err` that it does not hold
+/// yet. The string describes the current state.
 pub type Evaluation = Result<String, String>;
 
 /// Checks that the node has been fenced. Fails if the node is down for another reason.

@@ -14,7 +14,7 @@ use crate::teardown;
 pub struct LabConfig {
     /// The number of nodes, from 1 to 254.
     pub nodes: u8,
-    /// The nodes' names in the cluster. Nodes beyond the end of this list are called n1, n2, ...
+    /// The nodes' names in the cluster. A node without an entry is named after its number, for example `n3`.
     pub node_names: Vec<String>,
     /// Whether to report violations in the symlinks that a cluster stack creates. Applies only to the user
     /// heartbeat.

@@ -21,8 +21,8 @@ impl LabConfig {
         Ok(ReservedDisks { first, others: others.collect::<Result<_, _>>()? })
     }
 
-    /// Returns the name of a region and, with the disk heartbeat, the path of its disk. Creates the disk
-    /// unless the user supplied one.
+    /// Returns the name of a region and the path of its disk. Only the disk heartbeat has such a path.
+    /// Creates the disk unless the user supplied one.
     pub(crate) fn prepare_region(
         &self,
         lab_dir: &LabDir,
@@ -34,8 +34,8 @@ impl LabConfig {
             return Ok((name, None));
         }
         if let Some(user_disk) = user_disk {
-            // For VMs, fail now if the disk has no heartbeat slots. A process node reports that error itself
-            // at startup.
+            // If the nodes are VMs, fail now if the disk has no heartbeat slots. Nodes that are processes
+            // report this error themselves at startup.
             let why = user_disk.slots_error.as_ref().filter(|_| self.is_vm());
             let why = why.map(|why| Err(CommandError::at(&user_disk.disk.path, why)));
             return why.unwrap_or_else(|| Ok((name, Some(user_disk.disk.path.clone()))));

@@ -1,5 +1,5 @@
-//! Generates a node's own files in /etc. They initially describe the lab's cluster, and commands on the node
-//! may change them.
+//! Generates a node's own files in /etc. The files initially describe the lab's cluster. Commands on the node
+//! may edit these files.
 
 use std::path::PathBuf;
 use std::{fs, io};

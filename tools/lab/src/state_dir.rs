@@ -49,12 +49,11 @@ impl LabDir {
         lab_dir.check_owner().map(|()| lab_dir)
     }
 
-    /// Fails unless the current user owns the lab. Other users could neither connect to its nodes nor read
-    /// their mount points.
+    /// Fails unless the current user owns the lab. Other users could neither connect to the nodes nor read
+    /// the nodes' mount points.
     ///
-    /// Root is rejected in another user's lab too, because the owner could swap the directory while root
-    /// removes its contents. Inside a lab's VM, root is accepted because it owns the guest's socket
-    /// directory.
+    /// Even root is rejected in another user's lab. The owner could swap the directory while root removes its
+    /// contents. Inside a lab's VM, root owns the guest's socket directory and is therefore accepted.
     fn check_owner(&self) -> Result<(), CommandError> {
         if fs::metadata(self.runtime_dir()).is_ok_and(|found| found.uid() == geteuid().as_raw()) {
             return Ok(());
@@ -71,7 +70,7 @@ impl LabDir {
     /// lab. Also returns whether the directory was created.
     pub(crate) fn create(dir: &Path) -> Result<(Self, bool), CommandError> {
         let failed = |error: io::Error| CommandError::at(dir, error);
-        // Other users must not be able to open the directory. They could lock it and enter the mount points.
+        // Close the directory to other users, who could otherwise lock it and enter the mount points.
         let created = match DirBuilder::new().mode(0o700).create(dir) {
             Ok(()) => true,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
@@ -213,7 +212,8 @@ impl LabDir {
         for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
             let pid =
                 entry.file_name().to_str().and_then(|name| name.parse().ok()).and_then(process_tree::to_pid);
-            // Open the pidfd before checking standard input, because the pid could be reused in between.
+            // Open the pidfd before checking standard input. In the opposite order, a new process could reuse
+            // the pid after the check and be killed.
             let Some(Ok(pidfd)) = pid.map(|pid| pidfd_open(pid, PidfdFlags::empty())) else { continue };
             if fs::metadata(entry.path().join("fd/0")).is_ok_and(is_lab_dir) {
                 let _ = pidfd_send_signal(&pidfd, Signal::KILL);
@@ -256,8 +256,8 @@ impl LabDir {
         let mode = text.as_object_mut().and_then(|text| text.remove(MODE_KEY)?.as_u64());
         if let Some(mode) = mode.and_then(|mode| u32::try_from(mode).ok()) {
             let restored = fs::set_permissions(&self.0, Permissions::from_mode(mode & 0o7777));
-            // Remove the saved mode from `lab.json`, so that the next lab saves the mode afresh. The user may
-            // change it in the meantime.
+            // Remove the saved mode from `lab.json`. The next lab must save the mode again, because the user
+            // may change the permissions before that lab starts.
             let _ = restored.map(|()| self.write(&text));
         }
     }
@@ -295,8 +295,8 @@ impl LabDir {
         Ok(serde_json::from_slice(&text))
     }
 
-    /// Whether the directory contains a valid `lab.json`. The name alone is not enough, because uo2cb deletes
-    /// files in a directory that it takes for a lab.
+    /// Whether the directory contains a valid `lab.json`. An unrelated file with that name must not count,
+    /// because uo2cb deletes files in lab directories.
     pub(crate) fn is_lab(&self) -> bool {
         match self.read::<Description>() {
             Ok(description) => description.is_ok(),

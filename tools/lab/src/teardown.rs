@@ -109,8 +109,8 @@ pub(crate) fn take_over(lab_dir: &LabDir) -> Result<File, CommandError> {
             return Ok(lock);
         }
         let timed_out = Instant::now() >= deadline;
-        // A starting supervisor takes the lock before it listens on its socket. On a busy host, that gap can
-        // exceed the timeout, so also look for the supervisor's process.
+        // A starting supervisor holds the lock but does not listen on its socket yet. On a busy host, it may
+        // stay in that state beyond the deadline, so also look for its process.
         let is_starting = || supervisors().iter().any(|(_, dir)| dir == lab_dir.path());
         if lab_dir.connect_supervisor().is_some() || timed_out && is_starting() {
             let why = "a lab is already running in this directory; stop it with: uo2cb lab down --dir";
@@ -122,7 +122,8 @@ pub(crate) fn take_over(lab_dir: &LabDir) -> Result<File, CommandError> {
     }
 }
 
-/// Fails if a name in `needed` is taken by a file that does not belong to an earlier lab.
+/// Checks that the lab can create the entries in `needed`. Fails if one of them already exists, unless an
+/// earlier lab created it.
 pub(crate) fn check_unused(lab_dir: &LabDir, needed: &FileNames) -> Result<(), CommandError> {
     let files = lab_dir.files()?;
     let foreign = needed.iter().filter(|name| owned_kind(files.as_ref(), name).is_none());
@@ -162,9 +163,11 @@ fn cannot_remove(path: &Path, error: io::Error) -> CommandError {
     CommandError::at(path, format!("cannot remove: {error}"))
 }
 
-/// Removes the lab's files and subdirectories, except for `lab.json`. `files` is the result of
-/// [`LabDir::files`]. If `keep` is true, logs, disks and node data are kept, and the lab directory gets its
-/// original permissions back.
+/// Removes the lab's files and subdirectories, except for `lab.json`. `files` lists the entries that belong
+/// to the lab, as returned by [`LabDir::files`].
+///
+/// With `keep`, this leaves the logs, disks and node data in place, and restores the original permissions of
+/// the lab directory.
 pub(crate) fn remove_files(
     lab_dir: &LabDir,
     files: Option<&FileNames>,
@@ -189,8 +192,8 @@ pub(crate) fn remove_files(
                 check_no_mounts(&path).and_then(|()| fs::remove_dir_all(&path))
             }
             Some(EntryKind::SocketDir) => {
-                // This may be a user's directory with a similar name, so remove only a socket and an empty
-                // directory.
+                // The name matches a temporary socket directory, but the directory may still be the user's.
+                // So remove only the socket, and then the directory if it is empty.
                 let socket = path.join("socket");
                 if socket.symlink_metadata().is_ok_and(|found| found.file_type().is_socket()) {
                     let _ = fs::remove_file(socket);
@@ -258,7 +261,7 @@ pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
 }
 
 /// Returns the kind of the entry `name`, or `None` if the entry does not belong to the lab. `files` is the
-/// lab's file list. Without a list, the name alone decides.
+/// lab's file list. If there is no list, every name that a lab could create counts as the lab's.
 fn owned_kind(files: Option<&FileNames>, name: &str) -> Option<EntryKind> {
     let is_listed = files.is_none_or(|files| files.contains(name));
     entry_kind(name).filter(|kind| is_listed || *kind == EntryKind::SocketDir || is_temp_description(name))

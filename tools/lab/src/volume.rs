@@ -21,7 +21,8 @@ const DEFAULT_VOLUME_BYTES: u64 = 1 << 30;
 /// The volume's mount point in each VM.
 pub const MOUNT_POINT: &str = "/mnt";
 
-/// Returns the path under which the VMs see the lab's disk with this index. /dev/vdaa follows /dev/vdz.
+/// Returns the device path of a lab disk inside the VMs. Index 0 is /dev/vda, 25 is /dev/vdz, and 26 is
+/// /dev/vdaa.
 pub(crate) fn device(index: usize) -> PathBuf {
     let digits = [(index / 26).checked_sub(1), Some(index % 26)];
     let letters: String = digits.into_iter().flatten().map(|digit| char::from(b'a' + digit as u8)).collect();
@@ -64,8 +65,8 @@ pub fn create(disk: PathBuf, spec: &VolumeSpec<'_>) -> Result<PathBuf, CommandEr
 /// Replays the journals of an unmounted volume and checks it. Returns the first problem that fsck.ocfs2
 /// reports, if any.
 pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
-    // Replay the journals in a separate run. To go on from the replay to the check, fsck.ocfs2 would need a
-    // running cluster.
+    // Run fsck.ocfs2 twice: first to replay the journals, then to check the volume. Doing both in one run
+    // would require a running cluster.
     run_tool("fsck.ocfs2", &["-Fy"], disk, Path::new("."))?;
     let checked = run_tool("fsck.ocfs2", &["-Ffy"], disk, Path::new("."))?;
     let stdout = String::from_utf8_lossy(&checked.stdout);
@@ -130,8 +131,8 @@ fn link_and_mount(lab_dir: &LabDir) -> Result<(), CommandError> {
     let cluster = &lab.cluster;
     let progress = Progress::show("mounting the volume");
     if lab.heartbeat_mode == "user" {
-        // Each node creates the symlinks of the other nodes first and its own symlink last. The last
-        // symlink(2) call returns once the node's kernel knows all nodes.
+        // Each node creates its own symlink last, after the symlinks of the other nodes. That last symlink(2)
+        // call blocks until the node's kernel knows all nodes, so the mount can follow immediately.
         let link = |own: &String| {
             let others: Vec<_> = names.iter().filter(|name| *name != own).cloned().collect();
             format!(

@@ -17,9 +17,11 @@ const MAX_ADDRESSES: usize = 4096;
 pub(super) struct AddressTable(BTreeMap<Mac, BTreeSet<u8>>);
 
 impl AddressTable {
-    /// Records that a frame with the source address `sender` arrived on `port`. The address is forgotten on
-    /// the other ports, except for those that `port` cannot reach. `reaches(other)` returns whether frames
-    /// from `port` get through to the port `other`.
+    /// Records that a frame with the source address `sender` arrived on `port`. The address has then moved,
+    /// so the table forgets its earlier ports. Ports that are partitioned from `port` stay listed, because
+    /// their nodes may still use the address.
+    ///
+    /// `reaches(other)` returns whether frames from `port` get through to the port `other`.
     pub(super) fn learn(&mut self, sender: Mac, port: u8, reaches: impl Fn(u8) -> bool) {
         if node_of(sender).is_some() || sender[0] & 1 == 1 {
             return;
@@ -34,8 +36,8 @@ impl AddressTable {
         }
     }
 
-    /// Whether frames for `address` should go to `port`: the address was learned there, or is unknown. Always
-    /// false for a node's own MAC address, which the switch delivers without this table.
+    /// Whether frames for `address` should go to `port`. An unknown address goes to all ports. Returns false
+    /// for the fixed MAC addresses of the nodes, because the switch forwards those without this table.
     pub(super) fn is_at(&self, address: Mac, port: u8) -> bool {
         node_of(address).is_none() && self.0.get(&address).is_none_or(|ports| ports.contains(&port))
     }

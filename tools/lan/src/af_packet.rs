@@ -16,7 +16,8 @@ const RECV_BUFFER_BYTES: usize = 8 << 20;
 /// Opens a packet socket on the interface with index `device` in the calling thread's network namespace.
 pub(super) fn open(device: u32) -> io::Result<File> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    // With protocol 0, the socket receives no frames from other interfaces before it is bound.
+    // Pass no protocol, so that the socket receives nothing until it is bound. Otherwise it would receive
+    // frames from all interfaces in the meantime.
     let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
     for option in [PACKET_IGNORE_OUTGOING, PACKET_AUXDATA] {
         set_option(&socket, option, &1_u32)?;

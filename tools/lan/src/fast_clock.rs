@@ -1,5 +1,5 @@
 //! Reports the switch's state to the fast clock, the shared clock that skips idle time (`--fast`). The clock
-//! must know which data a partition or a delay holds back, and when the next delayed frame is due.
+//! must know which ports are partitioned, how much data is delayed, and when the next delayed frame is due.
 
 use std::collections::BTreeMap;
 use std::io;

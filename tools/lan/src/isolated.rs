@@ -1,7 +1,8 @@
 //! The private network of a sandbox: an interface with an address and a default route, but no other host.
 //!
-//! The interface is one end of a veth pair. The other end stays in the same network namespace, so no packet can
-//! leave it. A dummy device is not used, because loading its module adds an interface to the host.
+//! The interface is one end of a veth pair. Both ends are in the sandbox's network namespace, so no packet
+//! can leave the sandbox. A dummy device is not used, because loading its module adds an interface to the
+//! host.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -10,10 +11,12 @@ use super::netlink::{Request, index};
 use super::netns::{add_address, add_default_route};
 
 const INTERFACE: &str = "eth0";
-/// The other end of the veth pair. Its presence shows that [`create`] has set up the network namespace.
+/// The name of the veth peer of `eth0`. If this interface exists, [`create`] has set up the network
+/// namespace.
 const PEER: &str = "uo2cb-peer";
 
-/// The sandbox's address if its node has no usable one, for example only a loopback address.
+/// The fallback address of a sandbox. It is used if the node's address is missing or unsuitable, such as a
+/// loopback address.
 pub const DEFAULT_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 15);
 
 /// Attributes from linux/neighbour.h.

@@ -105,8 +105,9 @@ impl Switch {
         Self::start_with_clock(inspector, None)
     }
 
-    /// Like [`start`](Self::start), for nodes that may run on a fast clock, which skips idle time. Delays are
-    /// then measured on that clock, and the clock does not wait for data that a partition blocks.
+    /// Like [`start`](Self::start), but with an optional fast clock, which skips idle time. The switch
+    /// measures delays on that clock. The switch also reports partitions, so that the clock does not wait for
+    /// blocked data.
     ///
     /// # Errors
     /// Fails if the process is out of threads or file descriptors, or cannot join the clock.
@@ -124,7 +125,8 @@ impl Switch {
         });
         let running = Arc::clone(&shared);
         let run = move || {
-            // Nodes on a busy host would mistake a switch that is starved of CPU for a network partition.
+            // Use real-time priority. If a busy host starved the switch of CPU, the nodes would see a network
+            // partition.
             make_current_thread_realtime();
             running.run(inspector);
         };
@@ -286,7 +288,8 @@ impl Shared {
             verdicts.push((to, wire, verdict));
         }
         if let Some(inspector) = inspector {
-            // Notify the inspector first, so that it has seen every frame that a node has received.
+            // Notify the inspector before delivery, so that no node receives a frame before the inspector has
+            // seen it.
             let any = |delivered| verdicts.iter().any(|(.., one)| (*one == Verdict::Deliver) == delivered);
             inspector.seen(frame, any(true), any(false));
         }

@@ -108,8 +108,9 @@ fn create_veth_pair(node_ns: &File) -> io::Result<()> {
         .send()
 }
 
-/// Disables TX checksum offload, and with it segmentation offload, on the node's interface. A veth device
-/// performs neither, so the switch would otherwise receive oversized frames without checksums.
+/// Disables TX checksum offload on the node's interface, which also disables segmentation offload. A veth
+/// device does not compute checksums or split packets. With offload, the switch would receive oversized
+/// frames without checksums.
 fn disable_tx_offload() -> io::Result<()> {
     /// From linux/ethtool.h.
     const ETHTOOL_STXCSUM: u32 = 0x17;
@@ -121,7 +122,7 @@ fn disable_tx_offload() -> io::Result<()> {
         *to = from as libc::c_char;
     }
     request.ifr_ifru.ifru_data = off.as_mut_ptr().cast();
-    // SAFETY: the ioctl reads the `ifreq` and the `ethtool_value` that it points to, which consists of two
+    // SAFETY: the ioctl reads `request` and `off`. `off` has the layout of an `ethtool_value`, which is two
     // 32-bit integers.
     let done = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as libc::Ioctl, &raw mut request) };
     if done < 0 { Err(with_context("checksums", &io::Error::last_os_error())) } else { Ok(()) }
@@ -167,8 +168,8 @@ pub(super) fn add_default_route(interface: u32, gateway: Ipv4Addr) -> io::Result
         .send()
 }
 
-/// From linux/rtnetlink.h. The gateway is directly reachable on the interface, even though it is in another
-/// subnet.
+/// A route flag from linux/rtnetlink.h. It makes the kernel accept a gateway outside the interface's subnet
+/// as directly reachable.
 const RTNH_F_ONLINK: u32 = 4;
 
 fn with_context(context: &str, error: &io::Error) -> io::Error {

@@ -99,7 +99,8 @@ impl Port {
         queue.is_empty()
     }
 
-    /// Returns false if the peer's buffer is full. If the peer is gone, the frame is dropped.
+    /// Sends a frame. Returns false only if the peer's buffer is full. If the peer is gone, drops the frame
+    /// and returns true.
     fn try_send(&self, frame: &[u8]) -> bool {
         !self.link.send(frame).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
@@ -116,7 +117,8 @@ type Frame = (Arc<Port>, Arc<Port>, Vec<u8>);
 pub(super) struct DelayedFrames {
     frames: BTreeMap<(Instant, u64), Frame>,
     count: u64,
-    /// The number of frames and their bytes of TCP payload, by source and destination port.
+    /// For each pair of source and destination port: the number of delayed frames, and their total TCP
+    /// payload in bytes.
     totals: BTreeMap<(u8, u8), (usize, usize)>,
     /// The entries of `totals` that have changed since [`take_changes`](Self::take_changes).
     changed: BTreeSet<(u8, u8)>,
@@ -137,8 +139,8 @@ impl DelayedFrames {
         self.totals.entry((from.node, to.node)).or_default()
     }
 
-    /// Returns each pair of ports whose delayed frames have changed since the last call, with the delayed bytes of
-    /// TCP payload. The value is `None` if no frame is delayed.
+    /// Returns the port pairs whose delayed frames have changed since the last call. Each pair comes with its
+    /// delayed TCP payload in bytes, or with `None` if it has no delayed frames.
     pub(super) fn take_changes(&mut self) -> Vec<((u8, u8), Option<u32>)> {
         let payload =
             |pair| self.totals.get(&pair).filter(|(frames, _)| *frames > 0).map(|(_, bytes)| *bytes as u32);

@@ -86,8 +86,8 @@ impl Corosync {
         Ok(Self { cpg, quorum, handle, descriptor })
     }
 
-    /// Joins a process group, unless `check` rejects the local Corosync node ID. Events for the group carry
-    /// the returned connection's [`handle`](GroupConnection::handle).
+    /// Joins a process group, unless `check` rejects the local Corosync node ID. The returned connection has
+    /// a [`handle`](GroupConnection::handle), which identifies the group in its events.
     pub(super) fn join(
         &self,
         group: &str,
@@ -224,8 +224,7 @@ extern "C" fn on_message(
 ) {
     // SAFETY: the library passes a valid message pointer and its length.
     let bytes = unsafe { slice_from_raw(message.cast::<u8>(), length) };
-    // A node that uses another protocol version never gets a symlink in the region, because its messages are
-    // ignored here.
+    // Ignore messages of another protocol version. Their sender therefore never gets a symlink in the region.
     if let Some(message) = Message::decode(bytes) {
         push_event(CorosyncEvent::Group(handle, Input::Message(Member { node, pid }, message)));
     }

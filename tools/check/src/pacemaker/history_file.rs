@@ -1,8 +1,8 @@
 //! The history file, to which the mock agents, the nodes and the driver append their events.
 //!
-//! A lost line could hide a real violation or cause a false one. If a mock agent cannot write to the history,
-//! it therefore removes the marker file `intact`, which invalidates the history. Removal is used because
-//! unlink(2) works even on a full disk.
+//! A lost line could hide a real violation or cause a false one. So if a mock agent cannot write its line,
+//! the agent invalidates the history by removing the marker file `intact`. Unlike a write, unlink(2) works
+//! even on a full disk.
 
 use std::fs;
 use std::path::Path;
@@ -28,8 +28,8 @@ impl<'a> HistoryFile<'a> {
         Self { dir, text: String::new(), history: History::new(model) }
     }
 
-    /// Appends an event to the file. `node` is the index of the node that the event concerns. `history`
-    /// includes the event after the next `update`.
+    /// Appends an event to the file. `node` is the index of the node that the event concerns. The event does
+    /// not appear in `self.history` until `update` is called.
     pub(super) fn append(&self, time: Duration, node: usize, event: &str) -> Result<(), CommandError> {
         let line = format!("{}.{:06} n{} {event}\n", time.as_secs(), time.subsec_micros(), node + 1);
         append_line(&self.dir.join(EVENTS_FILE), &line)
@@ -59,8 +59,8 @@ mod tests {
 
     use super::*;
 
-    /// Simulates a full disk by making only the mock agent's write fail. Neither agent action touches files
-    /// outside the temporary directory.
+    /// Simulates a full disk by making only the mock agent's write fail. The test calls the resource agent
+    /// and the fence agent. Both calls touch only files in the temporary directory.
     #[test]
     fn a_failed_write_of_a_mock_agent_invalidates_the_history() {
         let resource = (include_str!("resource.sh"), "bash agent migrate_to");

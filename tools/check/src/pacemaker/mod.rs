@@ -37,7 +37,8 @@ use crate::summary::{Reporter, Summary};
 use crate::text_format::format_elapsed;
 
 const LABS_PER_CPU: usize = 3;
-/// At most this many causes are verified by re-runs, and at most this many fixes are applied for each cause.
+/// Limits the re-runs that verify suggested fixes. The check verifies fixes for at most this many failure
+/// causes, and applies at most this many fixes per cause.
 const MAX_VERIFICATIONS: usize = 3;
 
 struct PlannedRun {
@@ -54,10 +55,11 @@ impl PlannedRun {
     }
 }
 
-/// The first run is named after the scenario alone. The others get a number as a suffix.
+/// Plans one run of `scenario` for each target node. The first run has the scenario's name, and later runs
+/// add a number to that name.
 fn plan_runs(scenario: Scenario, targets: &[usize]) -> Vec<PlannedRun> {
-    // One partitioned start is enough, with the first node isolated. The other scenarios target each node
-    // that runs a resource, but no resource runs before a cold start.
+    // `targets` lists the nodes that run a resource. A partitioned start begins before any resource runs, so
+    // one run is enough. That run isolates the first node.
     let targets = if scenario == Scenario::PartitionedStart { &[0] } else { targets };
     let name = |index| {
         if index == 0 { scenario.name().to_owned() } else { format!("{}-{}", scenario.name(), index + 1) }
@@ -117,8 +119,8 @@ pub(crate) fn run(
 struct Results {
     /// The finished runs, by their index in the plan.
     finished: BTreeMap<usize, ScenarioResult>,
-    /// The failures, as (rule, cause), whose fix has been or is being verified. Each fix is verified only
-    /// once.
+    /// The rule and cause of each failure for which a re-run has started. This ensures that each fix is
+    /// verified only once.
     verified: BTreeSet<(&'static str, String)>,
 }
 
@@ -153,8 +155,8 @@ impl PacemakerCheck<'_> {
     }
 
     /// Performs a planned run and reports its result. A failed run may be repeated with the suggested fix,
-    /// but only once for each rule and cause. The re-run uses the same worker thread, so it obeys `--jobs`
-    /// and waits for no other run.
+    /// but only once for each rule and cause. The re-run starts immediately on the same worker thread, so it
+    /// stays within `--jobs`.
     fn run_and_verify(&self, index: usize) -> Result<(), CommandError> {
         let (run, model) = (&self.runs[index], &self.model);
         let mut outcome = self.run_scenario(model, run, &run.name)?;

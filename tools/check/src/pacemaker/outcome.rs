@@ -30,7 +30,7 @@ pub(super) struct ScenarioOutcome {
     pub(super) verdict: Verdict,
     /// The start of the run, as Unix time.
     pub(super) start_time: Duration,
-    /// The index of the node on which the fault was injected, or would have been.
+    /// The index of the fault's target node. It is set even if the run ended before the fault was injected.
     pub(super) target: usize,
     /// The probability in percent that both nodes are fenced, if the result depends on random fencing delays.
     pub(super) race_percent: Option<f64>,

@@ -159,8 +159,8 @@ impl Campaign<'_> {
         saved.and(self.reporter.update_junit(&report.summary(), false))
     }
 
-    /// Saves a violation in the run's directory, along with a script that reproduces it unless the nodes are
-    /// VMs. `page` is the file name of the run's timeline.
+    /// Saves a violation in the run's directory. For process nodes, also writes a script that reproduces the
+    /// violation. `page` is the file name of the run's timeline.
     fn save_violation(&self, run: &Run, violation: &BrokenRule, page: &str) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
@@ -210,7 +210,7 @@ impl Campaign<'_> {
         Run { seed, faults, dir: self.check.common.output.join(dir), trial: false, keep: true }
     }
 
-    /// Fails if `run` violated the `start` rule and the stack has not started in an earlier run either.
+    /// Stops the check with an error if the stack has never started and `run` violated the `start` rule.
     /// Injected faults cannot be the cause of such a failure.
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
         let is_start = |first: &&Broken| first.rule == Rule::Start.to_string() && !report.started;

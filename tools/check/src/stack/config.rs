@@ -22,8 +22,8 @@ pub struct StackConfig {
     pub seed: Option<u64>,
     /// The fault types to inject, from those in [`FaultType::all`]. An empty list selects all of them.
     pub faults: Vec<FaultType>,
-    /// If set, every run uses the fault schedule of `seed`, and injects only the faults at these positions in it.
-    /// Positions start at 1.
+    /// The faults to inject, as positions in the fault schedule of `seed`. Positions start at 1. If this is
+    /// set, every run uses that same schedule.
     pub only: Option<Vec<usize>>,
     /// The failure detection time of the stack. If unset, a first run measures it.
     pub detection_time: Option<Duration>,

@@ -12,13 +12,14 @@ use crate::config::CommonConfig;
 
 /// The time limit for the nodes to agree on the membership for the first time.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time limit for the nodes to agree again after faults. Pacemaker waits 30 s for a reply from a node
-/// that hangs.
+/// The time limit for the nodes to agree again after faults. It must exceed the 30 s that Pacemaker waits for
+/// a reply from a hung node.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time limit for startup and recovery if the nodes are VMs. On a busy host, they need most of it.
+/// The time limit for startup and recovery if the nodes are VMs. On a busy host, VMs need most of this time.
 const VM_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_BOOT_TIME: Duration = Duration::from_secs(4);
-/// The lower bound for the failure detection time. It also applies while that time is unknown.
+/// The lower bound for the failure detection time. The check also uses this value until it has measured the
+/// time.
 const MIN_DETECTION_TIME: Duration = Duration::from_millis(1_500);
 /// How long a stack may keep exiting without joining the region.
 const CRASH_LOOP_LIMIT: Duration = Duration::from_secs(10);
@@ -65,8 +66,8 @@ impl<'a> StackContext<'a> {
         self.config.detection_time.unwrap_or_default().max(MIN_DETECTION_TIME)
     }
 
-    /// The reboot time of a fenced node. By default, it is long enough for the peers to detect the failure
-    /// first.
+    /// How long a fenced node takes to reboot. By default, the node stays down until its peers have had time
+    /// to detect the failure.
     pub(super) fn boot_time(&self) -> Duration {
         self.common.boot.unwrap_or_else(|| MIN_BOOT_TIME.max(self.detection_time() * 3 / 2))
     }

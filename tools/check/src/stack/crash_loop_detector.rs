@@ -71,8 +71,8 @@ impl CrashLoops {
 
     pub(super) fn detect(&mut self, lab: &LabSnapshot) -> bool {
         self.streaks.retain(|node, _| !lab.members.contains(node));
-        // Start counting again while a node is down whose stack was not exiting. The stacks on the other
-        // nodes may be exiting only because they cannot reach that node.
+        // While a node is down, the other nodes' stacks may exit only because they cannot reach it. So reset
+        // the counts, unless the stack on that node was exiting too.
         if (1..=self.nodes).any(|node| !lab.running.contains_key(&node) && !self.streaks.contains_key(&node))
         {
             self.streaks.clear();

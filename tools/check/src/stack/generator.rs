@@ -158,8 +158,8 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
         0 => vec![nodes, stacks],
         1 => vec![nodes, stacks, networks],
         2 => vec![kill, restart, one],
-        // This mix has no node faults, because a reboot would erase the stale state that a stack restart can
-        // leave behind.
+        // This mix looks for bugs caused by stale state after a stack restart. It omits node faults, because
+        // a reboot would erase that state.
         3 => vec![networks, restart],
         4 => vec![kill, networks],
         _ => vec![kill, restart],

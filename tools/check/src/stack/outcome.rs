@@ -16,11 +16,11 @@ pub(super) struct Run {
     pub(super) seed: u64,
     pub(super) faults: Vec<ScheduledFault>,
     pub(super) dir: PathBuf,
-    /// Whether this is a trial run, which stops soon after the last fault. A trial only tests whether a
-    /// violation has occurred by then.
+    /// Whether this is a trial run. A trial stops soon after its last fault, so it finds only the violations
+    /// that occur up to that point.
     pub(super) trial: bool,
-    /// Whether to keep the directory, with a timeline, if the run fails. Otherwise a failed run leaves only
-    /// its logs, and the caller must [`clear`](crate::owned_files::clear) them.
+    /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
+    /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct RunOutcome {
     pub(super) exits: BTreeMap<u8, Exits>,
     /// An error that occurred after a violation. The violation still counts.
     pub(super) error: Option<CommandError>,
-    /// The fences of healthy nodes, each with its time relative to the start of the run.
+    /// The fences that targeted a healthy node, each with its time relative to the start of the run.
     pub(super) unprovoked_fences: Vec<(Duration, Fence)>,
     /// The measured failure detection time, from a node's death until all peers had removed their symlinks
     /// for that node.

@@ -35,8 +35,8 @@ pub(super) struct Report {
     hints: Vec<Hint>,
     /// Whether the cluster formed in at least one run.
     pub(super) started: bool,
-    /// The first failed run, reduced to the faults that preceded the violation, and the name of the violated
-    /// rule.
+    /// The first failed run and the name of the rule that it violated. The run contains only the faults that
+    /// preceded the violation.
     pub(super) first_failure: Option<(Run, String)>,
 }
 
@@ -80,8 +80,8 @@ impl Report {
             self.first_failure.get_or_insert_with(|| {
                 let faults = outcome.faults.iter().filter(|(begin, _)| *begin <= offset);
                 let faults = faults.map(|(_, fault)| fault.clone()).collect();
-                // Use a full run to reproduce a violation in the last phase, which kills one node
-                // permanently. The shorter trial runs omit that phase.
+                // The last phase of a full run kills one node permanently, and trial runs omit that phase. So
+                // if this run reached the phase, reproduce its violation with full runs.
                 (Run { faults, trial: !outcome.killed_permanently, ..run.clone() }, violation.rule.clone())
             });
             let Broken { nodes, region, rule, text, .. } = violation.clone();
@@ -186,8 +186,8 @@ pub(super) fn fault_line(fault: &RecordedFault, run_start: Duration) -> String {
     format!("{INDENT}fault: {}\n", fault.label(run_start))
 }
 
-/// Describes the stack exits on the nodes that `violation` names. Returns nothing if exits cannot explain a
-/// violation of this rule.
+/// Describes how the stack exited on each node that `violation` names. Returns an empty list for rules whose
+/// violation a stack exit cannot explain.
 fn causes(violation: &Broken, run: &Run, outcome: &RunOutcome) -> Vec<String> {
     let is_relevant =
         [Rule::Start, Rule::Rest, Rule::Ended].iter().any(|rule| rule.to_string() == violation.rule);

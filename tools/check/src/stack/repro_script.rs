@@ -15,7 +15,7 @@ use uo2cb_sys::escape::shell_quote;
 use super::config::REGION;
 use super::runner::RESTART_DELAY;
 
-/// Returns a shell script that replays `faults`. `boot` is the reboot time of a fenced node.
+/// Returns a shell script that replays `faults`. `boot` is how long a fenced node takes to reboot.
 pub(super) fn script(
     title: &str,
     nodes: u8,

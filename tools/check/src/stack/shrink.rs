@@ -24,8 +24,8 @@ const ATTEMPTS_PER_SET: usize = 2;
 const CONFIRMATION_RUNS: usize = 4;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Re-runs `run` with fewer and fewer faults. `run` has the faults that started before the violation.
-/// Returns `None` if the violation did not recur.
+/// Re-runs `run` with fewer and fewer faults. `run` must contain only the faults that started before the
+/// violation. Returns `None` if the violation did not recur.
 pub(super) fn shrink(
     check: &StackContext<'_>,
     run: &Run,
@@ -73,8 +73,9 @@ pub(super) fn shrink(
     Ok(sample.map(|sample| Reproducer { faults: remaining, record, sample }))
 }
 
-/// Whether a violation of the rule `found` reproduces the original violation of `rule`. Besides `rule`
-/// itself, any rule that guards against data loss counts, because one bug can violate several rules.
+/// Whether a trial reproduces the original violation. The trial violated `found`, and the original run
+/// violated `rule`. Any rule against data loss also counts as a match, because one bug can violate several
+/// rules.
 fn counts_as_reproduction(found: &str, rule: &str) -> bool {
     let data_loss_rules = [Rule::Alive, Rule::Unknown, Rule::FormerLife];
     found == rule || data_loss_rules.iter().any(|rule| rule.to_string() == found)
@@ -123,9 +124,9 @@ fn run_trials(
     })
 }
 
-/// If the stack did not start in a trial, returns that violation. Such a trial injected no faults, so it says
-/// nothing about which faults are needed. Returns `None` if the violated rule is `rule`, the one being
-/// reproduced.
+/// Returns the violation of a trial in which the stack did not start. Such a trial injected no faults, so it
+/// does not show which faults are needed. Returns `None` if that violation is of `rule`, which the trial was
+/// meant to reproduce.
 fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &str) -> Option<&'a Broken> {
     let is_startup = |found: &str| [Rule::Start, Rule::Ended].iter().any(|rule| rule.to_string() == found);
     let first = outcome.violations.first()?;

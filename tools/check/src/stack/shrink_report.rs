@@ -23,7 +23,7 @@ pub(super) struct Reproducer {
     pub(super) faults: Vec<ScheduledFault>,
     /// The reproducer's entry in the JSON output.
     pub(super) record: Enough,
-    /// The console lines for one failed run with these faults. The timeline shows the same run.
+    /// The console lines of one failed run that injected `faults`. The timeline shows the same run.
     pub(super) sample: String,
 }
 

@@ -55,8 +55,8 @@ impl ActiveFault {
 }
 
 impl ActiveFaults {
-    /// Adds a manual fault on the network links `links`. A loss or delay of zero is not added. Instead, it
-    /// heals all faults of its kind on those links.
+    /// Adds a manual fault on the network links `links`. If the fault sets the loss or delay to zero, this
+    /// instead heals all faults of that kind on those links.
     pub(super) fn inject(&mut self, fault: &Fault, links: Links) {
         let is_zero = is_impaired(Wire::default(), fault);
         self.remove_links(|active, link| {
@@ -70,8 +70,8 @@ impl ActiveFaults {
     /// Heals all active faults on these network links, including scheduled faults.
     pub(super) fn heal(&mut self, links: &Links) {
         self.remove_links(|_, link| links.contains(link));
-        // Once a node has no faults towards any peer, also heal its network links to the gateway. A fault on
-        // those links would be invisible, because `lab status` does not show them.
+        // If all network links between a node and its peers are healed, heal its links to the gateway too.
+        // `lab status` does not show gateway links, so a remaining fault there would be invisible.
         let between_nodes = self.link_table().into_keys().filter(is_between_nodes);
         let impaired_nodes: BTreeSet<_> = between_nodes.flat_map(|(from, to)| [from, to]).collect();
         self.remove_links(|_, (from, to)| !impaired_nodes.contains(from.max(to)));

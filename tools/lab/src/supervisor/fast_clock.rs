@@ -44,11 +44,11 @@ impl LabClock {
         self.0.publish(false, due.map(|due| self.clock().deadline(due)));
     }
 
-    /// Skips the clock forward by at most `time`, on a background thread, while `client` waits for a delayed
-    /// kill of `node`. Stops early if the client disconnects or the node's process exits.
+    /// Lets the clock skip ahead while `client` waits for a delayed kill of `node`. A background thread skips
+    /// at most `time`. The thread stops early if the client disconnects or the node's process exits.
     pub(super) fn skip_for(&self, client: &UnixStream, node: u8, time: Duration) {
         let (mut waiter, clock) = (Waiter::new(Some(self.clock())), self.clock().clone());
-        // If the socket cannot be duplicated or the thread cannot start, time passes at its real rate.
+        // Errors in this function are harmless. Without the thread, the delay just passes in real time.
         let Ok(client) = client.try_clone() else { return };
         let is_over = move || {
             let mut hangup = [PollFd::new(&client, PollFlags::empty())];

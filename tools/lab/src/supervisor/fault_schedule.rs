@@ -47,8 +47,8 @@ impl FaultSchedule {
             for injected in self.injected.iter_mut().filter(|injected| injected.number == number) {
                 injected.healed = true;
             }
-            // If the fault kept a node down, reboot that node immediately. After a fault of zero duration,
-            // such as a delayed fence, wait for the normal reboot delay instead.
+            // If the fault kept a node down, reboot that node immediately. A delayed fence is a kill with a
+            // duration of zero. After such a fault, the node waits for the normal reboot delay instead.
             self.reboot_times
                 .extend(downed_node(&fault).filter(|_| !duration.is_zero()).map(|node| (node, now)));
             return Some(Step::Heal(fault));
@@ -72,8 +72,8 @@ impl FaultSchedule {
         Some(Step::Boot(node))
     }
 
-    /// Returns the time until the next step, or zero if a step is overdue. Steps that are waiting for a node
-    /// to exit are ignored, because the exit wakes the supervisor anyway.
+    /// Returns the time until the next injection, heal or reboot, or zero if one is overdue. Ignores heals
+    /// that wait for a node to exit, because the exit wakes the supervisor anyway.
     pub(super) fn due(&self, now: Instant, down: &BTreeSet<u8>) -> Option<Duration> {
         let heals = self.active.iter().filter(|(_, scheduled)| can_heal(&scheduled.fault, down));
         let faults = self.pending.iter().chain(heals).map(|(at, _)| *at);
@@ -91,8 +91,8 @@ impl FaultSchedule {
         self.active().map(|scheduled| &scheduled.fault)
     }
 
-    /// Returns the active faults that come from a check's schedule. Other faults, such as delayed fences,
-    /// have the number 0 and are left out.
+    /// Returns the active faults that come from a check's schedule. Other faults, such as delayed fences, are
+    /// left out. They are recognized by a `number` of 0.
     pub(super) fn scheduled(&self) -> impl Iterator<Item = &ScheduledFault> {
         self.active().filter(|scheduled| scheduled.number > 0)
     }

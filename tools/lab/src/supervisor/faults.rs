@@ -42,7 +42,8 @@ impl Supervisor {
         self.journal.record_fault(fault, incarnation);
     }
 
-    /// Heals an expired scheduled fault. Another active fault of the same kind stays in effect.
+    /// Heals a scheduled fault whose duration is over. If another fault of the same kind is still active on
+    /// the target, that fault stays in effect.
     fn heal_scheduled(&mut self, fault: &Fault) {
         let is_same = |other: &Fault| (&other.kind, &other.cables) == (&fault.kind, &fault.cables);
         if fault.is_of_network() {

@@ -78,8 +78,8 @@ struct Subscriber {
 /// The supervisor of a running lab. It owns the nodes, the network and the logs.
 pub struct Supervisor {
     lab_dir: LabDir,
-    /// A copy of the file list in `lab.json`, which allows cleaning up even if the user has deleted that
-    /// file.
+    /// A copy of the file list in `lab.json`. With the copy, the supervisor can clean up even if the user has
+    /// deleted `lab.json`.
     files: FileNames,
     layout: LabLayout,
     /// The fast clock applies to the nodes, the faults and the timestamps. The supervisor's timeouts for its
@@ -104,8 +104,8 @@ pub struct Supervisor {
     crashes: Vec<Broken>,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,
-    /// Whether the lab's processes run in a user namespace, outside of which the nodes' mounts are not
-    /// visible.
+    /// Whether the lab's processes run in a user namespace. If so, the nodes' mounts are visible only inside
+    /// that namespace.
     in_user_namespace: bool,
     /// The snapshot from which VM nodes are cloned.
     vm_snapshot: Option<Snapshot>,

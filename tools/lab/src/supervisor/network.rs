@@ -168,7 +168,8 @@ mod tests {
         let first = lab.address(2);
         assert_ne!(address(), first, "another lab has reserved the addresses");
         drop(lab);
-        // A child process that another test has just forked holds copies of all sockets until it calls execve(2).
+        // The reservation may outlive `drop` for a moment. If another test has just forked, its child holds
+        // copies of all sockets until it calls execve(2).
         until("the first address is chosen again", || address() == first);
         let _other = until_some("the address is free", || TcpListener::bind(first).ok());
         assert_ne!(address(), first, "another socket listens on the address");

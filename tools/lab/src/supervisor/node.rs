@@ -1,5 +1,5 @@
-//! The state of one lab node and the interface to its backend. This module depends on neither the other nodes
-//! nor the supervisor.
+//! The state of one lab node and the interface to its backend. This module knows nothing about the other
+//! nodes or the supervisor.
 
 use std::fmt::Display;
 use std::fs::DirBuilder;

@@ -22,8 +22,8 @@ pub(super) struct NodeProcesses {
 struct NodeProcess {
     pidfd: OwnedFd,
     pid: Pid,
-    /// Whether this process is the user's command itself (`lab run --plain`). If not, the process only waits
-    /// for the command outside the sandbox, and is never paused.
+    /// Whether this process is the user's command itself (`lab run --plain`). If not, the process stays
+    /// outside the sandbox and waits for the command. Such a waiting process is never paused.
     plain: bool,
 }
 
@@ -69,8 +69,8 @@ impl NodeProcesses {
         self.stopped.clear();
     }
 
-    /// Returns the PIDs of the attached processes' descendants. An attached process is itself included only
-    /// if it is the user's command (`plain`).
+    /// Returns the PIDs of the user's commands and their descendants. Omits the `lab run` processes that only
+    /// wait for a command.
     fn all_pids(&self) -> HashSet<Pid> {
         let running: Vec<_> = self.all.iter().filter(|process| process.is_running()).collect();
         if running.is_empty() {

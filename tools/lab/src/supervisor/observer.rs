@@ -1,15 +1,15 @@
 //! Collects symlink changes and node exits from all nodes in causal order and feeds them to the checker.
 //!
-//! The observer subscribes to each node's events with a `watch` request. Each symlink event arrives before
+//! The observer sends a `watch` request to each node to receive its events. Each symlink event arrives before
 //! the symlink(2) or unlink(2) call returns, and therefore before the cluster stack can notify another node.
 //!
 //! Node exits produce no event, so the observer polls the nodes' pidfds before it handles each event. A fence
 //! is always observed before the stack reacts to it, because `lab kill` returns only after the pidfd shows
 //! the exit. The resulting order does not depend on any clock.
 //!
-//! If the observer acknowledges events too slowly, for example because this process was paused, the node
-//! disconnects it. No violations are then reported until the observer has reconnected and knows the node's
-//! symlinks again.
+//! A node disconnects the observer if the observer acknowledges events too slowly, for example because this
+//! process was paused. No violations are then reported until the observer has reconnected and knows the
+//! node's symlinks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -38,12 +38,12 @@ use crate::rpc::{Fence, Goal, LabSnapshot};
 
 /// Maximum time between a node closing its connections and the exit of its process.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// If a node exits within this time after its cluster stack, the stack's exit is attributed to the node going
-/// down.
+/// How long the observer waits after a cluster stack has exited. If the node also exits within this time, the
+/// stack's exit is not a violation.
 const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum length of each stored list: violations, fences and observation gaps. A stack may repeat an
-/// error indefinitely. The oldest records are kept, because they show the cause.
+/// The maximum length of each stored list: violations, fences and observation gaps. A limit is needed because
+/// a stack may repeat an error indefinitely. The oldest records are kept, because they show the cause.
 pub(super) const MAX_RECORDS: usize = 100;
 
 pub(super) struct Observer {
@@ -60,8 +60,8 @@ struct State {
     checker: Checker,
     /// The PID and pidfd of each running node.
     running: BTreeMap<u8, (u32, OwnedFd)>,
-    /// Nodes that have been killed. On a loaded host, their mounts disappear long before their processes
-    /// exit.
+    /// Nodes that have been killed. A stack's exit on such a node is ignored. On a loaded host, a killed
+    /// node's mounts disappear long before its process exits.
     dying: BTreeSet<u8>,
     /// Nodes whose symlinks are currently unknown.
     unobserved: BTreeSet<u8>,
@@ -76,8 +76,8 @@ struct State {
 }
 
 impl State {
-    /// Extends the deadline of the liveness goal by the time that tasks have waited for a CPU (PSI) since the
-    /// last poll. The extension is capped at 90 % of the time since that poll.
+    /// Extends the deadline of the liveness goal by the CPU stall time (PSI) since the last poll. The
+    /// extension is at most 90 % of the elapsed time.
     fn extend_deadline(&mut self, now: core::Instant) {
         let (last_time, last_stall_time) = std::mem::replace(&mut self.last_poll, (now, cpu_stall_time()));
         let stalled = self.last_poll.1.saturating_sub(last_stall_time);
@@ -223,8 +223,8 @@ impl Observer {
         }
     }
 
-    /// Reports that the stack on a node has exited, either by itself or together with the node. `process` is
-    /// the node's PID.
+    /// Handles the exit of the stack on a node. The stack may have exited by itself or together with the
+    /// node. `process` is the node's PID.
     pub(super) fn stack_exited(self: &Arc<Self>, node: u8, process: u32) {
         if self.check_stack_exit(node, process).is_err() {
             self.record_gap(node);
@@ -249,8 +249,8 @@ impl Observer {
         let process = process.map_err(|error| CommandError::new(error.to_string()))?;
         let observer = Arc::clone(self);
         spawn("stack-exit", move || {
-            // Report the stack's exit only if the node keeps running. A node that goes down loses its stack
-            // first, and that is not a violation.
+            // Report the stack's exit only if the node keeps running. When a node goes down, its stack exits
+            // shortly before it, which is not a violation.
             if !has_exited(&process, EXIT_GRACE_PERIOD) {
                 observer.update(|state, now| state.checker.handle(now, Event::StackEnded(num)));
             }
@@ -316,7 +316,7 @@ impl Observer {
     fn forward_events(&self, on: NodeNum, mut client: Client) -> Option<Time> {
         loop {
             let mut lines = vec![client.receive_line().ok()?];
-            // Also read the lines that are already queued, in case one of them announces the disconnection.
+            // Read all queued lines first. One of them may say that the node has disconnected the observer.
             while let Ok(Some(line)) = client.receive_line_within(Duration::ZERO) {
                 lines.push(line);
             }

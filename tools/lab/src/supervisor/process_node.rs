@@ -31,11 +31,12 @@ pub(super) struct ProcessNode {
     pid: u32,
     pidfd: OwnedFd,
     network: Option<File>,
-    /// The IPC namespace that the node's commands share. It is needed because ocfs2-tools counts the users of
-    /// a region with System V semaphores. `None` if this user cannot create a namespace, in which case each
-    /// command gets its own.
+    /// The IPC namespace that the node's commands share. ocfs2-tools counts the users of a region with System
+    /// V semaphores, so all commands must see the same semaphores. `None` if this user cannot create a
+    /// namespace. Each command then gets its own.
     ipc: Option<File>,
-    /// The mount namespace that keeps the node's /dev/shm alive. Created for the node's first sandbox.
+    /// The mount namespace that keeps the node's /dev/shm alive. `None` until the first sandboxed command
+    /// runs on the node.
     shm: Option<OwnedFd>,
     processes: NodeProcesses,
 }

@@ -61,9 +61,11 @@ impl Supervisor {
         drop(lock);
         // Errors are ignored, because the next lab in this directory removes any leftovers.
         let remove = || drop(teardown::remove(&lab_dir));
-        // Validate before removing old files, because a rejected `lab up` must not delete the logs of the
-        // previous lab. Lock the disks before creating the namespaces, because other labs that use the disks
-        // are not visible from inside the namespaces.
+        // The order matters in two ways:
+        // - Validate before removing old files. A rejected `lab up` must not delete the logs of the previous
+        //   lab.
+        // - Lock the disks before creating the namespaces. From inside the namespaces, this process cannot
+        //   see whether another lab uses the disks.
         let disks = teardown::check_unused(&lab_dir, &config.files()).and_then(|()| config.reserve_disks());
         let disks = disks.inspect_err(|_| is_new.then(remove).unwrap_or_default())?;
         teardown::remove_files(&lab_dir, lab_dir.files()?.as_ref(), false)?;
@@ -99,7 +101,8 @@ impl Supervisor {
             }
             namespaces::enter_user(UnshareFlags::NEWNS)
                 .map_err(|error| CommandError::new(namespaces::explain_error(&error)))?;
-            // Unless this process is dumpable, even its own user cannot open its namespaces in /proc.
+            // Make this process dumpable, so that the user's other processes can open its namespaces in
+            // /proc.
             let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
         }
         let (sender, events) = unbounded();

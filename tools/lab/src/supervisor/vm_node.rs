@@ -1,5 +1,5 @@
-//! The node backend that runs a node as a VM. The guest has an unmodified kernel, whose OCFS2 gets its
-//! membership from the daemon in the guest.
+//! The node backend that runs a node as a VM. The guest runs an unmodified kernel and a uo2cb daemon. OCFS2
+//! in that kernel gets the cluster membership from the daemon.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -56,8 +56,8 @@ pub(super) struct VmNode(Arc<VmSession>);
 /// The state of one VM, shared with the threads that serve it.
 struct VmSession {
     vm: vm::Machine,
-    /// The host socket through which commands reach the guest agent. The node's control socket is created in
-    /// the same directory. That directory has the same path on the host and in the guest.
+    /// The host socket through which commands reach the guest agent. Its directory also holds the node's
+    /// control socket, and has the same path on the host and in the guest.
     agent_socket: PathBuf,
     /// The node's data directory on the host, and its mount point in the guest.
     data: (PathBuf, PathBuf),
@@ -117,8 +117,8 @@ impl VmNode {
         let (records, mount_path) =
             (lab_dir.node_path(num, "state"), lab_dir.mount_point(num).to_string_lossy().into_owned());
         spawn(&format!("n{num}"), move || {
-            // A new fence record is recognized by its absence from this list. Timestamps cannot be used,
-            // because the guest's clock may be wrong.
+            // List the existing fence records, to recognize a new record after the daemon exits. Timestamps
+            // cannot be used for that, because the guest's clock may be wrong.
             let before = Fenced::all(&records);
             let exit = session.run_daemon(&identity, &task, journal, || on_change(StateChange::Up(pid)));
             let mut records = Fenced::all(&records).into_iter();

@@ -32,7 +32,7 @@ use crate::stack_process::{StackLauncher, StackProcess};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_BOOT_TIME: Duration = Duration::from_secs(8);
-/// The check uses no heartbeat region, but the lab's interfaces need a name for one.
+/// A placeholder for calls that require a region name. The Pacemaker check uses no heartbeat region.
 const NO_REGION: &str = "none";
 
 /// A set of nodes, given by their indices in the model.
@@ -49,7 +49,8 @@ pub(super) struct Driver<'a> {
     launcher: StackLauncher,
     snapshot: LabSnapshot,
     stacks: BTreeMap<usize, StackProcess>,
-    /// For each node that is off, when it was first seen to be off and how long its reboot takes.
+    /// The nodes that are off. Each has the time at which the driver first saw it off, and the duration of
+    /// its reboot.
     off_since: BTreeMap<usize, (Instant, Duration)>,
     /// The groups whose sizes were last written to the files `peers.nN`. A booting node reads its file to
     /// learn how many Corosync members to wait for.
@@ -123,14 +124,14 @@ impl<'a> Driver<'a> {
         let (model, clock) = (self.params.model, Instant::now());
         let executed = self.execute();
         let verdict = Replay::new(model, &self.history.history).verdict();
-        // Report a violation only if the history is complete, which `update` checks. For example, if the line
-        // for a resource's stop is lost, the resource wrongly seems to be active on two nodes.
+        // Report a violation only if `update` finds the history complete. A lost line can cause a false
+        // violation: if a resource's stop is missing, the resource seems to be active on two nodes.
         let executed = executed.and_then(|()| self.update().map(drop));
         if executed.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
             return executed.map(|()| ScenarioOutcome::default());
         }
-        // Trust the most severe violations even on an overloaded host, because load cannot cause them.
-        // Clusters with sbd are the exception, because load can delay the mock sbd.
+        // An overloaded host cannot cause the most severe violations, so those always count. Clusters with
+        // sbd are the exception, because load can delay the mock sbd.
         let is_certain = model.sbd.is_none()
             && verdict.violations.first().is_some_and(|worst| worst.rule <= Rule::UnfencedFileSystem);
         if !verdict.passed() && !is_certain && self.count_stalls() > self.earlier_stalls {
@@ -164,7 +165,8 @@ impl<'a> Driver<'a> {
             }
             self.outcome.target = self.replay.choose_target(self.outcome.target);
             self.inject()?;
-            // Corosync needs at least this long to detect a lost node, so it would be pointless to query it earlier.
+            // Corosync needs at least half of `detection_time` to detect a lost node. Do not query the
+            // cluster earlier.
             let end = Instant::now() + model.network().detection_time / 2;
             while Instant::now() < end {
                 self.poll()?;
@@ -217,7 +219,7 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Runs a command that changes the CIB, on the first node on which it succeeds.
+    /// Runs a command that changes the CIB. Tries one node after another until the command succeeds.
     fn configure(&self, command: &[&str]) -> Result<(), CommandError> {
         if self.all_nodes().into_iter().any(|node| self.run_on_node(node, command).is_some()) {
             return Ok(());

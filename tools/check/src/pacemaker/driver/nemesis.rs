@@ -32,7 +32,7 @@ impl Driver<'_> {
         };
         let sample = race.sample_delays([first, second]);
         let random = sample.map_or([0.0; 2], |sample| sample.seconds);
-        // Expect no race with a quorum device, which delays the two sides of a partition by different
+        // A quorum device prevents the race, because it delays the two sides of a partition by different
         // amounts.
         self.expects_race =
             race.is_certain([first + random[0], second + random[1]]) && !model.network().quorum_device;

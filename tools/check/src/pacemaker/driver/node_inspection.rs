@@ -36,8 +36,8 @@ impl Driver<'_> {
         status_parser::parse_stable_state(&status, self.params.model.nodes(), group)
     }
 
-    /// Whether a controller in the group is running a transition or an election. The controllers are asked
-    /// directly, because on a busy host a transition or election may show no activity for a while.
+    /// Whether a controller in the group is running a transition or an election. This asks the controllers
+    /// with `crmadmin`. Watching for activity is not enough, because a busy host may show none for a while.
     pub(super) fn is_in_transition(&self, group: &Group) -> bool {
         let ask = ["sh", "-c", "for node; do crmadmin -S \"$node\" || exit; done", "ask"];
         let args: Vec<_> =
@@ -62,7 +62,8 @@ impl Driver<'_> {
         nodes.iter().any(|node| self.log(*node).contains(message))
     }
 
-    /// Counts how often Corosync has reported that it was starved of CPU. A paused node is not counted.
+    /// Counts Corosync's reports of CPU starvation in the nodes' logs. Skips the node that the scenario
+    /// pauses on purpose.
     pub(super) fn count_stalls(&self) -> usize {
         let is_unpaused =
             |node: &usize| self.params.scenario != Scenario::NodeHang || *node != self.outcome.target;

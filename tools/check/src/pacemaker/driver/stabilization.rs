@@ -13,14 +13,15 @@ use uo2cb_sys::psi::cpu_stall_time;
 
 use super::{Driver, Group};
 
-/// How long the history must remain unchanged before Pacemaker is queried, and the interval between queries.
+/// The interval between queries to Pacemaker. Each change in the history restarts the interval.
 const QUERY_INTERVAL: Duration = Duration::from_millis(750);
-/// Pacemaker is assumed to have given up if the controller stays idle for this long in spite of pending work.
-/// Any `transition-delay` is added.
+/// How long the controller may stay idle while work is pending. After that, Pacemaker is assumed to have
+/// given up. The cluster's `transition-delay` extends this period.
 const GIVE_UP_PERIOD: Duration = Duration::from_secs(6);
 /// How long the quorum device may need to connect and vote after a boot.
 const FIRST_VOTE_PERIOD: Duration = Duration::from_secs(8);
-/// The base of the time limit for the cluster to stabilize. `time_limit` adds to it.
+/// How long any cluster may take to stabilize. `time_limit` adds time for the cluster's size and its
+/// configured delays.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(150);
 const TIME_PER_INSTANCE: Duration = Duration::from_millis(500);
 /// The maximum factor by which CPU starvation extends a time limit.
@@ -78,8 +79,8 @@ impl Driver<'_> {
             if self.params.scenario != Scenario::StopFailure || has_failure {
                 self.record("noticed")?;
             }
-            // Do not record `unclean` after a fence. A fenced node that reboots into a partition regards all
-            // other nodes as unclean, so its view is no evidence.
+            // Record `unclean` only if no node has been fenced. A fenced node that reboots into a partition
+            // regards all other nodes as unclean. Its view therefore says nothing about the target.
             if states.last().is_some_and(|state| state.unclean.contains(&self.outcome.target))
                 && !self.replay.has_fenced()
             {

@@ -47,8 +47,9 @@ pub(super) const RESTART_DELAY: Duration = Duration::from_millis(500);
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
 /// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
 const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
-/// The minimum time after a fault during which a fence is still attributed to that fault. The period must be
-/// long enough for the stack to detect the failure, wait for the node to reboot, and detect its return.
+/// A fence that follows a fault within the grace period is attributed to that fault. This is the minimum
+/// grace period. The stack needs time to detect the failure, wait for the reboot, and detect the node's
+/// return.
 const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a trial run continues after its last fault is healed.
 const TRIAL_TAIL_TIME: Duration = Duration::from_secs(2);
@@ -60,16 +61,17 @@ struct Node {
     /// When the node's stack is due to start.
     start_at: Option<Instant>,
     stack_incarnation: Option<u32>,
-    /// The incarnation of the node for which the current sandbox was created. All commands on the node share
-    /// that sandbox.
+    /// The node's incarnation when its current sandbox was created. All commands on the node share that
+    /// sandbox.
     sandbox_incarnation: Option<u32>,
-    /// Set during a clean shutdown. The node is stopped at this time even if its stack is still running.
+    /// The deadline of a clean shutdown that is in progress. When it passes, the node is stopped even if its
+    /// stack is still running.
     shutdown_deadline: Option<Instant>,
     /// The incarnation for which the check has sent a stop request to the supervisor.
     stopped_incarnation: Option<u32>,
     consumer: Option<Consumer>,
-    /// The stack's last exit status. It is moved to `outcome.exits` only once it is clear that the stack did
-    /// not exit because its node went down.
+    /// The stack's last exit status. An exit does not count if the whole node went down. The status therefore
+    /// waits here, and moves to `outcome.exits` only if the node is still running.
     exit: Option<ExitStatus>,
 }
 
@@ -90,8 +92,8 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
         up.extend(["--net", if check.loopback { "loopback" } else { "namespaces" }].map(Into::into));
     }
     run_lab_command(&lab, &up)?;
-    // Keep the stack handles until the lab is down. Otherwise the checker would report the teardown as stack
-    // exits.
+    // Keep `_stacks` until the lab is down. Dropping it earlier would kill the stacks, and the checker would
+    // report their exits.
     let (mut outcome, _stacks) = match Runner::new(check, &lab, run) {
         Ok(mut runner) => {
             runner.outcome.error = runner.run_and_verify().err();
@@ -119,8 +121,8 @@ fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Re
     Ok(())
 }
 
-/// Returns the fences of healthy nodes, each with its time since the start of the run. A node counts as
-/// healthy if no fault or earlier fence affected it during the preceding `grace_period`.
+/// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is
+/// healthy if no fault or other fence affected it within `grace_period` before the fence.
 fn unprovoked_fences(
     outcome: &RunOutcome,
     fences: &[Fence],
@@ -241,8 +243,9 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Survivors(target))
     }
 
-    /// Returns the run's outcome, and the nodes with their running stacks. Keep the nodes until the lab is
-    /// down, or the checker would report the teardown as stack exits.
+    /// Returns the run's outcome, and the `Node` values that own the running stacks. Keep those values until
+    /// the lab is down. Dropping them earlier would kill the stacks, and the checker would report their
+    /// exits.
     fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
         for (num, node) in &self.nodes {
             let is_current = node.stack_incarnation == self.snapshot.running.get(num).copied();
@@ -360,8 +363,8 @@ impl<'a> Runner<'a> {
             while let Some(snapshot) = self.subscription.next(Duration::from_millis(1))? {
                 newest = Some(snapshot);
             }
-            // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, and their
-            // reaction must not be reported as a violation.
+            // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
+            // snapshot may contain violations that the signal caused.
             self.check.cancel.check()?;
             newest.into_iter().for_each(|snapshot| self.apply_snapshot(snapshot));
         }

@@ -18,8 +18,8 @@ use crate::stack_process::{StackExit, StackProcess};
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 
 impl Runner<'_> {
-    /// Creates one sandbox per node, which all commands on that node share. A failure is not retried, because
-    /// no stack is running yet that could have fenced the node.
+    /// Creates one sandbox per node, which all commands on that node share. Any failure is fatal. A fence
+    /// cannot be its cause, because no stack is running yet.
     pub(super) fn create_sandboxes(&mut self) -> Result<(), CommandError> {
         while self.snapshot.running.len() < self.nodes.len() {
             self.check.cancel.check()?;
