@@ -32,8 +32,8 @@ impl AlignedBuf {
         Ok(Self { start: NonNull::new(start).ok_or(Errno::NOMEM)?, layout })
     }
 
-    /// Returns a pointer to the bytes without creating a reference to them. The pointer can therefore be used
-    /// for a request during which only the kernel accesses the buffer.
+    /// Returns a raw pointer to the bytes, for passing to the kernel. No reference to the bytes is created,
+    /// so the kernel can have exclusive access during a request.
     pub(crate) fn start(&self) -> *mut u8 {
         self.start.as_ptr()
     }

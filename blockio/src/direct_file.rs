@@ -27,9 +27,11 @@ pub struct DirectFile {
 }
 
 impl DirectFile {
-    /// Opens the disk at `path`, following symlinks. Other file types are rejected without being opened, so
-    /// this never blocks on a FIFO or rewinds a tape. Opening a device can be slow. If `strict` is set,
-    /// regular files are rejected too.
+    /// Opens the block device or regular file at `path`, following symlinks. If `strict` is set, only a block
+    /// device is accepted. Opening a device can be slow.
+    ///
+    /// Any other type of file is rejected without being opened. So the call never blocks on a FIFO or rewinds
+    /// a tape.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -56,9 +58,9 @@ impl DirectFile {
     pub fn open_descriptor(holder: Holder, descriptor: i32, strict: bool) -> Result<Self, DescriptorError> {
         let copy = holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
         let opened = match fstat(&copy.fd) {
-            // Regular files in /proc and similar file systems report size 0, and they act with the
-            // credentials of the process that opens them. Reject empty files, so that another user cannot
-            // gain the privileges of this process.
+            // Reject an empty file from another user, because it may be in /proc or a similar file system.
+            // Such files report size 0 and act with the credentials of the process that opens them. Reopening
+            // one would let that user act with the privileges of this process.
             Ok(Stat { st_mode, st_size: 0, .. })
                 if !copy.same_user && FileType::from_raw_mode(st_mode) == FileType::RegularFile =>
             {
@@ -203,8 +205,8 @@ fn probe_sector_size(file: &OwnedFd, start: u64) -> Option<u32> {
     let mut buffer = AlignedBuf::new(MAX_SECTOR_SIZE as usize).ok()?;
     let mut sector = FILE_SECTOR_SIZE;
     while sector <= MAX_SECTOR_SIZE {
-        // Read one sector past `start`. `start` itself is aligned to every sector size, so a read there would
-        // not test the offset's alignment.
+        // Test the offset `start + sector`. A read at `start` would not test the offset's alignment, because
+        // `start` is aligned to every sector size.
         match pread(file, &mut buffer[..sector as usize], start + u64::from(sector)) {
             Err(Errno::INVAL) => sector *= 2,
             Err(_) => return None,

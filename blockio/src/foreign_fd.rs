@@ -15,7 +15,8 @@ const PIDFD_THREAD: PidfdFlags = PidfdFlags::from_bits_retain(libc::O_EXCL.unsig
 
 const KCMP_FILES: libc::c_int = 2;
 
-/// A thread that has passed the number of one of its file descriptors in a request.
+/// A thread that has made a request containing a file descriptor number. The number refers to a file that the
+/// thread has open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The thread ID in the PID namespace of the process that receives the request. The ID is looked up in

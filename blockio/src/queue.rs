@@ -26,9 +26,11 @@ pub trait Queue: fmt::Debug + Send {
     /// ENOMEM, ENFILE (too many disks), or EOPNOTSUPP (the queue does not support this device).
     fn add(&mut self, device: Arc<dyn Device>, room: Room) -> Result<DiskKey, Errno>;
 
-    /// Removes a disk. It produces no more completions, and its key is never reused. Requests in flight
-    /// continue, and the device is closed and its buffers are freed only when the last one completes.
-    /// Requests that have not been submitted yet may be dropped. An unknown key is ignored.
+    /// Removes a disk. The disk produces no more completions, and its key is never reused. An unknown key is
+    /// ignored.
+    ///
+    /// Requests that have not been submitted yet may be dropped, but requests in flight continue. After the
+    /// last request completes, the queue closes the device and frees the buffers.
     fn remove(&mut self, disk: DiskKey);
 
     /// Queues a read of `length` bytes at `offset`. The completion carries `tag`.

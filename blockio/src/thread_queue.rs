@@ -86,8 +86,8 @@ fn run_worker(
     let mut priority = IoPriority::current();
     for job in jobs {
         if mem::replace(&mut priority, job.priority) != job.priority {
-            // This should succeed, because the submitting thread already has this priority. Ignore a failure,
-            // because the request must run anyway.
+            // Ignore a failure to set the priority, because the request must run anyway. A failure is
+            // unlikely, since the submitting thread already has this priority.
             let _ = priority.apply();
         }
         let run = || match job.op {

@@ -62,8 +62,8 @@ struct Disk {
 
 #[derive(Debug)]
 struct RequestBuffer {
-    /// While `in_flight` is set, the kernel has exclusive access, so this code must neither reference nor
-    /// free the bytes.
+    /// While `in_flight` is set, only the kernel may access this buffer. The queue must then neither free it
+    /// nor create a reference to its bytes.
     buffer: ManuallyDrop<AlignedBuf>,
     in_flight: bool,
     /// Whether the buffer is in the table of registered buffers.
@@ -110,8 +110,8 @@ impl Uring {
             return Err(Errno::OPNOTSUPP);
         }
         let submitter = ring.submitter();
-        // The queue also works if the `register_*` calls below fail, as they can on older kernels or at a
-        // resource limit. Registered files and buffers only make I/O faster. The worker limit keeps many hung
+        // The three `register_*` calls below are optional, and can fail on older kernels or at a resource
+        // limit. Registering files and buffers makes I/O faster. Raising the worker limit keeps many hung
         // disks from delaying the others.
         let fixed_files = submitter.register_files_sparse(MAX_DISKS as u32).is_ok();
         // Register buffers only for root or if locked memory is unlimited. Registered buffers count as locked
@@ -269,8 +269,8 @@ impl Uring {
         if self.fixed_buffers {
             let entry =
                 libc::iovec { iov_base: request.buffer.start().cast(), iov_len: request.buffer.len() };
-            // SAFETY: the buffer stays allocated while its table entry is in use, because all requests that
-            // refer to it complete before it is freed.
+            // SAFETY: the buffer is freed only after all requests that use it have completed. So the buffer
+            // stays allocated while its table entry is in use.
             let result =
                 unsafe { self.ring.submitter().register_buffers_update(index as u32, &[entry], None) };
             request.fixed = result.is_ok();

@@ -18,7 +18,7 @@ use uo2cb_test_support::skip;
 const UID: u32 = 54_321;
 
 const FIRST_FD: i32 = 40;
-/// The other user's process keeps changing which of its open files this descriptor refers to.
+/// A descriptor in the other user's process. That process keeps redirecting it to different files.
 const SWAPPED_FD: i32 = 60;
 
 struct OtherUserProcess(libc::pid_t);
@@ -44,8 +44,8 @@ impl OtherUserProcess {
                 {
                     libc::_exit(1);
                 }
-                // Changing the UID made root the owner of this process's files in /proc. Give them back to
-                // the user.
+                // After a UID change, the files of this process in /proc belong to root. Make them belong to
+                // the new user.
                 libc::prctl(libc::PR_SET_DUMPABLE, 1);
                 let mut number = FIRST_FD;
                 for (path, flags) in &paths {
@@ -202,8 +202,8 @@ fn thread_with_unshared_fd_table() {
     });
 }
 
-/// The other user's process keeps replacing the descriptor, so it may refer to a different file at each
-/// access. `open_descriptor` must still open only a file that this user has open for writing.
+/// The other user's process keeps redirecting the descriptor to different files. Despite this race,
+/// `open_descriptor` must open only a file that the other user has open for writing.
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn swapping_the_descriptor_does_not_bypass_checks() {

@@ -1,10 +1,9 @@
-//! The context of one call on a tree, as it is passed to the state machines.
+//! The context that the state machines receive with each file system call.
 
 use crate::ids::{Caller, RequestId};
 use crate::time::Now;
 
-/// The context of a file system call on a tree: when it was made, by which process, and under which request
-/// id.
+/// The time, caller and request id of a file system call on configfs, sysfs or debugfs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call {
     /// The time of the call.

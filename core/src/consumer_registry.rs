@@ -26,13 +26,13 @@ pub(crate) struct Consumers {
     held: BTreeMap<ItemId, u32>,
 }
 
-/// The region and the local node that a consumer holds. Holding keeps them in use, as a mounted file system
-/// does.
+/// The region and the local node that a consumer holds. Both count as in use, as if a file system were
+/// mounted on the region.
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     region: ItemId,
-    /// The name of the region's heartbeat method. It is stored here because in global mode a held region can
-    /// be removed before the consumer unsubscribes.
+    /// The name of the region's heartbeat method, which is called when the consumer unsubscribes. The name
+    /// cannot be looked up then, because in global mode the region may already have been removed.
     method: &'static str,
     local: ItemId,
 }

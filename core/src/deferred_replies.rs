@@ -45,8 +45,8 @@ impl Pending {
         self.stopping.retain(|stopping| *stopping != request);
     }
 
-    /// Emits the replies that are ready, in request order. All events numbered below `delivered` have been
-    /// delivered.
+    /// Emits the replies that are ready, in request order. `delivered` is the number of the first event that
+    /// has not been delivered yet.
     pub(crate) fn send_ready_replies(&mut self, delivered: u64, actions: &mut VecDeque<Action>) {
         if self.answers.is_empty() {
             return;

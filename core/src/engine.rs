@@ -41,8 +41,8 @@ pub struct Config {
     /// Expose only the files that mainline kernels have. These kernels offer no choice of heartbeat method,
     /// so use this together with [`mainline_methods`](crate::heartbeat::mainline_methods).
     pub mainline: bool,
-    /// Whether the events and records that are sent to watchers are also logged, unless `logmask` denies
-    /// their subject. This option is intended for machine-readable logs.
+    /// Whether to also log the events and records that are sent to watchers. This option is intended for
+    /// machine-readable logs. A subject that `logmask` denies is still not logged.
     pub log_watched: bool,
     /// The kernel version to emulate.
     pub like: Release,
@@ -291,7 +291,8 @@ impl Engine {
         self.flush_replies();
         self.effects.push(Effect::StopRegions);
         self.run_effects(now, None);
-        // Stopping the regions has unblocked the removals that waited for a heartbeat cycle. Reply to them.
+        // Some rmdir calls may have been waiting for a heartbeat cycle. Reply to them, now that the regions
+        // have stopped.
         self.flush_replies();
         self.machines.stop_listening(now.mono, &mut self.effects);
         self.run_effects(now, None);

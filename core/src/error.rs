@@ -113,15 +113,15 @@ refusals! {
     TargetTooLong: ENAMETOOLONG, "the target path is longer than 4095 bytes or has a component longer than 255 bytes";
     /// The caller lacks search permission on a directory in the target path.
     TargetDenied: EACCES, "the caller lacks search permission on a directory in the target path";
-    /// The daemon cannot determine the caller's root or working directory, which it needs to resolve the
-    /// target.
+    /// The symlink's target cannot be resolved, because the daemon cannot determine the caller's root or
+    /// working directory.
     CallerHidden: EACCES, "cannot determine the caller's root or working directory";
     // Attributes
-    /// The attribute has no store method, or its mode has no write bit. This also applies to root
-    /// (`__configfs_open_file`).
+    /// The attribute has no store method, or its mode has no write bit. Even root cannot open such an
+    /// attribute for writing (`__configfs_open_file`).
     ReadOnly: EACCES, "the attribute is not writable";
-    /// Write to a sysfs file that has no store method (`kobj_attr_store`). Opening the file for writing
-    /// succeeds only after a chmod.
+    /// A write to a sysfs file that has no store method (`kobj_attr_store`). This error can occur only after
+    /// a chmod, because otherwise the file cannot be opened for writing.
     NoStore: EIO, "the file does not support writes";
     /// The attribute has no show method, or its mode has no read bit.
     WriteOnly: EACCES, "the attribute is not readable";
@@ -220,8 +220,8 @@ refusals! {
     /// The region is named after the UUID of an ocfs2 volume, but the device contains a different volume. The
     /// field is the UUID found on the device.
     OtherVolume(Uuid): EINVAL, "the region name does not match the UUID of the ocfs2 volume on the device";
-    /// Another node uses the device, and the two nodes run on different clocks. At least one of them is a
-    /// fast clock (a simulated clock that skips idle time).
+    /// Another node uses the device, but runs on a different clock. At least one of the two clocks is a fast
+    /// clock (a simulated clock that skips idle time).
     OtherClock: EBUSY, "the device is in use by a node on another clock; all nodes on a disk must share one fast clock, or all run in real time";
     /// The node runs on a fast clock (a simulated clock that skips idle time), but its disk is a block
     /// device, which other hosts could use in real time.
@@ -241,8 +241,8 @@ refusals! {
     LinkNotToNode: EPERM, "the target is not a node of this cluster";
     /// The symlink's target node has no number, so an event could not identify it.
     NodeUnnumbered: EINVAL, "the target node has no number yet";
-    /// A second symlink to the same node in one region. Removing either symlink would report the node as down
-    /// while it is still linked.
+    /// The region already has a symlink to this node. With two symlinks, removing one would report the node
+    /// as down although the other still exists.
     NodeLinked: EEXIST, "the node is already linked in this region";
     // Others
     /// An unknown value written to a logmask file.

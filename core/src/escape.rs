@@ -67,8 +67,8 @@ fn decode_escape<'a>(escape: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
     Some(rest)
 }
 
-/// Escapes the characters that are invisible or that change how other characters are displayed, in the form
-/// `\u{202e}`. Newlines and tabs are unchanged.
+/// Escapes the characters that are invisible or that change how other characters are displayed. An escape
+/// looks like `\u{202e}`. Newlines and tabs are unchanged.
 pub fn escape_control_chars(text: &str) -> Cow<'_, str> {
     escape_invisible(text, |out, ch| out.extend(ch.escape_unicode()))
 }
@@ -130,8 +130,9 @@ fn is_visible(ch: char) -> bool {
     }
 }
 
-/// Whether an invisible character legitimately shapes its neighbors, as joiners and variation selectors do in
-/// some scripts and in emoji. In any other context it could hide text.
+/// Whether the invisible character `ch` has a legitimate use between `before` and `after`. Joiners and
+/// variation selectors shape their neighbors in some scripts and in emoji. Anywhere else, they could hide
+/// text.
 fn is_legitimate_joiner(before: char, ch: char, after: Option<char>) -> bool {
     let is_emoji = |ch| matches!(ch, '\u{a9}' | '\u{ae}' | '\u{203c}'..='\u{3299}' | '\u{fe0f}' | '\u{1f000}'..='\u{1faff}');
     let is_joining = |ch| matches!(ch, '\u{600}'..='\u{109f}' | '\u{1780}'..='\u{18af}') || is_emoji(ch);

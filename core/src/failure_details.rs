@@ -27,8 +27,8 @@ pub(crate) fn error_context(
     machines: &StateMachines,
     consumers: &Consumers,
 ) -> Option<String> {
-    // `item` is the directory that the call acts on or creates an entry in. `value` is the written data or
-    // the entry's name.
+    // For a store or an rmdir, `item` is the directory that the call acts on. For other calls, `item` is the
+    // parent of the new entry. `value` is the written data or the entry's name.
     let (item, value, target) = match *op {
         Op::Store { item, data, .. } => (item, data, None),
         Op::Mkdir { dir, name } | Op::Forbidden { dir, name, .. } => (dir, name, None),
@@ -38,8 +38,8 @@ pub(crate) fn error_context(
         },
         Op::Symlink { dir, name, target } => match target {
             Ok(Object::Dir(target)) => (dir, name, Some(target)),
-            // The driver could not resolve the symlink's target. Use the driver's explanation only if the
-            // call failed for that reason. One of the tree's own checks may have failed first.
+            // The driver could not resolve the symlink's target, and has explained why. Use that explanation
+            // only if the errors match, because the call may have failed an earlier check in the tree.
             Err(no_target) if no_target.refusal == refusal => return no_target.detail.map(Into::into),
             Ok(Object::Attribute(..) | Object::Link(_)) | Err(_) => (dir, name, None),
         },

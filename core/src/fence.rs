@@ -41,9 +41,8 @@ pub enum FenceReason {
         /// The time since the last successful heartbeat.
         silent: Duration,
     },
-    /// o2net has failed, so peers see this node's heartbeat but cannot reach it. If this node kept running, a
-    /// peer could self-fence instead. That applies to peers that run the kernel's o2cb and have a file system
-    /// mounted.
+    /// o2net has failed, so peers see this node's heartbeat but cannot connect to it. This node self-fences
+    /// so that no peer does. A peer is at risk if it runs the kernel's o2cb and has a file system mounted.
     Network { what: String },
     /// This node lost its connections to too many live nodes.
     Quorum(Decision),

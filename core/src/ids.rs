@@ -43,8 +43,8 @@ pub enum ConnectionId {
     Accepted(u64),
 }
 
-/// The process that made a request. It is named in the log, and the driver resolves file descriptors and
-/// paths relative to it.
+/// The process that made a request. Log messages name this process. The driver also needs it to resolve the
+/// file descriptors and paths in the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Caller {
     /// The thread id in the daemon's PID namespace, or 0 if the caller is outside that namespace.

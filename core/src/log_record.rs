@@ -201,7 +201,7 @@ impl Note {
     }
 }
 
-/// The trace record of a call includes the call's duration if it is at least this long.
+/// If a call takes at least this long, its trace record includes the duration.
 const SLOW_CALL_THRESHOLD: Duration = Duration::from_millis(100);
 
 fn write_call(f: &mut fmt::Formatter<'_>, call: &str, path: &[u8], value: Option<&[u8]>) -> fmt::Result {

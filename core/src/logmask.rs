@@ -4,9 +4,10 @@ use crate::error::Refusal;
 use crate::tree::{Attribute, files};
 
 files! {
-    /// The subject of a log message. Each subject has a file in `logmask`, and the files are listed in
-    /// reverse order, as in the kernel. uo2cb logs nothing for most subjects, so writing to their files has
-    /// no effect on the log.
+    /// The subject of a log message. Each subject has a file in the directory `logmask`. The directory lists
+    /// the variants from last to first, which gives the kernel's order.
+    ///
+    /// uo2cb logs nothing for most subjects, so writing to their files has no effect on the log.
     pub enum Subject {
         DlmMaster = Attribute::read_write("DLM_MASTER"),
         DlmDomain = Attribute::read_write("DLM_DOMAIN"),

@@ -34,7 +34,8 @@ impl FaultSchedule {
     }
 
     /// Returns the faults for the next request, which arrives `elapsed` after the start of the script. Delays
-    /// from several rules add up. If several replacement faults match, the first one in the script wins.
+    /// from several rules add up. Faults other than a delay or a hang replace the real I/O. If several of
+    /// those match, the first one in the script wins.
     pub(super) fn next(&mut self, op: Op, elapsed: Duration) -> RequestFaults {
         let mut faults = RequestFaults::default();
         for state in &mut self.0 {

@@ -140,7 +140,8 @@ fn parse_rule(text: &str) -> Result<Rule, ScriptError> {
         None => (fault, None),
     };
     let invalid = |why| Err(ScriptError::new(part, why));
-    // If the fault has no value of its own, the text after `=` is `read`, `write` or the WHEN condition.
+    // `eio`, `hang`, `lost` and `stale` take no argument. For these faults, the text after `=` is `read`,
+    // `write` or the WHEN condition.
     let (only, when_value) = match value {
         Some("read") => (Some(Op::Read), None),
         Some("write") => (Some(Op::Write), None),

@@ -108,8 +108,8 @@ pub(crate) struct Delivery {
     /// The consumers whose acknowledgement is outstanding. The list has more than one entry only after a
     /// consumer was slow. All entries have the same priority.
     running: Vec<Running>,
-    /// The time at which the running consumer starts to count as slow. `None` if no consumer is running, if
-    /// it has no timeout, or if it already counts as slow.
+    /// The time at which the first consumer in `running` starts to count as slow. `None` if that consumer is
+    /// already slow or has no timeout, or if `running` is empty.
     slow_at: Option<Instant>,
     /// Whether delivery of the event at the head of the queue has begun, so that `remaining` is filled.
     head_started: bool,
@@ -139,8 +139,8 @@ impl Delivery {
 
     /// Queues the event for an up/down transition.
     ///
-    /// If `wants_copy` is set, returns the event as a callback with [`Scope::Everything`] sees it. The result
-    /// is `None` if that scope does not include the event.
+    /// If `wants_copy` is set, returns a copy of the event in the form used for [`Scope::Everything`]. There
+    /// is no copy if that scope does not include the event.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
         let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
         let reporting = (whole || telling == Telling::Regions).then_some(telling);
@@ -248,8 +248,8 @@ impl Delivery {
         }
     }
 
-    /// The time of the next timer. A timer either ends a consumer's timeout, or starts the next callback
-    /// while a slow consumer is still running.
+    /// The time of the next timer. A timer fires at each running consumer's deadline. A timer also fires when
+    /// a consumer starts to count as slow, if the next callback may run concurrently.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let deadlines = self.running.iter().filter_map(|running| running.deadline);
         let slow = self.slow_at.filter(|_| self.next_may_run_concurrently());

@@ -16,9 +16,8 @@ use crate::quorum::NodeChange;
 use crate::time::Now;
 
 impl Engine {
-    /// Runs the expired timers of the heartbeat methods, o2net and quorum. If a timer is due, the engine
-    /// calls this before it handles an input. A process that was paused for too long must detect the pause
-    /// before it does anything else.
+    /// Runs the expired timers of the heartbeat methods, o2net and quorum. The engine runs them before it
+    /// handles an input, so that a process detects a long pause before it does anything else.
     pub(super) fn run_due_timers(&mut self, now: Now) {
         if self.rate_limiter.next_timeout().is_some_and(|due| due <= now.mono) {
             self.rate_limiter.take_due(now.mono).into_iter().for_each(|note| self.note(note));
@@ -111,8 +110,8 @@ impl Engine {
                 self.machines.net.register(kind, limit, user);
             }
             Effect::HandleNothing(user) => self.machines.net.unregister(user),
-            // The node may already be heartbeating, but o2net could not connect to it before it was
-            // configured.
+            // If the node is already heartbeating, report it to o2net now. o2net could not connect to the
+            // node while it had no number.
             Effect::NodeNumbered(node) => {
                 if self.machines.heartbeat.layer.check_node_status(None, node) {
                     self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.heartbeat_up(node, cx));
@@ -163,8 +162,10 @@ impl Engine {
     }
 
     /// Announces that a node joined or left a region. Quorum is notified first, then o2net, and then the
-    /// event is queued for external consumers. Other code relies on this order. Only the call that caused the
-    /// event waits for the consumers' acknowledgements.
+    /// event is queued for external consumers. Other code relies on this order.
+    ///
+    /// This function does not wait for the consumers. Only the reply to the call that caused the event waits
+    /// for their acknowledgements.
     fn dispatch_edge(&mut self, now: Now, edge: NodeEdge) {
         if edge.whole {
             let (node, effects) = (edge.node.num, &mut self.effects);
@@ -211,7 +212,8 @@ impl Engine {
         });
     }
 
-    /// Self-fences this node. All further writes are dropped, and only log records precede the fence action.
+    /// Self-fences this node and drops all further writes. The driver receives the fence action before every
+    /// other pending action except log records.
     fn fence(&mut self, reason: FenceReason) {
         if matches!(self.lifecycle, Lifecycle::Stopped | Lifecycle::Fenced) {
             return;

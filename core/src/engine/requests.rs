@@ -113,14 +113,14 @@ impl Engine {
             views.finish_removal(machines, effects, consumers, item, Call { now, caller, request });
             Some(request)
         });
-        // If an rmdir has just finished, report the tree changes as made by that rmdir. The driver then does
-        // not invalidate the kernel's caches. The kernel already knows about these changes, and an
-        // invalidation would block on the locks that the rmdir holds.
+        // If an rmdir has just finished, attribute the tree changes to that rmdir. This keeps the driver from
+        // invalidating the kernel's caches, which would block on the locks that the rmdir holds. No
+        // invalidation is needed, because the kernel already knows about these changes.
         self.drain_effects(now, removal);
         let result = result.map(|()| Reply::Tree(Answer::Stored(length)));
         if self.consumers.delivery.has_each_region_callback() {
-            // Complete the write only after the consumers have received the events that starting the region
-            // caused. The writing process may rely on that in its next step.
+            // Starting a region causes events. Reply only after the consumers have received them, because the
+            // writing process may rely on that in its next step.
             self.reply_after_delivery(now, self.consumers.delivery.delivered(), request, result);
         } else {
             self.reply(request, result);
@@ -159,13 +159,13 @@ impl Engine {
         self.reply_or_defer(now, events, request, result);
     }
 
-    /// The part of `reply_after_delivery` for the case that events are queued or regions are stopping.
+    /// The slow path of `reply_after_delivery`. It runs when events are queued or regions are stopping.
     #[inline(never)]
     fn reply_or_defer(&mut self, now: Now, events: u64, request: RequestId, result: Result<Reply, Refusal>) {
         let queued = self.consumers.delivery.next_number();
         if queued > events {
-            // Start the delivery now. That drops the events that have no consumer, so the call does not wait
-            // for them.
+            // Start the delivery before deciding whether the call must wait. The delivery drops events that
+            // have no consumer, and the call need not wait for those.
             self.deliver(now);
         }
         let delivered = queued == events || self.consumers.delivery.delivered() >= queued;

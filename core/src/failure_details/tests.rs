@@ -21,7 +21,8 @@ fn assert_logged(harness: &mut Harness, line: &str) {
     harness.log.clear();
 }
 
-/// For each line, performs the call that the line starts with and asserts that the whole line is logged.
+/// Each of `lines` is an expected log message that begins with a call, such as `mkdir PATH`. Performs each
+/// call, and asserts that its message is logged.
 #[track_caller]
 fn assert_calls_log(harness: &mut Harness, lines: &[&str]) {
     harness.log.clear();
@@ -115,7 +116,8 @@ fn message_names_the_conflicting_item() {
     );
 }
 
-/// This message is the only hint for a user who forgot to select the user heartbeat.
+/// A symlink fails if the user forgot to select the `user` heartbeat method. The log message must name the
+/// option, because the user gets no other hint.
 #[test]
 fn symlink_in_disk_region_suggests_user_mode() {
     let mut harness = unconfigured();

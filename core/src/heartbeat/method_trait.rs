@@ -132,7 +132,7 @@ pub trait Method: AsAny + Debug + Send {
     }
 
     /// Handles the creation of a symlink from a region to a node of the same cluster. It is called only if
-    /// the `Kind` that `region` returns allows symlinks.
+    /// the item type returned by `Method::region` allows symlinks.
     fn allow_link(
         &mut self,
         cx: Context<'_>,
@@ -196,8 +196,8 @@ pub trait Method: AsAny + Debug + Send {
     /// returns.
     fn timeout(&mut self, cx: Context<'_>) {}
 
-    /// The time at which to call [`timeout`](Self::timeout) next. The engine caches the result after each
-    /// input, so it may change only in a method that takes `&mut self`.
+    /// The time at which to call [`timeout`](Self::timeout) next. The result may change only during a call
+    /// that takes `&mut self`, because the engine caches it after each input.
     fn next_timeout(&self) -> Option<Instant> {
         None
     }

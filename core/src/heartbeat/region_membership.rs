@@ -143,11 +143,12 @@ impl Layer {
         self.fill_node_map(region).contains(node)
     }
 
-    /// The nodes to report as up to a new consumer of `held`, or of all regions if `held` is `None`.
+    /// The nodes to report as up to a new consumer. `held` is the consumer's region, or `None` if the
+    /// consumer subscribes to all regions.
     ///
-    /// Some methods, such as `disk`, send an up event only when a node joins its first region. A node that is
-    /// already up elsewhere then joins `held` without an event. So for these methods, the result lists the
-    /// nodes that are up in any of their regions.
+    /// Some methods, such as `disk`, send an up event only when a node joins its first region. If a node is
+    /// already up in another region, it later joins `held` without an event. So for such a method, the result
+    /// lists the nodes that are up in any region of the method.
     pub(crate) fn initial_node_map(&self, held: Option<ItemId>) -> Vec<Up> {
         let (mut up, mut reports_nodes) = (Vec::new(), false);
         let entry = |region, member: &UpNode| Up { region, node: member.node.clone(), since: member.since };
@@ -199,8 +200,8 @@ impl Layer {
         let left = self.live.leave(num);
         let whole = left.as_ref().is_some_and(|(_, last)| *last);
         if let (Telling::Nodes, Some((first, _))) = (region.telling, left) {
-            // Use the name from the node's up event, because consumers know it by that name. Its directory
-            // may have been removed since.
+            // Consumers know the node by the name in its up event, so use that name. The node's directory may
+            // have been removed since that event.
             name = first;
         }
         let (node, region, telling) = (NodeName { num, name }, region.to_region_name(), region.telling);

@@ -19,22 +19,24 @@ use core::time::Duration;
 use super::disk::{Block, Found, PERIOD, next_seq};
 use crate::ids::{NodeNum, NodeSet};
 
-/// The dead threshold to configure in the kernel. The kernel's 16-bit counter of missed heartbeats never
-/// reaches it, so peers stay live during a pause in the synthetic heartbeats. The write timeout and the
-/// quorum delay grow with the threshold, so in practice neither makes the kernel self-fence.
+/// The dead threshold to configure in the kernel. The value is too large for the kernel's 16-bit counter of
+/// missed heartbeats. So peers stay live during a pause in the synthetic heartbeats.
+///
+/// The value also makes the write timeout and the quorum delay very long. In practice, these timers never
+/// make the kernel self-fence.
 pub const DEAD_THRESHOLD: u32 = 1_000_000;
 /// [`DEAD_THRESHOLD`] in milliseconds, as stored in the blocks.
 const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
 /// The interval at which to call [`SyntheticHeartbeat::step`]. It is a quarter of the heartbeat period, so
 /// that the kernel finds new blocks in every cycle.
 pub const STEP: Duration = Duration::from_millis(PERIOD.as_millis() as u64 / 4);
-/// How many kernel heartbeats must pass between a node becoming live and the write of its final block. The
-/// kernel must read the node's slot once more in between. One heartbeat is not enough, because it may have
-/// started before the node became live.
+/// After a node becomes live, its final block must wait for this many kernel heartbeats. The wait ensures
+/// that the kernel reads the node's slot once more. One heartbeat is not enough, because it may have started
+/// before the node became live.
 const MIN_KERNEL_BEATS_BEFORE_LEAVE: u32 = 2;
 
-/// The observed state of the kernel's heartbeat. Read `live` before `seq`, so that no heartbeat from before a
-/// node became live is counted as one after it.
+/// The observed state of the kernel's heartbeat. Read `live` before `seq`. Otherwise a heartbeat that
+/// happened before a node became live could be counted as a later one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Kernel {
     /// The nodes that are live in the region, from `livenodes` in its debugfs directory.
@@ -58,9 +60,9 @@ pub struct SyntheticHeartbeat {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// Each step writes a new block with this generation. `beats_left` is the number of kernel heartbeats
-    /// that must pass before the final block may be written. It is `None` until the kernel sees the node as
-    /// live.
+    /// The node is heartbeating. Each call to `step` generates a new block with this generation. The final
+    /// block must wait until the kernel has heartbeated `beats_left` more times. `beats_left` is `None` until
+    /// the kernel sees the node as live.
     Beating { generation: u64, beats_left: Option<u32> },
     /// The final block has been written, but the kernel still sees the node as live.
     Leaving,
@@ -92,9 +94,9 @@ impl SyntheticHeartbeat {
         beating.map(|(node, _)| *node).collect()
     }
 
-    /// Takes the kernel's state and the nodes that are up in the tree, and returns the blocks to write. The
-    /// caller writes each block to the slot of its node. If any write fails, start over with
-    /// [`resume`](Self::resume).
+    /// Returns the next blocks to write. `kernel` is the kernel's current state, and `up` lists the nodes
+    /// that are up in uo2cb's tree. The caller writes each block to the slot of its node. If any write fails,
+    /// start over with [`resume`](Self::resume).
     #[must_use]
     pub fn step(&mut self, unix: Duration, kernel: Kernel, up: NodeSet) -> Vec<Block> {
         let beats = u32::from(kernel.seq != self.kernel.seq);
@@ -144,8 +146,8 @@ mod tests {
     const OWN: u8 = 1;
     const NODES: u8 = 4;
 
-    /// A model of a kernel, its disk, the tree and the daemon between them. Each advances in small steps that
-    /// can interleave in any order.
+    /// A model of a kernel, its disk, the configfs tree and the daemon. These parts advance in small steps
+    /// that can interleave in any order.
     struct Sim {
         disk: [Block; NODES as usize],
         slots: [Slot; NODES as usize],
@@ -155,8 +157,8 @@ mod tests {
         live: NodeSet,
         up: NodeSet,
         synthetic: SyntheticHeartbeat,
-        /// The daemon's current step: the live nodes if it has already read them, and the blocks that it has
-        /// yet to write.
+        /// The progress of the daemon's current step. The first field holds the kernel's live nodes, once the
+        /// daemon has read them. The second field holds the blocks that are still to be written.
         daemon_step: (Option<NodeSet>, Vec<Block>),
         /// For each node, the up/down changes in the tree that the kernel has not yet mirrored.
         pending_changes: [Vec<bool>; NODES as usize],

@@ -2,10 +2,12 @@
 //! symlinks from region/NODE to node/NODE. There is no quorum, fencing or timeout, because userspace makes
 //! those decisions.
 //!
-//! To protect consumers, this method rejects two cases that the historical kernel code left to its callers.
-//! One is a link to a node without a number, which no event could identify. The other is a second link to the
-//! same node in one region, because removing either link would report a node as down while it is still
-//! linked.
+//! To protect consumers, this method rejects two kinds of symlink. The historical kernel code relied on its
+//! callers to avoid them.
+//!
+//! - A symlink to a node without a number. No event could identify that node.
+//! - A second symlink to the same node in one region. Removing one symlink would report the node as down
+//!   although the other still exists.
 
 use super::method_trait::{Context, Method};
 use crate::entry_name::Name;
@@ -43,7 +45,8 @@ impl Method for User {
     }
 
     fn drop_region(&mut self, _: Context<'_>, _: ItemId) {
-        // There is nothing to do. rmdir fails while a region contains symlinks, so no node is up in this one.
+        // No node is up in the region, because rmdir fails while it contains symlinks. So there is nothing to
+        // do.
     }
 
     fn allow_link(

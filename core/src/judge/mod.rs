@@ -4,9 +4,9 @@
 //! A node becomes a **member** of a region when it creates a symlink to itself in that region of its own
 //! tree. It stays a member until it removes that link or terminates.
 //!
-//! Most rules follow from one invariant: **any two members of a region have links for each other, each
-//! created since the other node last booted.** The invariant is checked at every event, and needs neither
-//! time limits nor cooperation from the stack. Its violations are classified as [`Violation::Alive`],
+//! Most rules follow from one invariant: **any two members of a region have links for each other, and each
+//! link was created after its target last booted.** The invariant is checked at every event, and needs
+//! neither time limits nor cooperation from the stack. Its violations are classified as [`Violation::Alive`],
 //! [`Violation::Unknown`] and [`Violation::FormerLife`].
 //!
 //! Liveness goals are checked only on request. See [`Checker::expect`].
@@ -76,13 +76,11 @@ pub struct Verdict {
 pub enum Violation {
     /// Member `by` removed its link for `of`, although `of` is still a live member.
     Alive { by: NodeNum, of: NodeNum },
-    /// A link was missing when a node joined: either the joining node had no link for a member, or a member
-    /// had no link for the joining node. `came` is the joining node, `by` is the node that lacked the link,
-    /// and `of` is the link's target.
+    /// When node `came` joined, node `by` had no link for node `of`. One of those two nodes is `came`, and
+    /// the other was already a member.
     Unknown { came: NodeNum, by: NodeNum, of: NodeNum },
-    /// A link was stale when a node joined: it was created before its target last booted. This is a violation
-    /// only if the target was a member before that boot. `came` is the joining node, `by` is the node that
-    /// has the link, and `of` is the link's target.
+    /// When node `came` joined, node `by` had a stale link for node `of`. A link is stale if it was created
+    /// before `of` last booted. This is a violation only if `of` was a member before that boot.
     FormerLife { came: NodeNum, by: NodeNum, of: NodeNum },
     /// A liveness goal was not reached in time. The list has the unmet conditions.
     Late(Aim, Vec<Lack>),

@@ -62,8 +62,8 @@ impl Region {
         if evicts_live_member { Vec::from([Violation::Alive { by: on, of }]) } else { Vec::new() }
     }
 
-    /// Replaces a node's links after a period in which its changes could not be observed. The links' creation
-    /// times are unknown, so they are assumed to refer to the current incarnations.
+    /// Replaces a node's links after a period in which the node could not be observed. It is unknown when the
+    /// links were created. So each link is assumed to refer to the current incarnation of its target.
     pub(super) fn replace_links(
         &mut self,
         on: NodeNum,

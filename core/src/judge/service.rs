@@ -84,16 +84,16 @@ pub enum Violation {
     /// Split brain. These services were active, or promoted, on more nodes than allowed. `since` is the start
     /// of the first overlap and `time` is the total duration.
     Twice { services: Vec<usize>, promoted: bool, on: NodeSet, since: Instant, time: Duration },
-    /// The isolated node (`by`) fenced other nodes (`of`). With different timing, the same fence could have
-    /// left all nodes powered off. This violation is ranked as worse than `AllDead`.
+    /// The isolated node (`by`) fenced other nodes (`of`). This violation ranks as worse than `AllDead`. With
+    /// different timing, such a fence can also leave all nodes powered off.
     Minority { by: NodeNum, of: NodeSet },
     /// A fencing race left all nodes powered off at the same time.
     AllDead(Vec<Fence>),
     /// A fencing loop, in which a fenced node rebooted and fenced another node.
     Loop(Vec<Fence>),
-    /// No failover. These services ran before the fault, but were down at one of two checks: when the fault
-    /// healed, or once the cluster had stabilized. `promoted` is true if the missing role is the promoted
-    /// one. `back` is true if the services were running in the end.
+    /// No failover. These services ran before the fault. They were down when the fault healed, or after the
+    /// cluster had stabilized. `promoted` is true if the missing role is the promoted one. `back` is true if
+    /// the services were running in the end.
     Nobody { services: Vec<usize>, promoted: bool, back: bool },
     /// The cluster did not stabilize after the fault.
     Rest,
@@ -144,12 +144,13 @@ pub struct Checker {
     /// The split brains so far. The key is the service's index and whether the role is promoted. The value is
     /// the nodes involved, the start of the first overlap, and the total duration.
     split_brain: BTreeMap<(usize, bool), (NodeSet, Instant, Duration)>,
-    /// For each role that was running before the fault, the start of its current outage, or `None` while it
-    /// is running. The key is the service's index and whether the role is promoted.
+    /// The start of each role's current outage, or `None` while the role is running. The map has only the
+    /// roles that ran before the fault. The key is the service's index and whether the role is promoted.
     down_since: BTreeMap<(usize, bool), Option<Instant>>,
     /// The longest completed outage of each service.
     downtime: BTreeMap<usize, Duration>,
-    /// The roles that were down when the fault healed. Each entry is a key of `down_since`.
+    /// The roles that were down when the fault healed. Each entry is the service's index and whether the role
+    /// is promoted.
     not_failed_over: BTreeSet<(usize, bool)>,
 }
 
@@ -344,7 +345,7 @@ impl Checker {
         &self.fences
     }
 
-    /// Whether there is a fencing loop, because a fenced node has rebooted and fenced another node.
+    /// Whether a fencing loop has occurred, in which a fenced node rebooted and fenced another node.
     pub fn goes_on(&self) -> bool {
         self.fencing_loop
     }
@@ -395,7 +396,8 @@ impl Checker {
         for ((promoted, back), services) in no_failover {
             violations.push(Violation::Nobody { services, promoted, back });
         }
-        // A fault that precedes the first boot may keep the services from starting until it is healed.
+        // Report the services that never started. If the fault began before the first boot, report them only
+        // after it has healed, because the fault may keep them from starting.
         let never: Vec<_> = self.never().filter(|at| self.services[*at].expected).collect();
         if !never.is_empty() && (!before_first_boot || self.healed) {
             violations.push(Violation::Start(never));

@@ -227,7 +227,7 @@ fn observation_gap_causes_no_violation() {
     let mut checker = two_members();
     checker.handle(at_ms(0), Event::Ended(node(2)));
     checker.handle(at_ms(0), Event::Started(node(2)));
-    // During the gap, node 1 recreated its link for node 2, and node 2 joined.
+    // While the nodes could not be observed, node 1 recreated its link for node 2, and node 2 joined.
     let all = |nodes: &[u8]| nodes.iter().map(|of| (name("R"), node(*of))).collect();
     checker.handle(at_ms(1), Event::Found(node(1), all(&[1, 2])));
     checker.handle(at_ms(1), Event::Found(node(2), all(&[1, 2])));

@@ -31,15 +31,15 @@ pub struct Group {
     ring: Option<Ring>,
     nodes: BTreeSet<u32>,
     ring_has_all_nodes: bool,
-    /// The time of the last disturbance: this node entered a quorate ring, or a member died. `None` in a ring
-    /// without quorum.
+    /// The time at which this node entered a quorate ring or a member last died, whichever is later. `None`
+    /// in a ring without quorum.
     stable_since: Option<Instant>,
     /// The last notification from the quorum service: a ring, and whether that ring is quorate.
     quorum: Option<(Ring, bool)>,
     /// Each member with the last [`View`] that it has sent.
     members: BTreeMap<Member, Option<View>>,
-    /// The members that have not yet sent a view and that started on a node already in this ring. They cannot
-    /// have evicted this node.
+    /// The newly started members that have not yet sent a view. Their nodes were already in this ring, so
+    /// these members cannot have evicted this node from another ring.
     newcomers: BTreeSet<Member>,
     links: BTreeMap<u32, Link>,
     dead: BTreeSet<Incarnation>,
@@ -49,7 +49,7 @@ pub struct Group {
     /// report. An entry stays until the incarnation is fenced, even if the members that reported it have
     /// left.
     awaiting_fence: BTreeMap<Incarnation, Instant>,
-    /// Whether some node that this node has not linked may have been up until recently.
+    /// Whether a node may have been up recently although this node has no link for it.
     may_have_unknown_members: bool,
     /// The members that have stayed in the same ring as this node ever since they sent their view. They
     /// cannot have evicted this node.
@@ -145,7 +145,8 @@ impl Group {
     pub fn handle(&mut self, now: Instant, input: Input) {
         match input {
             Input::Members { members, left, joined } => {
-                // Ignore the deaths of newcomers. A process that had only just joined cannot have been up.
+                // Ignore the deaths of `newcomers`. These processes never sent a view, so they cannot have
+                // been up.
                 let mut died = left
                     .iter()
                     .filter(|(gone, how)| *how != Departure::Left && !self.newcomers.contains(gone));
@@ -248,21 +249,21 @@ impl Group {
         match message {
             Message::View(view) => {
                 let sender = Incarnation { node: from.node, number: view.number };
-                // A view cannot evict anyone if an earlier view in the same ring declared its sender dead.
-                // This decides who survives a partition under Corosync's `two_node` option, where both nodes
-                // keep quorum and declare each other dead. Both receive the views in the same order, so they
-                // agree that the first view wins.
+                // Ignore the view's `dead` list if an earlier view in the same ring declared the sender dead.
+                // This rule picks the survivor of a partition under Corosync's `two_node` option. With that
+                // option, both nodes keep quorum and declare each other dead. They receive the views in the
+                // same order, so they agree that the first view wins.
                 let mut earlier = self.members.values().flatten().filter(|other| other.ring == view.ring);
-                // Ignore the deaths listed in a view from an earlier ring. Its sender will send a new view in
-                // the current ring.
+                // Also ignore the `dead` list if the view is from an earlier ring. The sender will send a new
+                // view in the current ring.
                 let may_evict =
                     self.ring == Some(view.ring) && !earlier.any(|other| other.dead.contains(&sender));
                 if !self.members.contains_key(&from) {
                     return;
                 }
-                // If the fence policies differ, the member that joined later gives up. This node is the later
-                // one if it is still joining and the sender is not in `newcomers`. A sender in `newcomers`
-                // detects the mismatch itself.
+                // If the fence policies differ, the member that joined later gives up the region. A sender in
+                // `newcomers` joined after this node, and detects the mismatch itself. Any other sender
+                // counts as earlier if this node is still joining.
                 if view.fence != self.fence && self.phase == Phase::Joining && !self.newcomers.contains(&from)
                 {
                     return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
@@ -329,7 +330,7 @@ impl Group {
         }
     }
 
-    /// Removes this node's own link, which notifies every local consumer, and then leaves the group. The
+    /// Removes this node's own link and then leaves the group. The removal notifies every local consumer. The
     /// links for other nodes stay, because removing them would declare those nodes dead.
     fn begin_departure(&mut self, reason: Option<Reason>) {
         if matches!(self.phase, Phase::Ending(_) | Phase::Ended(_)) {
@@ -431,8 +432,8 @@ impl Group {
         self.has_established_views() && self.newcomers.is_empty()
     }
 
-    /// Like `is_complete`, but ignores newcomers. They cannot have evicted this node, so a newcomer that
-    /// sends no view must not make this node give up.
+    /// Like `is_complete`, but does not require a view from `newcomers`, because they cannot have evicted
+    /// this node.
     fn has_established_views(&self) -> bool {
         self.all_established_current(|_| false)
     }
@@ -459,9 +460,9 @@ impl Group {
         view.link_state(self.incarnation) == Some(Seen::Up)
     }
 
-    /// Restarts the `Fence::Wait` time of every dead incarnation when dropped nodes return to the ring. A
-    /// supposedly dead incarnation may have been up until now, in a separate ring with those nodes. So it
-    /// needs the full time to give up.
+    /// Restarts the `Fence::Wait` time of every dead incarnation when dropped nodes return to the ring. The
+    /// returning nodes may have been in a separate ring with an incarnation that counts as dead here. That
+    /// incarnation may have been up until now, so it needs the full time to give up the region.
     fn restart_waits_after_merge(&mut self, now: Instant) {
         let dropped = core::mem::take(&mut self.dropped_nodes);
         if dropped.iter().any(|node| self.nodes.contains(node)) {
@@ -491,8 +492,9 @@ impl Group {
     }
 
     fn remove_links(&mut self) {
-        // A dead incarnation also counts as fenced if a member that is up no longer has a link for it. That
-        // member may have learned of the fence while this node was partitioned.
+        // The views of members that are up can also prove a fence. If such a view has no link for a dead
+        // incarnation, the incarnation counts as fenced. The view's sender may have learned of the fence
+        // while this node was partitioned.
         let up_views: Vec<_> =
             if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
         // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
@@ -526,8 +528,8 @@ impl Group {
     }
 
     fn retry_links(&mut self, now: Instant) {
-        // If the creation of this node's own link failed, drop the link instead of retrying it. A member may
-        // have died in the meantime, so `link_self` must check its conditions again.
+        // If creating this node's own link failed, leave the retry to `link_self` by forgetting the link. A
+        // member may have died in the meantime, so the conditions in `link_self` must be checked again.
         let own = self.links.get(&self.own.node).map(|link| link.state);
         if matches!(own, Some(LinkState::Failed(retry_at)) if now >= retry_at) {
             self.links.remove(&self.own.node);
@@ -547,8 +549,8 @@ impl Group {
         }
     }
 
-    /// Forgets the dead incarnations that can no longer reappear in the group. An incarnation cannot reappear
-    /// once its node is in the ring without that incarnation being a member.
+    /// Forgets the dead incarnations that can no longer reappear in the group. An incarnation is gone for
+    /// good if its node is in the ring but the incarnation is not a member.
     fn forget_dead(&mut self) {
         let incarnations: Vec<_> = self.member_incarnations().map(|(_, incarnation)| incarnation).collect();
         let (nodes, links) = (&self.nodes, &self.links);
@@ -592,8 +594,8 @@ impl Group {
     fn link_self(&mut self, now: Instant) {
         let waits =
             !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
-        // Do not link this node on an expired lease. `decide` checks the lease only once this node has its
-        // own link.
+        // This node must not link itself if its lease has expired. The check is needed here, because `decide`
+        // checks the lease only after this node has its own link.
         let lease_expired = self.lease.is_some_and(|lease| now >= lease.expiry());
         if self.phase != Phase::Joining || waits || lease_expired || self.unknown_nodes_may_be_up() {
             return;
@@ -601,9 +603,9 @@ impl Group {
         self.link(self.incarnation, self.own.pid);
     }
 
-    /// Whether nodes that this node has no record of may still be up. This node gives them the `Fence::Wait`
-    /// time to give up the region, and then waits for one more lease renewal. The renewal shows that this
-    /// node was not partitioned, so it has not missed any node that joined.
+    /// Whether unknown nodes may still be up. This node gives such nodes the `Fence::Wait` time to give up
+    /// the region, and then waits for one more lease renewal. The renewal shows that this node was not
+    /// partitioned, so it has not missed any node that joined.
     fn unknown_nodes_may_be_up(&self) -> bool {
         let (Fence::Wait(time), Some(lease), Some(since)) = (self.fence, self.lease, self.stable_since)
         else {
@@ -650,8 +652,9 @@ impl Group {
 /// Tracks the deaths of members that this node has not linked. This node must wait until those members are
 /// fenced before it links itself.
 impl Group {
-    /// Starts waiting for the fence of dead members that had linked themselves, or had begun to, but that
-    /// this node never linked. Call this before the views of the dead members are discarded.
+    /// Starts waiting for the fence of dead members that this node never linked. A member counts only if its
+    /// last view shows that it had at least begun to link itself. Call this before the views of the dead
+    /// members are discarded.
     fn await_fence_of_self_reported(&mut self, left: &[(Member, Departure)], now: Instant) {
         let own = self.own;
         for (gone, _) in left.iter().filter(|(gone, how)| *how != Departure::Left && *gone != own) {
@@ -665,9 +668,9 @@ impl Group {
 
     /// Starts waiting for the fence of dead processes that another member has linked but this node has not.
     ///
-    /// The other member reports the death only in its next view, and this node must not link itself before
-    /// then. The reason is that `remove_links` treats a missing link on a member that is up as proof of a
-    /// fence.
+    /// The other member reports the death only in its next view. If this node linked itself before then, it
+    /// would be up without a link for the dead process. The other member would take that as proof of a fence
+    /// (see `remove_links`).
     fn await_fence_of_peer_reported(&mut self, left: &[(Member, Departure)], now: Instant) {
         let died = |node: u32| left.iter().any(|(gone, how)| gone.node == node && *how == Departure::Died);
         let incarnations =
@@ -748,9 +751,8 @@ impl Group {
         self.links.iter().filter(|(_, link)| link.state != LinkState::Created).map(|(node, _)| *node)
     }
 
-    /// Whether a fence confirmation for `node` would be accepted rather than ignored as a duplicate. It
-    /// counts as a duplicate if an earlier incarnation was recently fenced and the current one is not known
-    /// to be dead.
+    /// Whether a fence confirmation for `node` would be accepted. A confirmation is ignored as a duplicate if
+    /// the node's current incarnation is not known to be dead and an earlier one was recently fenced.
     pub fn takes_fence_of(&self, node: u32) -> bool {
         let targets = self.fence_targets(node);
         targets.is_empty()
@@ -767,9 +769,9 @@ impl Group {
         self.fenced.keys().any(|other| other.node == incarnation.node && *other != incarnation)
     }
 
-    /// The incarnations to which a fence confirmation for `node` applies. If dead incarnations of the node
-    /// await a fence, returns those, each with `true`. Otherwise returns the node's linked incarnation, with
-    /// `false`.
+    /// The incarnations to which a fence confirmation for `node` applies, each with whether it is known to be
+    /// dead. These are the node's dead incarnations that await a fence. If there are none, the result is the
+    /// node's linked incarnation.
     fn fence_targets(&self, node: u32) -> Vec<(Incarnation, bool)> {
         let unfenced = self.unfenced().chain(self.unfenced_elsewhere());
         let unfenced: BTreeSet<_> = unfenced.filter(|incarnation| incarnation.node == node).collect();

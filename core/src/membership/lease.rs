@@ -10,11 +10,11 @@ use crate::time::Instant;
 const ECHOES_PER_LEASE: u32 = 8;
 
 impl Fence {
-    /// The shortest safe time for [`Fence::Wait`]. With a shorter time, the death of one node would make the
-    /// leases of all other nodes expire.
+    /// The shortest safe time for [`Fence::Wait`]. `ring` is how long the cluster engine takes to form a new
+    /// ring. The result is `ring` plus the interval between two lease renewals.
     ///
-    /// `ring` is how long the cluster engine takes to form a new ring. No echo can renew a lease during that
-    /// time, so the result is `ring` plus the interval between two echoes.
+    /// When a node dies, no other node can renew its lease until the new ring has formed. With a shorter
+    /// time, all those leases would expire.
     pub fn least_wait(ring: Duration) -> Duration {
         ring * ECHOES_PER_LEASE / (ECHOES_PER_LEASE - 1)
     }
@@ -63,8 +63,9 @@ impl Lease {
         }
     }
 
-    /// The time at which to send the next echo, or `None` while one is in flight. The interval runs from the
-    /// last renewal, so an echo that did not renew the lease is repeated immediately.
+    /// The time at which to send the next echo, or `None` while one is in flight. An echo is due a fixed
+    /// interval after the last renewal. So if an echo fails to renew the lease, the next one is due
+    /// immediately.
     pub(super) fn next_echo(&self) -> Option<Instant> {
         self.echo.returned.then(|| self.renewed_at.after(self.length / ECHOES_PER_LEASE))
     }

@@ -1,10 +1,12 @@
-//! The protocol by which a bridge to a cluster engine, such as Corosync, maintains the symlinks of the user
-//! heartbeat. The cluster engine knows which nodes are alive, and the links declare which nodes are up in a
-//! region.
+//! The protocol that maintains the symlinks of the user heartbeat. It runs in a bridge, a program that
+//! connects uo2cb to a cluster engine such as Corosync. The cluster engine knows which nodes are alive, and
+//! the links declare which nodes are up in a region.
 //!
 //! A [`Group`] represents one region on one node. A driver passes in the cluster engine's notifications as
 //! [`Input`]s, performs the [`Action`]s in order, and calls [`Group::handle_timeout`] at the time that
 //! [`Group::poll_timeout`] returns.
+//!
+//! A node that cannot safely stay up *gives up* the region: it removes its own link and leaves the group.
 //!
 //! # The rules
 //!
@@ -20,8 +22,7 @@
 //!   region.
 //! - **Giving up is not a clean leave.** The local users of the region are notified that the node is down,
 //!   but they may still be writing. The other nodes therefore treat the node as dead.
-//! - **A node without quorum never declares other nodes dead.** It gives up the region by removing its own
-//!   link and leaving the group.
+//! - **A node without quorum never declares other nodes dead.** It gives up the region instead.
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
 //!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
 //!   still up. With [`Fence::Wait`], it waits long enough for that node to give up. With [`Fence::Confirm`],
@@ -60,8 +61,9 @@ pub struct Member {
     pub pid: u32,
 }
 
-/// One period of a node's membership, from joining until the node leaves, gives up or dies. Process ids
-/// cannot distinguish incarnations, because in containers they may all be equal.
+/// One period of a node's membership. It begins when the node joins, and ends when the node leaves, gives up
+/// the region or dies. A pid cannot identify an incarnation, because in containers every incarnation may have
+/// the same pid.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Incarnation {
     /// The node id in the cluster engine.
@@ -75,9 +77,9 @@ pub struct Incarnation {
 pub enum Fence {
     /// Remove the link once the node's fence has been confirmed.
     Confirm,
-    /// Remove the link after this time. A member that receives no messages for this long gives up the region
-    /// by itself, so all members must use the same value. The value must exceed the time that the cluster
-    /// engine takes to form a new ring.
+    /// Remove the link after this time. This is safe because a member gives up the region by itself after
+    /// receiving no messages for this long. All members must therefore use the same value. The value must
+    /// exceed the time that the cluster engine takes to form a new ring.
     Wait(Duration),
 }
 
@@ -152,8 +154,8 @@ pub enum Action {
     Unlink(u32),
     /// Send this message to the group.
     Send(Message),
-    /// Leave the group in such a way that the other members see this kind of departure. This is the last
-    /// action.
+    /// Leave the group. The field is the kind of departure that the other members must see. No further action
+    /// follows.
     Depart(Departure),
     /// Log this record.
     Note(Note),
@@ -164,8 +166,8 @@ pub enum Action {
 pub enum Reason {
     /// The node's ring has no quorum.
     NoQuorum,
-    /// Corosync's `two_node` option lets both nodes keep quorum in a partition. Without fence confirmations,
-    /// that risks a split brain.
+    /// Corosync's `two_node` option is set, and the policy does not wait for fence confirmations. This risks
+    /// a split brain, because both nodes keep quorum in a partition.
     TwoNodes,
     /// The node with this id has evicted the local node.
     Evicted(u32),
@@ -223,7 +225,8 @@ impl fmt::Display for Reason {
 pub enum Note {
     /// The node died or was partitioned. Its link stays until it is fenced.
     Died(u32),
-    /// The node counts as fenced. Either its fence is confirmed, or the node has had enough time to give up.
+    /// The node counts as fenced. Either its fence is confirmed, or the node has had enough time to give up
+    /// the region by itself.
     Fenced(u32),
     /// The node's fence was confirmed, but the node is alive, so the confirmation is discarded.
     Alive(u32),

@@ -141,8 +141,8 @@ fn three_up(fence: Fence) -> Group {
     group
 }
 
-/// Nodes 1 and 2 join while node 3 is absent, so they must wait in case node 3 is up. Node 1 is partitioned
-/// during the wait. It must then not link itself, because it may have missed other nodes joining.
+/// Nodes 1 and 2 join. Node 3 is outside the ring but could still be up, so they must wait. Node 1 is
+/// partitioned during the wait. It must then not link itself, because other nodes may have joined unnoticed.
 #[test]
 fn node_partitioned_while_waiting_does_not_link_itself() {
     for partitioned in [false, true] {
@@ -204,15 +204,15 @@ fn joining_node_must_use_the_groups_fence_policy() {
     let why = Reason::OtherFence(2, Fence::Confirm);
     let end = [Action::Note(Note::GivenUp(why)), Action::Depart(Departure::Left)];
     assert_eq!(feed(&mut group, 0, view(2, R1, &[2], &[])), end);
-    // A node that is up does not give up because of a node that joins.
+    // A node that is already up stays up when another node uses a different policy.
     let mut group = three_up(Fence::Confirm);
     feed(&mut group, 1, with_fence(WAIT, view(2, R1, &[1, 2, 3], &[])));
     assert_eq!(group.phase(), Phase::Up);
 }
 
-/// A process joins the group and sends nothing. If it is a new process in the same ring, the existing members
-/// stay up. If it comes from another ring, the existing members give up, because it may have evicted them in
-/// that ring.
+/// A process joins the group and sends nothing. If the process was started in the same ring, the existing
+/// members stay up. A process from another ring may have evicted the members while it was there. In that
+/// case, they give up the region.
 #[test]
 fn silent_process_from_the_same_ring_is_harmless() {
     for (node, stays) in [(false, true), (true, false)] {

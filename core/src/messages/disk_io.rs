@@ -95,7 +95,8 @@ pub struct DiskInfo {
     pub name: String,
     /// The sector size, which is the smallest unit of I/O.
     pub sector_bytes: u32,
-    /// Whether the device is a regular file. Its slot size can then be any multiple of the sector size.
+    /// Whether the device is a regular file. In a regular file, the slot size can be any multiple of the
+    /// sector size.
     pub regular_file: bool,
     /// A random nonzero generation for this start of the region.
     pub generation: u64,

@@ -104,8 +104,8 @@ pub(super) fn blocks(data: &[u8], kernel: KernelBehavior) -> Result<u32, Refusal
 /// signed number (`simple_strtol`, `kstrtol`).
 pub(super) fn descriptor(data: &[u8], kernel: KernelBehavior) -> Result<i32, Refusal> {
     let number = match data.strip_prefix(b"-") {
-        // Strict parsing rejects a `+` after the minus sign. It also does not wrap negative numbers around,
-        // so of all values with a minus sign only `-0` is a valid descriptor.
+        // Strict parsing rejects a `+` after the minus sign. Strict parsing also does not wrap negative
+        // numbers around, so `-0` is the only valid descriptor with a minus sign.
         Some([b'+', ..]) if kernel.strict => return Err(Refusal::NotStrictNumber),
         Some(digits) if kernel.strict => parse_number(digits, kernel, Refusal::BadDescriptor)?
             .checked_neg()

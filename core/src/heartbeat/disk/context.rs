@@ -22,7 +22,7 @@ use crate::nodeman::NodeManager;
 use crate::time::Now;
 use crate::timers::Timers;
 
-/// The largest number of quorum regions at which consumers still pin the regions in global mode
+/// In global mode, regions are pinned for consumers only while there are at most this many quorum regions
 /// (`O2HB_PIN_CUT_OFF`).
 const PIN_CUT_OFF: u32 = 3;
 
@@ -89,8 +89,8 @@ pub(crate) struct RegionSets {
 }
 
 impl RegionSets {
-    /// Returns how many more quorum regions must fail before this node self-fences, which it does when half
-    /// of them have failed. Zero means that it must self-fence now.
+    /// Returns how many more quorum regions must fail before this node self-fences. The node self-fences when
+    /// half of the quorum regions have failed. Zero means that it must self-fence now.
     pub(super) fn failures_until_fence(&self) -> u32 {
         self.quorum.len().div_ceil(2).saturating_sub(self.failed.len())
     }
@@ -147,8 +147,8 @@ impl SharedState {
         PERIOD.saturating_mul(self.dead_threshold.saturating_add(2))
     }
 
-    /// Whether the regions must be pinned for consumers. With more than `PIN_CUT_OFF` quorum regions,
-    /// removing a region is safe.
+    /// Whether the regions must be pinned for consumers. No pins are needed with more than `PIN_CUT_OFF`
+    /// quorum regions, because enough regions remain if one is removed.
     pub(super) fn should_pin(&self) -> bool {
         self.consumers > 0 && self.sets.quorum.len() <= PIN_CUT_OFF
     }

@@ -118,10 +118,11 @@ impl RunningRegion {
         }
     }
 
-    /// Records the baseline of all slots. The region then heartbeats on its own schedule until it is steady.
-    /// `steady` is the number of cycles that must succeed without a membership change.
+    /// Records the initial contents of all slots, which later cycles compare against. The region then
+    /// heartbeats on its own schedule until `steady` cycles have succeeded without a membership change.
     ///
-    /// If the local node's slot has a sequence number that is too large, returns that number for logging.
+    /// Returns the sequence number in the local node's slot if it is too large, so that the caller can log
+    /// it.
     pub(super) fn populate(
         &mut self,
         bytes: &[u8],
@@ -228,8 +229,8 @@ impl RunningRegion {
         Progress::Continue
     }
 
-    /// Handles a completed read or write. Returns how the start of the region progressed, and a flag that is
-    /// true if a heartbeat succeeded. Returns `None` if `op` is not the request in flight.
+    /// Handles a completed read or write. Returns the effect on the region's start, and whether a heartbeat
+    /// succeeded. Returns `None` if `op` is not the request in flight.
     pub(super) fn handle_completion(
         &mut self,
         op: OpId,
@@ -275,8 +276,8 @@ impl RunningRegion {
         let op = cx.next_op();
         cx.disk(self.id, DiskRequest::Slots(op, Access::Write { slot: own.into(), block }));
         let written = Found { block, cksum: 0, good: true };
-        // Most slots are unchanged, so first find the few that need a check. The slot states are no longer in
-        // the CPU cache after a whole period, so one sequential pass over them is fastest.
+        // First find the few slots that need a check, since most are unchanged. A single sequential pass is
+        // fastest, because the slot states have dropped out of the CPU cache since the last cycle.
         let states = self.slots.iter().enumerate().skip(first.into());
         let read = states.zip(bytes.chunks_exact(block_bytes));
         let monitored = cx.monitored_nodes();
@@ -319,8 +320,8 @@ impl RunningRegion {
         self.failing = false;
         let outcome = self.finish_cycle(good && !changed);
         if good {
-            // Measure from the submission of the write, not its completion. Peers may have seen the block at
-            // any time in between.
+            // The heartbeat's time is `since`, when the write was submitted. Peers may have seen the block at
+            // any time between the submission and the completion.
             self.diagnostics.record_success(self.last_good.map(|last| since.since(last)));
             self.last_good = Some(since);
             // Arm the write timeout even for the heartbeat that made the region steady, because it may be the

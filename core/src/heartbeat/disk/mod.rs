@@ -1,9 +1,11 @@
 //! The `disk` heartbeat method, in which each node proves that it is alive by writing a block to a shared
 //! disk (the kernel's fs/ocfs2/cluster/heartbeat.c).
 //!
-//! All steady regions heartbeat at one shared tick, but their I/O is independent, so a slow disk does not
-//! delay the other regions. A starting region heartbeats every two seconds on its own schedule, so that a
-//! write to the configfs attribute `dev` takes as long as in the kernel.
+//! All steady regions heartbeat at one shared tick. Their I/O is independent, so a slow disk does not delay
+//! the other regions.
+//!
+//! A starting region heartbeats every two seconds on its own schedule. This makes the start take as long as
+//! in the kernel. The write to the configfs attribute `dev` blocks for that time.
 
 mod attributes;
 mod context;
@@ -87,9 +89,9 @@ impl Disk {
             DiskResult::Opened(result) => region.opened(result, &mut cx),
             DiskResult::Done(op, result) => {
                 region.handle_completion(op, result, only_region, &mut cx);
-                // Abort the start if another region uses the same slots. The local node's slot then contains
-                // that region's generation. The driver cannot detect the overlap if both regions start at the
-                // same time through different paths to one disk.
+                // Abort the start if another region uses the same slots. The sign of an overlap is the other
+                // region's generation in the local node's slot. The driver also checks for overlaps, but
+                // misses regions that start simultaneously through different paths to one disk.
                 let starting = region.running().filter(|run| run.waiter.is_some());
                 let Some(found) = starting.map(|run| run.own_slot_generation) else { return };
                 let writes =
@@ -157,8 +159,8 @@ impl Disk {
         self.shared.global().then(|| self.shared.pinned.contains(&region))
     }
 
-    /// Computes the o2net message key for a new region called `name`. Returns the existing region with the
-    /// same key, if any.
+    /// Returns the existing region whose o2net message key would collide with the key of a new region called
+    /// `name`.
     pub(crate) fn find_key_collision(&self, name: &Name) -> Option<ItemId> {
         let num = if self.shared.global() { self.free_number()? } else { 0 };
         let key = timeout_negotiation::key(num, name);
@@ -292,8 +294,8 @@ impl Method for Disk {
             cx.effects.push(Effect::Stopping(request));
         }
         cx.shared.pinned.retain(|pinned| *pinned != id);
-        // Regions are pinned only while there are few quorum regions, so removing one may require pinning the
-        // rest.
+        // Removing a quorum region can bring the number of quorum regions down to `PIN_CUT_OFF`. The
+        // remaining regions must then be pinned.
         if quorum {
             pin_all(&self.regions, cx.shared, cx.effects);
         }
@@ -457,9 +459,9 @@ impl Method for Disk {
     /// Returns the deadlines that apply if no further heartbeat succeeds, or `None` if no peer relies on this
     /// node.
     ///
-    /// Normally the write timeouts of the steady regions set the deadlines. If no region is steady, the
-    /// regions that are still writing their final block set them, because peers can still time this node out
-    /// there.
+    /// Normally the deadlines come from the write timeouts of the steady regions. If no region is steady,
+    /// they come from the stopping regions. Peers can still time this node out in a stopping region until its
+    /// final block is written.
     fn good(&self) -> Option<Good> {
         let Self { regions, stopping, shared } = self;
         let deadlines = || regions.values().filter_map(|region| Some((region, region.running()?.deadline?)));

@@ -465,8 +465,8 @@ pub(super) struct Stopping {
     op: OpId,
     /// Whether `op` is the write of the final block. Otherwise it belongs to the preceding heartbeat cycle.
     is_final_write: bool,
-    /// The expiry of the write timeout, if the region was steady. If the final block is not written in time,
-    /// peers declare this node dead.
+    /// The expiry of the write timeout, or `None` if the region was not steady. The final block must be
+    /// written by then, or peers declare this node dead.
     pub(super) deadline: Option<Instant>,
 }
 

@@ -90,8 +90,9 @@ impl Slot {
     /// node is not live and its contents are unchanged, which is true of most slots.
     pub fn idle(&self, slot: &[u8]) -> bool {
         let last = (self.last_seq, self.last_generation);
-        // Do not skip the slot of a node that has just restarted. That node is not live, but it already has
-        // enough changed samples to rejoin at the next sample, even an unchanged one.
+        // Do not skip the slot of a node that has just restarted. Such a node is not live, but its
+        // `changed_samples` has already reached the threshold. So it rejoins at the next sample, even if the
+        // slot is unchanged.
         let cannot_join = !self.live && self.changed_samples < LIVE_THRESHOLD;
         cannot_join && Block::fields(slot).is_some_and(|(block, _)| (block.seq, block.generation) == last)
     }
@@ -190,7 +191,7 @@ mod tests {
         assert!(!slot.idle(&bytes(11, 7)) && !slot.idle(&bytes(10, 8)) && !slot.idle(&[0; 27]));
         assert_eq!(feed_samples(&mut slot, &[11, 12]), Joined);
         assert!(!slot.idle(&bytes(12, 7)));
-        // A node that restarts one cycle after joining rejoins at the next sample, even if that sample is
+        // The node restarts one cycle after it joined. It rejoins at the next sample, although its slot is
         // unchanged.
         assert_eq!(slot.judge(&found(13, 8), 5), SlotVerdict::Left(Left::Restarted));
         assert!(!slot.idle(&bytes(13, 8)));

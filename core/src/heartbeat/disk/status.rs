@@ -72,7 +72,8 @@ pub struct DiskStatus {
     pub beats_left: u32,
     /// While starting, the number of heartbeat cycles left before the start is aborted.
     pub beats_limit: u32,
-    /// While starting, the time of the next heartbeat. `None` means the next tick of the steady regions.
+    /// The time of the next heartbeat of a starting region. `None` if the region uses the tick that all
+    /// steady regions share.
     pub next_beat: Option<Instant>,
     /// Whether a heartbeat cycle is in progress.
     pub beating: bool,
@@ -133,8 +134,8 @@ impl DiskStatus {
         (self.beats_left > 0).then(|| (beats(self.beats_left), beats(self.beats_limit)))
     }
 
-    /// Whether the start is certain to fail, because it needs more successful heartbeats than there are
-    /// cycles left.
+    /// Whether the region's start is certain to fail. That is the case when too few cycles remain for the
+    /// heartbeats that must still succeed.
     pub fn start_is_lost(&self) -> bool {
         self.beats_left > self.beats_limit
     }
@@ -180,8 +181,10 @@ pub struct OwnSlot {
 
 #[derive(Debug, Default)]
 pub(super) struct Diagnostics {
-    /// The raw data from which `findings()` builds its result. Here `dead_ms` still includes nodes that have
-    /// died, and `strangers` covers only the current window of `UNCONFIGURED_WINDOW_CYCLES` cycles.
+    /// The raw data for `findings()`, which corrects two fields:
+    ///
+    /// - `dead_ms` still includes nodes that have died.
+    /// - `strangers` lacks the unconfigured nodes in `previous_window`.
     findings: Findings,
     pub(super) count: BeatCount,
     /// The unconfigured nodes that wrote heartbeats during the previous window.
@@ -213,7 +216,8 @@ impl Diagnostics {
         self.count.failed += 1;
     }
 
-    /// `other` is the node's dead threshold in milliseconds, if it differs from the local one.
+    /// Records whether a joining node's dead threshold differs from the local one. `other` is the differing
+    /// threshold in milliseconds, or `None` if the two are equal.
     pub(super) fn record_join(&mut self, num: NodeNum, other: Option<u32>) {
         self.findings.dead_ms.retain(|(node, _)| *node != num);
         self.findings.dead_ms.extend(other.map(|theirs| (num, theirs)));

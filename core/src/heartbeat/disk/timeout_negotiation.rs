@@ -22,9 +22,9 @@ pub(super) const NEGO_APPROVE_MSG: u16 = 2;
 const KEY_SEED_OFFSET: u32 = 32;
 /// A write counts as hung only if the last successful heartbeat began at least this long ago (1.5 periods).
 ///
-/// The minimum matters only at the lowest dead threshold. There, half of the write timeout is just one
-/// period, so a healthy write would look hung. The kernel has no minimum, and at that threshold it extends
-/// its timeout on every heartbeat.
+/// Normally a write counts as hung after half of the write timeout. At the lowest dead threshold, that is
+/// just one period, so a healthy write would look hung. The kernel lacks this minimum, so at that threshold
+/// it extends its timeout on every heartbeat.
 const MIN_HANG_TIME: Duration = Duration::from_millis(3000);
 /// How often the master checks whether all live nodes have asked for more time.
 const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,10 +61,11 @@ impl Negotiation {
         self.next
     }
 
-    /// Resets the negotiation after a restart of the write timeout, which now runs from `from` to `deadline`.
+    /// Resets the negotiation because the write timeout was restarted. The new timeout runs from `from` to
+    /// `deadline`.
     ///
-    /// Returns the time at which to start negotiating. It is halfway between `now` and `deadline`, so that a
-    /// slow write does not count as hung right after it has completed.
+    /// Returns the time at which to start negotiating, which is halfway between `now` and `deadline`.
+    /// Measuring from `from` instead would make a slow write count as hung right after it has completed.
     pub(super) fn restart(&mut self, now: Instant, from: Instant, deadline: Instant) -> Instant {
         let half = now.after(deadline.since(now) / 2).max(from.after(MIN_HANG_TIME));
         (self.next, self.asked) = (Some(half), NodeSet::EMPTY);

@@ -12,7 +12,8 @@ fn a_fence_may_come_before_the_death() {
     assert_eq!(feed(&mut group, 2000, death(3, &[1, 2])), gone);
 }
 
-/// The fence agents on all nodes report the same fence, and some of the reports arrive late.
+/// The fence agents on all nodes report the same fence. A report that arrives after the node has rejoined
+/// must not count as a fence of the new incarnation.
 #[test]
 fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
     let mut group = three_up(Fence::Confirm);
@@ -72,7 +73,7 @@ fn confirmation_is_resent_in_a_new_ring() {
     assert!(actions.contains(&Action::Send(Message::Fenced(incarnation(3), true))), "{actions:?}");
 }
 
-/// Resending a confirmation must not extend its lifetime of 60 s. While it is kept, an early confirmation for
+/// A confirmation must expire after 60 s, even if it is resent. Until it expires, an early confirmation for
 /// the node's next incarnation is ignored as a duplicate.
 #[test]
 fn resent_confirmation_keeps_its_original_time() {
@@ -95,9 +96,9 @@ fn resent_confirmation_keeps_its_original_time() {
     assert!(group.takes_fence_of(3));
 }
 
-/// A fence confirmation must end the wait even if no message is delivered, as happens until Corosync has
-/// detected a dead node. The last view that this node received from itself then still lists node 3 as
-/// unfenced.
+/// A fence confirmation must end the wait even if no messages are delivered. Corosync delivers none between a
+/// node's death and its detection. Node 1 then does not receive its own new view, and its previous view still
+/// lists node 3 as unfenced.
 #[test]
 fn confirmation_applies_without_message_delivery() {
     let mut group = three_up(Fence::Confirm);

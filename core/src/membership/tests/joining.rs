@@ -2,9 +2,9 @@
 
 use super::*;
 
-/// Node 3 is up but hung, so the joining node 1 never receives its view. When node 3 dies, node 1 must not
-/// link itself until node 2 has reported the death. Node 1 has no link for node 3, and once node 1 is up,
-/// node 2 takes that as proof of a fence.
+/// Node 1 is joining. Node 3 is up but hung and sends no view, so node 1 has no link for it. When node 3
+/// dies, node 1 must not link itself until node 2 has reported the death. Otherwise node 2 would take node
+/// 1's missing link as proof that node 3 was fenced.
 #[test]
 fn joining_node_waits_for_death_not_yet_reported() {
     let mut group = newcomer(Fence::Confirm, &[1, 2, 3], &[1, 2, 3]);
@@ -47,7 +47,7 @@ fn failed_link_is_not_retried_after_the_fence() {
     );
 }
 
-/// A joining node has no link of its own yet, so it has no deadline for giving up.
+/// The lease sets a deadline only for a node that has linked itself. A joining node has no deadline.
 #[test]
 fn lease_applies_only_once_linked() {
     assert_eq!(joining(WAIT).good_until(), None);
@@ -64,7 +64,8 @@ fn silent_member_is_assumed_to_have_been_up() {
     assert!(run(&mut group, 3500, 30_000).is_some_and(|up| up >= 13_500));
 }
 
-/// A process that repeatedly joins and dies was never up, so its deaths must not delay node 1.
+/// A process on node 3 repeatedly joins and dies. It was never up, so its deaths must not keep node 1 from
+/// linking itself.
 #[test]
 fn members_that_die_while_joining_are_not_waited_for() {
     let mut group = newcomer(WAIT, &[1, 3], &[1]);
@@ -94,8 +95,8 @@ fn member_that_was_up_is_waited_for_even_if_never_linked() {
     }
 }
 
-/// Node 3 is up when the network fails. When the network recovers, node 3 has only just given up and may
-/// still be writing.
+/// Node 3 is up when the network fails, and gives up the region. It may still be writing when the network
+/// recovers, so node 1 must wait before it links itself.
 #[test]
 fn member_up_before_an_outage_gets_time_to_give_up() {
     let mut group = newcomer(WAIT, &[1, 2, 3], &[1, 3]);
@@ -108,7 +109,8 @@ fn member_up_before_an_outage_gets_time_to_give_up() {
     assert!(run(&mut group, 4000, 60_000).is_some_and(|up| (12_200..16_000).contains(&up)));
 }
 
-/// Other nodes may have only just given up the region, and may still be writing.
+/// After an outage, a rejoining node must wait before it links itself. Other nodes may still be writing,
+/// because they gave up the region only moments ago.
 #[test]
 fn node_rejoining_after_an_outage_waits() {
     let mut group = Group::new(member(1), incarnation(1).number, WAIT, at_ms(4000)).after_giving_up();

@@ -37,8 +37,8 @@ impl TwoNodeCluster {
     }
 }
 
-/// Both nodes kept quorum during a partition, and exactly one must survive the merge. This also holds if
-/// Corosync delivers the messages from the partition only after the merge.
+/// Both nodes keep quorum during a partition. Exactly one node must survive the merge, even if Corosync
+/// delivers messages from the partition only after the merge.
 #[test]
 fn first_view_delivered_wins_after_two_node_partition() {
     for late in [false, true] {
@@ -73,8 +73,8 @@ fn first_view_delivered_wins_after_two_node_partition() {
     }
 }
 
-/// If a member sends no view, the reason for giving up must be `Unheard`, not `Silent`. On `Silent`, the
-/// bridge considers the cluster engine lost, which affects all regions of this node.
+/// The lease expires because a member sends no view. The node must report `Unheard`, not `Silent`. `Silent`
+/// would make the bridge consider the cluster engine lost, which affects all regions of this node.
 #[test]
 fn silent_member_is_distinguished_from_silent_engine() {
     let mut group = three_up(WAIT);

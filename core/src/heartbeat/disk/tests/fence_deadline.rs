@@ -109,8 +109,8 @@ fn stopping_region_sets_deadline_only_if_none_is_steady() {
             assert!(remaining_ms(&sim).unwrap()[0] > 57_000);
         }
         assert_eq!(sim.fence_count(), 0);
-        // Stop region S cleanly. Peers then no longer rely on this node, even though the final block of R was
-        // never written.
+        // Stop S, the last steady region, cleanly. The hung region R never wrote its final block, but its
+        // timeout expired long ago. So no peer relies on this node any more.
         if shut_down {
             sim.harness.input(Input::Shutdown);
             sim.serve();
@@ -197,7 +197,7 @@ fn user_heartbeat_has_no_deadline() {
     assert!(!harness.engine.own().up);
     let request = harness.submit_link("cluster/c/node/n0", "cluster/c/heartbeat/R/n0");
     assert_eq!((harness.done(request), harness.engine.beats()), (Some(Ok(())), Beats::Unwatched));
-    // Although there is no deadline, the node is reported as up, because peers may rely on it.
+    // The node has no fence deadline, but must still be reported as up, because peers may rely on the node.
     let own = harness.engine.own();
     assert_eq!((own.cluster.unwrap().to_string(), own.node.unwrap().to_string()), ("c".into(), "n0".into()));
     assert_eq!((own.num, own.up, own.fence_method), (NodeNum::new(0), true, FenceMethod::Reset));

@@ -119,8 +119,9 @@ fn pin_applies_after_pending_rmdir_is_canceled() {
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/B"), Err(Refusal::Depended));
 }
 
-/// As in the kernel, a second consumer does not pin regions that were created later (`o2hb_region_inc_user`).
-/// Only the removal of a quorum region pins them (`o2hb_heartbeat_group_drop_item`).
+/// Regions E and H are created after the first consumer has subscribed. As in the kernel, a second consumer
+/// does not pin them (`o2hb_region_inc_user`). Such regions are pinned only when a quorum region is removed
+/// (`o2hb_heartbeat_group_drop_item`).
 #[test]
 fn later_regions_are_pinned_only_when_a_quorum_region_is_removed() {
     let mut sim = Sim::quorum("AB");

@@ -55,8 +55,8 @@ fn block(node: u8, seq: u64, generation: u64) -> Block {
     Block { seq, node, generation, dead_ms: 62_000 }
 }
 
-/// A block that an earlier start left in the slot of node 0. A region's first heartbeat counts as successful
-/// only if the slot is not empty.
+/// A block that an earlier start left in the slot of node 0. With this block in the slot, a region's first
+/// heartbeat counts as successful. With an empty slot, it does not.
 const OLD_BLOCK: Block = Block { seq: 5, node: 0, generation: 9, dead_ms: 62_000 };
 const BLOCK_BYTES: usize = 512;
 const BLOCKS: usize = 8;

@@ -3,8 +3,9 @@
 use super::*;
 use crate::heartbeat::Edge;
 
-/// A node causes an up event only when it joins its first region. So that no consumer misses a node, every
-/// node map lists the live nodes of all regions, even if the consumer holds only one region.
+/// A consumer's node map must list the live nodes of all regions, even if the consumer holds only one region.
+/// Otherwise the consumer could miss a node, because a node causes an up event only when it joins its first
+/// region.
 #[test]
 fn node_map_and_events_cover_all_regions() {
     let mut sim = Sim::new();
@@ -56,8 +57,8 @@ fn node_map_includes_live_unconfigured_node() {
     assert_eq!(sim.harness.delivery_summary(), [(1, Edge::Down, 2)]);
 }
 
-/// Two regions with the same slots start simultaneously, so neither the driver nor the baseline read can
-/// detect the overlap. One start must succeed and the other must fail.
+/// Two regions with the same slots start simultaneously. Neither the driver nor the initial read of the slots
+/// can detect the overlap. Even so, exactly one start must succeed.
 #[test]
 fn only_one_of_two_overlapping_regions_starts() {
     let mut sim = Sim::new();

@@ -52,8 +52,8 @@ fn start_time_of_second_region() {
         assert_eq!(sim.steady('S'), 6000, "{pause}");
         for _ in 0..3 {
             recreate(&mut sim, 'S', pause);
-            // The local node is already up and its slot is not empty, so the first three cycles make the
-            // region steady.
+            // The start needs only three cycles this time. No cycle is lost, because the local node is
+            // already up and its slot is not empty.
             assert_eq!(sim.steady('S'), 4000, "{pause}");
         }
         // Recreate the other region while the node stays up.

@@ -149,8 +149,8 @@ fn heartbeat_counters_track_failures_and_lateness() {
     assert_eq!(sim.beat_count(), BeatCount { good: before.good + 1, failed: 2, late });
 }
 
-/// The log messages for a mismatch are the same as the kernel's. They distinguish a second writer from a lost
-/// write.
+/// If the local node's slot contains an unexpected block, the log message is the same as the kernel's. The
+/// messages distinguish a second writer from a lost write.
 #[test]
 fn own_slot_mismatch_is_logged_with_both_values() {
     let mut sim = Sim::started();
@@ -246,8 +246,8 @@ fn samples_of_unconfigured_node_do_not_count_towards_joining() {
     let mut sim = Sim::started_with_nodes("n0", &[0, 5]);
     sim.peer_heartbeats('R', 2, 7, 100..110);
     sim.harness.node(2);
-    // Node 2 has stopped writing. Its block differs from the baseline, which counts as one change, but
-    // joining needs two.
+    // Node 2 has stopped writing. Its block differs from the one read at the region's start. That counts as
+    // one change, but a node needs two changes to join.
     sim.wait(2000 * 6);
     assert_eq!(sim.region_status().up.len(), 1);
     sim.peer_heartbeats('R', 2, 7, 110..112);

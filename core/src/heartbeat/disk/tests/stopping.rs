@@ -68,7 +68,8 @@ fn leaving_node_stays_a_member_and_negotiates_while_its_disk_hangs() {
     sim.fault.insert('R', Fault::Hang);
     sim.wait(3000);
     let rmdir = sim.harness.submit_rmdir(REGION);
-    // As the only live node, this node is the master and keeps extending its own timeout.
+    // This node is the only live node, so it is the master of the timeout negotiation. It keeps extending its
+    // own timeout.
     sim.wait(60_000);
     assert_eq!(
         (sim.harness.answer(rmdir), sim.fence_count(), sim.debugfs("livenodes")),

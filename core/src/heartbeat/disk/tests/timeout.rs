@@ -1,8 +1,8 @@
 //! Tests of the write timeout, which expires (`dead_threshold` - 1) x 2 s after the last successful
 //! heartbeat.
 //!
-//! The simulator (`tests/src/sim/negotiation_model.rs` and `fencing_invariants.rs`) also checks the timeout
-//! and its negotiation, against a separate specification and with disks of any speed.
+//! The simulator also checks the timeout and its negotiation against a separate specification, at arbitrary
+//! disk speeds. See `tests/src/sim/negotiation_model.rs` and `fencing_invariants.rs`.
 
 use super::*;
 
@@ -52,8 +52,8 @@ fn beats_that_find_the_own_slot_changed_do_not_count() {
     assert_eq!(sim.log_lines("generation mismatch").len(), 5);
 }
 
-/// A node without live peers keeps extending its own timeout, as in the kernel. If its own write hangs, then
-/// the writes of all live nodes hang.
+/// A node without live peers keeps extending its own timeout, as in the kernel. An extension requires that
+/// the writes of all live nodes hang, and this node is the only live node.
 #[test]
 fn lone_node_is_not_fenced_for_a_hang_or_an_overwritten_slot() {
     for hang in [true, false] {
