@@ -167,8 +167,8 @@ fn spawn_silent_client(env: &TestEnv, lines: &[&str]) -> Child {
     client.args(["-e", SILENT_CLIENT]).arg(env.socket().unwrap()).args(lines).stdout(Stdio::piped());
     let mut client = client.spawn().unwrap();
     let mut answers = stdout_lines(&mut client);
-    // Do not wait for the response to `expect`, because the node may kill the client before it prints that
-    // line.
+    // Do not wait for the response to `expect`. The node may kill the client before the client has printed
+    // that response.
     for line in lines.iter().filter(|line| !line.contains("expect")) {
         let answer = answers.next().unwrap();
         assert!(!answer.starts_with("{\"error\""), "{line}: {answer}");
@@ -191,7 +191,7 @@ fn ephemeral_links_are_removed_with_their_client() {
     until("n1 is down", || hold.events().len() == 3);
     let last = &hold.events()[2];
     assert_eq!((&last.edge, last.pid), (&Edge::Down, Some(killed.id())));
-    // The link may still exist, because consumers receive the event before the link is removed.
+    // The symlink may still exist, because the daemon notifies the consumers before it removes the symlink.
     until("the link to n1 is removed", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
 
     // A client that meets its `expect` deadline is left alone. A client that misses it is killed.

@@ -1,6 +1,7 @@
-//! Tests `uo2cb bridge corosync` with real Corosync daemons, as root and as an ordinary user. After each
-//! failure, the tests check the links on every node, and which events its consumer (`uo2cb hold`) receives
-//! and when.
+//! Tests `uo2cb bridge corosync` with real Corosync daemons, as root and as an ordinary user.
+//!
+//! After each failure, the tests check the heartbeat symlinks on every node. They also check which events
+//! each node's consumer (`uo2cb hold`) receives, and when.
 
 mod cluster;
 mod errors;
@@ -35,8 +36,8 @@ impl Cluster {
         let gone = self.wait_for_event(1, "down n3");
         let after = elapsed_ms(died, gone);
         println!("{why}: n1 unlinked n3 {after} ms after detecting its loss");
-        // In `wait=12s` mode, n1 keeps its link to a lost n3 for 12 s, so that n3 has time to give up the
-        // region. Require only 9 s, because on a busy host n1's bridge may log the loss late.
+        // In `wait=12s` mode, n1 waits 12 s before it removes the symlink to n3. This gives n3 time to give
+        // up the region. Require only 9 s, because on a busy host n1's bridge may log the loss of n3 late.
         assert!(self.fence == "confirm" || after >= 9000, "{why}: {after} ms");
         // The consumers on n1 and n2 must have received only alternating down and up events for n3.
         for node in [1, 2] {
@@ -85,8 +86,8 @@ impl Cluster {
     }
 }
 
-/// After a clean leave, the other nodes must remove the link immediately. The host may be busy, so only the
-/// fastest of several attempts counts.
+/// When n3 leaves cleanly, the other nodes must remove their symlinks to n3 immediately. The host may be
+/// busy, so n3 leaves several times and only the shortest delay counts.
 fn check_clean_leave(cluster: &mut Cluster) {
     assert_eq!(
         cluster.on(3, "uo2cb bridge leave R 2>&1"),
@@ -123,8 +124,8 @@ fn check_total_quorum_loss(cluster: &mut Cluster) {
         cluster.wait_for_links(&[node], others.trim());
     }
     if cluster.fence != "confirm" {
-        // A node without quorum must keep waiting, even beyond the `wait=` period after which a dead peer
-        // would be unlinked.
+        // Without quorum, `join` must keep waiting even after the period of `--fence wait=` has passed. With
+        // quorum, the bridge would unlink a dead peer at that point.
         cluster.on(1, "kill $HOLDER; wait $HOLDER");
         let waited = cluster.on(1, "uo2cb bridge join R --timeout 15s 2>&1");
         assert_eq!(waited, "uo2cb: region R: no quorum");
@@ -237,8 +238,8 @@ fn failures_with_confirmed_fencing() {
 fn failures_without_fencing_and_without_root() {
     // The wait of 12 s consists of:
     // - 6.6 s to form a new Corosync ring, with the timeouts for `User::Nobody`.
-    // - 1.5 s (an eighth of the wait) for the age of the last echo. The echo is a message that a bridge sends
-    //   to itself through Corosync, and the wait is counted from it.
+    // - 1.5 s (an eighth of the wait) between two echoes. A bridge sends itself echo messages through
+    //   Corosync, and counts the wait from the last one.
     // - A margin for a busy host.
     run_failure_scenarios(User::Nobody, "wait=12s");
 }
@@ -247,8 +248,8 @@ fn failures_without_fencing_and_without_root() {
 #[ignore = "cluster tier: needs Corosync"]
 fn bridge_example_passes_the_stack_check() {
     let Some(labs) = Labs::of(User::Current).filter(|_| cluster::can_run(User::Current)) else { return };
-    // `wait=6s` is safe only if no node is paused for longer than 6 s. Faults last up to about three times
-    // the `--notice` time, so 1500 ms keeps them below that limit.
+    // `wait=6s` is safe only if no node is paused for longer than 6 s. A fault lasts up to about three times
+    // the `--notice` time. With `--notice 1500ms`, a pause therefore ends within about 4.5 s.
     for (options, fence) in [("", "confirm"), ("--notice 1500ms", "wait=6s")] {
         let check =
             format!("lab check --runs 1 --within 120s --no-shrink {options} -- {EXAMPLE} --fence {fence}");

@@ -102,9 +102,9 @@ for_each_user!(first_session);
 #[ignore = "host tier: needs root and pytest"]
 fn tutorial() {
     let Some(env) = TestEnv::for_nobody(TUTORIAL).filter(|_| has_file(PYTHON, TUTORIAL)) else { return };
-    // The page's stack fences a node after 1.5 s of silence, so the commands would fail if a busy host
-    // starved a healthy node for that long. Real-time scheduling, which all processes of the session inherit,
-    // prevents that.
+    // Use real-time scheduling, so that a busy host cannot starve a healthy node of CPU. The tutorial's
+    // cluster stack would fence such a node after 1.5 s. All processes of the session inherit the scheduling
+    // policy.
     let mut real_time: &[&str] = &["chrt", "--rr", "1"];
     if !env.external(real_time[0]).args(&real_time[1..]).arg("true").status().unwrap().success() {
         println!("real-time scheduling is not permitted here, so this test needs an idle host");

@@ -42,7 +42,7 @@ fn dump_samples_twice_and_ignores_clocks() {
         let states: Vec<_> = dump.slots.iter().map(|slot| slot.state.clone()).collect();
         (states.join(" "), dump.looks, dump.slots[0].clock)
     };
-    // On a busy host, the writer may be starved of CPU between the two samples.
+    // Retry, because a busy host may keep the writer thread from running between the two samples.
     let (states, looks, clock) = until_some("node 0 is alive", || {
         Some(summarize("")).filter(|(states, ..)| states.starts_with("alive"))
     });

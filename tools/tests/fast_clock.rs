@@ -39,8 +39,8 @@ fn lab_time(labs: &Labs) -> f64 {
     (std::time::UNIX_EPOCH.elapsed().unwrap() + skipped).as_secs_f64()
 }
 
-/// Asserts that the commands take at least `seconds` on the lab's clock. The upper bound allows for three
-/// keepalive or heartbeat periods, and for the real time that passes.
+/// Asserts that the commands take about `seconds` on the lab's clock, and no less. They may take longer by
+/// three keepalive or heartbeat periods, plus the real time that passes.
 #[track_caller]
 fn assert_takes(labs: &Labs, commands: &[&str], seconds: f64) {
     let (real, before) = (std::time::Instant::now(), lab_time(labs));

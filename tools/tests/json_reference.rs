@@ -30,7 +30,8 @@ impl Printed {
         }
     }
 
-    /// The documented keys that were not printed, either as a value or as a parent of other keys.
+    /// The documented keys that were never printed. A key also counts as printed if one of its nested keys
+    /// was.
     fn missing(&self, title: &str) -> Keys {
         let mut missing = documented_keys(title);
         missing.retain(|key| {
@@ -68,7 +69,7 @@ const STATUS: &str = "status --json";
 const WATCH: &str = "watch --json";
 const MKFS: &str = "/usr/sbin/mkfs.ocfs2";
 
-/// Collects the keys that a node with user heartbeat prints, and those of the commands that need no disk.
+/// Collects the keys from a node with user heartbeat, and from the commands that need no disk.
 fn collect_user_heartbeat(printed: &mut Printed) {
     let env = TestEnv::new();
     env.create_dirs(&["sys", "debug"]);

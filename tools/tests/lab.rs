@@ -108,8 +108,8 @@ fn links_control_membership(user: User) {
 }
 for_each_user!(links_control_membership);
 
-/// Finds the watcher of the `lab run` command with the arguments `args`. The watcher is a session leader that
-/// kills the command when its node stops.
+/// Finds the watcher process of the `lab run` command whose arguments are `args`. The watcher kills the
+/// command when the node stops. The watcher is a session leader.
 fn find_watcher(labs: &Labs, args: &str) -> i32 {
     let is_watcher = |pid: &i32| {
         let cwd = fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
@@ -219,8 +219,8 @@ fn pausing_a_node_pauses_its_commands() {
     labs.ok("lab up --mode user --nodes 2");
     let size = |name: &str| labs.read_or_empty(name).len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
-    // The script for `--plain` runs its loop in the foreground, because the node then controls only the
-    // command itself and not its children.
+    // With `--plain`, a node controls only the command itself and not its children. That script must
+    // therefore run its loop in the foreground.
     let scripts = [("run 2 --plain", count("plain")), ("run 2", format!("({}) & wait", count("sandbox")))];
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
@@ -377,7 +377,7 @@ fn commands_on_a_node_share_its_state() {
     let names =
         |out: String| out.lines().filter(|name| *name != "o2cb").map(str::to_owned).collect::<Vec<_>>();
     let mut outside = names(ok(Command::new("ls").arg("/etc/default")));
-    // The node has a copy of the directory, without the files that this user may not read.
+    // The node has a copy of /etc/default. The copy lacks the files that this user may not read.
     outside.retain(|name| {
         !fs::File::open(format!("/etc/default/{name}"))
             .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)

@@ -59,7 +59,7 @@ fn locked_kib(env: &TestEnv) -> u64 {
     sum
 }
 
-/// A node that heartbeats on a disk locks its memory. `wrapper` is a command prefix.
+/// Starts a node with a disk heartbeat, which makes the node lock its memory. `wrapper` is a command prefix.
 fn start_heartbeating_node(wrapper: &str) -> TestEnv {
     let env = TestEnv::new();
     env.ok("format disk");

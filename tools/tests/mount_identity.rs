@@ -25,9 +25,11 @@ use uo2cb_test_support::create_executable;
 
 const ATTEMPTS: usize = 150;
 
-/// Repeatedly exchanges the directory `dir` and the symlink `link`, until `stop` is set or one of them
-/// becomes a mount point. Returns the longest time for which the path `dir` was the symlink. If it still is
-/// the symlink, also returns the time of the last exchange.
+/// Repeatedly exchanges the directory `dir` and the symlink `link`. Stops when `stop` is set or the directory
+/// becomes a mount point.
+///
+/// Returns the longest period during which the path `dir` was the symlink. If `dir` ends up as the symlink,
+/// the second value is the time of the last exchange.
 fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Option<Instant>) {
     let (mut longest, mut linked) = (Duration::ZERO, None::<Instant>);
     while !stop.load(Ordering::Relaxed) {
@@ -47,8 +49,8 @@ fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Opt
 
 /// The mount must never land on the symlink's target, and a rejected mount must leave nothing behind.
 ///
-/// `mount` is allowed to follow a symlink that stays in place for [`mountpoint::SETTLED`]. That can happen if
-/// this process is starved of CPU. Such an attempt is inconclusive and is repeated.
+/// If this process is starved of CPU, the symlink may stay in place for [`mountpoint::SETTLED`]. `mount` is
+/// then allowed to follow the symlink, so the attempt is inconclusive and is repeated.
 fn race_mount_against_swaps(env: &TestEnv) {
     let (dir, link, elsewhere) = (&env.mount, env.path("link"), env.path("elsewhere"));
     fs::create_dir(&elsewhere).unwrap();
@@ -181,7 +183,7 @@ fn two_nodes_at_one_path_are_distinguished() {
     assert!(env.ok("umount config").contains("removed a stale mount left by a killed daemon"));
 }
 
-/// Starts a process in a private mount namespace, which keeps a copy of the node's mount alive.
+/// Starts a process in a private mount namespace. That namespace keeps a copy of the node's mount alive.
 fn hold_mount_namespace(env: &TestEnv) -> Child {
     let mut command = env.external("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-c", "echo; exec sleep 1000"]);
@@ -258,8 +260,8 @@ fn paths_and_the_current_directory_choose_the_node() {
     assert_eq!(env.pid(), pid, "the only remaining node is selected");
 }
 
-/// After a mount on a shell's current directory, `.` still refers to the covered directory. Commands must
-/// therefore turn `.` into a path and look that path up again.
+/// A mount on a shell's current directory does not change `.`, which still refers to the directory
+/// underneath. Commands must therefore turn `.` into a path and look that path up again.
 #[test]
 fn mounts_on_the_current_directory() {
     let Some(env) = TestEnv::mountable() else { return };
@@ -281,7 +283,7 @@ fn mounts_on_the_current_directory() {
         ok(&mut from_below("umount ."));
         assert!(!env.at("cluster").exists(), "{path}");
     }
-    // If `mount .` runs inside the stale mount of a killed daemon, it must ask the user to change directory.
+    // Run `mount .` inside the stale mount of a killed daemon. It must ask the user to change directory.
     let pid = env.mount();
     let mut shell = env.shell("read line; \"$0\" mount . 2>&1");
     let mut shell =
@@ -334,7 +336,7 @@ pub(crate) fn umount_all(env: &TestEnv) -> Output {
         command.args(["--mount", "--propagation", "slave"]).arg(env.program());
         return command.args(["umount", "--all"]).output().unwrap();
     }
-    // An ordinary user cannot use a private mount namespace, because the inherited mounts would be locked
+    // A private mount namespace does not help an ordinary user, who cannot unmount the inherited mounts
     // there. Instead, wrap fusermount3 so that it unmounts only below this test's directory.
     let (wrapper, dir) = (env.path("fusermount"), env.mount.parent().unwrap().display());
     let script = format!("#!/bin/sh\ncase $* in *'{dir}/'*) exec fusermount3 \"$@\";; esac\nexit 1\n");

@@ -18,7 +18,7 @@ const OCF_ERR_ARGS: i32 = 2;
 const OCF_ERR_INSTALLED: i32 = 5;
 const OCF_NOT_RUNNING: i32 = 7;
 
-/// The node n1 of a three-node cluster, on which the agent is called as Pacemaker would call it.
+/// The node n1 of a three-node cluster. The tests call the agent on this node as Pacemaker would.
 struct Node {
     env: TestEnv,
 }
@@ -38,8 +38,8 @@ impl Node {
         // `attrd_updater` reports which incarnation of n3 runs the resource; see `life` in the agent.
         for (name, reply) in [
             ("crm_resource", "$RUNS"),
-            // `crm_node` reports quorum only if a test sets `QUORUM`. Only with quorum does the agent's
-            // monitor action ask Pacemaker where the resource runs.
+            // `crm_node` reports quorum only if a test sets `QUORUM`. Without quorum, the agent's monitor
+            // action does not ask Pacemaker where the resource runs.
             ("crm_node", "${QUORUM:-0}"),
             ("attrd_updater", "name=\\\"x\\\" host=\\\"n3\\\" value=\\\"$LIFE\\\""),
         ] {
@@ -167,18 +167,18 @@ fn new_incarnation_of_a_node_is_detected() {
         log.contains("n3 died and restarted")
     };
     assert_eq!(["one", "one", "", "two", "two"].map(detects_restart), [false, false, false, true, false]);
-    // If Pacemaker has reported the stop of n3, the agent must not log the next incarnation as an unnoticed
-    // restart.
+    // Once Pacemaker has reported the stop of n3, a new incarnation ID is expected. The agent must not log
+    // that n3 died and restarted.
     node.notify("post", "stop", "n3");
     assert!(!detects_restart("three"));
     node.ok("stop", &[]);
-    // The stop must delete the node attribute that identifies this node's incarnation. Otherwise the next
-    // incarnation could be mistaken for the current one.
+    // The stop action must delete the node attribute with this node's incarnation ID. Otherwise the peers
+    // would see the ID change at the next start, and conclude that this node had died.
     let calls = node.env.read("tools/attrd_updater.asked");
     assert_eq!(calls.lines().last(), Some("--name uo2cb-R --delete"));
 }
 
-/// n2 and n3 have died without a notification. Their old links must be removed before n3 rejoins.
+/// n2 and n3 have died without a notification. The agent must remove their old symlinks before n3 rejoins.
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn stale_links_are_removed_before_a_node_starts() {
@@ -187,15 +187,15 @@ fn stale_links_are_removed_before_a_node_starts() {
     let hold = node.env.subscribe("hold R --json");
     let starts = [(START, "n3"), (STOP, " "), (ACTIVE, "n1"), (OPERATION, "start")];
     let and = |vars: &[(&'static str, &'static str)]| [&starts[..], vars].concat();
-    // Pacemaker may announce a start on n3 although the resource still runs there. That happens if only
-    // Pacemaker has restarted on n3 and has not yet probed the resource. The agent must then not remove any
-    // link.
+    // Pacemaker may announce a start on n3 although the resource still runs there. That happens after a
+    // restart of Pacemaker on n3, until it has probed the resource. The agent must not remove any symlink in
+    // this case.
     let short_timeout = ("OCF_RESKEY_CRM_meta_timeout", "1250");
     node.ok("notify", &and(&[(TYPE, "pre"), ("RUNS", "n1 n2 n3")]));
     node.ok("notify", &and(&[(TYPE, "pre"), ("RUNS", "n1 n2"), ("UNSEEN", "n3"), short_timeout]));
     assert!(hold.events().is_empty());
     assert_eq!(node.call("notify", &and(&[(TYPE, "pre"), ("RUNS", "n1")])).0, OCF_SUCCESS);
-    // The link to n3 now belongs to n3's new incarnation, so the post notification must not remove it.
+    // The symlink to n3 now stands for the restarted n3, so the post notification must not remove it.
     node.ok("notify", &and(&[(TYPE, "post"), ("RUNS", "n1 n3")]));
     let events = hold.events().into_iter().map(|event| format!("{} {}", event.node.name, event.edge));
     assert_eq!(events.collect::<Vec<_>>(), ["n2 down", "n3 down", "n3 up"]);
@@ -308,8 +308,8 @@ fn output_of_all_pacemaker_versions_is_parsed() {
             assert_eq!((status == OCF_SUCCESS, log.contains(FENCING_IS_OFF)), (on, !on), "{property}: {log}");
         }
         node.ok("start", &[version, (ACTIVE, "n2 n3"), (START, "n1"), (STOP, " ")]);
-        // n3 has stopped without a notification. The monitor action must remove its link, but only if
-        // Pacemaker is known to be idle and to have fencing enabled.
+        // n3 has stopped without a notification. The monitor action must remove the symlink to n3. It may do
+        // so only if it knows that Pacemaker is idle and that fencing is enabled.
         let asks = [version, RECURRING, ("QUORUM", "1"), ("RUNS", "n1 n2")];
         let monitor = |vars: &[(&str, &str)]| node.call("monitor", &[&asks[..], vars].concat());
         for unclear in [("STATE", "S_TRANSITION_ENGINE"), ("STONITH", "false"), ("STONITH", ""), ("DC", "")] {
@@ -324,7 +324,8 @@ fn output_of_all_pacemaker_versions_is_parsed() {
     }
 }
 
-/// Uses the real crm_mon, which reads the properties from a CIB file instead of a cluster.
+/// Uses the real crm_mon. It needs no running cluster, because it reads the cluster properties from a CIB
+/// file.
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fencing_property_is_evaluated_as_by_pacemaker() {
@@ -447,8 +448,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     node.fails("start", &with, OCF_ERR_INSTALLED, "the Corosync bridge must run with --fence confirm");
     fs::write(at("fence"), "confirm").unwrap();
 
-    // n3 runs the resource, but the bridge does not link it. The start must fail, because n3 may use the
-    // region until it is fenced.
+    // n3 runs the resource, but the bridge has created no symlink for n3. The start on n1 must fail, because
+    // n3 may still be using the region until it is fenced.
     let start =
         and(&[(ACTIVE, "n2 n3"), (START, "n1"), (STOP, " "), ("OCF_RESKEY_CRM_meta_timeout", "1250")]);
     let with_n3 = [&start[..], &[("RUNS", "n2 n3")]].concat();
@@ -472,8 +473,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     // Corosync has not yet detected the loss of n3, so the bridge does not list it as unfenced.
     node.env.link("n3");
     node.ok("notify", &and(&stopped));
-    // n3 is alive and has joined the region manually, without Pacemaker. The monitor action must not report
-    // n3 to the bridge as fenced. The bridge would remember the report and not wait for fencing when n3 dies.
+    // n3 is alive and has joined the region manually, without Pacemaker. The monitor action must not tell the
+    // bridge that n3 is fenced. Otherwise the bridge would not wait for fencing when n3 dies later.
     node.env.link("n3");
     node.ok("monitor", &and(&[RECURRING, ("RUNS", "n1"), ("QUORUM", "1")]));
     node.env.unlink("n3");
@@ -493,8 +494,8 @@ fn agent_forwards_notifications_to_the_bridge() {
     node.fails("stop", &with, OCF_ERR_GENERIC, "the bridge that joined the region has exited");
     fs::write(at("pid"), "7").unwrap();
     node.ok("stop", &with);
-    // After a failed start, the stop action must make the bridge leave the region before the links are
-    // removed. This applies even if the bridge joined the region without the agent.
+    // In this case the bridge joined the region without the agent, and the start fails. The stop action must
+    // still make the bridge leave the region before the symlinks are removed.
     assert!(!node.env.at("cluster/c/heartbeat/R").exists());
     fs::create_dir(node.env.at("cluster/c/heartbeat/R")).unwrap();
     node.env.link("n1");

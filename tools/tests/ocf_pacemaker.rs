@@ -127,7 +127,8 @@ impl Cluster {
         lines.filter_map(summarize).skip(self.checked_events[num - 1]).collect()
     }
 
-    /// Waits until each node has the expected links and has received exactly the expected events.
+    /// Waits until each node has the expected heartbeat symlinks and has received exactly the expected
+    /// events.
     #[track_caller]
     fn expect_state(&mut self, what: &str, nodes: [Expected; 3]) {
         for (num, (links, expected)) in (1..).zip(nodes) {
@@ -196,7 +197,7 @@ fn start_cluster(mode: &'static str) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The expected links of a node, and the events that its file system must receive.
+/// The expected state of a node: its heartbeat symlinks, and the events that its file system must receive.
 type Expected = (&'static str, &'static [&'static str]);
 const ALL: Expected = ("n1 n2 n3", &["mounted with n1 n2 n3"]);
 const UNCHANGED: Expected = ("n1 n2 n3", &[]);
@@ -222,7 +223,7 @@ fn nodes_leave_and_rejoin() {
     cluster.expect_state("Pacemaker starts on n3", [N3_JOINED, N3_JOINED, ALL]);
 
     // Make the agent's notify action fail on n1. Pacemaker continues anyway, so the next monitor action on n1
-    // must correct the links. Only then may n3 mount.
+    // must correct the heartbeat symlinks. n3 may mount only after that correction.
     cluster.on(1, "cd /usr/lib/ocf/resource.d/uo2cb; mv group agent");
     cluster.on(
         1,
@@ -234,8 +235,8 @@ fn nodes_leave_and_rejoin() {
     cluster.expect_state("n3 is allowed again, and n1 not notified", [N3_JOINED, N3_JOINED, ALL]);
     cluster.on(1, "mv agent group");
 
-    // Kill pacemaker-controld. Choose the DC, because the DC fences any other node whose controller does not
-    // restart immediately.
+    // Kill pacemaker-controld on the DC (Designated Controller). Any other node would be fenced by the DC,
+    // unless its controller restarted immediately.
     cluster.on(1, "crm_resource --wait");
     let dc = cluster.on(1, "crmadmin --dc_lookup --quiet");
     let dc = (1..=3).find(|num| dc.contains(&format!("n{num}"))).unwrap();
@@ -265,8 +266,8 @@ fn nodes_leave_and_rejoin() {
         cluster.on(1, "crm_mon --one-shot").contains("this resource must be a clone with notify=true")
     });
     cluster.on(1, "crm_resource --wait");
-    // Do not expect exact events, because the monitor actions on the other nodes may have missed n2's failed
-    // start.
+    // Do not expect exact events. The other nodes may get no event for n2's failed start, because their
+    // monitor actions can miss it.
     assert!(!cluster.new_events(1).contains(&"unmounted".into()), "the other nodes keep their mounts");
 }
 
@@ -321,8 +322,9 @@ fn bridge_manages_the_links() {
     cluster.boot(3);
     cluster.expect_state("n3 is back", [N3_JOINED, N3_JOINED, ALL]);
 
-    // When the bridge on n3 is killed, n3's file system gets the event `n3 down` immediately. The other nodes
-    // wait until n3 is fenced, so Pacemaker must not treat the resource on n3 as cleanly stopped.
+    // Kill the bridge on n3. The file system on n3 gets the event `n3 down` immediately, but the other nodes
+    // wait until n3 is fenced. Pacemaker must therefore fence n3, and not treat its resource as cleanly
+    // stopped.
     cluster.on(3, "pkill -KILL -f 'bridge corosync'");
     cluster.expect_state("the bridge of n3 was killed", [N3_LEFT, N3_LEFT, ("", &["n3 down", "unmounted"])]);
     cluster.boot(3);
@@ -336,8 +338,8 @@ fn bridge_manages_the_links() {
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
 
-/// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. It does not fence in
-/// that mode.
+/// In `maintenance-mode`, Pacemaker can be upgraded while file systems stay mounted. Pacemaker does not fence
+/// in that mode.
 fn check_maintenance_mode(mode: &'static str) {
     let Some(mut cluster) = start_cluster(mode) else { return };
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update true");

@@ -308,7 +308,8 @@ fn disk_appears_under_its_given_name(user: User) {
 }
 for_each_user!(disk_appears_under_its_given_name);
 
-/// execve(2) fails with `ENOENT` for an existing script whose interpreter is missing, which is misleading.
+/// If a script's interpreter is missing, execve(2) fails with `ENOENT`. That error wrongly suggests that the
+/// script is missing.
 fn a_missing_interpreter_is_named(user: User) {
     if !can_run(user) {
         return;
@@ -534,8 +535,9 @@ fn warns_if_yama_prevents_statfs_emulation() {
     assert!(err.contains(why) && err.lines().count() == 1, "{err}");
 }
 
-/// The sandbox must work in a chroot, where / need not be a mount point, and none of its mounts may propagate
-/// to the host. The test looks only for new mounts, because other tests may unmount theirs in the meantime.
+/// The sandbox must work in a chroot, where / need not be a mount point. None of the sandbox's mounts may
+/// propagate to the host. The test looks only for new mounts, because other tests may unmount theirs
+/// meanwhile.
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn works_in_a_chroot() {
@@ -555,8 +557,8 @@ fn works_in_a_chroot() {
     assert_eq!(text(&output.stdout), "cluster\n62656570\n", "{}", text(&output.stderr));
 }
 
-/// Containers bind-mount files below /etc and /usr/sbin. These stay visible, whether or not an overlay can be
-/// mounted there.
+/// In a container, some files below /etc and /usr/sbin are bind mounts. They must stay visible in the
+/// sandbox, even if the sandbox cannot mount an overlay on those directories.
 fn mounts_below_etc_stay_visible(user: User) {
     if !root_can_run() || !can_run(user) {
         return;

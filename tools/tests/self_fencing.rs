@@ -1,6 +1,7 @@
-//! Tests of self-fencing. Nothing may delay it, not even a blocked log or stderr, or a hung directory. Also
-//! tests the fence actions of `mount --fence`. Actions that reboot the host are tested in a VM by the `tests`
-//! crate; this module only checks when they are rejected.
+//! Tests self-fencing and the fence actions of `mount --fence`.
+//!
+//! Nothing may delay a self-fence, not even a blocked log, a blocked stderr or a hung directory. The `tests`
+//! crate uses a VM to test the actions that reboot the host. This module only checks when they are rejected.
 
 use std::fs::{self, File, Permissions};
 use std::io::Write;
@@ -75,8 +76,8 @@ fn trigger_fuse_panic(daemon: &Daemon) {
     assert!(matches!(errno, Some(libc::ENOTCONN | libc::ECONNABORTED)), "{failed}");
 }
 
-/// The hardest case is a log on a full stderr, because the blocked log thread then holds the standard
-/// library's stderr lock.
+/// The log or stderr is a full FIFO, so writes to it block. The hardest case is logging to the blocked
+/// stderr. The log thread then blocks while it holds the standard library's stderr lock.
 #[test]
 fn full_log_or_stderr_does_not_delay_a_fence() {
     if !can_mount() {
@@ -111,8 +112,8 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_fence_unmounts_when_the_stderr_file_hangs() {
-    // The test needs root. An ordinary user's daemon would start fusermount3 to unmount, and fusermount3
-    // would block when it closes its inherited stderr, which is a file on the hung FUSE mount.
+    // The test needs root, because an ordinary user's daemon unmounts through fusermount3. That program would
+    // inherit the hung stderr, which is a file on a FUSE mount, and block when closing it.
     let Some(server) = TestEnv::for_root("a fence while standard error hangs") else { return };
     let stopped = server.mount();
     let file = File::options().write(true).open(server.at("cluster/heartbeat_mode")).unwrap();
@@ -210,7 +211,8 @@ fn panic_in_any_thread_fences_the_node() {
     }
 }
 
-/// Set in a child process of a test: the directory on which it mounts a node.
+/// This variable is set only in a test's child process. It names the directory on which the child mounts a
+/// node.
 const CHILD_MOUNT: &str = "UO2CB_TEST_CHILD_MOUNT";
 
 /// Runs the test named `test` again in a child process, and calls `body` there. `body` must cause a
@@ -225,7 +227,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
     command.args(["--exact", &format!("self_fencing::{test}"), "--include-ignored", "--nocapture"]);
     // All threads share one heap, as in the daemon.
     command.env(CHILD_MOUNT, &env.mount).env("MALLOC_ARENA_MAX", "1");
-    // If `test` names no test, the child exits with 0, so this assertion also catches a wrong name.
+    // This assertion also catches a misspelled test name, because the child then exits with 0.
     let stderr = expect_error(&mut command, uo2cb::CRASH_STATUS, reason);
     assert_unmounted(&env.mount, &stderr);
 }
@@ -291,8 +293,8 @@ fn break_fuse_connection(dir: &Path) {
 fn trigger_failpoint(daemon: &Daemon, failpoint: &str) {
     let env = &daemon.env;
     match failpoint {
-        // The daemon reaches these failpoints by itself at startup, when it logs and queries its own control
-        // socket.
+        // The daemon reaches these failpoints by itself. At startup, it writes to its log and queries its own
+        // control socket.
         "log" | "control" | "client" => {}
         "fuse" => trigger_fuse_panic(daemon),
         "main" => kill(daemon.pid(), libc::SIGTERM),
@@ -313,8 +315,8 @@ fn trigger_failpoint(daemon: &Daemon, failpoint: &str) {
 
 const PANIC_ON_SIGTERM: &str = "--panic-at main";
 
-/// Writes a fence program that records its `UO2CB_FENCE_*` variables and open descriptors in `result`, and
-/// then runs `then`.
+/// Writes a fence program to `path`. The program records its `UO2CB_FENCE_*` variables and open descriptors
+/// in `result`. Its last line is the shell command `then`.
 fn write_fence_program(path: &Path, result: &Path, then: &str) {
     // The result is renamed into place, so that it is never seen incomplete.
     let text = format!(
@@ -449,8 +451,8 @@ fn lease(path: &Path) -> Option<File> {
     const F_SETSIG: libc::c_int = 10;
     // Open the file read-only, because execve(2) fails with `ETXTBSY` while a file is open for writing.
     let file = File::open(path).unwrap();
-    // The kernel announces a lease break with SIGIO, which would kill this process. SIGURG is ignored by
-    // default.
+    // By default, the kernel announces a lease break with SIGIO, which would kill this process. Switch to
+    // SIGURG, which is ignored.
     // SAFETY: these fcntl(2) commands take no pointers.
     let leased = unsafe {
         libc::fcntl(file.as_raw_fd(), F_SETSIG, libc::SIGURG) == 0
@@ -470,8 +472,8 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
     // Matches the forked child that is about to execute the fence program.
     let is_child = |pid: &i32| *pid != own && processes::cmdline(*pid).contains(program.to_str().unwrap());
     daemon.trigger_fence();
-    // The child starts as a copy of the daemon. It must close the daemon's FUSE descriptors and sockets, or
-    // they would stay alive.
+    // The forked child inherits the daemon's FUSE descriptors and sockets. It must close them, or they would
+    // stay open after the daemon has exited.
     until("the child has closed the daemon's descriptors", || {
         let open =
             processes::all().find(is_child).and_then(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());

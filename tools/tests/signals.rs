@@ -25,8 +25,8 @@ const FATAL_SIGNALS: [i32; 15] = [
     libc::SIGTRAP,
 ];
 
-/// Sends a signal and waits until it is delivered, so that signal handlers do not nest. Many nested handlers
-/// would overflow the small stack on which the C library runs one of its own handlers.
+/// Sends a signal and waits until it is delivered, so that signal handlers do not nest. The C library runs
+/// one of its own handlers on a small stack, which many nested handlers would overflow.
 fn send(pid: i32, signal: i32) {
     kill(pid, signal);
     let is_delivered =

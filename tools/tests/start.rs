@@ -47,8 +47,8 @@ fn start_shows_progress_and_returns_when_steady() {
     assert_contains_all(&why, &["this node's slot is in use by another node", "(last heartbeat at "]);
 }
 
-/// Two regions of one node in the same slots would overwrite each other until the node self-fences. The
-/// overlap must be detected even if the regions use different names for the file.
+/// Two regions of one node must not use the same slots. They would overwrite each other until the node
+/// self-fences. The overlap must be detected even if the regions use different names for the file.
 #[test]
 fn overlapping_regions_are_rejected() {
     const TAKEN: &str = "uo2cb: region S: the slots overlap another region on this node: R";

@@ -46,7 +46,7 @@ impl Fixture {
         Some(Self { env, trees })
     }
 
-    /// Runs a shell command in the test directory, with the filter installed. Returns its stdout and stderr.
+    /// Runs a shell command in the test directory, with statfs(2) emulated. Returns its stdout and stderr.
     fn sh(&self, line: &str) -> String {
         let mut command = self.env.shell(line);
         let (child, supervisor) = self.start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));

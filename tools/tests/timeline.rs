@@ -16,7 +16,8 @@ use uo2cb::setup::Cluster;
 use uo2cb::{LogFormat, LogTarget, Node};
 use uo2cb_test_support::poll::until_some;
 
-/// The logs of two nodes. One node is disconnected for 9 seconds, and later permanently.
+/// The logs of two nodes, and the fault journal. One node is disconnected for 9 seconds, and later
+/// permanently.
 const PARTITION_LOGS: [&str; 3] = ["alpha.json", "beta.json", "faults.json"];
 
 fn timeline(dir: &Path, arguments: &[&str]) -> Command {

@@ -19,8 +19,8 @@ const PAGE: &str = include_str!("../docs/configfs-tree.md");
 struct Section {
     /// The beginning of the section's heading.
     title: &'static str,
-    /// The described directory, relative to the parent of the three mount points. The test names its cluster,
-    /// node and region like the page's placeholders: `CLUSTER`, `NODE` and `REGION`.
+    /// The directory that the section describes, relative to the parent of the three mount points. The page's
+    /// placeholders `CLUSTER`, `NODE` and `REGION` are used as real names.
     dir: &'static str,
     /// The heartbeat methods that the section applies to.
     methods: &'static [&'static str],
@@ -49,7 +49,8 @@ impl Section {
         PAGE.split("\n## ").find(|text| text.starts_with(self.title)).unwrap()
     }
 
-    /// The cells of each row of the table whose first column has this heading, without backticks.
+    /// Finds the table whose first column has this heading. Returns the cells of each row, with backticks
+    /// removed.
     fn rows(&self, heading: &str) -> Vec<Vec<String>> {
         let table = self.text().split("\n\n").find(|block| block.starts_with(&format!("| {heading} |")));
         let cells = |row: &str| row.split('|').skip(1).map(|cell| cell.trim().replace('`', "")).collect();
@@ -136,7 +137,8 @@ impl Fixture {
             }
             ["truncate", disk] => File::create(self.env.path(disk))?.set_len(1024),
             ["start", dir, disk] => start(&at(dir), &self.env.path(disk)),
-            // Returns when the device is open. Waiting until the region is steady would take 8 s.
+            // This step waits only until the device is open. Waiting until the region is steady would take 8
+            // s.
             ["begin-start", disk] => {
                 let (dir, disk) = (region.clone(), self.env.path(disk));
                 self.starting.push(thread::spawn(move || start(&dir, &disk)));

@@ -118,7 +118,8 @@ fn unresponsive_mounts_are_probed_in_parallel() {
     let start = Instant::now();
     let status = env.run("status");
     let took = start.elapsed();
-    // Stop the daemons before any assertion, because the cleanup cannot find them without their sockets.
+    // Terminate the daemons before an assertion can fail. The test's cleanup cannot find them without their
+    // sockets.
     for pid in &stopped {
         kill(*pid, libc::SIGCONT);
         kill_and_wait(*pid, libc::SIGTERM);

@@ -36,7 +36,8 @@ fn without_boot_notices(stderr: &str) -> String {
     stderr.split_inclusive('\n').skip_while(|line| line.starts_with("booting Linux ")).collect()
 }
 
-/// Installs libgcc_s in the directory `lib` as Fedora does: the name that the loader uses is only a symlink.
+/// Installs libgcc_s in the directory `lib` as Fedora does, with `libgcc_s.so.1` as a symlink to the real
+/// file.
 fn copy_library_under_another_name(env: &TestEnv) {
     let maps = fs::read_to_string("/proc/self/maps").unwrap();
     let library = maps.split_whitespace().find(|word| word.contains("/libgcc_s")).unwrap();
@@ -148,7 +149,7 @@ fn a_kernel_panic_is_reported_in_one_line() {
 }
 
 const KILLS: usize = 2;
-/// The longest delay before a kill, which may come during or after the boot of the VMs.
+/// The longest delay before a kill. A kill may come while the VMs boot, or afterwards.
 const MAX_DELAY_MS: u64 = 25_000;
 
 /// Disables address space randomization in the guest. With randomization, QEMU must translate the code of a
@@ -286,8 +287,8 @@ fn a_crash_during_a_shutdown_is_reported(labs: &Labs) {
     assert!(labs.read("lab/n3.console").contains("Kernel panic"));
 }
 
-/// Guests cache the host files that they read outside the shared directories. A change to a program there
-/// must still be visible in the guest.
+/// Outside the shared directories, a guest caches the host's files. If the host changes such a file, the
+/// guest must still see the change.
 fn changed_programs_are_not_served_from_cache(labs: &Labs) {
     let outside = tempfile::tempdir_in("/var/tmp").unwrap();
     std::os::unix::fs::chown(outside.path(), Some(65534), Some(65534)).unwrap();
@@ -315,8 +316,8 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     for dir in [&later, in_memory.path()] {
         std::os::unix::fs::chown(dir, Some(65534), Some(65534)).unwrap();
     }
-    // `outer`, the test directory, is a special case because it contains the lab's directory, which the node
-    // itself needs.
+    // `outer`, the test directory, is a special case because it contains the lab's directory. Sharing it must
+    // not hide the node's tree, `$UO2CB_MOUNT`.
     for dir in [inner, &later, in_memory.path(), outer] {
         let mut command = labs.command(&format!("lab --dir {} run 2 -- sh -c", lab.display()));
         let output = ok(command.arg("echo $UO2CB_NODE >made; ls $UO2CB_MOUNT").current_dir(dir));

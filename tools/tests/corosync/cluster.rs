@@ -134,7 +134,8 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
 
     /// The links of R in a node's tree.
     pub(crate) fn links(&mut self, node: usize) -> String {
-        // This is polled, so it uses only shell builtins. A pattern without a match expands to itself.
+        // Use only shell builtins, which are cheap enough for polling. If R has no symlinks, the shell prints
+        // a literal `*`, which is removed below.
         let list =
             "for link in /sys/kernel/config/cluster/c/heartbeat/R/*; do printf '%s ' \"${link##*/}\"; done";
         self.on(node, list).replace('*', "")
@@ -164,8 +165,8 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
         })
     }
 
-    /// Returns the time of the last matching line in the bridge's log, or 0 for the bridge's final error
-    /// message, which has no timestamp.
+    /// Waits until a line in the bridge's log contains `expected`. Returns the time of the last such line, in
+    /// milliseconds since midnight. The bridge's final error message has no timestamp, so its time is 0.
     #[track_caller]
     pub(crate) fn wait_for_log(&mut self, node: usize, expected: &str) -> u64 {
         until_some_every(POLL_INTERVAL, &format!("the bridge on n{node} logs: {expected}"), || {

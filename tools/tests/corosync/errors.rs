@@ -48,8 +48,8 @@ fn errors_are_reported_in_one_line() {
 
     let c = "/sys/kernel/config/cluster/c";
     cluster.on(3, &format!("uo2cb bridge leave R; ln -s {c}/node/n1 {c}/heartbeat/R/other"));
-    // Simulate a record that a killed bridge has left behind. The record belongs to an earlier daemon with
-    // the same PID as the current one.
+    // A bridge lists the regions in which it has created symlinks in a record file. Simulate a stale record
+    // from an earlier daemon that had the same PID. The bridge must ignore this record.
     let record = r#"{"since":"2026-01-01T00:00:00.000Z","regions":["R"]}"#;
     cluster
         .on(3, &format!("for node in /run/uo2cb/*.sock; do echo '{record}' >${{node%.sock}}.regions; done"));
@@ -61,7 +61,7 @@ fn errors_are_reported_in_one_line() {
     cluster.wait_for_links(&[1, 2], "n1 n2");
     cluster.on(1, &format!("rmdir {c}/node/n3"));
     cluster.fails(
-        // The timeout of 8 s gives n2 enough time to link n3, so the error names only n1.
+        // The error must name only n1. The timeout is 8 s so that n2 has enough time to link n3.
         "uo2cb bridge join R --timeout 8s",
         "region R: waiting for n1 to link this node or to be fenced",
     );
@@ -104,7 +104,7 @@ fn assert_status_keys_are_documented(status: &str) {
     assert_eq!(keys, json_keys::documented_keys("bridge status --json"));
 }
 
-/// Replaces libcpg with an unloadable file, and then with a library that lacks its symbols.
+/// Replaces libcpg first with an empty file, and then with a library that lacks the `cpg_*` symbols.
 fn check_bad_libraries(cluster: &mut Cluster) {
     cluster.on(3, "mkdir /run/none /run/old; : >/run/none/libcpg.so.4");
     cluster.on(3, "cp $(ldconfig -p | sed -n 's/.*libquorum.so.5 .*=> //p') /run/old/libcpg.so.4");

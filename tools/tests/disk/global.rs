@@ -8,10 +8,10 @@ use uo2cb_test_support::heartbeat_peer::FakePeer;
 /// A dead threshold of 4 gives a write timeout of 6 s.
 const DEAD_THRESHOLD: u32 = 4;
 
-/// Asserts that a log line reports a plausible write timeout, as the number of milliseconds after `prefix`.
+/// Asserts that `line` reports a plausible write timeout. The number of milliseconds follows `prefix`.
 ///
-/// A node must self-fence within 2 s after its write timeout, because its peers then declare it dead. Core's
-/// `timeout.rs` tests that exact bound in virtual time. This check allows another 3 s for a busy host.
+/// A node must self-fence within 2 s after its write timeout. After those 2 s, its peers declare it dead.
+/// Core's `timeout.rs` tests that exact bound in virtual time. This check allows another 3 s for a busy host.
 #[track_caller]
 fn assert_timeout_in_range(line: &str, prefix: &str) {
     let number =
@@ -26,9 +26,9 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     if !can_mount() {
         return;
     }
-    // The regions fail in the order in which they start, because each disk hangs at its 32nd request. A
-    // region makes one initial read and then two requests per heartbeat. R0 therefore hangs 30 s after its
-    // start, and is marked as failed 4 s later.
+    // Each disk hangs at its 32nd request, so the regions fail in the order in which they start. A region
+    // makes one initial read, and then two requests every 2 s. R0 therefore hangs 30 s after its start. Its
+    // write timeout expires 4 s later.
     let mut daemon = Daemon::new(DEAD_THRESHOLD, "--fault hang@32.. --debugfs debug");
     // The mode can only change while there is no region.
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();

@@ -3,8 +3,8 @@
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, ok, text};
 
-/// A script that prints the lab's variables. It fails if `uo2cb`, which a stack needs for fencing, is not in
-/// `PATH`.
+/// A script that prints the lab's variables. It fails if `uo2cb` is not in `PATH`, because a cluster stack
+/// needs that command for fencing.
 const PRINT_ENV: &str =
     r#"echo "$UO2CB_LAB $UO2CB_NODE of $UO2CB_NODES in $UO2CB_REGION"; command -v uo2cb >&2"#;
 
@@ -58,7 +58,8 @@ fn data_directory_survives_a_node_restart() {
     assert_eq!(sh("", "ls $UO2CB_DATA"), "", "a new lab has new disks");
 }
 
-/// docs/checking-a-stack.md promises that a stack that runs under `lab check` can also be started manually.
+/// If a cluster stack runs under `lab check`, it can also be started manually. docs/checking-a-stack.md
+/// promises this.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn example_stack_can_be_started_manually() {

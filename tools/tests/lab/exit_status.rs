@@ -47,8 +47,8 @@ fn a_failed_request_is_reported() {
     labs.expect_error("lab --panic-at request-n2 kill 2,3", 1, "uo2cb: lab kill: n2, n3: a thread panicked");
     assert_eq!(states(), ["up", "up", "killed"]);
 
-    // The supervisor must exit if it loses its observer. Otherwise it would miss violations and report that
-    // there were none.
+    // The symlink below makes the supervisor's observer panic (`--panic-at observer`). The supervisor must
+    // then exit. Otherwise it would miss violations and report that there were none.
     let (supervisor, cluster) = (labs.supervisor_pid(), labs.path("lab/n1/cluster/c"));
     // The node may exit before it replies.
     let _ = symlink(cluster.join("node/n1"), cluster.join("heartbeat/R/n1"));

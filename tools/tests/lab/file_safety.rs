@@ -20,8 +20,8 @@ fn user_files_are_not_removed() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "precious").unwrap();
     };
-    // The directory name starts with a dash, because `lab run all` passes it to child processes, which must
-    // not parse it as an option.
+    // `lab run all` passes the directory name to child processes. The name starts with a dash, to check that
+    // they do not parse it as an option.
     labs.ok("lab --dir=-lab up --mode user --nodes 1 --log-format text");
     labs.ok("lab --dir=-lab run all --plain -- true");
     until("n1 has written to its log", || !labs.read("-lab/n1.log").is_empty());
@@ -62,7 +62,8 @@ fn user_files_are_not_removed() {
 #[ignore = "host tier: needs root, to switch to another user and to mount"]
 fn a_service_account_reaches_only_its_data() {
     let Some(labs) = Labs::for_root("a service account in a lab") else { return };
-    // The account must reach its data even though the lab is inside a directory with mode 0700, like /root.
+    // The lab is inside a directory with mode 0700, like /root. The user `nobody` must still reach
+    // `$UO2CB_DATA`.
     labs.ok("lab up --mode user --nodes 1");
     let as_nobody = AS_NOBODY.join(" ");
     for option in ["", "--join"] {

@@ -50,11 +50,12 @@ fn frames_are_lost_and_reordered() {
     let mut receiver = python(2, RECEIVER).spawn().unwrap();
     let mut lines = stdout_lines(&mut receiver);
     assert_eq!(lines.next().unwrap(), "ready");
-    // Nothing listens on this port, but the attempt fills the ARP caches of both nodes.
+    // Fill the ARP caches of both nodes with a connection attempt. It fails, because nothing listens on port
+    // 1.
     assert!(!labs.run("lab run 1 -- bash -c :</dev/tcp/n2/1").status.success());
 
-    // The sender's final TCP transfer needs at least three one-way trips. With these delays, no datagram is
-    // still in flight when the transfer finishes.
+    // The sender ends with a TCP transfer, which takes at least three one-way trips of 50 ms. A datagram
+    // takes at most 150 ms. No datagram is therefore still in flight when the transfer finishes.
     labs.ok("lab delay 50ms --jitter 100ms 1 2");
     labs.ok("lab lose 30% 1 2 --one-way");
     let status = labs.ok("lab status");

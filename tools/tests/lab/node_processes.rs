@@ -10,8 +10,7 @@ use crate::common::{
 };
 
 /// The watcher is the process that kills the command when the node stops. The test raises the process limit
-/// one step at a time until the command starts. One step earlier, there is room for everything but the
-/// watcher.
+/// by one until the command starts. The last attempt that fails must do so because the watcher cannot start.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn command_does_not_start_without_its_watcher() {

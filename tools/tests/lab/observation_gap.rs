@@ -1,4 +1,5 @@
-//! If the lab's observer is paused, the result for that time is inconclusive instead of a pass.
+//! A lab cannot check its rules while its observer is paused. It must report that period as inconclusive, not
+//! as a pass.
 
 use crate::common::labs::Labs;
 use crate::common::{User, ok, until};

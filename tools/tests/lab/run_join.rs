@@ -1,5 +1,5 @@
-//! Tests `lab run --join` and name resolution. A real stack needs `--join`, because separate commands start
-//! its daemon and its CLI. It also addresses nodes by name.
+//! Tests `lab run --join` and name resolution, which a real cluster stack needs. Its daemon and its CLI are
+//! started by separate `lab run` commands, and it addresses nodes by name.
 
 use std::fs;
 

@@ -80,7 +80,8 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         ("--disk folder", "is a directory, not a disk"),
         ("--disk /dev/null", "not a regular file or block device"),
     ] {
-        // The kernel path is invalid, so getting `why` proves that the disk is checked before any VM starts.
+        // The disk must be checked before any VM starts. Otherwise the error would be about the invalid
+        // kernel path.
         let nodes = if options.contains("--nodes") { "" } else { "--nodes 2" };
         labs.fails(&format!("lab up --vm --kernel-from /none {nodes} {options}"), why);
         assert!(!at("lab").exists(), "{options}");

@@ -1,5 +1,5 @@
-//! With `--die-with-parent`, a node exits together with its parent, which is the job that uses the node. A
-//! wrapper such as timeout(1) only starts the node and does not count as the parent.
+//! With `--die-with-parent`, a node exits when the job that uses it exits. That job counts as the node's
+//! parent. A wrapper such as timeout(1) does not count, because it only starts the node.
 
 use std::fs;
 use std::process::Stdio;
@@ -9,8 +9,8 @@ use crate::common::{
     TestEnv, User, expect_error, for_each_user, has_file, has_terminated, processes, stdout_lines, until,
 };
 
-/// Runs `line`, which starts a node, and checks that the node takes the shell as its parent and exits with
-/// it.
+/// Starts a node with the shell command `line`. Checks that the shell counts as the node's parent, and that
+/// the node exits when the shell is killed.
 fn exits_with_the_shell(env: &TestEnv, line: &str) {
     let mut shell = env.shell(line).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = stdout_lines(&mut shell);

@@ -1,4 +1,5 @@
-//! Tests the task that represents a region's o2hb kernel thread. Its PID is in the region's attribute `pid`.
+//! Tests the heartbeat task, which stands in for a region's o2hb kernel thread. The region's `pid` attribute
+//! holds the task's PID.
 
 use std::fs;
 

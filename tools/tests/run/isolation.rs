@@ -13,8 +13,8 @@ use std::process::Command;
 use super::{assert_outputs, parse_table, wrap_in_shell};
 use crate::common::{User, text};
 
-/// Wraps `command` in a shell script that acts as the host. The script runs in new mount, network and IPC
-/// namespaces, with the right to mount, and has `command` as its arguments.
+/// Runs `script` in new mount, network and IPC namespaces, which simulate a host. The script has the right to
+/// mount, and receives `command` as its arguments.
 fn on_host(script: &str, command: &Command) -> Command {
     let user_namespace = if User::Current.is_root() { "" } else { "--map-root-user" };
     let unshare =

@@ -89,8 +89,8 @@ fn interfaces_without_a_namespace_are_denied(user: User) {
 }
 for_each_user!(interfaces_without_a_namespace_are_denied);
 
-/// No namespace covers the clock or swap. A failure does not harm the host, because the test only sets the
-/// clock to the current time and calls swapoff(2) on a missing file.
+/// No namespace isolates the clock or swap, so the sandbox must reject these calls. They are harmless if they
+/// get through: the test sets the clock to the current time, and calls swapoff(2) on a missing file.
 fn system_calls_that_change_the_host_are_refused(user: User) {
     if !can_run(user) || !has_file(PYTHON, "system calls that change the host") {
         return;

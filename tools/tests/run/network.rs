@@ -6,10 +6,10 @@ use std::process::Stdio;
 use super::{can_run, check_table, root_can_run, wrap_in_shell};
 use crate::common::{User, fails, for_each_user};
 
-/// `SCRIPT => OUTPUT` rows.
+/// Each row has the form `SCRIPT => OUTPUT`.
 /// - The first row checks that the network namespace is private, before later rows send any packet.
 /// - The `timeout 20` row checks that connections to unreachable hosts fail quickly. With the kernel's
-///   default ARP settings, its ten attempts would take 30 s.
+///   default ARP settings, the ten attempts would take 30 s.
 const ROWS: &str = r#"
 test -d /sys/class/net/uo2cb-peer || kill -KILL $$; ls /sys/class/net => eth0 lo uo2cb-peer
 cat /sys/kernel/config/cluster/c/node/n1/local; bash -c ': </dev/tcp/192.0.2.21/7777' && echo connected => 1 connected

@@ -186,8 +186,8 @@ fn failing_disk_causes_a_warning_and_then_a_fence() {
         echo 7 > /sys/kernel/config/cluster/c/heartbeat/dead_threshold
         ocfs2_hb_ctl -S -d /dev/sdx o2cb && o2hbmonitor -w 20 || exit 1
         while cat /sys/kernel/config/cluster/heartbeat_mode; do sleep 0.01; done; exit 3";
-    // Writes fail from the seventh on. This lets the heartbeat start, because the region is steady after
-    // five.
+    // The region is steady after five writes. Writes fail only from the seventh on, so the heartbeat can
+    // start.
     let options = ["--hostname", "n1", "--device", "disk=sdx", "--log", "log", "--fault", "eio=write@7.."];
     let (env, mut command) = user.command(&options);
     create_disk(&env, user, DISK_BYTES);

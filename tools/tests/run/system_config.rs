@@ -25,7 +25,8 @@ const MOCK_HOST: &str = r#"unshare --mount sh -ec '
     list >after; diff before after >&2 || code=99
     exit $code' sh "$@""#;
 
-/// Commands that change every file that ocfs2-tools and its package scripts write, or an equivalent file.
+/// Commands that change the files that ocfs2-tools and its package scripts write. For some of those files, an
+/// equivalent file is changed instead.
 const CHANGES: [&str; 16] = [
     "grep OUTSIDE /etc/default/o2cb /etc/sysconfig/o2cb /etc/conf.d/ocfs2 /etc/ocfs2/cluster.conf",
     "echo O2CB_ENABLED=true >/etc/default/o2cb && grep true /etc/default/o2cb",

@@ -38,8 +38,10 @@ fn job_control_keys_reach_the_command(user: User) {
         ("text\n", "read: text"),
         ("", "prompt "),
     ]);
-    // When a sandbox exits in the background, the shell must keep the terminal. `condition` has an absolute
-    // path, so that searching the command lines for it finds only this test's processes.
+    // When a sandbox exits in the background, the shell must keep the terminal.
+    //
+    // The test later finds the job by searching all command lines for `condition`. The absolute path keeps
+    // the processes of other tests from matching.
     let condition = format!("[ -e {} ]", env.path("go").display());
     let background_job =
         format!("echo rea\"\"dy; for i in $(seq 2000); do {condition} && break; sleep 0.05; done");

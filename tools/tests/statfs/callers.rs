@@ -84,8 +84,8 @@ fn supervisor_exits_when_its_caller_is_killed() {
     }
 }
 
-/// Some processes call statfs(2) on the tree of another node, whose daemon is stopped. These calls may block,
-/// but the calls of other processes must not.
+/// Eight processes call statfs(2) on the tree of a stopped daemon, and may block. A call on the tree of a
+/// running daemon must still return.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn hung_file_system_blocks_only_its_callers() {

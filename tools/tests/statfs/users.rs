@@ -9,8 +9,8 @@ use uo2cb_test_support::create_executable;
 use super::Fixture;
 use crate::common::{AS_NOBODY, is_root};
 
-/// When root runs the supervisor, setuid programs keep their privileges, and other users are still subject to
-/// the kernel's permission checks.
+/// When root runs the statfs(2) emulation, setuid programs must keep their privileges. The kernel's
+/// permission checks must still apply to other users.
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn root_supervisor_keeps_setuid_and_permission_checks() {

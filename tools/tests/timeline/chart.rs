@@ -1,4 +1,5 @@
-//! The chart shows the cause of a failure: the faults, the violations, and the times that the console prints.
+//! Tests that the chart shows the faults and violations behind a failure. Its times must match the console
+//! output of the check.
 
 use std::fs;
 use std::mem::MaybeUninit;

@@ -5,7 +5,7 @@ use std::fs;
 use crate::common::{TestEnv, assert_contains_all, fails, has_file, ok, stderr_of};
 
 /// A script that creates an apt repository, in which the newest kernel is split across several packages. The
-/// script does not download the package lists.
+/// script does not run `apt-get update`, so apt starts without package lists.
 const ARCHIVE: &str = r#"
 mkdir -p archive lists/partial
 package() {

@@ -7,8 +7,8 @@ use uo2cb_test_support::create_executable::script;
 use crate::common::labs::can_unshare;
 use crate::common::{TestEnv, User, text};
 
-/// Appends its accelerator to the file `starts`. Then runs the shell commands in `$kvm` or `$tcg`, depending
-/// on that accelerator.
+/// A mock QEMU. It appends the name of its accelerator to the file `starts`. Then it runs the shell commands
+/// in `$kvm` or `$tcg`, depending on that accelerator.
 const QEMU: &str = r#"#!/bin/bash
 [[ $* =~ id=agent,fd=([0-9]+) ]] && agent=${BASH_REMATCH[1]}
 [[ $* =~ -initrd\ ([^ ]+) ]] && initrd=${BASH_REMATCH[1]}
@@ -21,7 +21,8 @@ succeed() { send '\1\0\0\0D\2\0\0\0\1x\1\0\0\0E\4\0\0\0\0\0\0\0'; hang; }
 eval "${!2}"
 "#;
 
-/// Replaces /dev in a private mount namespace, so that /dev/kvm can be opened on every host.
+/// Shell commands that replace /dev in a private mount namespace. The new /dev/kvm is an empty file, so it
+/// can be opened on every host.
 const WITH_KVM: &str = "mkdir -p dev && touch dev/null dev/full dev/kvm && mount --bind /dev/null dev/null && \
                         mount --bind /dev/full dev/full && mount --rbind dev /dev";
 

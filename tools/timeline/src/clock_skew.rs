@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::node_history::{Handshake, History};
 use super::time::format_duration;
 
-/// Smaller differences are ignored, because on a busy host one end can log a connection this much later than
-/// the other.
+/// Clock skew up to this limit is ignored. On a busy host, one node can log a connection this much later than
+/// its peer.
 const MAX_IGNORED_SKEW: Duration = Duration::from_millis(500);
 
 /// Returns one warning for each pair of nodes whose clocks differ by more than [`MAX_IGNORED_SKEW`].
@@ -27,8 +27,8 @@ pub(super) fn warnings(logs: &[History]) -> Vec<String> {
             let pairs = one.handshakes.iter().flat_map(|a| {
                 other.handshakes.iter().filter(|b| is_same_connection(a, b)).map(|b| (a.at, b.at))
             });
-            // Ports can be reused. Of several matches, the pair that is closest in time belongs to the same
-            // connection.
+            // Ports can be reused, so several pairs of handshakes may match. The pair that is closest in time
+            // belongs to a single connection.
             let closest = pairs.min_by_key(|(a, b)| a.abs_diff(*b));
             let Some((a, b)) = closest.filter(|(a, b)| a.abs_diff(*b) > MAX_IGNORED_SKEW) else { continue };
             let (ahead, behind) = if a > b { (one, other) } else { (other, one) };

@@ -112,7 +112,7 @@ fn is_uo2cb_line(value: &Value) -> bool {
         || value.get("note").is_some_and(|note| has(note, &["about"]))
 }
 
-/// Whether the object looks like a log line with a human-readable message, which may quote arbitrary text.
+/// Whether the object looks like a log line. The message of a log line may quote arbitrary text.
 fn is_log_line(fields: &Map<String, Value>) -> bool {
     ["level", "message", "time"].iter().all(|key| fields.contains_key(*key))
 }

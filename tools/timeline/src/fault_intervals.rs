@@ -113,8 +113,8 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
     let mut events: Vec<_> = logs.iter().flat_map(|log| &log.events).collect();
     events.sort_by_key(|event| event.at);
     let (mut faults, mut unmatched) = (Vec::<Fault>::new(), Vec::new());
-    // The indexes into `faults` of the faults that are not yet healed, by fault number and name. A heal entry
-    // ends the latest fault with its number and name.
+    // `active` tracks the faults that are not yet healed. It maps a fault number and name to indexes into
+    // `faults`. A heal entry ends the latest fault with the same number and name.
     let mut active = HashMap::<_, Vec<usize>>::new();
     for event in events {
         let EntryKind::Fault { healed, details, number } = &event.kind else { continue };
@@ -132,8 +132,8 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
     (faults, unmatched)
 }
 
-/// The letters and digits of a name in lower case. Hand-written entries may differ in case, spacing and
-/// punctuation.
+/// Keeps only letters and digits, and converts them to lower case. Hand-written entries for the same fault
+/// may differ in case, spacing and punctuation.
 fn normalize_name(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
 }

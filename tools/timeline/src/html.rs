@@ -139,8 +139,9 @@ fn event_text(event: &Event, subject: Subject) -> String {
                 (false, _) => format!("fault injected: {text}"),
             }
         }
-        // A fault with a number comes from a check's schedule, in which faults can overlap. Do not say that
-        // healing it started or resumed the node, because another fault may keep the node off or paused.
+        // A numbered fault comes from a check's schedule, in which faults can overlap. After it is healed,
+        // another fault may still keep the node off or paused. So the text must not claim that the node
+        // started or resumed.
         EntryKind::Fault { number: Some(_), .. } => format!("fault healed: {text}"),
         EntryKind::Fault { details, .. } => heal_text(text, details.as_deref()),
         _ => Violation::of(event, subject)

@@ -27,8 +27,8 @@ pub(super) struct Records {
     scanner: Scanner,
 }
 
-/// Detects the encoding of `input`. UTF-16 is recognized with or without a byte order mark. If the input is
-/// compressed, the inner error names the program that decompresses it.
+/// Detects the encoding of `input`. UTF-16 is recognized with or without a byte order mark. For compressed
+/// input, returns `Ok(Err(program))`, where `program` can decompress it.
 pub(super) fn open(mut input: impl BufRead + 'static) -> io::Result<Result<Records, &'static str>> {
     let mut first = Vec::new();
     input.by_ref().take(2).read_to_end(&mut first)?;
@@ -53,7 +53,7 @@ struct CriLineJoiner<R> {
     line: Vec<u8>,
     consumed: usize,
     /// `at_line_start` is set if the next chunk of input starts a new line. `is_continued` is set if the
-    /// current line is a `P` part.
+    /// current line is marked `P` (partial), so the next line continues it.
     at_line_start: bool,
     is_continued: bool,
 }
@@ -90,8 +90,8 @@ impl<R: BufRead> Read for CriLineJoiner<R> {
     }
 }
 
-/// Parses the prefix that Kubernetes adds to a line. Returns its length, and whether the next line is a
-/// continuation.
+/// Parses the prefix that Kubernetes adds to a line. Returns the length of the prefix, and whether the next
+/// line continues this one.
 fn parse_cri_prefix(line: &[u8]) -> Option<(usize, bool)> {
     let mut fields = line.splitn(4, |byte| *byte == b' ');
     let (time, stream, kind) = (fields.next()?, fields.next()?, fields.next()?);
@@ -300,8 +300,8 @@ impl Scanner {
 
     /// Abandons the outermost open object, and moves the complete objects inside it to `ready`.
     ///
-    /// The objects on its first line are normally dropped, because that line counts as malformed. The
-    /// exception is a line that is merely longer than `MAX_OBJECT_BYTES`.
+    /// The line on which the abandoned object starts counts as malformed, so the objects on that line are
+    /// dropped. They are kept only if the line is merely too long (see `MAX_OBJECT_BYTES`).
     fn abandon_outermost(&mut self) {
         let Some(outer) = self.open.pop_front() else { return };
         let next = self.open.front().map_or(usize::MAX, |next| next.start);

@@ -91,8 +91,8 @@ pub(super) enum EntryKind {
     Ignored,
 }
 
-/// Parses a line. Returns `None` if it is not from a log, journal or watch. Stores the unparsed timestamp in
-/// `raw_time`.
+/// Parses a line of a log, a journal or `uo2cb watch`. Returns `None` for any other line. Stores the unparsed
+/// timestamp in `raw_time`.
 pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<LogEntry> {
     normalize(&mut line, raw_time);
     if let Some(log) = LogLine::deserialize(&line).ok().filter(|log| !log.level.is_empty()) {

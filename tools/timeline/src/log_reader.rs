@@ -11,7 +11,7 @@ use super::node_history::History;
 use super::terminology::Subject;
 use super::time;
 
-/// Reads `input` to its end. The inner error explains why the file has nothing to show.
+/// Reads `input` to its end. Returns `Ok(Err(reason))` if the file has nothing to show.
 pub(super) fn read(
     source: &str,
     subject: Subject,

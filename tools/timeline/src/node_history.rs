@@ -45,8 +45,8 @@ pub(super) struct History {
     pub(super) handshakes: VecDeque<Handshake>,
     /// The earliest and the latest timestamp.
     pub(super) range: Option<(Duration, Duration)>,
-    /// Time zero of a check's console output, and the event that defines it. Set only if this log is the
-    /// fault journal of a check.
+    /// The instant from which a check counts seconds, and the event at that instant. Set only if this log is
+    /// the fault journal of a check.
     pub(super) time_zero: Option<(Duration, TimeZero)>,
     previous_time: Option<Duration>,
     /// The history is incomplete before this time, because old entries were evicted.
@@ -98,8 +98,8 @@ pub(super) struct Span {
     pub(super) from: Duration,
     /// `None` if the span was still open at the end of the log.
     pub(super) to: Option<Duration>,
-    /// Set if the daemon was killed at an unknown time. It holds the start time of the next daemon, so the
-    /// kill happened between `to` and this time.
+    /// The latest possible end of the span, if the daemon was killed at an unknown time. The kill happened
+    /// between `to` and this time, at which the next daemon started.
     pub(super) latest_end: Option<Duration>,
     /// The messages that opened and closed the span.
     pub(super) text: String,
@@ -167,8 +167,8 @@ impl History {
             ));
         }
         self.range = Some((first.min(at), last.max(at)));
-        // If the clock was set back to before `truncated_before`, move that limit back too, so that it does
-        // not hide the new entries.
+        // The clock may have been set back. Lower `truncated_before` if necessary, so that it hides no new
+        // entries.
         self.truncated_before = self.truncated_before.map(|limit| limit.min(at));
         if kind == EntryKind::DaemonStarted {
             // If the log has no exit entry for the previous daemon, that daemon was killed.
@@ -221,8 +221,8 @@ impl History {
         }
     }
 
-    /// Closes the spans that were open when the node was killed at `at`. A killed node cannot log this
-    /// itself.
+    /// Closes the spans that were open when the node was killed at `at`. The node's own log has no entry for
+    /// the kill.
     pub(super) fn record_kill(&mut self, at: Duration, text: &str) {
         let last = self.range.map_or(at, |(_, last)| last);
         for span in self.rows.values_mut().flatten() {
@@ -293,8 +293,8 @@ impl History {
             }
             EntryKind::Disconnected(node) => {
                 let row = self.register_node(node);
-                // Assume that the last silence continued until the connection was lost. Extend its span only
-                // if that less than doubles the span.
+                // Assume that the last silence continued until the connection was lost, and extend its span.
+                // Do so only if the extension is shorter than the span itself.
                 if let Some(Span { from, to: Some(to), .. }) = self.last_span(&row, RowState::Silent) {
                     if at.saturating_sub(*to) < to.saturating_sub(*from) {
                         *to = at.max(*to);
@@ -355,7 +355,7 @@ impl History {
         }
         let row = self.rows.entry(key).or_default();
         if row.len() >= MAX_SPANS_PER_ROW {
-            // An open span is never evicted in favor of a closed one, even if it is the oldest.
+            // Evict the oldest closed span. An open span is evicted only if all spans are open.
             let oldest = row.iter().position(|span| span.to.is_some()).unwrap_or(0);
             let evicted_until = row.remove(oldest).map(|span| span.to.unwrap_or(span.from));
             self.truncated_before = self.truncated_before.max(evicted_until);
@@ -369,8 +369,8 @@ impl History {
 
     fn open_span(&mut self, key: RowKey, state: RowState, at: Duration, text: &str) {
         let Some(row) = self.row(key) else { return };
-        // Keep a span that is already open. In that case this entry is a duplicate, or the entry that closed
-        // the span was lost.
+        // If a span is already open, keep it. Either this entry is a duplicate, or the entry that closed the
+        // span was lost.
         if !row.iter().rev().any(|span| span.state == state && span.to.is_none()) {
             row.push_back(Span::new(state, at, None, text));
         }
@@ -466,8 +466,8 @@ impl History {
         true
     }
 
-    /// The region's name, if the log shows nodes as up in exactly one region with user heartbeat. `None` for
-    /// a log that shows disk heartbeat.
+    /// Returns the only region in which this log shows nodes as up. Returns `None` if there is no such region
+    /// or more than one, or if the log shows disk heartbeat.
     pub(super) fn only_region(&self) -> Option<&String> {
         let mut regions = self.rows.iter().filter_map(|(key, spans)| match key {
             RowKey::Node(region, _) if spans.iter().any(|span| span.state == RowState::Up) => Some(region),
@@ -520,7 +520,8 @@ mod tests {
         (from, Some(to))
     }
 
-    /// Builds the history of a log with these lines. `T:` stands for a timestamp up to its seconds.
+    /// Builds the history of a log with these lines. `T:` abbreviates the date, hour and minute of a
+    /// timestamp.
     fn history_of(lines: &[&str]) -> History {
         let mut history = History::new("log");
         for text in lines {
@@ -703,7 +704,8 @@ mod tests {
         assert_eq!(spans(&history, node(0), RowState::Up), [secs(3, 15)]);
         history.record_kill(at(30), "n1 killed");
         assert_eq!(spans(&history, RowKey::Daemon, RowState::Running), [secs(1, 15), secs(20, 30)]);
-        // This node logged after the kill, so the kill refers to another node of the same name.
+        // This log continues after the time of the kill. The kill must therefore refer to another node of the
+        // same name.
         let mut other = history_of(&[&first, &log("09", "mounted")]);
         other.record_kill(at(5), "n1 killed");
         assert_eq!(spans(&other, RowKey::Daemon, RowState::Running), [(1, None)]);

@@ -29,8 +29,8 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Creates a timeline of `logs` that will be written to `output`. `run` names the run of a check in the
-    /// page title.
+    /// Creates a timeline of `logs` that will be written to `output`. For a check, `run` is the name of the
+    /// run, which appears in the page title.
     pub fn new(logs: Vec<PathBuf>, output: PathBuf, run: Option<String>, subject: Subject) -> Self {
         Self { logs, output, run, subject, link: None }
     }
@@ -113,7 +113,7 @@ impl Timeline {
         Ok(self.render(&logs, &faults, notices))
     }
 
-    /// Reads one log. The inner error is a one-line reason why the file is not a usable log.
+    /// Reads one log. Returns `Ok(Err(reason))` if the file is not a usable log. The reason is a single line.
     fn read(&self, path: &Path) -> Result<Result<History, String>, CommandError> {
         let source = escape_path(path);
         let failed = |error: io::Error| CommandError::at(path, error);
@@ -166,7 +166,7 @@ fn is_timeline(path: &Path) -> bool {
         || head.starts_with("<svg ") && head.contains(" class=\"timeline\" viewBox=\"-8 -4 "))
 }
 
-/// Reads the faults in a lab's journal, with the same times that its timeline shows.
+/// Reads the faults in a lab's journal. Their times are the same as in the lab's timeline.
 pub fn recorded_faults(journal: &Path) -> Result<Vec<Fault>, CommandError> {
     let log = File::open(journal).and_then(|file| log_reader::read("", Subject::Nodes, BufReader::new(file)));
     let log = log.map_err(|error| CommandError::at(journal, error))?;

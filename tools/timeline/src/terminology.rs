@@ -63,8 +63,9 @@ impl Subject {
         }
     }
 
-    /// Whether a row shows this resource. The mock agent abbreviates long names as `start...end`, and the row of a
-    /// clone can carry an instance number or the role.
+    /// Whether a row shows this resource. The row's name may differ from the resource's name in two ways:
+    /// - The mock agent abbreviates long names as `start...end`.
+    /// - The row of a clone can have a suffix, such as `:1` or `, promoted`.
     pub(super) fn is_row_of(row: &str, resource: &str) -> bool {
         let name = row.split([':', ',']).next().unwrap_or(row);
         let abbreviates = |(start, end)| resource.starts_with(start) && resource.ends_with(end);

@@ -59,7 +59,7 @@ impl Violation {
         rows
     }
 
-    /// The row of the symlink that was wrong or missing in the tree of `log`'s node.
+    /// Finds the row of `log` that shows the wrong or missing symlink.
     fn symlink_row(&self, log: &History, logs: &[&History]) -> Option<RowKey> {
         let own = log.local_node?;
         let named = log.names.iter().filter(|(num, name)| **num != own && self.report.nodes.contains(name));

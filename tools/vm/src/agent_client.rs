@@ -54,13 +54,13 @@ enum Session {
         /// The command's input is read only as long as this socket is open.
         _input_guard: Option<UnixStream>,
     },
-    /// A session that is relayed for another process: the session ID in that process, and the channel of
-    /// frames (ID, kind and data) to forward to it.
+    /// A session that is relayed for another process. The first field is the session ID in that process. The
+    /// second is a channel that forwards frames (ID, kind and data) to that process.
     Relayed(u32, Sender<(u32, u8, Vec<u8>)>),
 }
 
 impl Agent {
-    /// `on_control` is called for each control frame, which concerns the VM itself and has ID 0.
+    /// Calls `on_control` for each control frame. A control frame has ID 0 and concerns the VM itself.
     pub(super) fn new(stream: OwnedFd, on_control: impl Fn(u8) + Send + 'static) -> io::Result<Self> {
         let port = Arc::new(Port::new(stream.into()));
         let sessions = Arc::new(Mutex::new(Some(HashMap::new())));
@@ -101,8 +101,8 @@ impl Agent {
         Self::new(stream.into(), drop)
     }
 
-    /// Lets another process run a command in the VM, by relaying its connection (see [`reach`](Self::reach)).
-    /// The command is killed when that process disconnects.
+    /// Lets another process run a command in the VM. `client` is the connection that the process has opened
+    /// with [`reach`](Self::reach). The command is killed when that process disconnects.
     ///
     /// # Errors
     /// A thread cannot be started.
@@ -110,8 +110,8 @@ impl Agent {
         let client = Arc::new(Port::new(OwnedFd::from(client).into()));
         let (sender, frames) = channel::<(u32, u8, Vec<u8>)>();
         let out = client.clone();
-        // The `frames` channel is unbounded, but each stream's flow control window limits its contents if the
-        // client stops reading.
+        // The `frames` channel is unbounded. If the client stops reading, the flow control of each stream
+        // keeps the channel from growing.
         let send_replies = move || {
             for (id, frame, data) in frames {
                 if out.send(id, frame, &data).is_err() {
@@ -136,11 +136,11 @@ impl Agent {
     }
 
     /// Starts a command with these descriptors as its standard input, output and error. If the command has a
-    /// terminal, its standard error goes to the output.
+    /// terminal, its standard error goes to `output`.
     ///
     /// # Errors
-    /// The process is out of threads or descriptors. If the VM has exited, [`Running::wait`] reports that
-    /// instead.
+    /// The process is out of threads or descriptors. An exited VM is not an error here; [`Running::wait`]
+    /// reports it.
     pub fn run(&self, task: &Task, [input, output, errors]: [OwnedFd; 3]) -> io::Result<Running> {
         let id = self.next_id();
         let mut streams = Streams::new(&self.port, id);
@@ -158,8 +158,8 @@ impl Agent {
         self.request(kind::SHARE, dir.as_os_str().as_bytes())
     }
 
-    /// Mounts a host directory at `mount_point` in the guest, with support for writable shared mappings.
-    /// The guest caches the directory, so no other process may write to it while a guest process uses it.
+    /// Mounts a host directory at `mount_point` in the guest, with support for writable shared mappings. The
+    /// guest caches the directory. While the guest uses it, no process outside the guest may write to it.
     ///
     /// # Errors
     /// The host has no such directory, or the guest has exited.
@@ -199,8 +199,10 @@ impl Agent {
         let _ = self.sockets.set(sockets);
     }
 
-    /// Whether `accepted`, a connection to a listener on the host, comes from a process in this guest.
-    /// `SO_PEERCRED` cannot identify the guest, because one host process makes the connections for all of its
+    /// Whether a process in this guest opened `accepted`, a connection that a listener on the host has
+    /// accepted.
+    ///
+    /// `SO_PEERCRED` cannot identify the guest, because one host process connects on behalf of all its
     /// guests.
     pub fn has_forwarded(&self, accepted: &UnixStream) -> bool {
         let is_own = |name: &[u8]| name.starts_with(self.address_prefix.as_bytes());
@@ -263,7 +265,8 @@ impl Agent {
         Ok(exit)
     }
 
-    /// If the VM has exited, the session is dropped, which wakes the threads that wait for it.
+    /// Registers a session. If the VM has exited, drops the session instead, which wakes the threads that
+    /// wait for it.
     fn add(&self, id: u32, session: Session) {
         if let Some(all) = &mut *self.sessions.lock() {
             all.insert(id, session);

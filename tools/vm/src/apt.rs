@@ -47,7 +47,8 @@ impl Apt {
 
     /// Resolves a package and all its dependencies.
     pub fn resolve_with_dependencies(&self, name: &str) -> Result<Vec<Package>, CommandError> {
-        // Use an empty dpkg status file, because apt-get would omit the packages that are already installed.
+        // Use an empty dpkg status file. Otherwise apt-get would omit the packages that are already
+        // installed.
         let stdout =
             self.run(&["-s", "-oDir::State::status=/dev/null", "--no-install-recommends", "install", name])?;
         Ok(stdout.lines().filter_map(Package::parse_inst_line).collect())

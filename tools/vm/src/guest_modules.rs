@@ -16,8 +16,8 @@ use super::{Initramfs, Kernel};
 
 /// The initramfs directory that holds the index files.
 const INDEX_DIR: &str = "lists";
-/// The name prefix of index files. Each file in [`INDEX_DIR`] without this prefix contains the host path of
-/// one directory of modules.
+/// The name prefix that distinguishes index files from the other files in [`INDEX_DIR`]. Each of those other
+/// files stands for a directory of modules, and contains its path on the host.
 const INDEX_PREFIX: &str = "modules.";
 const STOCK_DIR: &str = "kernel";
 /// If this file exists, the other index files are assumed to exist too.
@@ -25,7 +25,8 @@ const MAIN_INDEX: &str = "modules.dep.bin";
 
 /// Adds the kernel's module index to the initramfs, except in two cases:
 /// - The host's /lib/modules already has a current index, as it does for an installed kernel.
-/// - There is no current index, and depmod is not installed. modprobe is then missing too.
+/// - There is no current index, and depmod is not installed. A host without depmod has no modprobe to read
+///   the index either.
 pub(super) fn add(image: &mut Initramfs, kernel: &Kernel) -> io::Result<()> {
     let Some(tree) = &kernel.tree else { return Ok(()) };
     let existing = tree.parent().filter(|dir| has_current_index(dir, kernel));
@@ -66,8 +67,8 @@ fn index_paths(kernel: &Kernel) -> impl Iterator<Item = (PathBuf, &PathBuf)> {
     })
 }
 
-/// Whether the module index in `dir` lists the same rebuilt modules that were selected for `kernel`. The
-/// index is out of date if a module was added to or removed from updates/ without running depmod.
+/// Whether the module index in `dir` is current. It must list exactly the rebuilt modules that `kernel` uses.
+/// An index becomes stale if modules in updates/ are added or removed without running depmod.
 fn has_current_index(dir: &Path, kernel: &Kernel) -> bool {
     let index = fs::read_to_string(dir.join("modules.dep")).unwrap_or_default();
     let indexed = index.lines().filter_map(|line| Some(PathBuf::from(line.split_once(':')?.0)));
@@ -96,8 +97,8 @@ impl Kernel {
     }
 }
 
-/// Generates the module index in a directory that exists as long as the returned `TempDir`. Returns `None` if
-/// depmod is missing or fails.
+/// Generates the module index below a temporary directory. Returns that `TempDir` and the directory of the
+/// index. Returns `None` if depmod is missing or fails.
 fn run_depmod(kernel: &Kernel) -> io::Result<Option<(tempfile::TempDir, PathBuf)>> {
     let Some(tree) = &kernel.tree else { return Ok(None) };
     let work = tempfile::tempdir()?;
@@ -125,7 +126,7 @@ pub(super) fn open_index_dir() -> Option<File> {
     File::open(INDEX_DIR).ok()
 }
 
-/// Moves the index files to where modprobe looks for them, and links the module directories.
+/// Moves the index files to where modprobe looks for them, and creates symlinks to the module directories.
 pub(super) fn install(index_dir: &File) -> io::Result<()> {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease")?;
     let dir = modules_dir(release.trim());

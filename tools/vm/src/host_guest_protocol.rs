@@ -34,7 +34,7 @@ pub(super) mod kind {
     /// To the guest: a host directory to share, which only this guest writes to. The data is the host path, a
     /// NUL and the mount point.
     pub(crate) const SHARE_EXCLUSIVE: u8 = b'X';
-    /// In both directions: the path of a socket on the receiving side, which is to be connected to streams 0
+    /// In both directions: the path of a socket. The receiver connects to that socket and forwards streams 0
     /// and 1.
     pub(crate) const CONNECT: u8 = b'N';
     /// To the guest: the number of a signal to send to the command.
@@ -46,7 +46,8 @@ pub(super) mod kind {
     /// In both directions: a stream number and the count of bytes that were consumed. A count of 0 means that
     /// the reader has closed the stream.
     pub(crate) const ACK: u8 = b'T';
-    /// The wait status of a command that has exited, or 0 for a closed connection or a completed share.
+    /// A request has finished. The data is the wait status of the command. It is 0 if the request was for a
+    /// connection or a shared directory.
     pub(crate) const EXITED: u8 = b'E';
     /// The errno of a request that failed to start a command, share a directory or connect to a socket.
     pub(crate) const FAILED: u8 = b'R';
@@ -54,7 +55,8 @@ pub(super) mod kind {
 
 const WINDOW_BYTES: usize = 256 << 10;
 const CHUNK_BYTES: usize = 32 << 10;
-/// Large enough for any command, because the kernel's limit for arguments and environment is lower.
+/// The size limit of a frame. Any command fits, because the kernel's limit for arguments and environment is
+/// lower.
 const MAX_FRAME_BYTES: usize = 16 << 20;
 
 #[derive(Debug)]
@@ -222,8 +224,8 @@ impl Streams {
     }
 }
 
-/// Forwards a local socket to the peer. `register` receives the streams, and `on_close` is called when the
-/// socket has no more data to send.
+/// Forwards a local socket to the peer as streams 0 and 1, and passes these streams to `register`. Calls
+/// `on_close` when the socket has no more data to send.
 pub(super) fn forward_socket(
     port: &Arc<Port>,
     id: u32,

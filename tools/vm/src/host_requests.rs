@@ -18,8 +18,8 @@ pub struct Identity {
     pub own: Vec<PathBuf>,
     /// The host sockets that are exposed in the guest.
     pub sockets: Vec<PathBuf>,
-    /// Files to create once the root file system is mounted, with their contents. Scripts are made
-    /// executable.
+    /// The paths and contents of files to create once the root file system is mounted. A file that starts
+    /// with `#!` is made executable.
     pub files: Vec<(PathBuf, String)>,
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ffi::{CStr, c_int, c_void};
 use std::{fs, io};
 
-/// A kernel parameter, which the kernel passes to /init as an environment variable. It is needed because the
-/// dynamic loader's default search path differs between distributions.
+/// A kernel parameter that becomes an environment variable of /init. It points the dynamic loader to the
+/// libraries in the initramfs. The loader's default search path differs between distributions.
 pub(super) const LIBRARY_PATH: &str = "LD_LIBRARY_PATH=/lib";
 
 /// An initramfs under construction. Parent directories are added automatically.
@@ -75,8 +75,8 @@ impl Initramfs {
 }
 
 struct Library {
-    /// The path that the loader opened. Its file name is the name that the loader searches for. The path in
-    /// /proc/self/maps may have another file name, because symlinks are resolved there.
+    /// The path that the loader opened, which ends in the name that the loader searches for. /proc/self/maps
+    /// may show a different file name, because it resolves symlinks.
     path: String,
     is_loader: bool,
 }

@@ -12,8 +12,8 @@ use super::module_search::{installed_modules, module_name};
 use super::qemu::REQUIRED_MODULES;
 use super::{Error, Kernel};
 
-/// The directories that hold one module directory per kernel release. Some distributions also store the image
-/// there, as `vmlinuz`.
+/// The directories that hold one module directory per kernel release. Some distributions also put the kernel
+/// image into the module directory, as `vmlinuz`.
 const MODULE_DIRS: [&str; 2] = ["lib/modules", "usr/lib/modules"];
 /// The paths of the release file and the image in a kernel build tree.
 const RELEASE_FILE: &str = "include/config/kernel.release";
@@ -35,8 +35,8 @@ const KCONFIG_OPTIONS: [(&str, &str); 13] = [
 ];
 
 impl Kernel {
-    /// Returns the newest readable kernel with modules below `root`. Pass `/` for the host's kernels. `root`
-    /// may also be a kernel build tree or an image.
+    /// Searches below `root`, and returns the newest readable kernel that has modules. Pass `/` for the
+    /// host's kernels. `root` may also be a kernel build tree or an image.
     ///
     /// # Errors
     /// No kernel is usable. The message lists what was found.

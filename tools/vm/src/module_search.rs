@@ -15,8 +15,8 @@ const CONFIG_DIRS: [&str; 5] =
     ["etc/depmod.d", "run/depmod.d", "usr/local/lib/depmod.d", "usr/lib/depmod.d", "lib/depmod.d"];
 /// In a search order, this keyword stands for all unlisted directories.
 const OTHER_DIRS: &str = "built-in";
-/// The order of preference for directories that depmod's search order ranks equally. depmod itself would
-/// choose arbitrarily. This order prefers a rebuilt module to a stock one.
+/// Breaks ties in depmod's search order, where depmod itself would choose arbitrarily. Earlier directories
+/// win, so a rebuilt module is preferred to a stock one.
 const TIE_BREAKERS: [&str; 3] = ["updates", "extra", "kernel"];
 /// These symlinks lead to the kernel's source tree, so depmod does not search them.
 const SKIPPED_DIRS: [&str; 2] = ["build", "source"];
@@ -27,7 +27,8 @@ pub(super) fn module_name(path: &Path) -> Option<String> {
     matches!(suffix, "" | ".gz" | ".xz" | ".zst").then(|| normalize_module_name(name))
 }
 
-/// Maps module names to files in `dir`, which is the module directory of `release` in the file system at `root`.
+/// Maps the name of each module below `dir` to its file. If several files have the same name, the depmod
+/// configuration decides. That configuration is read from below `root`, for the kernel `release`.
 pub(super) fn installed_modules(
     root: &Path,
     dir: &Path,

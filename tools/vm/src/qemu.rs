@@ -47,8 +47,8 @@ pub struct Hardware {
     pub processors: u8,
     /// Additional parameters for the kernel command line.
     pub words: String,
-    /// Whether the guest caches shared directories. Files are then read once per command and written back
-    /// when it exits, so changes become visible to others with a delay.
+    /// Whether the guest caches shared directories. If so, it reads a file once per command, and writes
+    /// changes back when the command exits. The host and other guests therefore see changes with a delay.
     pub cache: bool,
     /// Additional QEMU arguments. In a lab, `%n` is replaced by the node number, which is 0 in the VM that
     /// boots for the snapshot.
@@ -197,9 +197,10 @@ impl Machine {
                 for (option, file) in [("-kernel", kernel), ("-initrd", initramfs)] {
                     qemu.args([option, &format!("/proc/self/fd/{}", inherit(file.try_clone()?.into()))]);
                 }
-                // `no_timer_check` is needed because an emulated timer is late on a busy host, which would
-                // fail the boot. `oops=panic` is needed because other threads would wait forever for a thread
-                // that an oops has killed.
+                // Two of these parameters prevent failures:
+                // - `no_timer_check`: on a busy host, an emulated timer is late and would fail the boot
+                //   check.
+                // - `oops=panic`: an oops kills one thread, and other threads would wait for it forever.
                 const KERNEL_PARAMETERS: &str = "console=ttyS0 panic=-1 oops=panic quiet no_timer_check mitigations=off cryptomgr.notests";
                 qemu.args(["-append", &format!("{KERNEL_PARAMETERS} {LIBRARY_PATH} {}", hardware.words)]);
             }
@@ -296,13 +297,13 @@ impl Machine {
         }
     }
 
-    /// Returns the end of the kernel's and QEMU's output. This waits for QEMU to exit. See also
+    /// Waits for QEMU to exit, and returns the last output of the kernel and of QEMU. See also
     /// [`lost`](Self::lost).
     pub fn console(&self) -> String {
         self.console.lock().text()
     }
 
-    /// The first panic or oops of the guest kernel, if any. This waits for QEMU to exit.
+    /// Waits for QEMU to exit, and returns the first panic or oops of the guest kernel, if any.
     pub fn crash(&self) -> Option<String> {
         find_crash(&self.console())
     }
@@ -329,8 +330,7 @@ impl Machine {
 const OOPS_PATTERNS: [&str; 5] =
     ["kernel BUG at", "BUG: ", "general protection fault", "Oops: ", "Unable to handle"];
 
-/// Returns the first line of the first kernel crash in the console output, with the function in which it
-/// happened.
+/// Finds the first kernel crash in the console output. Returns its first line and the function that crashed.
 fn find_crash(console: &str) -> Option<String> {
     let lines: Vec<_> = console.lines().collect();
     let find = |line: &str, pattern: &str| line.find(pattern).map(|at| line[at..].trim().to_owned());
@@ -341,8 +341,8 @@ fn find_crash(console: &str) -> Option<String> {
         .iter()
         .enumerate()
         .find_map(|(at, line)| Some((at, find(line, "Kernel panic - ").or_else(|| oops(line))?)))?;
-    // Search only the last `MAX_OOPS_LINES` lines for the cause, because only a register dump and a stack
-    // trace separate it from the panic. An earlier message is from a problem that the kernel survived.
+    // Look for the cause only in the `MAX_OOPS_LINES` lines before the panic. Only a register dump and a
+    // stack trace come between the two. An earlier message is from a problem that the kernel survived.
     let first = end.saturating_sub(MAX_OOPS_LINES);
     let cause = (first..=end)
         .find_map(|at| Some((at, OOPS_PATTERNS.iter().find_map(|pattern| find(lines[at], pattern))?)));
@@ -414,8 +414,8 @@ impl ConsoleBuffer {
         }
     }
 
-    /// Whether the last `count` bytes complete a panic's final message. The kernel prints that message when
-    /// it halts or starts waiting to reboot.
+    /// Whether a panic's final message ends within the last `count` bytes. The kernel prints that message
+    /// when it halts or starts waiting to reboot.
     fn has_halted(&self, count: usize) -> bool {
         ["---[ end Kernel panic", "Rebooting in "].iter().any(|message| {
             let start = self.bytes.len().saturating_sub(count + message.len() - 1);

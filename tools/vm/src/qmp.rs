@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use super::Error;
 
-/// The speed limit for saving a snapshot, in bytes per second. It is effectively unlimited, whereas QEMU's
-/// default is meant for a network.
+/// The speed limit for saving a snapshot, in bytes per second. This value is effectively unlimited. QEMU's
+/// default is lower, because it is meant for migration over a network.
 const MIGRATION_BANDWIDTH: u64 = 100 << 30;
 
 pub(super) struct Monitor {
@@ -25,8 +25,8 @@ pub(super) struct Monitor {
     migration: String,
 }
 
-/// A message from QEMU. It is a result, an error or an event, except for the greeting, which has none of
-/// these keys.
+/// A message from QEMU: a result, an error or an event. In QEMU's initial greeting, all these fields are
+/// absent.
 #[derive(Deserialize)]
 struct QmpMessage {
     #[serde(rename = "return")]

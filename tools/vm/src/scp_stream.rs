@@ -101,8 +101,8 @@ impl<W: Write> Sender<W> {
         Ok((attributes, content))
     }
 
-    /// A path that cannot be opened is reported and skipped. An error means that the stream cannot be
-    /// continued.
+    /// Sends a file or directory. If `path` cannot be opened, prints the reason and skips it. Fails only if
+    /// the stream cannot be continued.
     fn send(&mut self, path: &Path) -> io::Result<()> {
         match self.open(path) {
             Err(error) => {
@@ -194,8 +194,8 @@ impl<R: BufRead> Receiver<R> {
     }
 
     fn receive_file(&mut self, path: &Path, attributes: &Attributes) -> io::Result<()> {
-        // Truncate the file only after writing it. On a shared file system, it may be the same file that the
-        // sender is reading.
+        // Truncate the file only after writing it. On a shared file system, the sender may be reading this
+        // very file.
         let mut file =
             File::options().write(true).create(true).truncate(false).mode(attributes.mode & 0o777).open(path);
         loop {

@@ -17,12 +17,12 @@ const KVM: &str = "kvm";
 /// How much longer to wait for the KVM guest after the emulated guest has exited. Working KVM is much faster
 /// than emulation, so a KVM guest that has not booted by then is assumed to hang.
 const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// Replaces `SHORT_GRACE_PERIOD` if QEMU refused to start the emulated guest. That happens at once, so the
-/// KVM guest still needs time for its whole boot.
+/// Replaces `SHORT_GRACE_PERIOD` if QEMU refused to start the emulated guest. QEMU refuses immediately, so
+/// the KVM guest has only just begun to boot.
 const KVM_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// How long the KVM probe guest runs before an emulated guest is started too. With working KVM, the probe
-/// normally boots within this time, and no emulated guest starts. This keeps the user's debugger from
-/// attaching to a guest that is about to be discarded.
+/// How long the KVM probe guest runs alone, before an emulated guest is started too. If KVM works, the probe
+/// normally boots within this time, and no emulated guest starts. Without this delay, the user's debugger
+/// could attach to an emulated guest that is about to be discarded.
 const PROBE_HEAD_START: Duration = Duration::from_secs(3);
 
 /// A VM that has booted but has no identity yet.
@@ -88,7 +88,8 @@ fn boot(config: &VmConfig, hardware: &Hardware) -> Result<Guest, Error> {
     if File::options().read(true).write(true).open("/dev/kvm").is_err() {
         return boot_with(EMULATED);
     }
-    // On some hosts, /dev/kvm can be opened but KVM hangs. So an emulated guest boots at the same time.
+    // On some hosts, /dev/kvm can be opened but KVM hangs. So start an emulated guest too, and use whichever
+    // guest boots first.
     if hardware.qemu.is_empty() {
         return race(vec![start(KVM, hardware)?, start(EMULATED, hardware)?]);
     }
@@ -184,8 +185,8 @@ impl Snapshot {
         self.accelerator == EMULATED
     }
 
-    /// Starts a clone, on which the caller must then call [`begin`](Machine::begin). Also returns the host's
-    /// end of the clone's network interface, if it has one. Kernel output is copied to `console`.
+    /// Starts a clone. The caller must then call [`begin`](Machine::begin) on it. If the clone has a network
+    /// interface, the host's end of it is returned too. Kernel output is copied to `console`.
     ///
     /// # Errors
     /// QEMU cannot be started.
@@ -193,8 +194,8 @@ impl Snapshot {
         self.copy_for(0, console)
     }
 
-    /// Like [`copy`](Self::copy), but for a lab node, whose number can be substituted into the QEMU
-    /// arguments.
+    /// Like [`copy`](Self::copy), but replaces `%n` in the additional QEMU arguments with the lab node number
+    /// `node`.
     ///
     /// # Errors
     /// The same as for `copy`.

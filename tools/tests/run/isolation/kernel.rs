@@ -11,8 +11,9 @@ chmod 755 .; mkdir data m queues; mount -t tmpfs none data; mount -t mqueue none
 "$@"
 touch data/file; test ! -e queues/queue"#;
 
-/// The first row makes each system call in `$CALLS` with invalid arguments, and expects `EPERM` from the
-/// sandbox. If the sandbox let a call through, the kernel would return a different error to root.
+/// The first row makes each system call in `$CALLS`, and expects the sandbox to fail it with `EPERM`. The
+/// arguments are invalid. If a call by root reached the kernel, it would therefore fail with a different
+/// errno.
 const STEPS: &str = r#"
 perl -e 'for (@ARGV) { syscall $_, -1, -1, -1, -1, -1; print $! + 0, "\n" }' $CALLS | uniq => 1
 perl -e 'socket S, 16, 3, 9 or print $!' => Protocol not supported

@@ -4,7 +4,8 @@ use super::super::can_run;
 use super::check_on_host;
 use crate::common::{TestEnv, User, for_each_user};
 
-/// Starts a lab on the host's loopback network. `./ip MTU` sets the MTU of `lo` with SIOCSIFMTU, and prints the MTU.
+/// A script that starts a lab on the host's loopback network. It also creates the helper `./ip [MTU]`, which
+/// prints the MTU of `lo`. If `MTU` is given, the helper first sets it with SIOCSIFMTU.
 const SETUP: &str = r#"
 cat >ip <<'END'
 #!/usr/bin/perl

@@ -21,8 +21,8 @@ const STEPS: [u64; 17] =
 pub(crate) struct Axis {
     pub(crate) from: Duration,
     pub(crate) to: Duration,
-    /// Time zero of a check's console output, and the event that defines it. If `None`, times are shown in
-    /// UTC.
+    /// The instant from which a check counts seconds, and the event at that instant. If `None`, times are
+    /// shown in UTC.
     pub(crate) zero: Option<(Duration, TimeZero)>,
 }
 
@@ -70,7 +70,8 @@ impl Axis {
         }
     }
 
-    /// An instant as the console prints it: in seconds for a check, and in UTC for `lab status`.
+    /// Formats an instant. A check's axis uses seconds, like the check's output. Other axes use UTC, like
+    /// `lab status`.
     pub(crate) fn instant(&self, at: Duration) -> String {
         self.zero.map_or_else(|| uo2cb_protocol::utc(at), |(zero, _)| seconds_since(zero, at))
     }

@@ -77,9 +77,10 @@ impl<'a> Bar<'a> {
     }
 }
 
-/// Draws the injected faults, and the fences below them. Returns the y coordinate of the next free line.
+/// Draws a section for the injected faults, and then one for the fences. Returns the y coordinate of the next
+/// free line.
 pub(super) fn draw(faults: &[Fault], axis: Axis, top: f64, shapes: &mut Vec<Shape>) -> f64 {
-    // Skip faults that ended before the axis begins. They exist if the beginning of a long log is not shown.
+    // The axis may omit the beginning of a long log. Skip the faults that ended before the axis begins.
     let visible = faults.iter().filter(|fault| fault.to.is_none_or(|to| to >= axis.from));
     let (fences, injected): (Vec<_>, Vec<_>) = visible.partition(|fault| fault.is_fence());
     let top = section("injected faults", &injected, axis, top, shapes);

@@ -41,8 +41,8 @@ struct Session {
     group: Option<Pid>,
     streams: Streams,
     terminal: Option<OwnedFd>,
-    /// For a connection forwarded to the host, the client's socket is read only as long as this guard is
-    /// open.
+    /// Set for a connection that is forwarded to the host. Dropping the guard stops the thread that reads the
+    /// client's socket.
     _input_guard: Option<UnixStream>,
 }
 
@@ -53,7 +53,8 @@ impl Session {
 }
 
 enum Entry {
-    /// The request is still being set up. Frames that arrive meanwhile wait here, limited by the stream window.
+    /// The request is still being set up, and its frames are queued here. Flow control limits the size of the
+    /// queue.
     Pending(Vec<(u8, Vec<u8>)>),
     Active(Session),
 }
@@ -75,8 +76,8 @@ pub(super) fn serve(port: Port, shares: Shares, sockets: Vec<PathBuf>) -> io::Re
             continue;
         }
         // Each request gets its own thread, because one request may wait for a later one. For example, a
-        // request for an OCFS2 lock of a dead node blocks until another request removes that node's heartbeat
-        // symlink.
+        // command may wait for an OCFS2 lock that a dead node holds. That command blocks until a later one
+        // removes the dead node's heartbeat symlink.
         sessions.lock().insert(id, Entry::Pending(Vec::new()));
         let fail = {
             let (port, sessions) = (port.clone(), sessions.clone());
@@ -134,7 +135,8 @@ fn activate(sessions: &Sessions, id: u32, session: Session) {
 const FIRST_GUEST_ID: u32 = 1 << 31;
 const IDS_PER_SOCKET: u32 = 1 << 20;
 
-/// Listens at the path of a host socket, and forwards each connection to the host.
+/// Makes the host's socket at `path` usable in the guest. Listens at the same path, and forwards each
+/// connection to the host.
 fn expose_host_socket(port: &Arc<Port>, sessions: &Sessions, first_id: u32, path: PathBuf) -> io::Result<()> {
     let listen_path = PathBuf::from(format!("/run/host-{first_id}"));
     let listener = UnixListener::bind(&listen_path)?;
@@ -205,8 +207,8 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     command.args(arguments).env_clear().envs(task.environment).current_dir(task.folder);
     let terminal = task.terminal.map(open_pty).transpose()?;
     let cgroup = (task.stay != KillScope::System).then(|| Cgroup::new(id)).transpose()?;
-    // This pipe signals the command's exit. When `running` is closed, the output threads stop waiting for
-    // EOF, which the command's background processes could delay forever.
+    // `running` is closed after the command has exited, which tells the output threads to stop. They must not
+    // wait for EOF, because background processes could keep the output open forever.
     let (finished, running) = pipe_with(PipeFlags::CLOEXEC)?;
     let mut streams = Streams::new(port, id);
     let (stdio, outputs) = connect(terminal.as_ref(), &finished, &mut streams)?;
@@ -236,11 +238,11 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     Ok(status)
 }
 
-/// Starts a command from a thread whose private descriptor table has only the command's streams.
+/// Starts a command from a thread with a private descriptor table, which holds only the command's streams.
 ///
-/// The private table keeps the child from inheriting the pipes of other commands. Close-on-exec is not
-/// enough, because a child can block in chdir(2) or execve(2) with all inherited descriptors open. The other
-/// commands would then not see the end of their input, and a concurrent spawn would not return.
+/// The child must not inherit the pipes of other commands. Close-on-exec is not enough, because the child can
+/// block in chdir(2) or execve(2) while those pipes are still open. The other commands would then not see the
+/// end of their input, and a concurrent spawn would not return.
 fn spawn(
     mut command: Command,
     stdio: [BorrowedFd<'_>; 3],
@@ -370,8 +372,8 @@ mod tests {
         let (earlier_input, input) = UnixStream::pair().unwrap();
         let earlier = start(&agent, "cat", input.into());
 
-        // While the file has a write lease, execve(2) blocks. `F_SETSIG` makes the kernel announce the lease
-        // break with SIGURG, which is ignored by default.
+        // Take a write lease on the program, so that execve(2) blocks. The kernel then signals the lease
+        // holder. `F_SETSIG` selects SIGURG for this, because SIGURG is ignored by default.
         const F_SETSIG: libc::c_int = 10;
         let leased = File::open(&program).unwrap();
         // SAFETY: none of these commands takes a pointer.
@@ -387,8 +389,8 @@ mod tests {
         assert_eq!(earlier.wait(), Some(Exit::Exited(0)));
         let later = start(&agent, "true", File::open("/dev/null").unwrap().into());
         assert_eq!(later.wait(), Some(Exit::Exited(0)));
-        // The lease must still be held. If it has timed out, the other commands have waited for the blocked
-        // one.
+        // The lease must still be held. An expired lease would mean that the other commands had waited for
+        // the blocked command.
         assert_eq!(fcntl(libc::F_SETLEASE, libc::F_UNLCK), 0);
         assert_eq!(blocked.wait(), Some(Exit::Exited(7)));
     }

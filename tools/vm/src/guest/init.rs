@@ -152,8 +152,8 @@ fn reseed_rng(seed: &[u8; 32]) -> io::Result<()> {
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Switches to an overlay of the host's root file system. Changes stay in the guest's memory, except in
-/// directories that are shared through the returned value.
+/// Switches to an overlay of the host's root file system. Changes stay in the guest's memory. The returned
+/// `Shares` can mount directories whose changes do reach the host.
 fn mount_root(cache: bool) -> io::Result<Shares> {
     // The 9p mount options. With `SHARED`, the guest sees changes on the host immediately. With `CACHED`, it
     // sees them only after `Shares::drop_dentry_cache`.
@@ -211,8 +211,8 @@ fn mount_fs(
     })
 }
 
-/// Replaces an unreadable /etc/shadow with a stub, because not even root can switch to another user without
-/// it. The file is unreadable if an unprivileged user runs the VM.
+/// Replaces an unreadable /etc/shadow with a stub. The file is unreadable if an unprivileged user runs the
+/// VM. Even root needs a readable /etc/shadow to switch to another user.
 fn ensure_shadow_file() -> io::Result<()> {
     if fs::read("/etc/shadow").is_err() {
         let users = fs::read_to_string("/etc/passwd")?;

@@ -20,13 +20,13 @@ const STAGING_DIR: &str = "/run/shared";
 /// The statfs(2) magic numbers of the guest's root file system (overlayfs) and of tmpfs.
 const OVERLAYFS_MAGIC: i64 = 0x794c_7630;
 const TMPFS_MAGIC: i64 = 0x0102_1994;
-/// The mount flags for directories that only one guest writes to. Written data must reach the host even if
-/// the guest is killed. That needs a synchronous mount, because `cache=mmap` also buffers write(2) since
-/// Linux 6.4.
+/// The mount flags for directories that only one guest writes to. The mount is synchronous, so that written
+/// data reaches the host even if the guest is killed. Since Linux 6.4, `cache=mmap` would otherwise buffer
+/// write(2).
 pub(super) const EXCLUSIVE_FLAGS: MountFlags = MountFlags::SYNCHRONOUS;
 
-/// The guest's mounts of the host's root file system: two writable ones, and the read-only lower layer of the
-/// guest's root.
+/// The guest's three mounts of the host's root file system. Two are writable. The third is read-only, and is
+/// the lower layer of the guest's root overlay.
 pub(super) struct Shares {
     writable: File,
     /// A second writable mount of the host's root. Unlike `writable`, it always uses the page cache, which
@@ -38,16 +38,18 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// Opens the three mount points. They must be unreachable by path afterwards, so that `rm -rf /` in a
-    /// guest cannot affect the host.
+    /// Opens the three mount points. The caller must then make them unreachable by path, so that `rm -rf /`
+    /// in a guest cannot affect the host.
     pub(super) fn new(writable: &str, exclusive: &str, lower: &str) -> io::Result<Self> {
         let (writable, exclusive) = (File::open(writable)?, File::open(exclusive)?);
         let lower = statx::open(CWD, lower, OFlags::DIRECTORY)?;
         Ok(Self { writable, exclusive, lower, mounting: Mutex::new(()) })
     }
 
-    /// Makes the guest see changes on the host. Running without the 9p cache would be too slow, because a
-    /// program makes hundreds of file accesses, and an uncached access takes several milliseconds.
+    /// Drops the cached dentries, so that the guest sees changes on the host.
+    ///
+    /// Disabling the 9p cache instead would be too slow. A program makes hundreds of file accesses, and an
+    /// uncached access takes several milliseconds.
     pub(super) fn drop_dentry_cache(&self) {
         // A remount drops the unused dentries and changes nothing else. If it fails, the guest may see stale
         // files.
@@ -68,11 +70,11 @@ impl Shares {
         Ok(mount_bind(fd_path(&source), mount_point)?)
     }
 
-    /// Mounts the host's directory over the guest's. Does nothing if the guest already has another file
-    /// system there, either an explicit mount or an enclosing share.
+    /// Mounts the host's `dir` at the same path in the guest. Does nothing if `dir` is already on another
+    /// file system, such as an explicit mount or a shared parent directory.
     pub(super) fn share(&self, dir: &Path) -> io::Result<()> {
-        // Check without the lock first, because `needs_mount` can block while a cluster file system waits for
-        // recovery.
+        // Check before taking the lock. `needs_mount` can block while a cluster file system waits for
+        // recovery, and other requests would then wait for the lock.
         if !needs_mount(dir)? {
             return Ok(());
         }
@@ -118,7 +120,8 @@ fn needs_mount(dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Opens a directory, given by its absolute path on the host, in a mount of the host's root.
+/// Opens the host's directory `dir`, which is an absolute path. `root` is a mount of the host's root file
+/// system.
 fn open_below(root: &File, dir: &Path) -> io::Result<OwnedFd> {
     let relative = dir.strip_prefix("/").map_err(io::Error::other)?;
     Ok(statx::open(root, relative, OFlags::DIRECTORY)?)
