@@ -25,7 +25,8 @@ pub(crate) struct Quorum {
     held: NodeSet,
     /// Whether a decision has been requested but not made yet.
     pending: bool,
-    /// Whether a hold has been cleared while a decision was pending. `decide` acts only if this is set.
+    /// Whether `decide` should try to make the pending decision. Clearing a hold sets this flag if `pending`
+    /// is set.
     due: bool,
 }
 
@@ -62,8 +63,8 @@ impl Quorum {
         }
     }
 
-    /// Requests a decision because the quorum delay has expired and the node is still heartbeating
-    /// (`o2quo_hb_still_up`).
+    /// Requests a decision (`o2quo_hb_still_up`). Call this if the node is still heartbeating when its quorum
+    /// delay expires.
     pub(crate) fn still_up(&mut self, node: NodeNum) {
         self.pending = true;
         self.drop_hold(node);
@@ -77,9 +78,10 @@ impl Quorum {
         }
     }
 
-    /// Clears the node's hold, which makes a pending decision due. If the node was not on hold, nothing
-    /// becomes due. Repeated calls of [`still_up`](Self::still_up) for an idle node therefore do not each
-    /// cause a decision.
+    /// Clears the node's hold, so that `decide` can try to make a pending decision.
+    ///
+    /// Does nothing if the node is not on hold. This keeps repeated calls of [`still_up`](Self::still_up) for
+    /// an idle node from causing one decision each.
     fn drop_hold(&mut self, node: NodeNum) {
         self.due |= self.held.remove(node) && self.pending;
     }

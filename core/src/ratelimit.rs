@@ -80,8 +80,8 @@ impl Count {
     }
 }
 
-/// Counts and suppresses log lines by kind. Memory use stays small, because there are only a few kinds per
-/// node.
+/// Counts and suppresses log lines by kind. Memory use stays small, because each node can trigger only a few
+/// kinds of line.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimiter {
     counts: BTreeMap<LineKind, Count>,

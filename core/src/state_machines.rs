@@ -1,4 +1,4 @@
-//! The container for the stack's state machines, with helpers that call each one with its context.
+//! Holds the stack's state machines, and builds the context that a call to a state machine needs.
 
 use core::time::Duration;
 

@@ -26,8 +26,8 @@ pub struct Status {
     pub cluster: Option<ClusterStatus>,
     /// All regions, oldest first.
     pub regions: Vec<RegionStatus>,
-    /// The disk regions that are still writing their final block, including those whose directory has been
-    /// removed.
+    /// The disk regions that are stopping and still writing their last heartbeat block. A region can be
+    /// listed here after its directory has been removed.
     pub stopping: Vec<StoppingStatus>,
     /// How many consumers are registered.
     pub consumers: usize,
@@ -135,7 +135,7 @@ pub struct OwnNode<'a> {
     pub node: Option<&'a Name>,
     /// Number of the local node, once set.
     pub num: Option<NodeNum>,
-    /// Whether the local node is up in any region. If it is, peers may rely on it.
+    /// Whether the local node is up in any region, so that peers may be relying on this node.
     pub up: bool,
     /// How this node self-fences.
     pub fence_method: FenceMethod,
@@ -167,8 +167,8 @@ pub struct RegionStatus {
     pub method: &'static str,
     /// How many consumers hold it.
     pub holds: u32,
-    /// The number of pins on the region's directory. Each consumer that holds the region adds a pin. With
-    /// global heartbeat, the heartbeat method pins the region instead.
+    /// The number of pins on the region's directory. Normally each consumer that holds the region adds a pin.
+    /// With global heartbeat, the pin comes from the heartbeat method and not from the consumers.
     pub pins: u32,
     /// The region's phase. Only disk regions have one.
     pub phase: Option<DiskPhase>,

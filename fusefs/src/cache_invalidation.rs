@@ -1,7 +1,7 @@
 //! Tracks and invalidates the kernel's cache of entries and attributes.
 //!
-//! Almost every change of a tree is made through the mount itself, so the kernel may cache for a long time.
-//! It is notified of the few changes that it cannot see.
+//! The kernel may cache for a long time, because almost every change to a tree goes through the mount. This
+//! module notifies the kernel of the few other changes.
 
 use std::collections::hash_map::Entry;
 use std::ffi::OsStr;
@@ -76,12 +76,13 @@ impl KnownInodes {
         }
     }
 
-    /// The last known attributes of a removed object that is still open, with a link count of 0.
+    /// Returns the last known attributes of an object that was removed but is still open. The link count is
+    /// 0.
     pub(crate) fn removed(&self, ino: u64) -> Option<Attr> {
         self.with_inode(ino, |inode| Attr { nlink: 0, ..inode.attr })
     }
 
-    /// Returns the former parent of a removed directory, which the kernel still reaches through `..`.
+    /// Returns the former parent of a removed directory. The kernel still resolves `..` to that parent.
     pub(crate) fn parent(&self, ino: u64) -> Option<u64> {
         self.with_inode(ino, |inode| inode.parent)
     }
@@ -133,8 +134,8 @@ impl Invalidator {
         Ok(Self { known, notifier, deferred })
     }
 
-    /// `via_mount` is true if an operation on this mount made the change. The kernel then already knows the
-    /// direct effects.
+    /// Invalidates the cached data that `change` has made stale. `via_mount` is true if an operation on this
+    /// mount made the change. The kernel has then already updated its cache for the object of that operation.
     pub(crate) fn changed(&self, change: &Change, via_mount: bool) {
         match change {
             Change::Added { parent, .. } if !via_mount => {

@@ -36,8 +36,8 @@ const MAX_LOCK_NAME_BYTES: usize = 31;
 const NAME_MAX: usize = 255;
 /// Limits the memory that users of the mount can consume.
 const MAX_INODES: usize = 1 << 18;
-/// The kernel must not cache attributes. After a write with `O_APPEND`, it would assume that the file has
-/// grown, but a lock file has a fixed size.
+/// The kernel must not cache attributes. A write with `O_APPEND` would increase the cached size, although a
+/// lock file never grows.
 const TTL: Duration = Duration::ZERO;
 
 /// Mounts an empty dlmfs on a directory, for all users. A thread serves it until this process exits.
@@ -134,7 +134,7 @@ impl Inodes {
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
 
-    /// The VFS has already checked that the file type fits the system call (unlink or rmdir).
+    /// Implements both unlink and rmdir. The VFS has already checked that the file type fits the call.
     fn remove(&mut self, dir: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let inode = self.find(dir, name)?;
         if inode.holders > 0 {

@@ -115,8 +115,8 @@ impl<F: FnOnce(&MountState, Result<Answer, Refusal>) + Send + 'static> Responder
     }
 }
 
-/// The per-mount state that replies need, including replies that are sent after the request handler has
-/// returned.
+/// The state of a mount that is needed to send replies. It is shared, because some replies are sent after the
+/// request handler has returned.
 pub(crate) struct MountState {
     pub(crate) handles: Handles,
     pub(crate) known: Arc<KnownInodes>,

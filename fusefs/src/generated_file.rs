@@ -27,8 +27,10 @@ const MOUNT_SPEC: MountSpec = MountSpec { source: "text", subtype: "text", noexe
 /// this PID namespace.
 pub type Make = Box<dyn Fn(u32) -> Vec<u8> + Send + Sync>;
 
-/// Mounts a generated file over an open file or symlink, accessible to all users. An `O_PATH` descriptor is
-/// sufficient. The file is served until this process exits. This process must not open the file itself.
+/// Mounts a generated file on `target`, for all users. The file is served until this process exits. This
+/// process must never open the generated file.
+///
+/// `target` is a descriptor of a file or symlink. An `O_PATH` descriptor is sufficient.
 ///
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
@@ -54,8 +56,8 @@ impl Filesystem for GeneratedFile {
     fn open(&self, request: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let handle = self.next.fetch_add(1, Ordering::Relaxed);
         self.open.lock().insert(handle, (self.generate)(request.pid()).into());
-        // The file size is not known in advance. With direct I/O, the kernel uses the length that a read
-        // returns instead.
+        // The file size is not known in advance. With direct I/O, the kernel ignores the size and trusts the
+        // length that each read returns.
         reply.opened(FileHandle(handle), FopenFlags::FOPEN_DIRECT_IO);
     }
 

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// No caller can choose the keys, so the map does not need the slower, keyed default hash function.
+/// A `HashMap` with a fast hash function. The default function resists deliberate collisions, which is
+/// unnecessary here because no caller can choose the keys.
 pub(crate) type IdMap<K, V> = HashMap<K, V, BuildHasherDefault<IdHasher>>;
 
 /// Multiplies by an odd constant, which spreads consecutive keys over both the low and the high bits.

@@ -106,7 +106,8 @@ impl Drop for Mounted {
     fn drop(&mut self) {
         // A caller that needs the error calls `unmount` before dropping.
         let _ = self.unmount();
-        // Do not wait for a running thread, because a detached mount stays alive as long as processes use it.
+        // Join the serving thread only if it has finished. After a lazy unmount, the thread keeps running as
+        // long as any process uses the mount.
         if let Some(thread) = self.thread.take_if(|thread| thread.is_finished()) {
             let _ = thread.join();
         }
@@ -192,8 +193,9 @@ pub fn mount_and_notify(
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let session = Session::from_fd(filesystem, fuse, acl, fuser::Config::default())?;
         let invalidator = Arc::new(Invalidator::start(state.known.clone(), session.notifier(), &*service)?);
-        // The cell is new, so this `set` succeeds, as does the one below. Until the serving thread starts, no
-        // step may send a request to the mount.
+        // Until the serving thread starts, no step below may send a request to the mount.
+        //
+        // Both `set` calls succeed, because their cells are new.
         let _ = state.invalidator.set(invalidator.clone());
         let mount_id = MountId::of(&mount.point)?;
         if mount_id.dev() != (mount.device.major, mount.device.minor) {
@@ -253,8 +255,8 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
     let after = match Mounts::read() {
         Ok(after) => after,
         Err(error) => {
-            // The mount table may have been unreadable for lack of file descriptors, so free one for the
-            // cleanup.
+            // This process may have run out of file descriptors. Close the FUSE descriptor, so that the
+            // cleanup has one to use.
             drop(fuse);
             match known {
                 Some(id) => drop(unmount(id)),
@@ -288,8 +290,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Unmounts the uo2cb mounts that are not in `before` and have no FUSE server.
 fn detach_new(before: &Mounts) {
-    // If the mount table cannot be read, give up. The next daemon that mounts on the same directory removes
-    // the stale mounts.
+    // Skip the cleanup if the mount table cannot be read. The next daemon that mounts on the same directory
+    // removes the stale mounts.
     let Ok(after) = Mounts::read() else { return };
     let new = new_mounts(before, &after);
     // Probe in parallel, because some of the new mounts may belong to other daemons that do not respond.
@@ -337,9 +339,9 @@ fn send_getattr(root: BorrowedFd<'_>) -> Result<(), Errno> {
 
 /// Sends one uncached request to the mount, from a thread that does not hold the FUSE descriptor.
 ///
-/// A thread with that descriptor could keep a killed process from exiting. Once the server has read a
-/// request, the requesting thread cannot die until it gets a reply or the FUSE connection closes. The
-/// thread's own descriptor would keep the connection open.
+/// The separate thread lets this process exit if it is killed during the request. Once the server has read a
+/// request, the requesting thread cannot die until a reply arrives or the connection closes. The connection
+/// never closes if the requesting thread holds the FUSE descriptor.
 fn probe(root: OwnedFd, service: &dyn Service) -> io::Result<()> {
     let (sender, receiver) = channel();
     let raw_fd = root.as_raw_fd();

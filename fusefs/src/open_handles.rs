@@ -83,8 +83,8 @@ impl Handles {
         }
     }
 
-    /// Returns true if this was the last handle of an inode whose size was set by ftruncate(2). The kernel's
-    /// cached size must then be invalidated.
+    /// Closes a file handle. Returns true if the caller must invalidate the size that the kernel has cached.
+    /// That is the case if ftruncate(2) set the size and this was the inode's last handle.
     pub(crate) fn close_file(&self, ino: u64, handle: u64) -> bool {
         let mut table = self.0.lock();
         if table.latest.take_if(|(latest, _)| *latest == (ino, handle)).is_none() {

@@ -11,11 +11,14 @@ use crate::{inode, type_conversion};
 
 const AFTER_DOTS: u64 = 2;
 
-/// The read position of a directory handle. As in configfs, a position is a count of entries, but earlier
-/// entries may have been removed since the last read.
+/// The read position of a directory handle.
+///
+/// As in configfs, a position is the number of entries read so far. That number alone does not identify an
+/// entry, because entries can be removed between two reads.
 ///
 /// The cursor therefore remembers the objects of the last reply. The next read normally continues after one
-/// of these objects (not always the last one), so the directory need not be scanned from its start.
+/// of these objects, though not always after the last. This also avoids scanning the directory from its
+/// start.
 #[derive(Default)]
 pub(crate) struct DirCursor {
     /// The last reply started at position `from`, just after the object `before`.
@@ -40,8 +43,8 @@ impl DirCursor {
         }
     }
 
-    /// Passes the entries of `dir` to `add`, starting at `position`, each with its inode number and the
-    /// position that follows it. Stops when `add` returns true because the buffer is full.
+    /// Calls `add` for each entry of `dir`, starting at `position`. `add` receives the inode number, the next
+    /// position, the type and the name. It returns true if the buffer is full, which ends the listing.
     pub(crate) fn fill(
         &mut self,
         tree: &Tree,
@@ -113,8 +116,8 @@ mod tests {
         tree.add(dir, name, &Made::plain(&PLAIN), Now::default()).expect("a directory")
     }
 
-    /// Reads up to `capacity` entries from `position`. Returns their names and positions, and the number of
-    /// entries that were offered to `add`.
+    /// Reads up to `capacity` entries, starting at `position`. Returns each name with the next position. Also
+    /// returns how many entries the cursor offered, including any that did not fit.
     fn page(
         (tree, dir): (&Tree, ItemId),
         cursor: &mut DirCursor,
@@ -149,8 +152,8 @@ mod tests {
             position = *next_position;
             names.extend(returned.into_iter().map(|(name, _)| name));
             pages += 1;
-            // Add an entry between two reads. If positions were counted from the start of the directory, the
-            // new entry would shift all remaining entries by one.
+            // Add an entry between two reads. The new entry is listed first, and must not shift the entries
+            // that are still to be read.
             make(&mut tree, dir, &format!("late{pages}"));
         }
         assert_eq!(offered, COUNT + 4 + pages - 1, "one more for each page that was full");

@@ -10,8 +10,10 @@ use uo2cb_core::{Caller, ItemId, Refusal, View};
 /// call the [`Service`], which may still be processing the operation.
 pub type Respond = Box<dyn FnOnce(Result<Answer, Refusal>) + Send>;
 
-/// A borrowed form of [`Respond`]. Nearly all operations are answered immediately, and then need no allocation.
-/// Exactly one of the two methods must be called, once.
+/// Receives the result of an operation, like [`Respond`], but without a boxed callback. This saves an
+/// allocation if the result is known immediately, as it nearly always is.
+///
+/// Call exactly one of the two methods, once.
 pub trait Responder {
     /// Passes the result of the operation.
     fn respond(&mut self, result: Result<Answer, Refusal>);
@@ -57,7 +59,8 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
-    /// Starts a thread for a mount. A panic in the thread must terminate everything that relies on the mount.
+    /// Starts a thread for a mount. If the thread panics, the service must terminate everything that relies
+    /// on the mount.
     ///
     /// # Errors
     /// Fails if the system is out of threads or memory.

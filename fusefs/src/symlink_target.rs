@@ -48,7 +48,8 @@ impl TargetResolver {
         Some(self.to_object(caller, target, Ok(result)))
     }
 
-    /// Resolves the caller's path on another thread, which may take long, and passes the result to `done`.
+    /// Resolves the caller's path on another thread, and passes the result to `done`. The resolution may take
+    /// a long time.
     pub(crate) fn resolve_later(
         self: &Arc<Self>,
         caller: Caller,
@@ -108,7 +109,8 @@ impl TargetResolver {
         Err((refusal, detail))
     }
 
-    /// The parent directory; the root is its own parent, as in the kernel's listing of a mount.
+    /// Returns the parent directory. The root counts as its own parent, as it does when the kernel lists the
+    /// root of a mount.
     pub(crate) fn parent(&self, ino: u64) -> u64 {
         let above = self.read_tree(|tree| tree.items().parent(inode::item(ino)));
         let above = above.map(|dir| inode::number(Object::Dir(dir)));
@@ -158,8 +160,9 @@ impl<'a> TreeLookup<'a> {
     }
 }
 
-/// Follows `path` from `dir` if each component is a subdirectory, and if the mode bits alone let the user `uid`
-/// search each directory. `.` and `..` are not entries of the tree, so a path with them yields `None`.
+/// Follows `path` from `dir` through subdirectories only. Returns `None` unless the mode bits alone let the
+/// user `uid` search each directory. Also returns `None` if `path` contains `.` or `..`, which are not
+/// entries of the tree.
 fn descend(tree: &Tree, uid: u32, dir: ItemId, path: &[u8]) -> Option<ItemId> {
     path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).try_fold(dir, |dir, name| {
         let Meta { mode, owner, .. } = tree.items().meta(dir)?;

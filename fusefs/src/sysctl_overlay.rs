@@ -47,8 +47,8 @@ pub struct SysctlOverlay {
     pub kept: Option<PathBuf>,
     /// Added symlinks and their targets.
     pub links: BTreeMap<PathBuf, PathBuf>,
-    /// Files and directories whose writes are passed through to the kernel, because they affect only the
-    /// namespaces of this process.
+    /// Files and directories for which writes are passed through to the kernel. Their settings affect only
+    /// the namespaces of this process.
     pub own: Vec<PathBuf>,
     /// Renamed entries, as pairs of the visible path and the kernel's path. The kernel's path is hidden. If
     /// the entry is a disk, its partitions are renamed to match.
@@ -59,7 +59,8 @@ pub struct SysctlOverlay {
     pub hidden_if: Vec<(PathBuf, PathBuf)>,
 }
 
-/// The kernel's name for a partition: `sdb1`, but `loop0p1` if the disk's name ends in a digit.
+/// The kernel's name for a partition, such as `sdb1`. If the disk's name ends in a digit, a `p` precedes the
+/// partition number, as in `loop0p1`.
 pub fn partition_name(disk: &str, number: u32) -> String {
     let separator = if disk.ends_with(|last: char| last.is_ascii_digit()) { "p" } else { "" };
     format!("{disk}{separator}{number}")
@@ -94,8 +95,8 @@ impl SysctlOverlay {
             .find_map(|(visible, kernel)| Some(partition_name(kernel, partition_number(visible, name)?)))
     }
 
-    /// Replaces the visible partition names in a path with the kernel's names. Returns `None` if the path
-    /// already contains the kernel's name of a renamed partition, because that name is hidden.
+    /// Translates the partition names in `path` from the overlay's names to the kernel's. Returns `None` if
+    /// `path` uses the kernel's name for a renamed partition, because the overlay hides that name.
     fn with_kernel_partitions(&self, path: &Path) -> Option<PathBuf> {
         if !path.iter().any(|name| name == "block") {
             return Some(path.into());
@@ -138,11 +139,11 @@ pub fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
     mounted.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
 }
 
-/// Mounts the overlay. Call this on the serving thread, which gets a private descriptor table so that the
-/// FUSE connection closes when that thread exits.
+/// Mounts the overlay. Call this on the thread that will serve the overlay.
 ///
-/// This matters if the process is killed while one of its threads waits for a reply from the overlay. The
-/// closed connection releases the waiting thread.
+/// That thread gets a private descriptor table, so the FUSE connection closes when the thread exits. This
+/// matters if the process is killed while another of its threads waits for a reply from the overlay. Closing
+/// the connection releases the waiting thread.
 fn start_session(path: &Path, overlay: SysctlOverlay) -> io::Result<Session<OverlayFilesystem>> {
     // SAFETY: this thread has not used any descriptor yet, and it closes only its private copies of the other
     // threads' descriptors.
@@ -266,7 +267,7 @@ impl OverlayFilesystem {
         Ok(target.iter().map(to_visible).collect())
     }
 
-    /// The `uevent` file of a partition of a renamed disk. Returns `None` for any other path.
+    /// If `path` is the `uevent` file of a renamed partition, returns the file's contents with the new name.
     fn partition_uevent(&self, path: &Path) -> Option<Vec<u8>> {
         let name = path.parent().filter(|_| path.ends_with("uevent"))?.file_name()?;
         let kernel = self.overlay.kernel_partition(name)?;
@@ -300,8 +301,8 @@ impl OverlayFilesystem {
         }
         if mode != libc::O_RDONLY && self.is_passthrough(&path) {
             match self.open_kernel_file(&path, OFlags::from_bits_retain(mode as u32)) {
-                // This user may lack permission to open the kernel's file, even inside the namespace. The
-                // overlay then stores the writes itself.
+                // This user may lack permission to open the kernel's file, even for a setting of the
+                // process's own namespace. The overlay then stores the written value itself.
                 Err(Errno::EACCES | Errno::EPERM) => {}
                 opened => return opened.map(OpenFile::Passthrough),
             }
@@ -323,7 +324,8 @@ impl OverlayFilesystem {
         }
         let path = self.path(ino)?;
         let before = self.overlay_value(&path).or_else(|| self.read_kernel_file(&path));
-        // A file without a readable value accepts commands. Writes to it succeed, but are discarded.
+        // If the file has no readable value, a write is a command and not a new value. Such a write succeeds,
+        // but is discarded.
         if let Some(text) = before.map_or(Ok(None), |before| value_after_write(&before, data))? {
             self.store_value(path, text)?;
         }
@@ -393,7 +395,8 @@ fn kind(kind: rustix::fs::FileType) -> Option<FileType> {
 }
 
 /// Returns the contents of a file after `data` is written to it, in the same format as `before`. Returns
-/// `None` if the contents do not change, because the file accepts commands instead of values.
+/// `None` if `before` has several lines. Such a file, like `uevent`, treats a write as a command and does not
+/// change.
 fn value_after_write(before: &[u8], data: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
     let (before, data) = (String::from_utf8_lossy(before), String::from_utf8_lossy(data));
     let (before, data) = (before.trim_end_matches(['\n', '\0']), data.trim_matches(['\n', '\0', ' ', '\t']));
@@ -518,8 +521,8 @@ impl Filesystem for OverlayFilesystem {
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         match self.open_file(ino, flags) {
-            // The file size is not known in advance. With direct I/O, the kernel uses the length that a read
-            // returns instead.
+            // The file size is not known in advance. With direct I/O, the kernel ignores the size and trusts
+            // the length that each read returns.
             Ok(open) => reply.opened(self.insert_handle(open), FopenFlags::FOPEN_DIRECT_IO),
             Err(errno) => reply.error(errno),
         }

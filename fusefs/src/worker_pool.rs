@@ -1,5 +1,5 @@
-//! Runs jobs that may block indefinitely on separate threads, with a timeout. Untrusted callers trigger these
-//! jobs, so each user has a quota.
+//! Runs jobs on separate threads and with a timeout, because the jobs may block indefinitely. Untrusted
+//! callers trigger these jobs, so each user has a quota.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,11 +13,11 @@ use uo2cb_sys::timeout::run_on_thread;
 /// The timeout and quotas of a worker pool.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// The timeout for a job's result. It is extended only if the job is starved of CPU.
+    /// How long to wait for a job's result. The wait is extended only if the job is starved of CPU.
     ///
-    /// Each job that is already overdue halves the timeout of new jobs. This bounds the wait of callers that
-    /// queue behind each other, as symlink(2) calls in one directory do. Their timeouts (1 + 1/2 + 1/4 + ...)
-    /// add up to less than twice the full timeout.
+    /// A job is overdue if it is still running after its timeout. Each overdue job halves the timeout of new
+    /// jobs. This helps callers that queue behind each other, such as symlink(2) calls in one directory.
+    /// Their timeouts (1 + 1/2 + 1/4 + ...) add up to less than twice the full timeout.
     pub(crate) timeout: Duration,
     /// The number of overdue jobs at which a user's new jobs are rejected.
     pub(crate) max_overdue_per_user: usize,
@@ -151,8 +151,8 @@ mod tests {
         WorkerPool::new(Limits { timeout, max_overdue_per_user, max_jobs }, Arc::new(spawn))
     }
 
-    /// Only overdue jobs count against the per-user limit, but one user gets at most three quarters of the
-    /// permits.
+    /// User 1 can start 6 jobs although `max_overdue_per_user` is 2, because none of them is overdue. The
+    /// seventh job is rejected, because one user may have only three quarters of `max_jobs`.
     #[test]
     fn only_overdue_jobs_count_against_the_user_limit() {
         let pool = new_pool(TEST_TIMEOUT, 2, 8);
@@ -198,8 +198,8 @@ mod tests {
             releases.push(release);
         }
         assert!(waits[0] >= wait && waits[1] >= wait / 2, "{waits:?}");
-        // From the tenth caller on, the timeout is at most 0.8 ms. Only a busy host can make these callers
-        // wait for the full timeout, so tolerate some that do.
+        // From the tenth caller on, the timeout is at most 0.8 ms. A busy host can still delay a caller for
+        // the full timeout, so tolerate some long waits.
         assert!(waits[9..].iter().filter(|waited| **waited >= wait).count() < 16, "{waits:?}");
     }
 

@@ -5,13 +5,13 @@
 //! file system also has its own process. Both servers are pinned to the same CPU as the calling process,
 //! because a benchmark across two CPUs mostly measures the scheduler.
 //!
-//! The servers alternate in short rounds, so that background load affects both equally. The result of a trial
-//! is the lower quartile of its rounds. Interruptions only add time, so the fastest rounds are the
-//! undisturbed ones, but the minimum could be an outlier.
+//! The servers alternate in short rounds, so that background load affects both equally. Interruptions only
+//! add time, so the fastest rounds are the undisturbed ones. The very fastest round could be an outlier, so
+//! the result of a trial is the lower quartile of its rounds.
 //!
-//! The null file system is mounted with `default_permissions`, as is usual for FUSE. The daemon uses that
-//! option only if users other than root may access the mount. In this benchmark they may not, so the kernel
-//! sends the daemon fewer requests.
+//! The null file system is mounted with `default_permissions`, as is usual for FUSE. The daemon omits that
+//! option if only root may access the mount, as in this benchmark. The kernel therefore sends the daemon
+//! fewer requests.
 //!
 //! Request counts are exact, so the benchmark fails if the daemon receives more requests than the baseline.
 //! Times are noisy, so a slow operation is only flagged in the output.
@@ -164,7 +164,8 @@ impl Measurement {
     }
 }
 
-/// In some VMs, reading the clock takes microseconds, which slows down every request that needs the time.
+/// Measures how long it takes to read the clock. In some VMs this takes microseconds, which slows down every
+/// request that needs the time.
 fn clock_read_nanos() -> f64 {
     const READS: u32 = 1000;
     let start = Instant::now();

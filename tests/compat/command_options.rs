@@ -79,12 +79,13 @@ fn commands_and_options_still_exist() {
     }
 }
 
-/// Builds one standalone script per heartbeat mode from the README of the first release. The sections of that
-/// README depend on the node that an earlier section started, so each script starts its own node first.
+/// Builds one standalone script per heartbeat mode from the README of the first release. In that README, one
+/// section starts a node and the later sections use it. Each script therefore begins with that section.
 fn first_readme_scripts(readme: &str) -> Vec<String> {
     let section = |title: &str| {
         let section = readme.split("## ").find(|section| section.starts_with(title)).unwrap();
-        // Omit the `echo user` command. As the README says, it fails while a cluster exists.
+        // Omit the `echo user` line, which selects the heartbeat mode. It would fail here, because the
+        // cluster already exists.
         let lines = section
             .lines()
             .skip(1)
@@ -138,7 +139,7 @@ fn run_sections(sections: &[String]) {
         let dir = tempfile::tempdir().unwrap();
         let mut shell = Command::new("bash");
         // Redirect paths in /tmp to the test's directory. The README of the first release mounts at
-        // /tmp/o2cb, which may already exist.
+        // /tmp/o2cb, and that directory may already exist on this host.
         let commands =
             commands.replace("7777", &port).replace("/tmp/", &format!("{}/", dir.path().display()));
         shell.args(["-euxc", &format!("umask 077; mkdir run work; cd work\n{commands}")]);

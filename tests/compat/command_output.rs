@@ -119,8 +119,8 @@ bridge fenced n1
 bridge corosync --fence frob
 ";
 
-/// Runs the command lines. Returns the exit status of each, the streams that it writes to, and the keys of
-/// its JSON output.
+/// Runs the commands in `LINES`. For each command, the result has the exit status, the output streams that
+/// were used, and the JSON keys.
 pub(crate) fn run_all() -> BTreeSet<String> {
     let dir = TestDir::new();
     let port = uo2cb_tests::port::reserve().to_string();

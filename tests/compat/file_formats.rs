@@ -13,7 +13,8 @@ use crate::compat::{RELEASED, recorded};
 
 const SECTOR: usize = 512;
 
-/// Formats the nonzero sectors of a disk, one per line, as the sector number and the bytes in hexadecimal.
+/// Converts a disk image to text. Each nonzero sector gets a line with its number and its bytes in
+/// hexadecimal.
 pub(crate) fn rows(disk: &[u8]) -> String {
     let sectors = disk.chunks(SECTOR).enumerate().filter(|(_, bytes)| bytes.iter().any(|byte| *byte != 0));
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
@@ -42,7 +43,7 @@ fn record_in(dir: &Path) -> Option<PathBuf> {
     files.find(|path| path.extension().is_some_and(|extension| extension == "fence"))
 }
 
-/// Each recorded disk was created by `uo2cb format` and contains the slot of a node that heartbeated on it.
+/// Each release created its recorded disk with `uo2cb format`. A node then wrote heartbeats to the disk.
 #[test]
 fn disks_are_read_and_used() {
     if !can_mount() {
@@ -98,8 +99,8 @@ fn old_fence_records_are_reported() {
         let record = fs::read_to_string(recorded(release, "fence.json")).unwrap();
         let mut record: Value = serde_json::from_str(record.lines().next().unwrap()).unwrap();
         record["place"] = fs::canonicalize(dir.at("o")).unwrap().to_str().unwrap().into();
-        // The name of the fence record file depends on the mount point. A running node creates that file, so
-        // start a node to learn the name.
+        // The name of the fence record file depends on the mount point. To learn the name, start a node and
+        // see which file it creates.
         dir.ok(&["mount", "o"]);
         let file = record_in(&dir.at("run")).unwrap();
         dir.ok(&["umount", "o"]);

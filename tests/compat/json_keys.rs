@@ -29,8 +29,8 @@ const REQUESTS: [&str; 10] = [
 
 /// Keys whose type has intentionally changed.
 const CHANGED: [&str; 4] = [
-    // With the disk heartbeat, a node is up across all regions. The first release reported an arbitrary
-    // region.
+    // With the disk heartbeat, being up is not tied to one region. The first release still reported a region,
+    // chosen arbitrarily.
     "disk socket watching.up[].region string",
     "disk watch watching.up[].region string",
     // Release 5d85687 reported null instead of the name of the held region.
@@ -46,9 +46,11 @@ fn with_current_heading(line: &str) -> String {
     RENAMED_HEADINGS.iter().find_map(renamed).unwrap_or_else(|| line.to_owned())
 }
 
-/// Adds one line to `keys` for `value` and for each value nested in it. A line has the value's location and
-/// its JSON type. The location `at` names the source of the JSON and then the key path, as in `user status
-/// cluster.name`.
+/// Adds a line to `keys` for `value` and for each value nested in it. Each line has the value's location and
+/// its JSON type. `at` is the location of `value`.
+///
+/// A location is the source of the JSON, followed by the key path. For example, `user status cluster.name`
+/// has the source `user status`.
 pub(crate) fn add(keys: &mut BTreeSet<String>, at: &str, value: &Value) {
     let kind = match value {
         Value::Null => "null",
@@ -85,7 +87,8 @@ fn spawn_logged(dir: &TestDir, arguments: &[&str]) -> Child {
     child.unwrap()
 }
 
-/// Runs the session. Returns the JSON keys, the log of the user heartbeat run, and the disk contents.
+/// Runs a fixed sequence of commands in each heartbeat mode. Returns the JSON keys of both runs, the log of
+/// the `user` run, and the disk contents of the `disk` run.
 pub(crate) fn run_session() -> (BTreeSet<String>, String, Vec<u8>) {
     let (mut keys, mut log, mut disk) = (BTreeSet::new(), String::new(), Vec::new());
     for mode in ["user", "disk"] {
@@ -148,8 +151,8 @@ fn json_keys_are_unchanged() {
     }
 }
 
-/// Reads the keys from the first column of the tables in `docs/control-socket-and-json.md`. Another test
-/// compares that page with the actual output.
+/// Every key that a release documented must still be in `docs/control-socket-and-json.md`, in the first
+/// column of a table. Another test compares that page with the actual output.
 #[test]
 fn documented_keys_are_still_documented() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/control-socket-and-json.md");

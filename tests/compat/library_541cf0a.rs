@@ -1,6 +1,7 @@
 //! Programs written against the library of release 541cf0a. They must still compile and get the same results.
-//! Programs that use control sockets run in separate processes, because they select the runtime directory
-//! through the environment.
+//!
+//! A program that uses control sockets runs in its own process. It selects the runtime directory through the
+//! environment, which all threads of a process share.
 #![allow(deprecated)]
 
 use std::collections::BTreeSet;

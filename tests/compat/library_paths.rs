@@ -1,4 +1,5 @@
-//! Public Rust paths of released builds that the recorded `types.rs` files do not cover. They only have to compile.
+//! Imports the public Rust paths that are missing from the releases' `types.rs` files. The imports only have
+//! to compile.
 
 #![allow(unused_imports)]
 

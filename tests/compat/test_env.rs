@@ -1,4 +1,4 @@
-//! A temporary directory with a mount point and a runtime directory, in which tests run `uo2cb`.
+//! A temporary directory in which tests run `uo2cb`. It contains a mount point and a runtime directory.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -1,6 +1,10 @@
-//! Checks that the current command can manage a running node of the first release. CI has no such node, so a
-//! proxy in front of a current node imitates one. A node of the first release does not support the request
-//! `node`, reports no device numbers, and has no `.mounts` file next to its socket.
+//! Checks that the current command can manage a node that the first release started.
+//!
+//! CI does not have that release, so the test puts a proxy in front of a current node. The proxy imitates
+//! three traits of the first release:
+//! - The control request `node` is not supported.
+//! - No device numbers are reported.
+//! - There is no `.mounts` file next to the socket.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -69,12 +73,12 @@ fn nodes_of_the_first_state_are_found_and_ended() {
     });
 }
 
-/// Covers the mounts of other tests with tmpfs in this mount namespace. Otherwise `umount --all` would try to
-/// remove any of them whose daemon has exited.
+/// Hides the mounts of other tests under a tmpfs, in this mount namespace only. Otherwise `umount --all`
+/// would try to remove another test's mount once its daemon has exited.
 fn hide_other_trees() {
     for (point, _) in uo2cb::mountpoint::Tree::all() {
-        // Ignore errors. The call fails if the test that owns the mount has removed the mount point, and the
-        // mount is then gone from this namespace too.
+        // Ignore errors. The other test may have removed its mount point in the meantime. Its mount is then
+        // gone from this namespace too, so there is nothing to hide.
         let _ = mount("none", &point, "tmpfs", MountFlags::empty(), None);
     }
 }

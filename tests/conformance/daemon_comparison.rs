@@ -1,6 +1,7 @@
-//! Compares uo2cb mounts with the results of real kernels that are recorded in `tests/ops/recorded`.
+//! Compares uo2cb mounts with the recordings of real kernels in `tests/ops/recorded`.
 //!
-//! `UO2CB_SCENARIOS` selects lists: `o2cb`, `nvmet`, `sysfs`, `regions` or `regions/NAME`.
+//! `UO2CB_SCENARIOS` selects the operation lists to run: `o2cb`, `nvmet`, `sysfs`, `regions` or
+//! `regions/NAME`.
 
 use uo2cb_tests::conformance::{self, Recording, Session};
 use uo2cb_tests::guest::{DEFAULT_SERIES, Error, NEWEST};
@@ -23,7 +24,8 @@ fn rootless_lists_match_the_newest_kernel() {
     });
 }
 
-/// This is the only test that runs every list, so it also finds unused entries in the table of known differences.
+/// This test also reports unused entries in the table of known differences. No other test can tell that an
+/// entry is unused, because only this one runs every operation list.
 #[test]
 #[ignore = "host tier: needs root, other users and loop devices"]
 fn full_lists_match_kernel_6_1() {

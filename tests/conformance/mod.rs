@@ -1,8 +1,10 @@
 //! Checks the recordings in `tests/ops/recorded` against real kernels, and renews them.
-//! `daemon_comparison.rs`, which is part of the executable `system`, compares uo2cb mounts with the
-//! recordings.
 //!
-//! `UO2CB_SCENARIOS` selects lists: `o2cb`, `nvmet`, `sysfs`, `regions` or `regions/NAME`.
+//! The comparison of uo2cb mounts with the recordings is in `daemon_comparison.rs`. That file belongs to the
+//! test executable `system`.
+//!
+//! `UO2CB_SCENARIOS` selects the operation lists to run: `o2cb`, `nvmet`, `sysfs`, `regions` or
+//! `regions/NAME`.
 
 use uo2cb_tests::conformance::{self, RENEW_COMMAND, Recording, Session};
 use uo2cb_tests::guest::{self, DEFAULT_SERIES, Error, NEWEST};
@@ -58,8 +60,8 @@ fn with_kernel(series: &str, test: impl FnOnce() -> Result<bool, Error>) {
 fn recorded_sessions(series: &str) -> Result<Vec<Session>, Error> {
     let mut sessions = conformance::full_sessions(series)?;
     let mut rootless = conformance::rootless_sessions()?;
-    // A list without privileged operations is the same in the full and the rootless sessions, so record it
-    // only once.
+    // An operation list that needs no privileges appears in both `sessions` and `rootless`. Record it only
+    // once.
     for session in &mut rootless {
         session.lists.retain(|list| lists(&sessions).all(|full| full.name != list.name));
     }

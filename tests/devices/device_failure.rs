@@ -19,8 +19,8 @@ const TOLERANCE_MS: u32 = 4000;
 /// How long the process may take to exit after deciding to self-fence.
 const EXIT_GRACE_MS: u32 = 6000;
 
-/// Breaks the device and checks how long the node takes to self-fence. The time is measured from the last
-/// poll of the slot before the node's last good heartbeat appeared.
+/// Breaks the device right after a heartbeat, and checks how long the node takes to self-fence. The test
+/// polls the slot for that heartbeat. The measurement starts at the last poll that found the slot unchanged.
 fn check_self_fence(what: &str, break_device: fn(&Device)) {
     let device = Device::new(1 << 20, 512);
     let mut daemon = Daemon::new(1, DEAD_THRESHOLD);
@@ -40,8 +40,8 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
     assert_eq!(status, Some(uo2cb::CRASH_STATUS), "{}", daemon.log());
     let formula = (DEAD_THRESHOLD - 1) * 2000;
     println!("{what}: {:.2} s", took.as_secs_f64());
-    // Allow a tolerance in both directions, because the test may have noticed either the last good write or
-    // the exit late.
+    // Allow a tolerance in both directions. The test can be late in noticing the last good write, and also in
+    // noticing the exit.
     let allowed = (formula - TOLERANCE_MS).into()..=(formula + TOLERANCE_MS + EXIT_GRACE_MS).into();
     assert!(allowed.contains(&took.as_millis()), "{what}: {took:?}");
     let decided = daemon

@@ -18,8 +18,8 @@ pub(crate) struct Layout {
     pub(crate) blocks: u32,
 }
 
-/// Writes to the backing file are immediately visible on the device, and vice versa, because direct I/O
-/// bypasses the device's own page cache.
+/// A loop device and its backing file. A write to either is immediately visible in the other, because direct
+/// I/O bypasses the device's own page cache.
 pub(crate) struct Device {
     device: LoopDevice,
     pub(crate) file: NamedTempFile,

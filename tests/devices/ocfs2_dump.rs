@@ -19,7 +19,7 @@ fn debugfs(device: &Device, request: &str) -> String {
 
 fn mkfs(device: &Device, options: &[&str]) {
     let mut mkfs = Command::new("mkfs.ocfs2");
-    // Do not ask for the cluster's state, as none is online, and do not prompt.
+    // Do not prompt, and skip the check of the cluster's state, because no cluster is online.
     output(mkfs.args(["-q", "-x", "-F", "-J", "size=4M"]).args(options).arg(device.path()));
 }
 
@@ -69,7 +69,7 @@ fn debugfs_row(line: &str) -> Option<Row> {
     Some((slot, node, seq, generation, cksum, fields.next()?.parse().ok()?))
 }
 
-/// Runs two daemons on one volume, heartbeating in the slots that ocfs2's own tools would use.
+/// Runs two daemons on one volume. They must heartbeat in the slots that ocfs2's own tools would use.
 pub(crate) fn two_nodes() {
     let device = Device::new(64 << 20, 512);
     mkfs(&device, &["-M", "local", "-b", "4096", "-C", "4096", "-N", "2"]);

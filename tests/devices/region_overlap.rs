@@ -11,7 +11,8 @@ use crate::devices::test_daemon::Daemon;
 
 const LAYOUT: Layout = Layout { start_block: 64, block_bytes: 512, blocks: 8 };
 
-/// Returns the errno if the region does not start. The region is removed in either case.
+/// Tries to start a second region on `device`, and then removes that region. Returns the errno if the start
+/// fails.
 fn try_second_region(daemon: &Daemon, start_block: u64, device: &File) -> Result<(), i32> {
     let dir = daemon.at("cluster/c/heartbeat/S");
     fs::create_dir(&dir).unwrap();

@@ -32,8 +32,8 @@ pub(crate) fn duplicate_node_number() {
         std::mem::replace(&mut before, found) != before && beat - last < Duration::from_millis(200)
     });
     until("half an interval after it", || beat.elapsed() > HALF_PERIOD);
-    // Repeat the second daemon's start if it fails under CPU starvation. The start succeeds only if the first
-    // daemon self-fences within a few heartbeats, before the second daemon gives up.
+    // The second daemon starts only if the first one self-fences within a few heartbeats. CPU starvation can
+    // make the first daemon too slow, so retry in that case.
     let start = |monitor: &Monitor| {
         [&first, &second].iter().for_each(|daemon| monitor.watch(daemon.pid()));
         Ok(second.start(LAYOUT, &device.open()))

@@ -19,8 +19,8 @@ pub(crate) fn program() -> PathBuf {
     host_programs::uo2cb().unwrap()
 }
 
-/// A daemon that accepts only block devices, configured with the nodes n0 to n3. It is terminated when the
-/// thread that started it exits. The daemon's exit also releases its loop device.
+/// A daemon with the nodes n0 to n3 that accepts only block devices. The daemon is terminated when the thread
+/// that started it exits. This also releases the loop device that the daemon has open.
 pub(crate) struct Daemon {
     mount: Mount,
     dir: TempDir,

@@ -1,8 +1,8 @@
-//! Tests the fence actions that reboot the host, by running the daemon in a guest.
+//! Tests the fence actions that reboot the host, by running the daemon in a guest. QEMU exits when the guest
+//! reboots, which is how the test detects a reboot.
 //!
-//! The scenarios are in `fencing.scenario`. Each has its own guest and disk, and several run in parallel.
-//! `UO2CB_SCENARIOS` selects the scenarios whose names contain all of the variable's values. The test detects
-//! a reboot because QEMU exits when the guest reboots.
+//! The scenarios are in `fencing.scenario`. Each has its own guest and disk, and several run in parallel. If
+//! `UO2CB_SCENARIOS` is set, a scenario runs only if its name contains every word in that variable.
 
 use parking_lot::Mutex;
 use uo2cb_tests::daemon_guest::DaemonGuest;
@@ -29,8 +29,8 @@ fn scenarios() {
             let cluster = Cluster::new(uo2cb, [0])?;
             let others = Mutex::new(Vec::new());
             // `options` is the text after `boots:` in the scenario. It lists kernel modules and then QEMU
-            // arguments. The module list may also contain `n1=THRESHOLD`, which adds a fake peer with that
-            // dead threshold to the disk.
+            // arguments. In place of a module, `n1=THRESHOLD` starts a fake peer on the disk. `THRESHOLD` is
+            // the peer's dead threshold.
             let boot = |_: &str, options: &str| {
                 let mut guest = Guest::builder().disk(cluster.image());
                 let state = cluster.dir().join("state");
@@ -57,9 +57,10 @@ fn scenarios() {
             scenario::run_script(name, SCRIPT, &format!("play {name}"), &cluster, &boot)
         };
         // Repeat a scenario only if softdog's last message is missing and the guest was starved of CPU.
-        // softdog logs that message from a timer interrupt and then resets the guest immediately. If the
-        // interrupt arrives during another printk(), the console stays locked and the message is lost. On a
-        // starved guest, the daemon may still be printing its exit messages at that moment.
+        //
+        // Starvation can cause the loss of that message. softdog logs it from a timer interrupt and then
+        // resets the guest immediately. A starved daemon may still be printing its exit messages at that
+        // moment. Its printk() holds the console lock, so softdog's message never appears.
         let run = |name: &'static str| {
             let lost_message = |result: &Result<(), guest::Error>| {
                 let error = result.as_ref().err().map(ToString::to_string);

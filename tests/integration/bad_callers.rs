@@ -113,8 +113,9 @@ fn long_writes_are_truncated_to_4095_bytes() {
     let Some(env) = TestEnv::mountable() else { return };
     let path = env.at("cluster/c/idle_timeout_ms");
     for (length, taken) in [(4094, 4094), (4095, 4095), (4096, 4095), (100_000, 4095), (1 << 20, 4095)] {
-        // The data is all zeros, except that the accepted part ends in 40000. As in the kernel, the leading
-        // zeros make that an octal number (16384). The zeros beyond the first 4095 bytes must be ignored.
+        // The data is a run of `0` digits, but its first `taken` bytes end in `40000`. As in the kernel, the
+        // leading `0` makes the number octal, so the value is 16384. Digits beyond the first 4095 bytes must
+        // be ignored.
         let mut data = vec![b'0'; length];
         data[taken - 5..taken].copy_from_slice(b"40000");
         let mut file = fs::File::options().write(true).open(&path).unwrap();

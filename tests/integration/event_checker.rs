@@ -55,8 +55,8 @@ impl Watcher {
         let thread = std::thread::spawn(move || {
             while let Ok(line) = client.receive() {
                 let Some(event) = line.get("event") else { continue };
-                // Count the event before acknowledging it, so that it is counted before the file system call
-                // that caused it returns.
+                // Count the event first. The acknowledgement lets the file system call return, and the test
+                // may then read the count.
                 shared.lock().unwrap().event(event);
                 if client.send(&json!({"delivered": event["number"]})).is_err() {
                     break;

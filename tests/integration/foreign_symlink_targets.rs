@@ -124,9 +124,9 @@ fn two_trees_link_into_each_other() {
             });
         }
     });
-    // During symlink(2), the kernel locks the directory of the new link. Each target now passes through the
-    // directory that is locked for the other thread, so the lookups can block each other. Both calls must
-    // still return.
+    // During symlink(2), the kernel locks the directory of the new link. Here each thread's target lies in
+    // the directory that the other thread has locked. The two lookups can block each other, but both calls
+    // must still return.
     std::thread::scope(|scope| {
         for (n, other) in [(0, 1), (1, 0)] {
             scope.spawn(move || {

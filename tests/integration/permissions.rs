@@ -19,8 +19,8 @@ fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// Returns the script's standard error. In the script, `$M` is the mount point and `$O` is its parent
-/// directory.
+/// Runs a script as another user, and returns its standard error. In the script, `$M` is the mount point and
+/// `$O` is the mount point's parent directory.
 fn as_other_user(env: &TestEnv, script: &str) -> String {
     stderr_under(env, &["setpriv", "--reuid=54321", "--regid=54321", "--clear-groups"], script)
 }
@@ -118,7 +118,7 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
     }
     let env = TestEnv::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
     env.create_cluster();
-    // The daemon cannot find the caller's working directory, because the caller is outside its PID namespace.
+    // The daemon cannot find the caller's working directory, because /proc belongs to another PID namespace.
     let link = r#""$M/cluster/c/heartbeat/shared/x""#;
     let stderr = stderr_under(&env, &["env"], &format!(r#"cd "$M/cluster/c/node"; ln -sT s1 {link}"#));
     assert!(stderr.ends_with("Permission denied"), "{stderr}");

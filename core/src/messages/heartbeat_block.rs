@@ -7,7 +7,8 @@ use crc32fast::Hasher;
 /// Wall-clock seconds are clamped to this value (the year 3058) when they are used as a sequence number.
 const CLOCK_LIMIT: u64 = 1 << 35;
 /// Sequence numbers at or above this limit are invalid even if the checksum matches. A healthy node never
-/// reaches the limit, because counting up to it from `CLOCK_LIMIT` would take 2000 years.
+/// reaches the limit. Its clock value is capped at `CLOCK_LIMIT`, and counting up from there takes 2000
+/// years.
 pub const SEQ_LIMIT: u64 = 1 << 36;
 
 /// Returns the next sequence number. It is the wall clock in seconds, but at least `last` + 1, so that a

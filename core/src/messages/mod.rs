@@ -1,5 +1,7 @@
-//! The requests, events, log records and wire formats that the state machines exchange with each other and
-//! with the driver. This module imports no state machine. Each state machine re-exports its own types.
+//! Requests, events, log records and wire formats. The state machines exchange them with each other and with
+//! the driver.
+//!
+//! This module imports no state machine. Each state machine re-exports the types that belong to it.
 
 pub(crate) mod disk_io;
 pub(crate) mod disk_log;

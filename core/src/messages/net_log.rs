@@ -116,7 +116,7 @@ pub enum Stranger {
         /// The source port.
         port: u16,
     },
-    /// The peer must not initiate the connection, because only the node with the higher number may do so.
+    /// The peer's node number is too low. Of two nodes, only the one with the higher number may connect.
     Lower {
         /// This node.
         own: Endpoint,

@@ -109,7 +109,7 @@ pub enum Timeout {
     Heartbeat,
 }
 
-/// The reason that a handshake is rejected. It is displayed as the last part of the kernel's log message.
+/// The reason why a handshake is rejected. `Display` prints the reason in the words of the kernel's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mismatch {
     /// The protocol versions differ.
@@ -197,7 +197,7 @@ pub struct Kind {
     pub key: u32,
 }
 
-/// The header fields that a status reply echoes, so that the sender can match it to its request.
+/// The header fields that a reply copies from its request. The requesting node uses them to match the two.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Ticket {
     /// The message number. The sender keeps it unique among its outstanding requests.
@@ -228,7 +228,7 @@ pub enum Message<'a> {
     Status {
         /// The kind of the request.
         kind: Kind,
-        /// The ticket copied from the request, by which the sender matches this reply to it.
+        /// The ticket of the request that this message answers.
         ticket: Ticket,
         /// The transport-level status: `Ok` if a handler was called, otherwise the reason why not.
         system: SystemStatus,

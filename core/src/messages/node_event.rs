@@ -73,8 +73,8 @@ pub struct NodeName {
     pub name: Name,
 }
 
-/// A node joined or left a region. If that was its first or last region (`whole`), the engine notifies quorum
-/// and o2net before it notifies the consumers.
+/// A node joined or left a region. If `whole` is set, the engine notifies quorum and o2net first, and then
+/// the consumers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeEdge {
     /// Whether the node went up or down.
@@ -98,7 +98,8 @@ pub struct NodeEdge {
 pub enum Telling {
     /// Every transition in every region. The event names the region.
     Regions,
-    /// Only when a node joins its first region or leaves its last one. The event names no region.
+    /// Only the transitions in which a node joins its first region or leaves its last one. The event names no
+    /// region.
     Nodes,
 }
 
@@ -111,8 +112,8 @@ pub struct Event {
     pub edge: Edge,
     /// The node that went up or down.
     pub node: NodeName,
-    /// The region that the node joined or left. It is `None` if the heartbeat method, such as `disk`, reports
-    /// only when a node joins its first region or leaves its last one.
+    /// The region that the node joined or left. `None` if the heartbeat method does not report events per
+    /// region. The `disk` method, for example, reports only a node's first join and last departure.
     pub region: Option<RegionName>,
     /// The cause of the event.
     pub cause: Cause,

@@ -36,8 +36,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Assigns a message number to a request and returns its encoding. Returns `None` if too many requests
-    /// are outstanding or the payload is too long.
+    /// Assigns a message number to a request and returns the encoded request. Returns `None` if too many
+    /// requests are outstanding or the payload is too long.
     pub(super) fn register_and_encode(&mut self, kind: Kind, payload: &[u8], user: User) -> Option<Vec<u8>> {
         if self.sent.len() >= MAX_PENDING_REQUESTS {
             return None;

@@ -37,8 +37,8 @@ pub(crate) struct Timing {
     pub(crate) reconnect: Duration,
     /// The time without a successful heartbeat after which a node self-fences.
     pub(crate) heartbeat: Duration,
-    /// The delay between the loss of a connection and the quorum decision. `None` if there is no quorum and
-    /// userspace decides which nodes are down.
+    /// The delay between the loss of a connection and the quorum decision. `None` if quorum is disabled
+    /// because userspace decides which nodes are down.
     pub(crate) quorum_delay: Option<Duration>,
 }
 
@@ -206,7 +206,8 @@ impl Net {
         }
     }
 
-    /// `limit` is the maximum payload length in bytes. `kind` must not have a handler yet.
+    /// Makes `user` the handler for messages of `kind`, which must not have a handler yet. `limit` is the
+    /// maximum payload length in bytes.
     pub(crate) fn register(&mut self, kind: Kind, limit: usize, user: User) {
         self.handlers.insert(kind, (user, limit));
     }

@@ -16,9 +16,8 @@ use crate::nodeman::Node;
 use crate::time::Instant;
 use crate::timers::Timers;
 
-/// If an idle timer fires more than this long after it was due, this process is assumed to have stalled. The
-/// timer is then postponed, so that messages that arrived during the stall are read before the peer counts as
-/// idle.
+/// This process counts as stalled if an idle timer is late by more than this. Messages from the peer may then
+/// be waiting unread. The timer is postponed, so that those messages are read first.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -154,8 +153,9 @@ impl PeerConnection {
 pub(super) struct Peer {
     num: NodeNum,
     connection: Option<PeerConnection>,
-    /// Set when an established connection is lost or a handshake is rejected. The next connection attempt
-    /// then waits for [`PeerTimer::Expiry`], unless `silent` is set.
+    /// Whether an established connection was lost or a handshake was rejected. This delays the next
+    /// connection attempt until [`PeerTimer::Expiry`] fires. There is no such delay if the connection was
+    /// idle (`silent`).
     failed: bool,
     /// Whether the idle timeout has expired and quorum has been notified.
     silent: bool,
@@ -225,9 +225,11 @@ impl Peer {
         self.timers.stop();
     }
 
-    /// Schedules the next connection attempt, at least the reconnect delay after the previous attempt. Also
-    /// arms the expiry timer, which logs an error if there is still no connection one idle timeout later
-    /// (`o2net_set_nn_state`).
+    /// Schedules the next connection attempt (`o2net_set_nn_state`). Attempts are at least the reconnect
+    /// delay apart.
+    ///
+    /// Also arms the expiry timer, for one idle timeout after the attempt. That timer logs an error if there
+    /// is still no connection.
     fn retry(&mut self, cx: &NetContext<'_>) {
         let allowed = self.last_attempt.map_or(cx.now, |last| last.after(cx.timing.reconnect)).max(cx.now);
         self.arm_if_stopped(PeerTimer::Connect, allowed);
@@ -338,8 +340,8 @@ impl Peer {
         let (id, node, port) = (connection.id, connection.node.clone(), connection.port);
         (self.failed, self.silent, self.timers_postponed) = (false, false, false);
         self.timers.set(PeerTimer::Expiry, None);
-        // As in the kernel, do not cancel a running quorum delay. When the delay expires, this peer has a
-        // quorum hold to release only if its connection has been lost again.
+        // As in the kernel, leave a running quorum delay alone. Reconnecting clears this peer's quorum hold.
+        // The end of the delay therefore finds no hold to clear, unless the connection is lost again.
         self.notify_quorum(ConnectionEdge::Up, cx);
         cx.note(match id {
             ConnectionId::Made(_) => NetNote::Connected(node, port),
@@ -421,8 +423,8 @@ impl Peer {
     }
 
     fn drop_and_retry(&mut self, close: bool, cx: &mut NetContext<'_>) {
-        // Fail the outstanding requests only if quorum is enabled. Without quorum, the peer counts as alive
-        // until userspace declares it down, so keep waiting for its replies.
+        // Fail the outstanding requests only if quorum is enabled. If quorum is disabled, the peer counts as
+        // alive until userspace declares it down, so keep waiting for replies.
         if self.drop_connection(close, cx) && cx.timing.quorum_delay.is_some() {
             self.requests.fail(self.num, cx.effects);
         }

@@ -1,5 +1,7 @@
-//! The fixture for the o2net tests, which drive a single node. The expected times and log messages are from
-//! real kernels (`tests/src/partition/scenarios`), without the kernel's timer slack.
+//! The fixture for the o2net tests. Each test drives a single node.
+//!
+//! The expected times and log messages were observed on real kernels (`tests/src/partition/scenarios`). The
+//! times leave out the slack of the kernel's timers.
 
 mod connecting;
 mod idle;

@@ -64,8 +64,9 @@ pub struct Cluster {
     by_num: BTreeMap<NodeNum, ItemId>,
     by_address: BTreeMap<Address, ItemId>,
     local: Option<ItemId>,
-    /// The node that becomes local once its address is bound, and the request id of the pending write to its
-    /// `local` attribute. A bind result with another id belongs to an earlier write and is ignored.
+    /// The pending write to a node's `local` attribute, as the node and the write's request id. The node
+    /// becomes local once its address is bound. A bind result with another request id belongs to an earlier
+    /// write and is ignored.
     starting: Option<(ItemId, RequestId)>,
     /// Whether the local node has been unset by a write of `0` to its `local` attribute. Depending on the
     /// emulated kernel version, no node can become local after that.

@@ -1,5 +1,5 @@
-//! Tests of the node manager's log records and status. `tests/model` and `tests/conformance` check its
-//! replies.
+//! Tests of the node manager's log records and status. The results of file operations are tested in
+//! `tests/model` and `tests/conformance`.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;

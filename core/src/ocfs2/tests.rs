@@ -1,5 +1,6 @@
-//! Tests with intact and damaged volumes made by mkfs.ocfs2 and tunefs.ocfs2. The fixtures list the nonzero
-//! blocks as rows of `offset bytes` in hexadecimal.
+//! Tests with intact and damaged volumes. The fixtures were made by mkfs.ocfs2 and tunefs.ocfs2, and hold
+//! only the nonzero data. Each row of a fixture has an offset and the bytes at that offset, both in
+//! hexadecimal.
 #![allow(clippy::unwrap_used)]
 
 use alloc::collections::BTreeMap;
@@ -124,8 +125,8 @@ fn patched_superblock(changes: &[(u64, &[u8])]) -> Result<Superblock, AreaError<
     superblock(|at, into| image.read(at, into))
 }
 
-/// The expected values match the output of mkfs.ocfs2. The tests in tools/tests/lab/user_disks.rs run the real
-/// mkfs.ocfs2.
+/// The expected values match the output of mkfs.ocfs2, but this test does not run that program. The tests in
+/// tools/tests/lab/user_disks.rs do.
 #[test]
 fn superblock_reports_cluster_information() {
     let plain = patched_superblock(&[]).unwrap();

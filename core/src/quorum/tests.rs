@@ -107,7 +107,7 @@ fn down_event_clears_the_hold() {
     assert!(!quorum.connected.contains(node(1)));
 }
 
-/// A node that is heartbeating but never connects blocks decisions about other nodes until it goes down.
+/// Node 4 heartbeats but never connects. Its hold blocks all decisions until node 4 goes down.
 #[test]
 fn a_standing_hold_blocks_every_decision() {
     let mut quorum = healthy_cluster(2, 3);
@@ -135,8 +135,9 @@ fn connected_and_not_yet_up_is_held() {
     assert!(quorum.held.is_empty());
 }
 
-/// When several nodes go down in one heartbeat cycle, the decision must count none of them. Until that cycle,
-/// node 1 blocks the decision, because it heartbeats but is not connected.
+/// Several nodes go down in one heartbeat cycle. The decision must count none of them as heartbeating.
+///
+/// Node 1 heartbeats but is not connected. Its hold keeps the decision pending until that cycle.
 #[test]
 fn simultaneous_deaths_are_all_applied_before_the_decision() {
     let waiting = |own, count: u8, lost| {
@@ -164,8 +165,8 @@ fn simultaneous_deaths_are_all_applied_before_the_decision() {
         assert_eq!(all.len(), 1, "{all:?}");
         all[0]
     };
-    // In the first case, the local node 3 stops cleanly, so it sees all nodes go down. In the second case,
-    // only nodes 1 and 2 go down.
+    // First case: node 3 is the local node and stops cleanly. A stopping node gets a down event for every
+    // node. Second case: only nodes 1 and 2 go down.
     assert_eq!(take_down(waiting(3, 3, 2), &[1, 2, 3]).0, Verdict::Stay);
     assert_eq!(take_down(waiting(3, 3, 2), &[1, 2]), (Verdict::Stay, 1, 1));
     // Nodes 4 and 5 remain, and are partitioned from each other.

@@ -11,8 +11,8 @@ fn unknown_node_record(port: u16) -> Note {
     Note::Net(NetNote::Stranger(Stranger::Unknown { from: Address([10, 9, 0, 99]), port }))
 }
 
-/// Submits one message at each time in `lines`, in milliseconds, and runs the limiter until `end`. Returns
-/// the logged lines with their times, and the limiter.
+/// Submits one log record for each time in `lines`, and runs the limiter until `end`. All times are in
+/// milliseconds. Returns the logged lines with their times, and the limiter.
 fn run(lines: impl IntoIterator<Item = u64>, end: u64) -> (Vec<(u64, String)>, RateLimiter) {
     let (mut limiter, mut logged) = (RateLimiter::default(), Vec::new());
     let due = |limiter: &mut RateLimiter, now: u64, logged: &mut Vec<(u64, String)>| {
@@ -117,7 +117,7 @@ fn negotiation_by_many_nodes_in_many_regions_is_not_limited() {
     for node in 0..255 {
         assert!((0..32).all(|region| limiter.filter(at_ms(0), ask(node, region, node)).is_some()));
     }
-    // Requests are counted by their sender. A node cannot evade the limit by varying the node number in the
+    // The limit applies per sending node. A node cannot evade the limit by varying the node number in the
     // payload.
     let logged = (0..200).filter(|node| limiter.filter(at_ms(1), ask(3, 0, *node)).is_some()).count();
     assert_eq!(logged, 19);

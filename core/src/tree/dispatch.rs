@@ -151,9 +151,9 @@ impl Tree {
 
     /// Checks whether an attribute may be opened for reading or writing. The mode bits also apply to root.
     ///
-    /// If the attribute has no show or store method, the open fails even after a chmod
-    /// (`__configfs_open_file`). In sysfs, a missing store method makes only the write fail, not the open
-    /// (`kernfs_fop_open`, `kobj_attr_store`).
+    /// Reading needs a show method and writing needs a store method, even after a chmod
+    /// (`__configfs_open_file`). sysfs differs for a missing store method: the open succeeds, and the write
+    /// fails (`kernfs_fop_open`, `kobj_attr_store`).
     pub fn may_open(&self, item: ItemId, number: u8, read: bool, write: bool) -> Result<(), Refusal> {
         let dir = self.items.dir(item)?;
         let declared = dir.attributes.get(usize::from(number)).ok_or(Refusal::Gone)?.permissions();
@@ -230,8 +230,8 @@ impl Tree {
         let mut meta = self.attr(object)?.meta;
         if let Object::Attribute(item, number) = object {
             if !self.items.dir(item)?.attribute_meta.contains_key(&number) {
-                // The kernel allocates an attribute's inode metadata at the first change, so all timestamps
-                // start at the current time.
+                // This is the first chmod, chown or similar call on this attribute. The kernel allocates the
+                // attribute's inode metadata only now, and sets all timestamps to the current time.
                 meta = Meta::new(meta.mode, meta.owner, now.unix.into());
             }
         }
@@ -311,9 +311,10 @@ impl Tree {
             .chain(after_attributes.into_iter().flatten()))
     }
 
-    /// Returns a cursor at the end of the listing of `dir`, for use with [`entries`](Self::entries). If the
-    /// tree lists new entries last, resuming at this cursor yields the entries created in the meantime. If it
-    /// lists them first, resuming yields nothing.
+    /// Returns a cursor at the end of the listing of `dir`, for use with [`entries`](Self::entries).
+    ///
+    /// If the tree lists the newest entries last, resuming at the cursor yields the entries created since
+    /// this call. Otherwise resuming yields nothing.
     ///
     /// # Errors
     /// `dir` is not a directory, or has been removed.
@@ -357,8 +358,8 @@ impl Tree {
         })
     }
 
-    /// Records the completion of a store that returned [`Stored::Later`]. Returns the item whose deferred
-    /// removal can now be [finished](Self::finish_removal), if any.
+    /// Completes an attribute write that returned [`Stored::Later`]. If an rmdir was waiting for this write
+    /// and no other, returns the item to pass to [`finish_removal`](Self::finish_removal).
     pub(crate) fn complete_store(&mut self, item: ItemId) -> Option<ItemId> {
         let fragment = self.items.fragment(item);
         let dir = self.items.dir_mut(fragment).ok()?;

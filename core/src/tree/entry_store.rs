@@ -51,8 +51,8 @@ pub(super) struct Dir {
     pub(super) linked_by: IdList,
     /// The number of stores in progress on this directory and its default groups.
     pub(super) stores: u32,
-    /// Whether an rmdir of this directory is pending. The rmdir waits for the stores in progress, or for the
-    /// subsystem.
+    /// Whether an rmdir of this directory is pending. An rmdir waits while stores are in progress, or if the
+    /// subsystem has asked for a delay.
     pub(super) dropping: bool,
 }
 
@@ -204,16 +204,15 @@ impl Items {
         self.entries.insert(id, entry);
     }
 
-    /// Removes an entry with everything below it, and appends their ids to `ids`. Remembers their names and
-    /// kinds. The entry's parent is not changed.
+    /// Removes an entry and everything below it. Appends their ids to `ids`, and remembers their names and
+    /// kinds for the log. The caller must remove the entry from its parent.
     pub(super) fn remove_recursively(&mut self, id: ItemId, ids: &mut Vec<ItemId>) {
         let Some(mut entry) = self.entries.remove(&id) else { return };
         ids.push(id);
         let kind = match &entry.body {
             Body::Dir(dir) => {
-                // Record the children before their directory. The log builds a removed child's path from its
-                // directory, so the directory must stay longer in the list of recently removed entries. That
-                // list drops its oldest entry first.
+                // Remove the children first, so that they are also the first to drop out of `self.removed`.
+                // The log needs the directory's record to build the path of a removed child.
                 dir.by_age.iter().rev().for_each(|child| self.remove_recursively(child, ids));
                 Some(dir.kind)
             }
@@ -241,8 +240,8 @@ impl Items {
         self.groups(item).into_iter().filter_map(links).min()
     }
 
-    /// Returns one of the user-created entries in the item or its default groups, and the number of such
-    /// entries. They prevent the item's removal.
+    /// Finds the user-created entries that prevent the item's removal, in the item and in its default groups.
+    /// Returns one such entry and the total count.
     pub(crate) fn user_entries(&self, item: ItemId) -> Option<(ItemId, usize)> {
         let (mut newest, mut count) = (None, 0);
         for group in self.groups(item) {
@@ -267,15 +266,14 @@ impl Items {
         groups
     }
 
-    /// The default groups of a directory. They are its oldest entries, because they are created together with
-    /// it.
+    /// The default groups of `dir`. They are created together with `dir`, so they are its oldest entries.
     fn default_groups(&self, dir: ItemId) -> impl Iterator<Item = ItemId> + '_ {
         let children = self.dir(dir).ok().into_iter().flat_map(|dir| dir.by_age.iter());
         children.take_while(|child| self.dir(*child).is_ok_and(|dir| dir.default))
     }
 
-    /// The relative target path of a symlink, which leads up to the root and then down to the target
-    /// (`configfs_get_target_path`).
+    /// Returns the text of a symlink (`configfs_get_target_path`). The text is a relative path that leads up
+    /// to the root and then down to the target.
     pub fn link_body(&self, link: ItemId) -> Result<Vec<u8>, Refusal> {
         let target = self.link(link)?;
         let mut body = Vec::new();
@@ -284,7 +282,7 @@ impl Items {
             body.extend_from_slice(b"../");
             at = self.parent(id);
         }
-        // `body` now has one `../` for each directory from the link's parent up to, but excluding, the root.
+        // The `../` components lead from the link's directory to the root. Append the path from there.
         body.extend_from_slice(&self.path(target));
         Ok(body)
     }
@@ -340,7 +338,8 @@ impl Items {
         item
     }
 
-    /// Whether an rmdir is pending on the item's fragment. Also true if the item no longer exists.
+    /// Whether a pending rmdir is about to remove `item`, either directly or as a default group. Also true if
+    /// `item` no longer exists.
     pub(crate) fn dropping(&self, item: ItemId) -> bool {
         self.dir(self.fragment(item)).map_or(true, |dir| dir.dropping)
     }

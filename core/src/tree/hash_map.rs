@@ -1,4 +1,4 @@
-//! A hash map for the tree's lookups by id and by name, because `alloc` has none.
+//! A hash map for the tree's lookups by id and by name. The `alloc` crate provides no hash map.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -10,12 +10,12 @@ const MIN_SLOTS: usize = 8;
 
 /// A hash map with linear probing. It has no iterator, so no behavior can depend on the order of its slots.
 ///
-/// The hash function has no secret key. Colliding names can only slow down calls, and only a user who may
-/// change the cluster's configuration can create names.
+/// The hash function has no secret key, so a user could choose names that collide. This is acceptable,
+/// because collisions only slow down calls. Also, only users who may configure the cluster can create names.
 #[derive(Debug)]
 pub(super) struct HashMap<K, V> {
-    /// The length is zero or a power of two, and at least half of the slots are empty. No empty slot lies
-    /// between a key's home slot and the slot that holds the key.
+    /// The length is zero or a power of two, and at least half of the slots are empty. The search for a key
+    /// starts at its home slot, which the hash selects. No empty slot lies between the home slot and the key.
     slots: Vec<Option<(K, V)>>,
     len: usize,
 }

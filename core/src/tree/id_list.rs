@@ -5,8 +5,8 @@ use core::ops::Range;
 
 use crate::ids::ItemId;
 
-/// Ids in ascending order, which is the order of creation. A new id is always the highest, so a sorted list
-/// needs less work than a B-tree.
+/// Ids in ascending order, which is the order of creation. A new id is always the highest, so an insertion
+/// only appends. This makes a sorted list cheaper than a B-tree.
 ///
 /// A removed id leaves a tombstone, so that the cost of a removal does not grow with the length of the list.
 /// Tombstones are dropped when they reach either end of the list, or when they outnumber the ids.

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 pub struct Kind {
     /// The name used in log messages, such as `cluster` or `node`.
     pub name: &'static str,
-    /// Whether mkdir is allowed in the directory. It calls [`Subsystem::make`](super::Subsystem::make), the
-    /// equivalent of `make_item` and `make_group`.
+    /// Whether mkdir is allowed in the directory. mkdir calls [`Subsystem::make`](super::Subsystem::make),
+    /// which stands for the kernel's `make_item` and `make_group`.
     pub makes: bool,
     /// Whether symlinks are allowed in the directory. Creating one calls
     /// [`Subsystem::allow_link`](super::Subsystem::allow_link).
@@ -98,10 +98,11 @@ impl Made {
     }
 }
 
-/// Declares an enum with one variant for each attribute of a kind.
+/// Declares the attributes of a directory kind as an enum, with one variant per attribute.
 ///
-/// It generates `ATTRIBUTES` for [`Kind::attributes`](crate::tree::Kind::attributes), and `at`, which maps an
-/// index in that list to its variant.
+/// The enum gets a constant `ATTRIBUTES`, which is the list for
+/// [`Kind::attributes`](crate::tree::Kind::attributes). It also gets a function `at`, which maps an index in
+/// that list to a variant.
 macro_rules! files {
     ($(#[$doc:meta])* $vis:vis enum $name:ident { $($variant:ident = $attribute:expr,)* }) => {
         $(#[$doc])*

@@ -52,7 +52,7 @@ pub enum Change {
     Touched(Object),
 }
 
-/// How the entries of a directory are listed. Attributes always come in the reverse of their declaration.
+/// The order in which a directory is listed. Among the attributes, the last one declared always comes first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
     /// Directories and links, the newest first, then attributes.
@@ -130,8 +130,8 @@ impl Tree {
         &self.items
     }
 
-    /// Adds a built-in directory with its default groups, such as the root of a subsystem. It cannot be
-    /// removed by rmdir.
+    /// Adds a built-in directory, such as the root of a subsystem, and its default groups. rmdir cannot
+    /// remove the directory.
     pub fn add(
         &mut self,
         parent: ItemId,
@@ -183,7 +183,7 @@ impl Tree {
         core::mem::take(&mut self.changes)
     }
 
-    /// Passes the changes since the last call to `report`. Unlike `take_changes`, this keeps the buffer.
+    /// Like `take_changes`, but passes each change to `report` and keeps the buffer's allocation.
     pub(crate) fn drain_changes(&mut self, report: impl FnMut(Change)) {
         if self.has_changes() {
             self.changes.drain(..).for_each(report);

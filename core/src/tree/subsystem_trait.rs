@@ -14,7 +14,7 @@ use crate::ids::ItemId;
 pub struct Context<'a> {
     /// The tree as it was before the current operation.
     pub items: &'a Items,
-    /// The time and caller of the call, and the request id for a deferred reply.
+    /// The current time, the calling process, and the request id for a deferred reply.
     pub call: Call,
 }
 

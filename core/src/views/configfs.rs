@@ -45,7 +45,8 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
     tree
 }
 
-/// Describes an empty directory on which another configfs subsystem can be mounted, next to `cluster`.
+/// Describes an empty sibling directory of `cluster`. It serves as a mount point for another configfs
+/// subsystem.
 pub(super) fn other() -> Made {
     Made::plain(Directory::Other.kind())
 }

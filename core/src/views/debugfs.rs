@@ -64,7 +64,8 @@ impl Debugfs {
     }
 
     pub(crate) fn add_region(&mut self, region: ItemId, name: &[u8], now: Now) {
-        // As in the kernel, a region that has the same name as a file in o2hb gets no directory.
+        // Adding fails if the `o2hb` directory has a file with the region's name. As in the kernel, the
+        // region then gets no directory.
         if let Ok(dir) = self.tree.add(self.o2hb, name, &Made::plain(Directory::Region.kind()), now) {
             self.regions.insert(dir, region);
             self.dirs.insert(region, dir);
@@ -109,7 +110,8 @@ impl StackSubsystem<'_> {
         }
     }
 
-    /// For a region that does not use the disk heartbeat, `num` and `elapsed_time_in_ms` are 0.
+    /// Shows a file in a region's debugfs directory. `num` and `elapsed_time_in_ms` are 0 unless the region
+    /// uses the disk heartbeat.
     fn show_region(&self, region: ItemId, file: RegionDebugFile, now: Instant, out: &mut Vec<u8>) {
         let heartbeat = &self.machines.heartbeat;
         let disk = heartbeat.get::<Disk>();

@@ -54,8 +54,8 @@ impl Views {
         views
     }
 
-    /// Adds an empty directory next to `cluster`, as a mount point for another configfs subsystem. Call this
-    /// before any part of the tree is cached.
+    /// Adds an empty directory next to `cluster`, as a mount point for another configfs subsystem. The change
+    /// is not reported to mounts, so call this before the kernel has cached any part of the tree.
     pub(crate) fn add_other(&mut self, name: &str, now: Now) -> Result<(), Refusal> {
         self.config.add(ItemId::ROOT, name, &configfs::other(), now)?;
         self.config.take_changes();

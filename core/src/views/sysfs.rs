@@ -1,5 +1,5 @@
-//! The sysfs tree, with the interface revision, the log mask and the cluster stack. It also has /sys/o2cb,
-//! where the oldest tools for the `user` heartbeat method select that method.
+//! The sysfs tree, with the interface revision, the log mask and the cluster stack. The tree also has the old
+//! directory /sys/o2cb. The oldest tools select the `user` heartbeat method there.
 
 use alloc::vec::Vec;
 
@@ -69,8 +69,8 @@ pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
 }
 
 impl StackSubsystem<'_> {
-    /// The kernel's stack is in use while a file system is mounted. The equivalent here is a consumer that
-    /// holds a region.
+    /// Whether the cluster stack counts as in use, which is the case while a consumer holds a region. In the
+    /// kernel, the stack is in use while a file system is mounted.
     fn in_use(&self) -> bool {
         self.consumers.total_holders() > 0
     }

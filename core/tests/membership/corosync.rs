@@ -181,7 +181,8 @@ impl Sim {
         }
     }
 
-    /// A silent process on this node joins the group if `joins` is true, and otherwise leaves it.
+    /// Makes a process on `node` join the group, or leave it if `joins` is false. The process never sends a
+    /// message.
     pub(crate) fn set_silent_member(&mut self, node: u32, joins: bool) {
         if !self.engine.can_deliver(node) {
             // While the ring cannot deliver messages, a join is dropped and a leave is retried later.

@@ -46,7 +46,7 @@ impl Sim {
                 3 | 4 => (Fault::FreezeEngine(node), Some(Fault::ThawEngine(node))),
                 5 => (Fault::KillBridge(node), None),
                 6 => (Fault::FreezeBridge(node, duration), None),
-                // No node can link itself into the region while a silent process is in the group.
+                // A silent member never sends a message. While it is in the group, no node can come up.
                 7 => (Fault::SilentMember(node, true), Some(Fault::SilentMember(node, false))),
                 _ if self.rng.chance(30) => (Fault::Leave(node), None),
                 _ if self.rng.chance(50) => (Fault::Fence(node), Some(Fault::PowerOn(node))),
@@ -55,8 +55,8 @@ impl Sim {
             self.schedule(time, Event::Fault(fault));
             let duration = match fault {
                 // Keep this fault short, so that it ends before the next ring change. After a ring change,
-                // healthy nodes must assume that a silent member may have evicted them, and they give up the
-                // region.
+                // healthy nodes cannot rule out that a silent member has evicted them. They would therefore
+                // leave the region.
                 Fault::SilentMember(..) => duration / 4,
                 // A fenced node must not return before all other nodes have received the confirmation.
                 Fault::Fence(_) => duration.max(MAX_CONFIRM_DELAY),
@@ -210,8 +210,8 @@ impl Sim {
         }
     }
 
-    /// Fences a node: powers it off, confirms the fence to node `by`, and powers it on again. If
-    /// `incarnation` is no longer running, only the confirmation is sent.
+    /// Fences the node of `incarnation` and confirms the fence to node `by`. The fenced node is powered off,
+    /// and powered on again later. If `incarnation` is no longer running, only the confirmation is sent.
     pub(crate) fn power_off_and_confirm(&mut self, incarnation: Incarnation, by: u32) {
         let node = incarnation.node;
         let still_running = self.nodes[&node].tree.values().any(|linked| *linked == incarnation)

@@ -27,8 +27,7 @@ pub(crate) enum Event {
     Timeout(Incarnation),
     /// The next message of a bridge reaches the ring.
     Send(Incarnation),
-    /// The node's tree executes the next symlink creation or removal that this incarnation of the bridge has
-    /// queued.
+    /// The node creates or removes a symlink. The operation is the next one in this bridge's queue.
     LinkOp(Incarnation),
     /// The node's watchdog checks this incarnation of its bridge.
     Watchdog(Incarnation),
@@ -42,8 +41,8 @@ pub(crate) enum Event {
     Fault(Fault),
     /// Confirms that the incarnation has been fenced. The `u32` is the node that receives the confirmation.
     Confirm(Incarnation, u32),
-    /// Fences the incarnation and sends the confirmation to the node given by the `u32`. The incarnation's
-    /// node is powered off only if the incarnation is still running.
+    /// Powers off the node of this incarnation, unless the incarnation has already ended. The `u32` is the
+    /// node that then receives the confirmation.
     Fence(Incarnation, u32),
 }
 
@@ -82,8 +81,8 @@ pub(crate) struct Sim {
     pub(crate) fence: Fence,
     link_failure_percent: u64,
     last_incarnation: u64,
-    /// The incarnations that have linked their own node into the region. `evicted` is the subset that other
-    /// nodes have evicted.
+    /// The incarnations that have come up, by linking their own node into the region. An incarnation is also
+    /// in `evicted` once another node has evicted it.
     was_up: BTreeSet<Incarnation>,
     evicted: BTreeSet<Incarnation>,
     /// Whether all faults have been healed, so that all nodes must recover.
@@ -223,8 +222,8 @@ impl Sim {
         self.schedule(WATCHDOG_TIMEOUT, Event::Watchdog(incarnation));
     }
 
-    /// Fences the nodes that are up but unreachable, as a cluster manager does before it starts resources.
-    /// Returns true if there were any.
+    /// Fences the nodes that are up but that `node` cannot reach. A cluster manager does the same before it
+    /// starts resources. Returns true if there were such nodes.
     fn fence_missing(&mut self, node: u32) -> bool {
         let active = self.nodes.iter().filter(|(node, state)| state.tree.contains_key(node));
         let missing =
@@ -326,8 +325,9 @@ impl Sim {
             Action::Link(other) if refused => Some(Input::Refused(other)),
             Action::Link(other) => {
                 let replaced = node.tree.insert(other.node, other);
-                // A node that is not up may link an evicted peer, because a partition can hide the fence from
-                // the node. The node must not come up while that symlink exists.
+                // A partition can keep this node from learning that a peer was evicted. Linking that peer is
+                // therefore allowed while this node is down. This node must not come up while the symlink
+                // exists.
                 let up = node.tree.contains_key(&incarnation.node);
                 relinks_evicted = replaced.is_some() || (up && self.evicted.contains(&other));
                 if other == incarnation {
@@ -353,7 +353,8 @@ impl Sim {
         self.check_invariant();
     }
 
-    /// Checks that any two nodes that are up have a symlink for each other's current incarnation.
+    /// Checks that each node that is up has a symlink for every other node that is up. The symlink must be
+    /// for the other node's current incarnation.
     fn check_invariant(&mut self) {
         let active: Vec<_> =
             self.nodes.iter().filter_map(|(node, state)| state.tree.get(node)).copied().collect();

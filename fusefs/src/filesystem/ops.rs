@@ -21,15 +21,15 @@ use crate::type_conversion::{self, caller, errno, read_slice};
 
 impl Filesystem for TreeFilesystem {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
-        // Do not enable `FUSE_ATOMIC_O_TRUNC`. With that flag, the kernel would treat a file opened with
-        // `O_TRUNC` as empty. Writes would then extend the file, and an extending write blocks all other
+        // `FUSE_ATOMIC_O_TRUNC` is left off on purpose. It makes the kernel treat a file opened with
+        // `O_TRUNC` as empty, so every write would extend the file. An extending write blocks all other
         // writes to the file.
         //
-        // Ignore an error here. Old kernels lack `FUSE_PARALLEL_DIROPS`, and serialize the operations on one
-        // directory.
+        // Enabling `FUSE_PARALLEL_DIROPS` fails on old kernels. Ignore that error, because those kernels
+        // merely serialize the operations on one directory.
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
-        // Allow the largest possible write request, 256 pages. An attribute accepts only one page of data,
-        // but each segment of a writev(2) occupies a whole page of the request, however short the segment is.
+        // Allow the largest possible write request, 256 pages, although an attribute accepts only one page. A
+        // writev(2) needs the room, because even a short segment occupies a whole page of the request.
         let _ = config.set_max_write(1024 * 1024);
         Ok(())
     }
@@ -108,9 +108,8 @@ impl Filesystem for TreeFilesystem {
             match result {
                 Ok(Answer::Attr(attr)) => {
                     state.known.changed(&attr);
-                    // If writes to this attribute can block, do not report the truncated size to the kernel.
-                    // A write beyond that size would count as extending the file, and would block all other
-                    // writes to the file.
+                    // The kernel blocks all other writes to a file while one write extends the file. So if
+                    // writes to this attribute can wait, hide the truncated size from the kernel.
                     if let Some(size) = size.filter(|_| !attr.waits) {
                         state.handles.set_size(ino.0, size);
                     }
@@ -238,12 +237,12 @@ impl Filesystem for TreeFilesystem {
             Ok(_) if direct => reply.error(Errno::EINVAL),
             Ok(answer) => {
                 let page = if let Answer::Text(text) = answer { Some(text) } else { None };
-                // stat(2) reports a size larger than the text. `FOPEN_DIRECT_IO` makes the kernel use the
-                // length that a read returns instead.
+                // The size that stat(2) reports is larger than the text. With `FOPEN_DIRECT_IO`, the kernel
+                // ignores that size and trusts the length that each read returns.
                 //
                 // While a write to the configfs attribute `dev` is blocked, a second write has to fail
-                // immediately. `FOPEN_PARALLEL_DIRECT_WRITES` allows that. Kernels before 6.2 ignore this
-                // flag and delay the second write.
+                // immediately. `FOPEN_PARALLEL_DIRECT_WRITES` lets the second write reach this process.
+                // Kernels before 6.2 ignore this flag and delay the second write.
                 let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
                 reply.opened(FileHandle(state.handles.open_file(ino.0, page)), flags);
             }

@@ -36,8 +36,10 @@ fn helper_command() -> io::Result<Command> {
     Ok(command)
 }
 
-/// Runs fusermount3 to open a FUSE connection and mount it on `dir`. fusermount3 starts in that directory but
-/// mounts by path, so the caller must check where the mount was created.
+/// Runs fusermount3 to open a FUSE connection and mount it on `dir`.
+///
+/// The caller must check where the mount was created. fusermount3 starts in `dir` but mounts by path, and
+/// that path may lead elsewhere by then.
 pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<OwnedFd> {
     let mut command = helper_command()?;
     let (theirs, ours) = UnixStream::pair()?;
@@ -91,13 +93,14 @@ pub(super) fn detach(point: &Path) -> io::Result<()> {
     wait_for_helper(&mut command.spawn()?, FUSERMOUNT_TIMEOUT)
 }
 
-/// Returns the error message of fusermount3 if it failed. Kills fusermount3 if the timeout expires.
+/// Waits for fusermount3 to exit, and kills it if the timeout expires. If fusermount3 fails, the error
+/// contains its message.
 fn wait_for_helper(child: &mut Child, timeout: Duration) -> io::Result<()> {
     let awaited = WaitTarget::Process(child.id());
     let Some(status) = timeout::wait(timeout, &awaited, |time| wait_timeout(child, time)) else {
         let _ = child.kill();
-        // SIGKILL also terminates a stopped process, and reaping it avoids a zombie. The wait is bounded,
-        // because a process in uninterruptible I/O does not exit.
+        // Reap fusermount3 to avoid a zombie. SIGKILL terminates it even if it is stopped, but not during
+        // uninterruptible I/O, so the wait needs a timeout.
         let _ = wait_timeout(child, KILL_TIMEOUT);
         return Err(timeout_error());
     };

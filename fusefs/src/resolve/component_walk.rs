@@ -71,7 +71,8 @@ pub fn follow<W: Walker>(walker: &mut W, mut current: W::Place, path: &[u8]) -> 
     Ok(current)
 }
 
-/// An iterator over the components of a path, in which symlinks are expanded to their targets.
+/// An iterator over the components of a path. When the walk meets a symlink, it inserts the symlink's target
+/// before the remaining components.
 #[derive(Clone)]
 pub struct Names<'a> {
     /// A stack of paths, each with the number of bytes already consumed. The top one is walked first.

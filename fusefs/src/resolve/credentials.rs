@@ -97,8 +97,8 @@ impl Credentials {
         }
         match assumed {
             Ok(()) => AccessCheck::Kernel,
-            // The credentials could not be assumed. It is still safe to use those of this process, because
-            // the caller has the same UID and could ptrace this process anyway.
+            // The switch failed, so this thread still has the credentials of this process. That is safe if
+            // the caller has the same UID, because the caller could then ptrace this process anyway.
             Err(_) if own.is_some_and(|own| own.uid == self.uid) => AccessCheck::Kernel,
             Err(_) => AccessCheck::WorldSearchable,
         }
@@ -119,7 +119,8 @@ impl Credentials {
 /// Calls setfsuid(2) or setfsgid(2). These calls report no errors and return only the previous ID, so a
 /// second call checks whether the ID has changed.
 fn set_id(set: unsafe extern "C" fn(u32) -> libc::c_int, id: u32) -> io::Result<()> {
-    // SAFETY: both functions take only an integer. -1 is not a valid ID and changes nothing.
+    // SAFETY: setfsuid and setfsgid take only an integer. `u32::MAX` is not a valid ID, so the second call
+    // changes nothing.
     let now = unsafe {
         set(id);
         set(u32::MAX)

@@ -25,10 +25,11 @@ pub enum Failure {
     /// The caller's current directory is unknown, because the caller is outside the PID namespace of this
     /// process.
     CallerOutside,
-    /// The caller's current directory is unknown, because /proc belongs to a different PID namespace than
-    /// this process. In that namespace, the caller's PID identifies an unrelated process.
+    /// The caller's current directory is unknown, because /proc was mounted for another PID namespace. In
+    /// such a /proc, the caller's PID names an unrelated process.
     ForeignProc,
-    /// `..` leaves the mount, but the mount point could not be located in the caller's mount namespace.
+    /// The target of a `..` that leaves the mount is unknown. The mount point could not be located in the
+    /// caller's mount namespace.
     NoWayOut,
     /// A system call failed with this errno during resolution.
     System(i32),

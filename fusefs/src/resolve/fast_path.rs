@@ -22,24 +22,24 @@ use super::{ROOT, Resolver, root_link};
 /// for renames.
 const SYSFS: &str = "sysfs";
 
-/// Local file systems. Only this kernel can rename their entries, so inotify reports every rename, and no
-/// lookup needs a server.
+/// The types of local file systems. A lookup in them needs no server. Only this kernel can rename their
+/// entries, so inotify reports every rename.
 const LOCAL_FS_TYPES: [&str; 10] =
     ["ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "tmpfs", "ramfs", "rootfs", "overlay"];
 
-/// Caches the resolution of the mount point's path from the root directory of this process.
+/// Remembers where the mount point's path leads, as seen from the root directory of this process.
 ///
 /// Only two kinds of event can change the result:
 ///
 /// - The mount table changes. The kernel signals this on a mountinfo descriptor.
-/// - A component is renamed or removed, or its permissions change. inotify reports this before the system
-///   call that made the change returns.
+/// - A component is renamed or removed, or its permissions change. An inotify descriptor reports this before
+///   the system call that made the change returns.
 ///
-/// Polling these two descriptors is faster than resolving the path. On sysfs, a lookup with `RESOLVE_CACHED`
-/// is no alternative, because it never succeeds there.
+/// Polling these two descriptors is faster than resolving the path again. The kernel's own cached lookup
+/// (`RESOLVE_CACHED`) cannot replace this cache, because it never succeeds on sysfs.
 ///
-/// Mount points and sysfs directories cannot be renamed, so the components of a path such as
-/// `/sys/kernel/config` need no watch for renames.
+/// Mount points and sysfs directories cannot be renamed. A path such as `/sys/kernel/config` therefore needs
+/// no watch for renames.
 #[derive(Debug)]
 pub(super) struct MountPathCache(Mutex<Watch>);
 
@@ -61,8 +61,8 @@ struct Watch {
 enum PathState {
     /// The path has not been walked yet, or the walk failed.
     Unknown,
-    /// The path resolves to the mount with this ID, and any change will be reported. `searchable` is true if
-    /// every directory in the path is world-searchable.
+    /// The path leads to the mount with this ID. This result stays valid until the kernel reports a change.
+    /// `searchable` is true if every directory in the path is world-searchable.
     Resolved { mount: u64, searchable: bool },
     /// The mount point's path leads somewhere other than the mount. This result stays valid until the kernel
     /// reports a change.
@@ -167,8 +167,8 @@ impl Resolver {
         &path[start..]
     }
 
-    /// Returns the mount ID and whether the whole path is world-searchable, if the path is cacheable and
-    /// resolves to the mount.
+    /// Returns the mount ID, and whether every directory in the mount point's path is world-searchable.
+    /// Returns `None` if that path is not cacheable or does not lead to the mount.
     fn cached_mount(&self) -> Option<(u64, bool)> {
         let mut watch = self.path_cache.0.lock();
         if watch.state == PathState::Uncacheable {
@@ -190,8 +190,8 @@ impl Resolver {
         self.cached_mount().is_some()
     }
 
-    /// Walks the mount point's path and watches its components. Stops before any file system that might send
-    /// a request to a server.
+    /// Walks the mount point's path and watches its components. The path is uncacheable if a lookup along it
+    /// might send a request to a server. The walk stops before such a lookup.
     fn walk_and_watch(&self, renames: &mut Option<OwnedFd>) -> io::Result<PathState> {
         let table = Mounts::parse(&procfs::read(&self.proc, "self/mountinfo")?);
         let kind = |of: &FileId| table.find(of.mount).map(|mount| mount.kind.as_str()).unwrap_or_default();
@@ -248,12 +248,13 @@ fn watch(renames: &mut Option<OwnedFd>, dir: &OwnedFd, events: WatchFlags) -> io
     inotify::add_watch(renames, path, events | WatchFlags::MASK_ADD).map(drop)
 }
 
-/// Keeps the /proc directory of the most recent calling thread open, together with the thread's ID. A thread
-/// that creates one symlink often creates another, and opening its /proc directory is a large part of the
-/// cost of finding its root directory.
+/// Caches the ID and the open /proc directory of the thread that called last.
 ///
-/// The descriptor stays bound to that thread. If the thread ID is reused, lookups through the descriptor
-/// fail.
+/// A thread that creates one symlink often creates another. Each call needs the thread's root directory, and
+/// opening the /proc directory is a large part of that cost.
+///
+/// The descriptor stays bound to the original thread. If the thread ID is reused, lookups through the
+/// descriptor fail.
 #[derive(Debug, Default)]
 pub(super) struct LastCaller(Mutex<Option<(u32, OwnedFd)>>);
 

@@ -1,26 +1,31 @@
 //! Resolves the target of a symlink(2) call from the caller's point of view.
 //!
-//! configfs resolves a symlink's target during the call: an absolute path from the caller's root directory,
-//! and a relative path from its current directory. A FUSE server receives only the target string and the
-//! caller's thread ID. Meanwhile the kernel holds the lock on the new link's directory, so a path lookup that
-//! needs a reply from this server would deadlock. The part of the path outside the mount is therefore walked
-//! through the kernel, one component at a time and never from a directory of the mount. The part inside the
-//! mount is walked in memory, through [`Inside`].
+//! configfs resolves a symlink's target during the call. An absolute path starts at the caller's root
+//! directory, and a relative path at the caller's current directory. A FUSE server receives only the target
+//! string and the caller's thread ID, so it must do the same work itself.
 //!
-//! The mount is identified by the device number of its superblock, which is the same through bind mounts, in
-//! other mount namespaces and under chroot. The inode number then shows where the path entered the tree.
+//! During the call, the kernel keeps the new link's directory locked. A path lookup that needs a reply from
+//! this server would deadlock. The path is therefore walked in two ways:
+//! - Outside the mount, the kernel looks up one component at a time. It is never asked to search a directory
+//!   of the mount.
+//! - Inside the mount, the components are looked up in memory, through [`Inside`].
 //!
-//! A lookup in another file system may block indefinitely, and that file system's server may even be waiting
-//! for this one. Resolution therefore has two entry points. [`Resolver::within`] resolves targets in the tree
-//! and sends no request to other file systems. [`Resolver::everywhere`] handles all other targets, and runs
-//! on a separate thread with the caller's credentials.
+//! The walk recognizes the mount by the device number of its superblock. That number is the same through bind
+//! mounts, in other mount namespaces and under chroot. The inode number then shows where the path entered the
+//! tree.
+//!
+//! A lookup in another file system may block indefinitely. That file system may even be waiting for this
+//! server. Resolution therefore has two entry points:
+//! - [`Resolver::within`] resolves targets in the tree, and sends no request to other file systems.
+//! - [`Resolver::everywhere`] handles all other targets. It runs on a separate thread with the caller's
+//!   credentials.
 //!
 //! The known differences from configfs affect only unusual setups:
 //! - A file system that is mounted over a directory *inside* the tree is ignored.
 //! - If this process cannot assume the caller's credentials, another user's path may pass only through
 //!   world-searchable directories.
-//! - Leaving the mount through `..` from a current directory inside it needs mount IDs, which the kernel
-//!   reports since Linux 5.8.
+//! - Before Linux 5.8, a path that starts in the mount cannot leave it through `..`. That step needs mount
+//!   IDs, which older kernels do not report.
 
 mod component_walk;
 mod credentials;
@@ -96,8 +101,10 @@ pub trait Inside {
     /// for the root.
     fn parent(&self, dir: u64) -> Option<u64>;
 
-    /// A shortcut for a `path` that leads from `dir` through subdirectories only. Returns the directory that
-    /// [`step`](Self::step) would reach. It may always return `None`, and the path is then walked step by step.
+    /// An optional shortcut for a `path` that leads from `dir` through subdirectories only. Returns the
+    /// directory that repeated calls of [`step`](Self::step) would reach.
+    ///
+    /// `None` is always a valid result. The path is then walked step by step.
     fn descend(&self, dir: u64, path: &[u8]) -> Option<u64> {
         let _ = (dir, path);
         None
@@ -117,7 +124,8 @@ pub struct MountId {
 impl MountId {
     /// Identifies the mount at `path`, which must be absolute and free of symlinks.
     ///
-    /// Call this after the tree has been mounted. It does not wait for the FUSE server.
+    /// The tree must already be mounted. The FUSE server need not be running yet, because this function does
+    /// not wait for it.
     pub fn of(path: &Path) -> io::Result<Self> {
         let fd = statx::open(CWD, path, OFlags::DIRECTORY)?;
         let ident = FileId::of(&fd)?;
@@ -177,12 +185,13 @@ impl Resolver {
         })
     }
 
-    /// Resolves `target` as `caller` would, and returns the inode number of the resulting directory (1 for
-    /// the root of the tree). Returns `None` if resolution would need a request to another file system.
+    /// Resolves `target` as `caller` would, and returns the inode number of the resulting directory. The root
+    /// of the tree is inode 1. Returns `None` if resolution would need a request to another file system.
     ///
-    /// `caller` must be blocked in symlink(2) during this call. PID 0 denotes a caller in another PID
-    /// namespace. For such a caller, and for one that this process may not inspect, absolute targets are
-    /// resolved from the root directory of this process.
+    /// `caller` must be blocked in symlink(2) during this call.
+    ///
+    /// The caller's root directory is unknown if the caller is in another PID namespace (PID 0), or if this
+    /// process may not inspect it. Absolute targets then start at the root directory of this process.
     pub fn within(
         &self,
         caller: Caller,
@@ -252,8 +261,8 @@ impl Resolver {
 /// Permanently switches the calling thread to the file system credentials of `caller`, as far as possible.
 /// `proc` is a descriptor for /proc.
 ///
-/// A credential change clears the process's dumpable flag, and this function restores the flag if `dumpable`
-/// is true. Pass the value that the flag had before any thread called this function.
+/// The switch clears the process's dumpable flag. If `dumpable` is true, this function sets the flag again.
+/// Pass the flag's original value, read before any thread called this function.
 pub fn take_on_rights(proc: impl AsFd, caller: Caller, dumpable: bool) {
     Credentials::of(&proc, caller).assume(&proc, dumpable);
 }

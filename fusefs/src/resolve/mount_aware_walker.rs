@@ -88,8 +88,9 @@ impl<'a> Walk<'a> {
         Self { resolver, caller, inside, scope, root: None, mounts: None, component }
     }
 
-    /// Extends the walk to all file systems and returns its starting directory. The caller's root and current
-    /// directory are looked up before `assume_credentials` changes the credentials of this thread.
+    /// Lets the walk enter other file systems, and returns the directory at which it starts.
+    /// `assume_credentials` changes the credentials of this thread. It runs last, after the caller's root and
+    /// the starting directory have been looked up.
     pub(super) fn everywhere(
         &mut self,
         absolute: bool,
@@ -143,8 +144,11 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Must be called before every lookup in a directory of another file system. The kernel checks the
-    /// credentials of this thread. If they are not the caller's, the directory must be world-searchable.
+    /// Checks whether the walk may search `dir`, a directory of another file system. Call this before every
+    /// such lookup.
+    ///
+    /// The kernel checks only the credentials of this thread. If this thread lacks the caller's credentials,
+    /// `dir` must be world-searchable.
     fn check_outside_lookup(&self, dir: &Arc<OwnedFd>) -> Result<(), Stop> {
         match self.scope {
             Scope::Tree => Err(Stop::OutOfScope),
@@ -169,8 +173,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Looks up `name` in a directory outside the tree. The lookup may arrive at the FUSE mount, but never
-    /// searches a directory of that mount.
+    /// Looks up `name` in a directory outside the tree. The result may be a directory of the FUSE mount, but
+    /// the lookup never searches inside that mount.
     fn enter_outside(&mut self, dir: Arc<OwnedFd>, name: &[u8]) -> Result<Met<Dir>, Stop> {
         self.check_outside_lookup(&dir)?;
         let (fd, ident) = statx::step(&dir, name)?;
@@ -203,8 +207,8 @@ impl<'a> Walk<'a> {
         if ident.dev != self.resolver.mount.dev {
             return Ok(Dir::Outside(Arc::new(fd)));
         }
-        // If `outer` is set, a lookup by name led from another file system into the tree. That name must be a
-        // mount point, so this directory is the root of the mount.
+        // If `outer` is set, the walk has just stepped from another file system into the tree. Such a step
+        // crosses a mount point, so this directory is the root of the mount.
         let root = outer.as_ref().map(|_| ident.ino);
         Ok(Dir::Inside(ident.ino, EntryMount { mount: ident.mount, root, outer }))
     }
@@ -273,8 +277,8 @@ impl<'a> Walk<'a> {
         if reached == bottom.parent { Ok(dir) } else { Err(Failure::NoWayOut.into()) }
     }
 
-    /// Returns the tree directory at the root of the mount with this ID. For a bind mount, it may differ from
-    /// the tree's root.
+    /// Returns the directory of the tree that appears at the top of `mount`. This is the tree's root, unless
+    /// `mount` is a bind mount of a subdirectory.
     fn root_of_mount(&mut self, mount: u64) -> Result<u64, Stop> {
         let Some(path) = self.mounts(mount)?.find(mount).map(|mount| mount.root.clone()) else {
             return Ok(ROOT);
@@ -289,8 +293,8 @@ impl<'a> Walk<'a> {
         Ok(dir)
     }
 
-    /// Returns the caller's mount table, in which `mount` is about to be looked up. Fails if `mount` is 0,
-    /// which means that the mount ID is unknown.
+    /// Returns the caller's mount table for a lookup of the mount ID `mount`. Fails if that ID is 0, which
+    /// means unknown.
     fn mounts(&mut self, mount: u64) -> Result<&Mounts, Stop> {
         if mount == 0 {
             return Err(Failure::NoWayOut.into());
@@ -354,8 +358,8 @@ impl<'a> Walk<'a> {
         let mount = &self.resolver.mount;
         match (mount.mount_ids, unique) {
             _ if ident.dev != mount.dev && self.scope == Scope::Tree => Err(Stop::OutOfScope),
-            // The common case is a current directory in the mount that this process created. It needs no
-            // further lookup.
+            // Usually the caller's current directory is in the daemon's own mount. No further lookup is
+            // needed then.
             (Some((own, number)), Some(unique)) if ident.dev == mount.dev && own == unique => {
                 Ok(Dir::Inside(ident.ino, EntryMount::whole_tree(number)))
             }

@@ -1,6 +1,6 @@
-//! A null FUSE file system, with a fixed tree and constant replies. It uses the daemon's cache settings
-//! (TTLs, and the INIT and OPEN flags), so it shows the cost of FUSE itself for a file system with
-//! `default_permissions`.
+//! A null FUSE file system, with a fixed tree and constant replies. It shows the cost of FUSE itself.
+//!
+//! The TTLs and the INIT and OPEN flags are the same as the daemon's. The mount uses `default_permissions`.
 
 use std::ffi::OsStr;
 use std::io;

@@ -1,4 +1,5 @@
-//! Starts the FUSE servers to compare. Each runs in its own process, and their mount paths have equal length.
+//! Starts the FUSE servers to compare, each in its own process. For a fair comparison, their mount paths have
+//! equal length.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,8 +15,8 @@ pub(crate) struct Server(Mount);
 pub(crate) struct Usage {
     /// CPU time of all threads, in nanoseconds.
     pub(crate) nanos: u64,
-    /// The number of read(2) calls, which equals the number of FUSE requests including FORGET. Reads from
-    /// other descriptors do not distort the count, because a server makes those only while it is idle.
+    /// The number of read(2) calls. During a measurement, this is the number of FUSE requests, including
+    /// FORGET. A server reads from other descriptors only while it is idle.
     pub(crate) reads: u64,
 }
 

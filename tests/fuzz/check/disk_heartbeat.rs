@@ -33,9 +33,11 @@ struct Region {
     /// Whether the initial read of all slots has completed.
     baseline: bool,
     generation: u64,
-    /// The last sequence number written or, before the first write, the one found in the local node's slot.
+    /// The sequence number of the last write. Before the first write, it is the number found in the local
+    /// node's slot.
     seq: u64,
-    /// The start time of the last cycle in which an unchanged slot counted as a missed heartbeat.
+    /// When the last cycle with `counts_misses` started. Such a cycle counts an unchanged slot as a missed
+    /// heartbeat. These cycles are at least one period apart.
     last_counted: Option<Duration>,
     counts_misses: bool,
     /// Whether the current cycle read back the block that the local node last wrote to its slot.

@@ -51,8 +51,8 @@ pub fn fuzz_peers(input: &[u8]) {
     Harness::run(input);
 }
 
-/// Like `fuzz_peers`, but ends with simultaneous events on up to three connections. Their order must not
-/// affect the outcome.
+/// Like `fuzz_peers`, but ends with simultaneous events on up to three connections. The order of these events
+/// must not affect the outcome.
 pub fn fuzz_event_order(input: &[u8]) {
     let (now, before) = input.split_at(input.len().min(3));
     let outcome = |order: [usize; 3]| {
@@ -272,7 +272,7 @@ impl Harness {
         let configured = nodes.any(|node| node.address == Some(address));
         let already_connected = self.sockets.values().any(|socket| socket.peer == from);
         let should_accept = from > OWN && live && configured && !already_connected;
-        // If the engine must reject the connection, record it with the invalid peer number `u8::MAX`.
+        // A connection that the engine must reject belongs to no peer. Give it the invalid number `u8::MAX`.
         let peer = if should_accept { from } else { u8::MAX };
         self.sockets.insert(connection, Socket { peer, established: true, ..Socket::default() });
         self.input(NetEvent::Accepted { connection, from: address, port: 4000 });
@@ -336,7 +336,7 @@ impl Harness {
         self.closing = None;
     }
 
-    /// Removal must fail only for the local node and for a peer that is pinned by a connection.
+    /// Tries to remove a node. This must succeed, unless the node is the local node or a connection pins it.
     fn remove_node(&mut self, num: u8) {
         let exists = |harness: &Self| {
             let path = format!("cluster/c/node/n{num}");

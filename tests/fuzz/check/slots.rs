@@ -44,8 +44,9 @@ pub fn fuzz_slots(input: &[u8]) {
         let expected_verdict = expected.judge(&found, dead_threshold, true);
         let idle = slot.idle(&bytes);
         let verdict = slot.judge(&found, dead_threshold);
-        // The engine may skip an idle slot, so skipping must not change any later verdict. Simulate a skip in
-        // half of the cases, by restoring the slot's previous state.
+        // A slot is idle if it is unchanged and its node is not live. The engine may skip such a slot, so a
+        // skip must not change any later verdict. In half of the cases, simulate a skip by restoring the
+        // slot's previous state.
         assert!(!idle || verdict == SlotVerdict::Same, "idle");
         if idle && input.below(2) == 1 {
             slot = before;

@@ -80,8 +80,8 @@ fn handshake_check_reports_first_mismatch_in_kernel_order() {
             "Advertised net protocol version 10 but 11 is required. Disconnecting.",
         ),
     ] {
-        // The mismatches accumulate. Each case changes a field that the kernel checks before the fields of
-        // the previous cases, so the newest mismatch is reported.
+        // Each case adds a mismatch to those of the earlier cases. Only the first mismatch found is reported,
+        // so the cases run in the reverse order of the kernel's checks.
         change(&mut theirs);
         assert_eq!(ours.check(&theirs).unwrap_err().to_string(), line);
     }

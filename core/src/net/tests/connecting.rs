@@ -180,8 +180,8 @@ fn lost_connection_is_retried_after_the_expiry_timer() {
         assert_eq!(net.log_lines(), [shutdown, format!("o2net: No longer connected to {peer}")]);
         assert_eq!(net.edges(), [(700, 1, ConnectionEdge::Error)]);
         net.wait(30_000);
-        // The reconnect delay ends at 1000 ms, but a lost connection is retried only when the expiry timer
-        // fires at 6000 ms.
+        // The reconnect delay ends at 1000 ms. After a lost connection, the node also waits for one idle
+        // timeout (5000 ms) before it tries again.
         assert_eq!(net.attempts().first().map(|(at, _)| *at), Some(6000));
         assert_eq!(net.edges()[1..], [(18_700, 1, ConnectionEdge::StillUp)]);
     }

@@ -130,7 +130,8 @@ fn request_fails_without_a_peer_or_a_timely_connection() {
 /// After the loss of a connection, requests fail only until the next attempt starts.
 #[test]
 fn request_is_queued_during_a_reconnect() {
-    // The node with the lower number queues requests once it has accepted the peer's new connection.
+    // The node with the lower number never connects. For this node, the attempt starts when it accepts the
+    // peer's new connection.
     let (mut net, connection) = Fixture::connected(1, 2);
     net.event(NetEvent::Closed(connection, Closing::Ended));
     let again = net.accept(2, 2);

@@ -28,8 +28,8 @@ impl CallerProcess {
         command.args(options).args(["--pdeathsig", "KILL", "sleep", "600"]).current_dir("/");
         let child = command.spawn().unwrap();
         let other = Self { caller: Caller { pid: child.id(), uid, gid: uid }, child };
-        // The process has its final credentials once setpriv has executed sleep. Check `cmdline`, because the
-        // process name changes slightly earlier.
+        // Wait until setpriv has executed sleep, because only then are the credentials final. Check `cmdline`
+        // and not the process name, which changes slightly too early.
         let line = format!("/proc/{}/cmdline", other.child.id());
         until("setpriv has executed sleep", || fs::read_to_string(&line).unwrap() == "sleep\x00600\0");
         other
@@ -132,7 +132,7 @@ fn capabilities_are_honored() {
     assert_eq!(root.resolve(&served, &target), Err(Failure::Denied));
 }
 
-/// The ACL denies one user the search permission that the mode grants to all others.
+/// The directory's mode lets all users search it, but an ACL denies that to one user.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn acls_are_honored() {

@@ -122,8 +122,8 @@ pub(super) fn in_own_mount_namespace() -> bool {
     rerun_unshared(&["-m", "--propagation", "private"])
 }
 
-/// Like [`in_own_mount_namespace`], but with the namespaces that these unshare(1) options create. An
-/// unprivileged user is mapped to root in a user namespace.
+/// Like [`in_own_mount_namespace`], but passes `options` to unshare(1) to select the namespaces. An
+/// unprivileged user also gets a user namespace, and is root there.
 pub(super) fn rerun_unshared(options: &[&str]) -> bool {
     const INNER: &str = "UO2CB_TEST_INNER";
     // The test harness names each test's thread after the test.
@@ -290,8 +290,8 @@ impl MountedTree {
 
 impl Drop for MountedTree {
     fn drop(&mut self) {
-        // Do not join the session's thread, because a mount namespace that is being torn down may keep the
-        // file system alive.
+        // Do not join the session's thread, because it may still be running. A mount namespace that is being
+        // torn down can keep the file system alive.
         drop(self.session.take());
         // Mounts that a test has left in the directory would prevent its removal.
         let Some(home) = self.outside.parent() else { return };

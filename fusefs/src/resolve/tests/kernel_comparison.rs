@@ -1,6 +1,7 @@
 //! Compares the resolver with the kernel on random targets.
 //!
-//! No symlink(2) is in progress here, so the kernel may send requests to the server without a deadlock.
+//! The kernel's lookups send requests to the FUSE server. They cannot deadlock here, because no symlink(2)
+//! call is in progress.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;

@@ -35,7 +35,7 @@ fn bind_mount_of_a_subdirectory() {
     assert_eq!(resolve(r#"cd "$O/node"; ln -sT ../heartbeat/R "$L""#), Ok(REGION));
     assert_eq!(resolve(r#"cd "$O/node"; ln -sT ../../mount/cluster "$L""#), Ok(CLUSTER));
     assert_eq!(resolve(r#"cd "$O/node"; ln -sT ../../cluster "$L""#), Err(Failure::Missing));
-    // The same holds for `..` in a symlink's target. The target of `to-n1` climbs out of the bind mount.
+    // A `..` in a symlink's target also leaves the bind mount. `to-n1` has such a target.
     assert_eq!(resolve(r#"ln -sT "$O/heartbeat/R/to-n1" "$L""#), Err(Failure::Missing));
     assert_eq!(resolve(r#"ln -sT /proc/self/root"$O"/node "$L""#), Ok(NODE));
 }
@@ -144,8 +144,8 @@ fn caller_in_another_pid_namespace() {
     assert_eq!(resolve(r#"cd "$M/cluster/c"; ln -sT /proc/self/cwd/node "$L""#), Ok(NODE));
 }
 
-/// The resolver runs in its own user namespace, so it may not inspect callers outside that namespace. The
-/// test uses /proc in place of a mounted tree, because the root of /proc also has inode number 1.
+/// The resolver runs in its own user namespace, so it lacks permission to inspect callers outside that
+/// namespace. /proc stands in for the mounted tree, because the root of /proc also has inode number 1.
 #[test]
 fn caller_whose_proc_links_are_inaccessible() {
     if !rerun_unshared(&["-U"]) {
@@ -161,7 +161,8 @@ fn caller_whose_proc_links_are_inaccessible() {
     assert_eq!(resolver.resolve(caller, b"cluster", &Tree), Err(Failure::CallerHidden));
 }
 
-/// Uses a mount point below sysfs, whose path can be changed only by mounting or unmounting.
+/// The mount point is in sysfs, where nothing can be renamed. Only a mount or an unmount can change where its
+/// path leads.
 #[test]
 fn fast_path_notices_mount_table_changes() {
     if !in_own_mount_namespace() {
