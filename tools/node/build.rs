@@ -17,9 +17,8 @@ fn main() {
     let abbreviated = if commit.contains('-') { &commit } else { commit.get(..12).unwrap_or(&commit) };
     println!("cargo::rustc-env=UO2CB_COMMIT={abbreviated}");
     let mut watched = vec![PathBuf::from("build.rs"), "Cargo.toml".into(), "src".into()];
-    // A release build watches all crates, so that a change to any of them marks it `-dirty`. A debug build
-    // watches only this crate. Otherwise every edit of the CLI would rebuild this crate and all crates that
-    // depend on it.
+    // A release build watches all crates, so that a change in any crate adds `-dirty` to the commit. A debug
+    // build watches only this crate, so that editing the CLI does not rebuild this crate and its dependents.
     if is_release() && Path::new("../../tools/node").exists() {
         let siblings = fs::read_dir("..").into_iter().flatten().flatten();
         watched.extend(siblings.map(|entry| entry.path().join("src")));

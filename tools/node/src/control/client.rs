@@ -150,7 +150,8 @@ impl Client {
             Err(error) => return Err(error_with_path(socket, &error).into()),
         };
         let lines = BufReader::new(DeadlineStream { stream: stream.try_clone()?, deadline: None });
-        // Allow for the wall clock being set back by up to a minute while this client is connected.
+        // Accept fence records from the last minute too, because the wall clock may be set back while this
+        // client is connected.
         let since = utc(unix_now(None).saturating_sub(Duration::from_secs(60)));
         let (socket, no_timeout) = (socket.to_owned(), AtomicBool::new(false));
         Ok(Self { stream, lines, partial_line: Vec::new(), pid, socket, since, no_timeout, backlog_full })
@@ -253,8 +254,8 @@ impl Client {
     /// engine is busy.
     pub fn node(&mut self) -> Result<Value, Failure> {
         match self.query(&Request::Node, "node") {
-            // Nodes of uo2cb's first release do not know this request. Their `status` reply has no device
-            // numbers.
+            // Nodes of uo2cb's first release do not know this request, so ask for their `status` instead.
+            // That reply lacks the device numbers.
             Err(Failure::Refused(why, None)) if why == "unknown request" => self.status(),
             other => other,
         }

@@ -157,8 +157,8 @@ fn stale_mount_error(path: &Path) -> Failure {
     ))
 }
 
-/// Builds the error for a `path` that is not in a uo2cb tree. A running node that was mounted at `path` when
-/// it started is named in the message. It is not selected, because its mount may have moved.
+/// Builds the error for a `path` that is not in a uo2cb tree. The message names any running node that was
+/// mounted at `path` at its startup. That node is only a hint, because its mount may have moved since.
 fn no_node_error(path: &Path) -> Failure {
     let mut text = format!("{}: no uo2cb node of this user is mounted there", escape_path(path));
     let point = canonical(path).ok();

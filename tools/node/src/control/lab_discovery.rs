@@ -11,8 +11,8 @@ use super::client::Client;
 use super::runtime_dir::{LAB, sockets_in};
 use crate::mountpoint::canonical;
 
-/// Returns the PID and lab directory of each lab supervisor that is visible in /proc. The directory is found
-/// through the supervisor's standard input, which is a locked descriptor of that directory.
+/// Returns the PID and lab directory of each lab supervisor that is visible in /proc. A supervisor keeps its
+/// lab directory open and locked as its standard input, so `/proc/PID/fd/0` gives the path.
 #[doc(hidden)]
 pub fn supervisors() -> Vec<(u32, PathBuf)> {
     let supervisor = |process: fs::DirEntry| {
@@ -32,7 +32,8 @@ fn default_lab() -> Option<PathBuf> {
     canonical(Path::new(&dir)).ok()
 }
 
-/// Returns `uo2cb lab` with the `--dir` option that selects `dir`, if one is needed, for use in a message.
+/// Returns the `uo2cb lab` command to suggest in a message. The command includes `--dir` unless `dir` is the
+/// default lab.
 #[doc(hidden)]
 pub fn lab_command(dir: &Path) -> String {
     if default_lab().as_deref() == Some(dir) {
@@ -42,8 +43,9 @@ pub fn lab_command(dir: &Path) -> String {
     }
 }
 
-/// The directories of the labs that have a running node. The default lab comes first. Other labs are listed
-/// only if they were started with the same `UO2CB_RUNTIME_DIR` as this process, because users set that
+/// The directories of the labs that have a running node. The default lab comes first.
+///
+/// Any other lab is listed only if it has the same `UO2CB_RUNTIME_DIR` as this process. Users set that
 /// variable to isolate jobs from each other.
 #[doc(hidden)]
 pub fn running_labs() -> Vec<PathBuf> {

@@ -99,8 +99,8 @@ fn hidden_reason(mounts: &Mounts, tree: &MountedTree) -> Option<&'static str> {
     }
 }
 
-/// The size limit for a mount record. It leaves room for a few paths, with each byte written as a JSON
-/// number.
+/// The size limit for a mount record. A record holds a few paths, and stores each path as a JSON array of
+/// byte values.
 const MAX_RECORD_BYTES: u64 = 256 * 1024;
 
 /// Reads the mount record next to `socket`. Anything but a regular file counts as empty, because a read from
@@ -126,8 +126,10 @@ pub(super) fn read(socket: &Path) -> Option<Vec<(PathBuf, Device)>> {
     Some(record.mounts.into_iter().filter_map(tree).collect())
 }
 
-/// Like [`read`], for a node that has no mount record. Takes the mounts from `reply` and looks each one up in
-/// the daemon's mount table, because uo2cb's first release reports no device numbers.
+/// Like [`read`], but takes the mounts from `reply`. Used for a node that has no mount record.
+///
+/// The device numbers come from the daemon's mount table, because a reply from uo2cb's first release lacks
+/// them.
 pub(super) fn mounts_from_reply(reply: &protocol::About, pid: Option<u32>) -> Vec<(PathBuf, Device)> {
     let node_mounts = pid.and_then(|pid| Mounts::of_process(pid).ok());
     let mounts = node_mounts.or_else(|| Mounts::read().ok()).unwrap_or_default();
@@ -166,7 +168,7 @@ mod tests {
         assert_eq!(read(&socket), Some(vec![(point, device)]));
         let reply = about.to_protocol();
         assert_eq!(reply.mounts[&protocol::View::Sysfs], "/a\\n\\xff");
-        // The mount ID belongs to the root file system, not to a uo2cb tree, so the tree counts as hidden.
+        // The tree is reported as hidden, because this test gave it the mount ID of the root file system.
         assert!(reply.hidden.contains_key(&protocol::View::Sysfs));
         for invalid in ["", "[]", r#"{"mounts":[{}]}"#, r#"{"mounts":[{"point":[256],"device":"0:1"}]}"#] {
             std::fs::write(record_path(&socket), invalid).unwrap();

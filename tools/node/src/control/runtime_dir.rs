@@ -13,7 +13,7 @@ use uo2cb_sys::fast_clock::FastClock;
 use super::socket_file::{StaleSocket, files_with_extension, remove_record};
 use crate::error::with_context;
 
-/// Name of the subdirectory of a lab directory that contains the control sockets of its nodes.
+/// A lab keeps the control sockets of its nodes in this subdirectory of the lab directory.
 pub const LAB: &str = "run";
 
 /// How many logs of exited nodes are kept.
@@ -48,8 +48,9 @@ pub(super) fn is_private_dir(dir: &Path) -> bool {
 }
 
 /// Returns an unused path for this process's control socket, in a directory that is private to this user.
-/// Also removes stale files of killed nodes from that directory. A node's log has the same path with the
-/// extension `.log`.
+/// Also removes stale files of killed nodes from that directory.
+///
+/// To get the path of the node's log, change the socket's extension to `.log`.
 pub fn new_socket() -> io::Result<PathBuf> {
     let mut failure = io::Error::from(io::ErrorKind::NotFound);
     for dir in runtime_dirs() {
@@ -88,8 +89,8 @@ fn is_generated_name(path: &Path, extension: &str) -> bool {
     path.extension() == Some(OsStr::new(extension)) && number(pid) && number(other)
 }
 
-/// Returns `PID.sock`, or `PID-N.sock` if that name is taken by a node in another PID namespace or by the log
-/// of an exited node.
+/// Returns the path `PID.sock` in `dir`, or `PID-N.sock` if the PID is already taken. A node in another PID
+/// namespace may have the same PID, and so may the log of an exited node.
 fn unused_socket_path(dir: &Path, pid: u32) -> PathBuf {
     let taken = |path: &Path| {
         [path, &path.with_extension("log")].iter().any(|path| fs::symlink_metadata(path).is_ok())

@@ -11,9 +11,10 @@ use std::time::Duration;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::unix_socket::{connect_with_timeout, with_short_path};
 
-/// Returns the PID in a socket's file name, to identify a node that does not accept connections. Returns
-/// `None` unless that process has `/dev/fuse` open, because a PID from another PID namespace could name an
-/// unrelated process here.
+/// Reads the PID from a socket's file name. This identifies a node that does not accept connections.
+///
+/// The PID may come from another PID namespace, and then names an unrelated process here. So this function
+/// returns `None` unless the process has `/dev/fuse` open.
 pub(super) fn pid_from_socket_name(socket: &Path) -> Option<u32> {
     let name = socket.file_stem()?.to_str()?;
     let pid = name.split('-').next()?.parse().ok()?;
@@ -54,7 +55,8 @@ fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Re
 /// The PID of a socket's peer (`SO_PEERCRED`). Returns `None` if the peer is not visible in this PID
 /// namespace.
 pub fn peer_pid(socket: &UnixStream) -> Option<u32> {
-    // rustix assumes a nonzero PID, but the kernel returns 0 for a process outside this PID namespace.
+    // Use libc, because rustix assumes a nonzero PID. The kernel returns 0 for a peer outside this PID
+    // namespace.
     let mut peer = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut length = size_of::<libc::ucred>() as libc::socklen_t;
     let (level, option) = (libc::SOL_SOCKET, libc::SO_PEERCRED);
@@ -74,7 +76,8 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     bind(path, || Ok(()))
 }
 
-/// A socket file of this user that has no listener, with its metadata at the time of the check.
+/// A socket file that belongs to this user and has no listener. The field is the file's metadata from when it
+/// was found to be stale.
 #[derive(Debug)]
 pub(super) struct StaleSocket(Metadata);
 
@@ -156,7 +159,8 @@ mod tests {
         std::os::unix::fs::symlink(&socket, &link).unwrap();
         assert!([&socket, &file, &link, &none].iter().all(|path| StaleSocket::at(path).is_none()));
         drop(listener);
-        // A child that another test has forked holds a copy of the listener until it calls execve(2).
+        // Poll, because another test may have forked a child. That child keeps the listener open until it
+        // calls execve(2).
         uo2cb_test_support::poll::until("the listener is closed", || StaleSocket::at(&socket).is_some());
         assert!([&file, &link].iter().all(|path| StaleSocket::at(path).is_none()));
         // Another socket replaces the stale one after the check.

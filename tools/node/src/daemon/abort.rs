@@ -37,14 +37,14 @@ const FENCE_DEADLINE: Duration = Duration::from_millis(500);
 
 static ARMED: AtomicU32 = AtomicU32::new(0);
 
-/// Untouched address space that is released when a fence begins. The fence may have been caused by a failed
-/// allocation, but it needs memory itself, for example to read the mount table.
+/// Untouched address space that is released when a fence begins. A fence needs memory, for example to read
+/// the mount table. The reserve provides that memory even if a failed allocation caused the fence.
 static RESERVE: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
-/// The size of `RESERVE`. It lets the heap grow a few times, in steps of a little over 1 MiB.
+/// The size of `RESERVE`. The heap grows in steps of a little over 1 MiB, so this is enough for a few steps.
 const RESERVE_BYTES: usize = 4 << 20;
 
-/// Starts the threads and reserves the memory that a self-fence needs. Does nothing if that has already been
-/// done.
+/// Prepares for a self-fence by starting its threads and reserving its memory. Does nothing after the first
+/// successful call.
 pub(crate) fn prepare(spawn: SpawnFn) -> io::Result<()> {
     static STARTED: Mutex<bool> = Mutex::new(false);
     let mut started = STARTED.lock();
@@ -132,11 +132,13 @@ pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
     exit()
 }
 
-/// Whether the host still uses a shared volume although its node is not up in any region.
+/// Whether the host still uses a shared volume although the local node is not up in any region.
 static VOLUME_IN_USE: AtomicBool = AtomicBool::new(false);
 
-/// Like [`self_fence`], for a host that is still writing to a volume that other nodes are recovering. A
-/// rebooting fence action normally spares a host whose node is not up in any region. Here it reboots anyway.
+/// Like [`self_fence`], but for a host that is still writing to a volume while other nodes recover it.
+///
+/// A fence action normally skips its reboot if the local node is not up in any region. This function disables
+/// that exception.
 pub(crate) fn self_fence_with_volume_in_use(why: impl fmt::Display) -> ! {
     VOLUME_IN_USE.store(true, Ordering::SeqCst);
     self_fence(why)
@@ -171,9 +173,9 @@ fn enforce_deadline() {
 
 static EXIT_HOOK: OnceLock<fn()> = OnceLock::new();
 
-/// Sets a function that is called immediately before a self-fence exits, by the fencing thread or by the
-/// deadline thread. It must not block, take a lock or allocate. Only the first call in a process has an
-/// effect.
+/// Sets a hook that runs immediately before a self-fence exits the process. The hook runs on the fencing
+/// thread or on the deadline thread. It must not block, take a lock or allocate. Only the first hook that is
+/// set in a process is used.
 pub(crate) fn set_exit_hook(hook: fn()) {
     let _ = EXIT_HOOK.set(hook);
 }

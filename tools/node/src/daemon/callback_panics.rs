@@ -49,8 +49,8 @@ impl Panics {
         }
     }
 
-    /// Waits for a stop request and returns its reason, or `None` on timeout. Rethrows the panic of a
-    /// callback that panics meanwhile.
+    /// Waits for a stop request and returns its reason, or `None` on timeout. If a callback panics during the
+    /// wait, this function rethrows the panic.
     pub(crate) fn wait(&self, stop_requests: &Receiver<String>, timeout: Option<Duration>) -> Option<String> {
         let expired = timeout.map_or_else(never, after);
         loop {

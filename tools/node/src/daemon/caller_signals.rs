@@ -24,7 +24,7 @@ const IGNORED_BY_DEFAULT: u64 =
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum InterruptOn {
-    /// Any signal interrupts the call, as during a write to the `dev` attribute of the kernel's o2cb.
+    /// Any signal interrupts the call. The kernel's o2cb treats a write to the `dev` attribute this way.
     AnySignal,
     Death,
 }
@@ -70,7 +70,7 @@ impl Callers {
     }
 
     /// Main function of the polling thread. Calls `cancel` for each request whose caller has a pending
-    /// signal, possibly more than once until the request is removed.
+    /// signal. `cancel` may be called repeatedly for one request, until that request is removed.
     pub(crate) fn watch(&self, cancel: impl Fn(RequestId)) {
         let mut polled = Vec::new();
         let mut list = self.list.lock();

@@ -1,8 +1,8 @@
-//! The node's clocks, and the timer that wakes the engine at its deadlines in real time.
+//! The node's clocks, and the real-time timer that wakes the engine at its deadlines.
 //!
-//! The engine uses `CLOCK_BOOTTIME`, which includes time in suspend. Other nodes declare a node dead if it is
-//! suspended for too long, so the node must detect that as soon as it resumes. `CLOCK_MONOTONIC`, and every
-//! timeout based on it, stops during suspend.
+//! The engine uses `CLOCK_BOOTTIME`, because that clock keeps running while the host is suspended.
+//! `CLOCK_MONOTONIC` stops, and so does every timeout based on it. After a long suspend, the other nodes have
+//! declared this node dead. The node must detect this as soon as it resumes.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -66,8 +66,9 @@ impl Timer {
         Ok(Self { clock, state: Mutex::default(), timer })
     }
 
-    /// Makes the timer expire no later than `at`. If the timer is armed for an earlier time, it is left
-    /// alone. One needless wakeup costs less than a timerfd_settime(2) for each postponed deadline.
+    /// Makes the timer expire no later than `at`. A timer that is armed for an earlier time is left alone,
+    /// and so fires too early. One needless wakeup costs less than a timerfd_settime(2) for each postponed
+    /// deadline.
     pub(crate) fn set(&self, at: Option<Instant>) {
         let Some(at) = at else { return };
         let mut state = self.state.lock();
@@ -136,7 +137,7 @@ mod tests {
             timer.set(Some(due.after(Duration::from_secs(3600))));
             timer.set(Some(due));
             assert!(called.recv_timeout(Duration::from_secs(10)).is_ok_and(|at| at >= due));
-            // Setting the same deadline again makes the timer fire again, although the deadline has passed.
+            // A deadline that has already fired can be set again, and then fires again.
             timer.set(Some(due));
             assert!(called.recv_timeout(Duration::from_secs(10)).is_ok());
             timer.set(Some(clock.now().mono.after(Duration::from_secs(3600))));

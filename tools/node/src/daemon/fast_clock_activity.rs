@@ -18,12 +18,13 @@ use uo2cb_sys::fast_clock::{FastClock, Flow, Participant};
 /// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
 pub(crate) const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);
 
-/// Reports to the fast clock whether the node is busy. Its lock may be taken while any other lock is held.
+/// Reports to the fast clock whether the node is busy. The lock on `state` may be taken while any other lock
+/// is held.
 #[derive(Debug)]
 pub(crate) struct Activity {
     participant: Participant,
     state: Mutex<State>,
-    /// Signaled when a call through a mount blocks, and when the node leaves the clock.
+    /// Signaled when a call through a mount blocks, and when the node stops using the fast clock.
     call_blocked: Condvar,
 }
 
@@ -40,13 +41,13 @@ struct State {
     net_busy: Option<bool>,
     /// The consumers that have not acknowledged an event.
     consumers: BTreeSet<ConsumerId>,
-    /// The calls that wait for the engine. For a call through a mount, the value is true until
-    /// `skip_for_blocked_calls` starts to skip time for it.
+    /// The calls that wait for the engine. The value is true if `skip_for_blocked_calls` has yet to start
+    /// skipping time for the call. Time is skipped only for calls through a mount.
     blocked_calls: BTreeMap<RequestId, bool>,
     /// The number of up and down events that the engine has emitted.
     events: u64,
-    /// Whether the node's state has changed in a way that a waiter on the fast clock may be waiting for.
-    /// `after_input` then announces the change.
+    /// Whether the node's state has changed, so that waiters on the fast clock must recheck their conditions.
+    /// `after_input` announces the change to them.
     changed: bool,
     /// Whether the engine is handling the result of a disk request.
     in_input: bool,
@@ -192,8 +193,10 @@ impl Activity {
         self.participant.run_timer(on_due);
     }
 
-    /// Main function of the thread that skips time while calls through a mount are blocked. Unmodified tools
-    /// know nothing of the fast clock and wait by blocking, for example in a write to the attribute `dev`.
+    /// Main function of the thread that skips time while calls through a mount are blocked.
+    ///
+    /// Unmodified tools know nothing of the fast clock, so they never ask it to skip time. They simply block,
+    /// for example in a write to the attribute `dev`. This thread waits on the clock on their behalf.
     pub(crate) fn skip_for_blocked_calls(&self) {
         loop {
             let mut state = self.state.lock();

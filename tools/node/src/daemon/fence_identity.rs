@@ -1,5 +1,5 @@
-//! A copy of the local node's identity for use during a self-fence. It is kept outside the monitor, because
-//! the failed thread may hold the monitor's lock.
+//! A copy of the local node's identity for use during a self-fence. The copy is kept outside the monitor,
+//! because a crashed or hung thread may hold the monitor's lock.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;

@@ -27,7 +27,7 @@ use super::log::Log;
 use super::threads;
 use crate::control::Fenced;
 
-/// How long a fence waits for the writer thread, unless the fence deadline expires first.
+/// How long a fence waits for the writer thread. The fence deadline may cut this wait short.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The timeout for a record that must be synced to disk because the host reboots.
 const SYNC_TIMEOUT: Duration = Duration::from_millis(400);
@@ -98,8 +98,10 @@ impl FenceRecordFile {
         Ok(record)
     }
 
-    /// Opens the record in the socket's directory or, if a fence reboots the host, in the persistent state
-    /// directory. Logs the previous fence, if any.
+    /// Opens the node's record file, and logs the previous fence, if any.
+    ///
+    /// The file is normally in the socket's directory. If a fence reboots the host, the file is in the
+    /// persistent state directory instead.
     pub(crate) fn open_for_node(
         socket: &Path,
         node_path: &Path,
@@ -131,8 +133,8 @@ impl FenceRecordFile {
         self.previous.as_ref()
     }
 
-    /// Called when the node stops without a fence. Removes the file, unless it records an earlier fence or
-    /// the next daemon has already opened it.
+    /// Removes the file after the node has stopped without a fence. The file is kept if it records an earlier
+    /// fence, or if a new daemon has already opened it.
     pub(crate) fn close(&self) {
         let unused = || flock(&self.lock, FlockOperation::NonBlockingLockExclusive).is_ok();
         if self.previous.is_none() && !self.fencing.load(Ordering::SeqCst) && unused() {
@@ -151,8 +153,8 @@ fn open_locked(options: &OpenOptions, path: &Path) -> io::Result<File> {
         match locked {
             // The file system does not support locks.
             Err(errno) if errno != Errno::WOULDBLOCK => return Ok(file),
-            // Give up and use the file as it is. The daemon that is removing it may have been stopped while
-            // holding the lock, or may be unable to remove it.
+            // Give up and use the file as it is. Another daemon began to remove the file. That daemon may
+            // have been stopped while it held the lock, or its removal may have failed.
             _ if attempt == MAX_OPEN_ATTEMPTS => return Ok(file),
             Ok(()) if still_linked => return Ok(file),
             _ => std::thread::sleep(Duration::from_millis(1)),

@@ -16,13 +16,13 @@ use super::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions, UpIn};
 use super::threads::{self, ThreadKind};
 use crate::error::Error;
 
-/// A registered callback. Dropping the subscription unregisters the callback and releases its pins on the
-/// region and the local node. The drop waits for a running callback to return, unless it happens inside the
-/// callback itself.
+/// A registered callback. Dropping the subscription unregisters the callback, and unpins the region and the
+/// local node if it had pinned them. The drop waits for a running callback to return, unless the callback
+/// itself drops the subscription.
 ///
 /// # Panics
 /// If the callback has panicked, the drop panics with the same payload, unless the thread is already
-/// panicking. A failed assertion in a callback therefore fails the test.
+/// panicking. In a test, a failed assertion inside a callback therefore fails the test.
 #[must_use = "dropping the subscription unregisters the callback"]
 pub struct Subscription {
     monitor: Arc<Monitor>,

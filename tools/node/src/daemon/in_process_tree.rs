@@ -1,4 +1,4 @@
-//! In-process access to a node's trees by path, which neither needs nor uses a mount.
+//! Path-based access to a node's trees from within the process. No mount is involved.
 
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
@@ -121,15 +121,15 @@ impl<'a> Tree<'a> {
     ) -> Result<Receiver<Result<Answer, Refusal>>, Refusal> {
         let (item, attribute) = self.attribute(path.as_ref())?;
         self.call(Op::Open { item, attribute, read: false, write: true })?;
-        // `close` runs under the monitor's lock, and close(2) can block on a hung disk, so another thread
-        // closes the file.
+        // This closure runs under the monitor's lock, so it must not block. It closes the file on another
+        // thread, because close(2) can block on a hung disk.
         let close = move || {
             if let Some(keep_open) = keep_open {
                 let _ = threads::spawn("close", ThreadKind::Ordinary, move || drop(keep_open));
             }
         };
-        // Use the PID instead of the thread ID, because the calling thread may exit before the node reads its
-        // descriptors.
+        // Identify the caller by its PID instead of its thread ID. The node may look up a descriptor of the
+        // caller later, when the calling thread has already exited.
         let caller = Caller { pid: std::process::id(), ..caller() };
         Ok(self.request(caller, Op::Store { item, attribute, data: data.as_ref() }, close))
     }

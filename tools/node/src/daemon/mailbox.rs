@@ -49,7 +49,8 @@ impl<T> Mailbox<T> {
     }
 
     pub(crate) fn flush(&self) {
-        // The load sees this thread's own `push`, unless the owner has already taken that job.
+        // A relaxed load is enough, because a thread always sees its own `push`. The flag is false after a
+        // push only if the owner has already taken the job.
         if !self.has_jobs.load(Ordering::Relaxed) {
             return;
         }
@@ -62,8 +63,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Called by the owner. Its first [`take`](Self::take) also returns jobs that were queued before this
-    /// call.
+    /// Sets the waker that wakes the owner. Jobs that were queued before this call are not lost. The owner's
+    /// first [`take`](Self::take) returns them.
     pub(crate) fn attach(&self, waker: Waker) {
         self.inner.lock().waker = Some(waker);
     }
@@ -80,13 +81,14 @@ impl<T> Mailbox<T> {
         !self.is_halted()
     }
 
-    /// The owner calls this after another event has woken it. Jobs that the owner then queues itself cause no
-    /// needless wakeup.
+    /// Records that the owner is awake. The owner calls this when something other than a job has woken it. It
+    /// can then queue jobs for itself without causing a needless wakeup.
     pub(crate) fn mark_awake(&self) {
         self.inner.lock().awake = true;
     }
 
-    /// New jobs are then dropped, and the owner exits when it next calls `take`. Takes no lock.
+    /// Halts the mailbox without taking a lock. New jobs are dropped, and the owner exits when it next calls
+    /// `take`.
     pub(crate) fn halt(&self) {
         self.halted.store(true, Ordering::SeqCst);
     }

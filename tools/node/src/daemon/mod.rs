@@ -1,11 +1,11 @@
-//! The daemon, which drives one node's engine with real threads, clocks, disks and sockets. It builds on
-//! [`control`](crate::control) for the control socket protocol and on [`mountpoint`](crate::mountpoint).
-//! Those two modules also work in programs without a node.
+//! The daemon, which drives one node's engine with real threads, clocks, disks and sockets. It uses two
+//! modules that also work in programs without a node: [`control`](crate::control) for the control socket
+//! protocol, and [`mountpoint`](crate::mountpoint).
 //!
 //! The daemon's modules form layers and import only from lower layers. The lowest layer terminates the
-//! process (`abort`). The middle layers are the threads, the log, the disks, the sockets and the
-//! monitor. At the top are the fence actions, the node and the client interfaces. The node also starts
-//! `kernel_mirror`, which can rebuild the tree of a killed daemon.
+//! process (`abort`). The middle layers are the threads, the log, the disks, the sockets and the monitor. At
+//! the top are the fence actions, the node and the client interfaces. The node also starts `kernel_mirror`,
+//! which can rebuild the tree of a killed daemon.
 
 pub(crate) mod abort;
 mod callback_panics;

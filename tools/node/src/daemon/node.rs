@@ -135,7 +135,8 @@ impl Node {
         Ok(())
     }
 
-    /// Mounts a view on the validated directory in `prepared`, even if `dir` now resolves to another one.
+    /// Mounts a view on the directory in `prepared`, which has already been validated. That directory is used
+    /// even if the path `dir` now leads elsewhere.
     fn mount(
         &mut self,
         view: View,
@@ -164,7 +165,7 @@ impl Node {
         let (id, device, point) = (mounted.id(), mounted.device(), mounted.path().to_owned());
         self.stop.add_mount(id);
         self.monitor.add_view(view, mounted);
-        // `dir` does not resolve to the new mount if the path was replaced during mounting.
+        // Check that `dir` leads to the new mount. The path may have been replaced during mounting.
         if !prepared.confirms(dir, id) {
             return Err(Error::Replaced(dir.to_owned()));
         }
@@ -230,8 +231,8 @@ impl Node {
         device: impl AsRef<Path>,
     ) -> Result<Starting, Error> {
         let (path, region) = (device.as_ref(), region.as_ref().join("dev"));
-        // Use `O_NONBLOCK`, because opening a FIFO, for example, could block. The node rejects files that are
-        // not disks.
+        // Use `O_NONBLOCK`, because the path may be a FIFO or another file that blocks on open. The node
+        // rejects such a file later, because it is not a disk.
         let device = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
         let device = device.map_err(|error| Error::Device(with_context(escape_path(path), &error)))?;
         let number = device.as_raw_fd().to_string();

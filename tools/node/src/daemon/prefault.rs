@@ -17,8 +17,11 @@ pub(crate) fn has_headroom() -> bool {
     Vec::<u8>::new().try_reserve_exact(HEADROOM_BYTES).is_ok()
 }
 
-/// Tunes malloc to keep the heap small, apart from a reserve. All threads share one arena, because they
-/// rarely allocate at the same time and each further arena would take 64 MiB of address space.
+/// Tunes malloc to keep the heap small. The heap keeps only `HEAP_RESERVE_BYTES` of spare memory when it
+/// grows or shrinks.
+///
+/// All threads share one arena, because each further arena would take 64 MiB of address space. The threads
+/// rarely allocate at the same time.
 pub(crate) fn tune_allocator() {
     for (parameter, value) in [
         (libc::M_ARENA_MAX, 1),
@@ -32,13 +35,13 @@ pub(crate) fn tune_allocator() {
     drop(std::hint::black_box(vec![1u8; HEAP_RESERVE_BYTES as usize / 2]));
 }
 
-/// Locks all current and future memory. Pages are locked only when they are first touched, so reserved but
-/// unused memory, such as the rest of a stack, is not locked. The executable is read in completely, because
+/// Locks each page of this process in memory, now and in the future, as soon as the page is touched.
+/// Untouched pages, such as the rest of a stack, stay unlocked. The executable is read in completely, because
 /// its disk may hang later.
 pub(crate) fn lock() -> Result<(), String> {
-    // Lock memory only if the process is exempt from `RLIMIT_MEMLOCK`. Otherwise later allocations could fail
-    // at the limit. A process that already exceeds the limit needs no test, because its mlockall(2) fails
-    // unless it is exempt.
+    // Lock memory only if the process is exempt from `RLIMIT_MEMLOCK`, because the limit could make later
+    // allocations fail. Skip `is_exempt` if the process already exceeds the limit. The mlockall(2) below then
+    // succeeds only for an exempt process.
     if let Some(limit) = getrlimit(Resource::Memlock).current {
         if address_space_size().is_none_or(|size| size <= limit) && !is_exempt() {
             return Err(format!("RLIMIT_MEMLOCK is {} KiB", limit / 1024));

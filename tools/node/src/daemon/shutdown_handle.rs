@@ -50,8 +50,8 @@ impl ShutdownHandle {
         self.deferred.store(true, Ordering::Relaxed);
     }
 
-    /// Unmounts the node's trees without its cooperation, for a process that is about to exit. Each internal
-    /// wait takes at most `timeout`.
+    /// Unmounts the node's trees, even if the node is unresponsive. Use this in a process that is about to
+    /// exit. Each internal wait takes at most `timeout`.
     pub fn detach(&self, timeout: Duration) {
         let Some(mounts) = self.mounts.try_lock_for(timeout).map(|mounts| mounts.clone()) else { return };
         // Ignore failures, because the process is about to exit.

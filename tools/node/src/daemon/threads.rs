@@ -1,9 +1,10 @@
 //! Starts a node's threads, and manages their scheduling priority and panic handling.
 //!
-//! The threads get real-time priority once the first disk is opened, because a thread that is starved of CPU
-//! while it holds the monitor's lock would delay every heartbeat. A panic in any of the threads causes a
-//! self-fence, because a daemon with a broken cluster stack would leave the users of its mount without a
-//! heartbeat.
+//! The threads get real-time priority once the first disk is opened. At ordinary priority, a thread could be
+//! starved of CPU while it holds the monitor's lock. That would delay every heartbeat.
+//!
+//! A panic in any of the threads causes a self-fence. A broken daemon that kept running would leave the users
+//! of its mount without a heartbeat.
 
 use std::cell::Cell;
 use std::hint::black_box;
@@ -32,9 +33,9 @@ pub(crate) enum ThreadKind {
     Ordinary,
     /// A thread that takes the monitor's lock. It gets real-time priority once the first disk is opened.
     Monitor,
-    /// The heartbeat I/O thread. It passes its real-time priority on to the worker threads that the kernel
-    /// creates for its blocking I/O, such as a file write during a journal commit. At ordinary priority,
-    /// those workers could delay heartbeats.
+    /// The heartbeat I/O thread. The kernel creates worker threads for I/O that blocks, such as a file write
+    /// during a journal commit. These workers inherit this thread's real-time priority, so that they do not
+    /// delay heartbeats.
     Heartbeat,
     /// A thread that mostly sleeps, but must preempt all ordinary threads when it wakes.
     Urgent,
@@ -104,9 +105,9 @@ fn init_thread(kind: &ThreadKind) {
     }
 }
 
-/// Blocks all signals except the fatal ones. The embedding program's threads get the blocked signals instead.
-/// A signal must not interrupt a heartbeat, and SIGTTOU must not stop the process when a thread writes to a
-/// terminal.
+/// Blocks all signals in the calling thread, except the fatal ones. A signal must not interrupt a heartbeat,
+/// and SIGTTOU must not stop the process when a thread writes to a terminal. The kernel delivers the blocked
+/// signals to the embedding program's threads.
 fn block_signals() {
     // SAFETY: all zeros is a valid `sigset_t`, and the pointers refer to a local variable.
     unsafe {
@@ -195,8 +196,7 @@ enum Priority {
     /// A thread of the embedding program, whose priority is never changed.
     Unmanaged,
     Ordinary,
-    /// Like `Ordinary`, but once the thread's priority is raised, the threads that it starts inherit that
-    /// priority.
+    /// Like `Ordinary`, but worker threads that this thread starts inherit its raised priority.
     OrdinaryWithWorkers,
     Raised,
 }
@@ -215,8 +215,8 @@ pub(crate) fn raise_priority_if_needed() {
         Priority::OrdinaryWithWorkers => 0,
     };
     if REALTIME.load(Ordering::Relaxed) {
-        // Ignore a failure to raise the priority. It would fail for every thread, so `enable_realtime` has
-        // already reported it.
+        // Ignore a failure to raise the priority. The same failure has already occurred in `enable_realtime`,
+        // which reported it.
         THREAD_PRIORITY.set(Priority::Raised);
         let _ = raise(flags);
     }

@@ -1,10 +1,11 @@
-//! Keeps nodes that run on different clocks off the same disk. A node on a fast clock would declare a live
-//! node on another clock dead within a second.
+//! Keeps nodes that run on different clocks off the same disk. If they shared a disk, a node on a fast clock
+//! would declare the others dead within a second.
 //!
 //! Heartbeat blocks do not say which clock wrote them. A node on a fast clock therefore holds a shared lock
-//! on one byte far beyond the end of the file. The offset of this *lock byte* identifies the clock. Nodes in
-//! real time take no lock. They are detected by their heartbeats, or by the lock of the sandbox that provides
-//! their loop device.
+//! on one byte far beyond the end of the file. The offset of this *lock byte* identifies the clock.
+//!
+//! Real-time nodes take no lock, and are detected by their heartbeats. If a sandbox gives them a loop device,
+//! the sandbox also locks the backing file on their behalf.
 
 use std::fs::File;
 use std::ops::Range;
@@ -24,7 +25,8 @@ use uo2cb_sys::range_lock;
 use super::in_use::LIVENESS_WINDOW;
 use crate::error::errno;
 
-/// The byte to lock in an image that real-time nodes use through a loop device.
+/// The lock byte for real time. It is locked on behalf of real-time nodes that use the image through a loop
+/// device.
 const REAL_TIME_BYTE: u64 = 1 << 62;
 /// The bytes that fast clocks lock. Each clock locks the one byte that its ID selects.
 pub(super) const FAST_BYTES: Range<u64> = REAL_TIME_BYTE + 1..REAL_TIME_BYTE + (1 << 48);
@@ -61,9 +63,10 @@ pub(super) fn is_claimed(file: impl AsFd, bytes: Range<u64>) -> bool {
     matches!(range_lock::find(file, bytes), Ok(Some(start)) if start >= REAL_TIME_BYTE)
 }
 
-/// Claims a disk image on behalf of nodes that will use it through a loop device, and so cannot lock the file
-/// themselves. The claim lasts until the result is dropped. Returns `None` if the file cannot be opened, and
-/// leaves it to the code that uses the image to report that error.
+/// Claims a disk image on behalf of nodes that will use it through a loop device. Those nodes cannot lock the
+/// image file themselves. The claim lasts until the result is dropped.
+///
+/// Returns `None` if the file cannot be opened. The code that uses the image reports that error.
 pub fn claim_image(path: &Path, clock: Option<&FastClock>) -> Result<Option<File>, CommandError> {
     let Ok(file) = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path) else {
         return Ok(None);

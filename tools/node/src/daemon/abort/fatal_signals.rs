@@ -1,6 +1,8 @@
-//! Turns fatal signals into a self-fence, just like a panic. Examples are SIGSEGV, and SIGABRT after an
-//! allocation failure. Without the fence, the process would leave stale FUSE mounts, whose mount points can
-//! be neither entered nor removed.
+//! Makes a fatal signal cause a self-fence, as a panic does. Examples are SIGSEGV, and the SIGABRT that
+//! follows a failed allocation.
+//!
+//! Without the fence, the process would leave stale FUSE mounts behind. Their mount points could be neither
+//! entered nor removed.
 
 use std::io;
 use std::ptr;

@@ -1,7 +1,9 @@
-//! Writes the reason for a self-fence to standard error. The write bypasses the standard library's lock,
-//! which a hung thread may hold. If standard error is a file, its disk may also hang. In that case a thread,
-//! started with the first node, writes the message while the fence continues with its other steps. If
-//! standard error was closed, calls on it just fail.
+//! Writes the reason for a self-fence to standard error, without holding up the fence.
+//!
+//! - The write bypasses the standard library's lock, because a hung thread may hold that lock.
+//! - If standard error is a file, its disk may hang. A separate thread therefore writes to the file while the
+//!   fence continues. That thread is started with the first node.
+//! - If standard error is closed, the write simply fails.
 
 use std::io;
 use std::sync::OnceLock;
@@ -38,8 +40,8 @@ impl FinalMessage {
         Self { pending: Some(line), submitted: false }
     }
 
-    /// Writes the message if that cannot block. If standard error is a file, hands the message to the writer
-    /// thread instead.
+    /// If standard error is a file, hands the message to the writer thread. Otherwise writes the message
+    /// directly, unless the write could block.
     pub(super) fn begin(&mut self) {
         // Never write to a file directly here, because poll(2) reports a file as ready even if its disk
         // hangs.
@@ -67,8 +69,10 @@ impl FinalMessage {
     }
 }
 
-/// Whether standard error is a regular file, a block device, or of unknown type. This uses statx(2), because
-/// lseek(2) waits for the lock on the file position, which a blocked write holds.
+/// Whether standard error is a regular file, a block device, or of unknown type.
+///
+/// Do not test this with lseek(2). That call waits for the lock on the file position, and a blocked write
+/// holds that lock.
 fn is_file() -> bool {
     let found = statx(stderr(), c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
     let kind = found.map(|found| FileType::from_raw_mode(found.stx_mode.into()));

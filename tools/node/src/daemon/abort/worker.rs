@@ -1,5 +1,5 @@
 //! A pre-started worker thread that performs one step of a self-fence. The fence waits only briefly for the
-//! step, so the thread has real-time priority. Otherwise a busy host might not schedule it in time.
+//! step. The thread has real-time priority, so that even a busy host schedules it in time.
 
 use std::io;
 use std::time::Duration;
@@ -69,7 +69,8 @@ mod tests {
     fn submit_returns_the_message_when_the_queue_is_full() {
         let (go, wait) = bounded::<()>(0);
         let worker = Worker::start("test", spawn_urgent, move |_| wait.recv().is_ok()).unwrap();
-        // The thread processes one message and a second one is queued, so the third is returned.
+        // The thread works on one message, and the queue holds one more. `submit` rejects the third at the
+        // latest.
         let mut submitted = 0;
         let rejected = loop {
             match worker.submit(submitted.to_string()) {

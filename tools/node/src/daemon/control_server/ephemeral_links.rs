@@ -28,7 +28,8 @@ pub(super) struct EphemeralLinks {
     links: BTreeSet<String>,
     /// The client counts as hung after this time without input.
     keepalive_timeout: Option<Duration>,
-    /// A pidfd of the client, if it is another process and visible from this one.
+    /// A pidfd of the client. It is `None` if the client runs in this process or is not visible in this PID
+    /// namespace.
     process: Option<OwnedFd>,
     pid: u32,
 }

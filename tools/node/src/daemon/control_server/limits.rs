@@ -1,6 +1,7 @@
-//! The table of control clients, and the limits on their number. A client is persistent if it has a `watch`,
-//! a `hold`, ephemeral links or a keepalive timeout. Some connections are reserved for the other clients, so
-//! that a short request can always be served.
+//! The table of control clients, and the limits on their number.
+//!
+//! A client is *persistent* if it has a `watch`, a `hold`, ephemeral links or a keepalive timeout. Some
+//! connections are reserved for non-persistent clients, so that a short request can always be served.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

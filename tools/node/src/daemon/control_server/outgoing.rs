@@ -25,9 +25,9 @@ struct Queue {
     lines: VecDeque<Vec<u8>>,
     /// How much of the first line has been written.
     written: usize,
-    /// The newest log record that did not fit in the queue, and the number of records dropped before it. This
-    /// record is sent before the next line, or when the client catches up, so that the client always learns
-    /// how many records it missed.
+    /// The newest log record that did not fit in the queue, and the number of records dropped before it. The
+    /// record reports that number, so the client always learns how many records it missed. The record is sent
+    /// before the next line, or when the client catches up.
     deferred: Option<(Vec<u8>, u64)>,
     /// The connection has failed or overflowed, so nothing more is sent.
     broken: bool,

@@ -74,8 +74,8 @@ pub(super) fn holding(region: String, up: &[UpIn]) -> Value {
     value(make!(Line { holding: Some(make!(protocol::Holding { region, up })) }))
 }
 
-/// Converts a list of nodes that are up. With the disk heartbeat, the entries name no region, so the argument
-/// `held` supplies the region name.
+/// Converts a list of nodes that are up. `held` is the region that the client holds, if any. It fills in the
+/// region name, which the entries lack with the disk heartbeat.
 pub(crate) fn up(up: &[UpIn], held: Option<&str>) -> Vec<Up> {
     let one = |up: &UpIn| {
         make!(Up {

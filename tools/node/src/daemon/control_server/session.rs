@@ -35,8 +35,9 @@ pub(super) struct Backend {
 }
 
 pub(super) const MAX_PERSISTENT_CLIENTS: usize = 64;
-/// Extra time for a client that has missed its keepalive deadline, counted from when the miss is detected.
-/// The daemon may have been paused together with the client, in which case the client is not hung.
+/// Extra time for a client that has missed its keepalive deadline. It starts when the daemon detects the
+/// miss. The client may only have been paused together with the daemon, and then needs time to send its
+/// keepalive.
 const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The states of a `watch` or `hold` registration. A registration that arrives while an event is being
@@ -347,8 +348,8 @@ fn too_many() -> Value {
     ))
 }
 
-/// Resolves a region name from a client. A name that is not valid UTF-8 arrives in the escaped form that the
-/// status uses.
+/// Converts a region name from a client to bytes. If a name is not valid UTF-8, the client sends it escaped,
+/// as it appears in the node's status.
 fn resolve_region_name(region: &str, monitor: &Monitor) -> Vec<u8> {
     let (literal, escaped) = (region.as_bytes(), unescape_bytes(region));
     let exists = |engine: &Engine| engine.status().regions.iter().any(|one| one.name.as_bytes() == literal);

@@ -30,8 +30,8 @@ impl DiskFaults {
         self.state.lock().script.clone().filter(|script| *script != Script::default())
     }
 
-    /// Returns the device unchanged if this node can never have faults. Injected delays are measured on
-    /// `clock`, or in real time if it is `None`.
+    /// Wraps `device` in the fault injection layer. Returns the device unchanged if this node can never have
+    /// faults. Injected delays are measured on `clock`, or in real time if `clock` is `None`.
     pub(super) fn wrap(
         &self,
         device: Arc<dyn Device>,

@@ -26,8 +26,8 @@ struct OpenDisks {
     /// Maps each disk's key in `queue` to the disk's region and its slot size in bytes.
     regions: BTreeMap<DiskKey, (ItemId, usize)>,
     block: Box<[u8; MAX_SLOT_BYTES]>,
-    /// For each region, the thread ID of its task (the thread that the `pid` attribute names), and the I/O
-    /// priority that the task had at the region's last heartbeat write.
+    /// The thread ID and I/O priority of each region's task. The task is the thread that the `pid` attribute
+    /// names. Its priority is reread at each heartbeat write.
     tasks: BTreeMap<ItemId, (u32, IoPriority)>,
     /// The I/O priority of this thread.
     priority: IoPriority,
@@ -119,8 +119,8 @@ fn to_disk_result<'a>(completion: &Completion<'a>, slot_bytes: usize) -> DiskRes
 }
 
 impl OpenDisks {
-    /// Rereads the I/O priority of the region's `o2hb-REGION` thread. Then gives this thread the most urgent
-    /// priority of all regions.
+    /// Rereads the I/O priority of the region's `o2hb-REGION` thread. The I/O thread then adopts the most
+    /// urgent priority that any region has.
     fn update_priority(&mut self, disk: ItemId, log: &Log) {
         if let Some((task, priority)) = self.tasks.get_mut(&disk) {
             let current = IoPriority::of(*task).unwrap_or(*priority);
@@ -139,7 +139,8 @@ impl OpenDisks {
         }
     }
 
-    /// If the queue rejects a read or write, returns the ID of that operation and the errno.
+    /// Starts a job on `disk`. If the queue rejects a read or write, returns the ID of that operation and the
+    /// errno.
     fn start(&mut self, disk: ItemId, job: DiskJob) -> Result<(), (OpId, Errno)> {
         match job {
             DiskJob::Add(extent, device, task) => {

@@ -46,7 +46,7 @@ pub(crate) struct DiskConfig {
     pub(crate) strict: bool,
     pub(crate) faults: Option<Script>,
     pub(crate) changeable: bool,
-    /// Whether a node on a fast clock accepts loop devices. Set if the node's sandbox has reserved their
+    /// Whether a node on a fast clock accepts loop devices. This is safe in a sandbox that has reserved the
     /// backing files for nodes on the same clock.
     pub(crate) private_loop_devices: bool,
     /// The directory of the control socket. Lab sandboxes listen there for requests to start a [proxy
@@ -58,8 +58,8 @@ pub(crate) struct DiskConfig {
 struct RegionDisk {
     device: Weak<dyn Device>,
     _claim: Arc<Claim>,
-    /// Sends reads of the `pid` attribute to the region's [task](region_pid), its `o2hb-REGION` thread. The
-    /// thread exits when this sender is dropped.
+    /// Forwards each read of the `pid` attribute to the region's [task](region_pid), which is the thread
+    /// `o2hb-REGION`. That thread exits when this sender is dropped.
     task: Sender<PidRead>,
 }
 
@@ -264,8 +264,9 @@ impl Disks {
         self.devices.lock().contains_key(&region)
     }
 
-    /// Asks the region's `o2hb-REGION` thread to answer a read of the configfs attribute `pid`. The answer is
-    /// a thread ID that is valid in the PID namespace of the thread `reader`. Does not block.
+    /// Forwards a read of the `pid` attribute to the region's `o2hb-REGION` thread, without blocking.
+    /// `reader` is the ID of the reading thread. The answer is a thread ID that is valid in the reader's PID
+    /// namespace.
     pub(crate) fn read_pid(&self, region: ItemId, reader: u32, respond: Respond) {
         let task = self.devices.lock().get(&region).map(|region| region.task.clone());
         let Some(task) = task else { return respond(Err(Refusal::Gone)) };

@@ -36,8 +36,8 @@ impl Drop for OpenPermit {
     }
 }
 
-/// Reopens the file that the caller's descriptor refers to, and logs the reason if that fails. The open
-/// counts as in progress until the returned permit is dropped.
+/// Reopens the file that the caller's descriptor refers to, and logs the reason if that fails. The returned
+/// permit counts towards `MAX_CONCURRENT_OPENS` until it is dropped.
 pub(super) fn device(
     request: &OpenRequest,
     strict: bool,

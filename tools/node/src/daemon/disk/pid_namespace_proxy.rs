@@ -103,8 +103,10 @@ fn read_array<const BYTES: usize>(mut stream: &UnixStream) -> io::Result<[u8; BY
 }
 
 /// Applies `priority` to the calling proxy thread, and returns the priority that the thread really has. The
-/// two can differ, because an unprivileged sandbox cannot use the real-time class. The proxy must not report
-/// that difference to the daemon as a priority change.
+/// two can differ, because an unprivileged sandbox cannot use the real-time class.
+///
+/// The proxy must remember the returned value. If it remembered `priority`, it would report the difference to
+/// the daemon as a change.
 fn adopt(priority: IoPriority) -> IoPriority {
     priority.apply().map_or_else(|_| IoPriority::current(), |()| priority)
 }
@@ -129,8 +131,8 @@ fn run_proxy(stream: UnixStream) -> io::Result<()> {
 /// A proxy thread and a duplicate of its socket.
 type Proxy = (JoinHandle<io::Result<()>>, UnixStream);
 
-/// A server that starts proxies for the daemon's `o2hb-REGION` threads in this process's PID namespace.
-/// Dropping it sends the last I/O priority changes to the daemon.
+/// A server that starts proxy threads in this process's PID namespace. Each proxy represents one of the
+/// daemon's `o2hb-REGION` threads. Dropping the server sends the last I/O priority changes to the daemon.
 #[derive(Debug)]
 pub struct HeartbeatProxies {
     socket: PathBuf,
@@ -144,8 +146,8 @@ impl HeartbeatProxies {
     /// Fails if the socket or the thread cannot be created.
     pub fn serve(runtime_dir: &Path) -> io::Result<Self> {
         let socket = socket_path(runtime_dir, pid_namespace("self")?);
-        // An existing socket was left by a dead namespace with the same inode number. If the removal fails,
-        // bind(2) reports the error.
+        // Remove a stale socket. An earlier sandbox may have left one, because the inode numbers of
+        // namespaces are reused. If the removal fails, bind(2) reports the error.
         let _ = fs::remove_file(&socket);
         let listener = with_short_path(&socket, |path| UnixListener::bind(path))?;
         let server = Self { socket, proxies: Arc::default() };

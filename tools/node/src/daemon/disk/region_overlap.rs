@@ -47,8 +47,8 @@ impl DiskId {
 }
 
 impl Claim {
-    /// Whether the other region's disk could be an alias of this disk, such as a partition, a loop device, a
-    /// path of a multipath device, or a second mount of the same server.
+    /// Whether the two regions could be using the same disk under different identities. Examples of such an
+    /// alias are a partition, a loop device, a multipath path, and a second mount of the same file server.
     fn may_alias(&self, other: &Self) -> bool {
         match (self.disk, other.disk) {
             (Some(DiskId::File(here, _)), Some(DiskId::File(there, _))) => here != there,
@@ -60,10 +60,11 @@ impl Claim {
         self.bytes.start < bytes.end && bytes.start < self.bytes.end
     }
 
-    /// Returns a region in `others` whose slots overlap the claimed range, if any. This works even if that
-    /// region opened the disk through an alias, such as a loop device. The function scans the disk in and
-    /// around the range for heartbeat blocks of those regions. A block's position reveals where its region's
-    /// slots begin.
+    /// Returns a region in `others` whose slots overlap this claim, if any.
+    ///
+    /// The function scans the disk in and around the claimed range for heartbeat blocks of the other regions.
+    /// A block's position reveals where its region's slots begin. The scan works even if a region opened the
+    /// disk through an alias, such as a loop device.
     fn find_overlap_on_disk(
         &self,
         device: &dyn Device,

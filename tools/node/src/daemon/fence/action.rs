@@ -31,12 +31,12 @@ pub enum FenceAction {
     /// - `UO2CB_FENCE_METHOD`: `reset` or `panic`, the value of `fence_method`.
     /// - `UO2CB_FENCE_REASON`: the reason for the fence, as it appears in the log.
     Exec(PathBuf),
-    /// Stops pinging this watchdog device, which then reboots the host. The same happens if the process exits
-    /// in any way other than a clean stop. The device is armed while at least one disk heartbeat region is
-    /// steady.
+    /// Stops pinging this watchdog device, which then reboots the host. The device also reboots the host if
+    /// the process exits without a clean stop. The device is armed while at least one disk heartbeat region
+    /// is steady.
     Watchdog(PathBuf),
     /// Reboots the host or panics its kernel, depending on the current value of `fence_method`. Requires
-    /// root. If the local node is not up in any region, only the process exits.
+    /// root. If the local node is not up in any region, the process exits but the host keeps running.
     Machine,
 }
 
@@ -104,8 +104,8 @@ impl PreparedAction {
     /// Opens the files and starts the threads that the action needs. Fails if the action could never be
     /// performed.
     ///
-    /// `kernel_mirror` is true if the node is mirrored into the kernel. A watchdog fence then also reboots
-    /// the host immediately, because volumes may be mounted.
+    /// `kernel_mirror` is true if the node is mirrored into the kernel. Volumes may then be mounted, so a
+    /// watchdog fence reboots the host immediately instead of waiting for the device.
     pub(crate) fn new(action: &FenceAction, kernel_mirror: bool, log: &Log) -> Result<Self, Error> {
         let identity = Arc::default();
         let (mut watchdog, mut exec, mut reboot) = (None, None, None);

@@ -1,8 +1,8 @@
 //! The `exec` fence action, which starts a program. Everything is prepared at node startup: the program is
 //! looked up and opened, its environment is collected, and a thread waits for the fence reason.
 //!
-//! The thread starts the program without copying this process's memory or taking its locks, and passes on
-//! none of its descriptors. The program therefore cannot delay the node's exit.
+//! The program cannot delay the node's exit. Starting it copies no memory and takes no locks, and it inherits
+//! none of the daemon's descriptors.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::fs::File;
@@ -175,8 +175,8 @@ struct ChildContext {
 }
 
 impl ChildContext {
-    /// Starts the child as posix_spawn(3) would. That function is of no use here, because it cannot execute a
-    /// file by descriptor.
+    /// Starts the child in the same way as posix_spawn(3). posix_spawn itself is not used, because it cannot
+    /// execute a file by descriptor.
     fn run(&mut self, stack: &mut [u8]) -> io::Result<()> {
         let top = stack.as_mut_ptr_range().end;
         let top = top.wrapping_sub(top.addr() % 16).cast::<c_void>();
@@ -216,8 +216,8 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
             libc::dup2(context.null, stream);
         }
         libc::dup2(context.program, PROGRAM_FD);
-        // Close the inherited descriptors now. execveat(2) may hang on the program's disk, and the child
-        // would then keep the node's mounts and sockets open.
+        // Close the inherited descriptors before execveat(2), which may hang on the program's disk. A hung
+        // child must not keep the node's mounts and sockets open.
         libc::syscall(libc::SYS_close_range, PROGRAM_FD + 1, libc::c_uint::MAX, 0);
         let mut default: libc::sigaction = std::mem::zeroed();
         default.sa_sigaction = libc::SIG_DFL;

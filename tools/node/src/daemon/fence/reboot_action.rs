@@ -14,14 +14,15 @@ use crate::error::{Error, with_context};
 
 const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
 
-/// Stays open for the lifetime of the process. Contains `None` if the file cannot be opened, in which case
-/// only reboot(2) is used.
+/// /proc/sysrq-trigger, which stays open for the lifetime of the process. If it cannot be opened, the value
+/// is `None` and a fence uses only reboot(2).
 static SYSRQ_FILE: OnceLock<Option<File>> = OnceLock::new();
 /// The command to write to /proc/sysrq-trigger on exit: `b` (reboot), `c` (panic), or 0 for none.
 static SYSRQ_COMMAND: AtomicU8 = AtomicU8::new(0);
-/// The identity of the first node that was started in this process. The exit hook derives the SysRq command
-/// from it if `SYSRQ_COMMAND` is not set. On a host that was paused, the fence deadline can expire before
-/// `cut_off` sets the command.
+/// The identity of the first node that was started in this process.
+///
+/// If the host is paused during a fence, the deadline can expire before `cut_off` has set `SYSRQ_COMMAND`.
+/// The exit hook then derives the command from this identity.
 static FIRST_NODE: OnceLock<Arc<NodeIdentity>> = OnceLock::new();
 
 #[derive(Debug)]
@@ -57,9 +58,11 @@ impl FenceHook for Reboot {
     }
 }
 
-/// The SysRq command for a fence of this node. Returns 0 (no reboot) if the node is not up in any region and
-/// no volume is in use, because then no other node depends on it. Without this exception, a host that starts
-/// the node at boot could end up in a reboot loop.
+/// The SysRq command for a fence of this node.
+///
+/// Returns 0 (no reboot) if the node is not up in any region and no volume is in use. No other node depends
+/// on this node then. Skipping the reboot prevents a reboot loop if the node is started at boot and fences
+/// every time.
 fn sysrq_command(identity: &NodeIdentity) -> u8 {
     match identity.method() {
         _ if !identity.up() && !is_volume_in_use() => 0,
@@ -68,8 +71,8 @@ fn sysrq_command(identity: &NodeIdentity) -> u8 {
     }
 }
 
-/// Reboots the host or panics its kernel, if a fence has requested that. Returns if none has, or if the
-/// kernel refuses. Takes no locks and allocates no memory.
+/// Reboots the host or panics its kernel, if a fence has requested that. This function returns only if
+/// nothing was requested or the kernel refuses. It takes no locks and allocates no memory.
 fn reboot_if_requested() {
     let command = match (SYSRQ_COMMAND.load(Ordering::SeqCst), FIRST_NODE.get()) {
         (0, Some(identity)) => sysrq_command(identity),

@@ -53,10 +53,13 @@ struct Connection {
 
 impl MountGuard {
     /// Returns a guard for the tree that is about to be mounted on `dir`. While the guard exists, a
-    /// self-fence detaches that tree. Call this before mounting, and only while no other daemon can mount on
-    /// `dir`. Otherwise a fence could detach another node's tree.
+    /// self-fence detaches that tree. Call this before mounting.
     ///
-    /// Does not return if a fence has begun, because that fence would not remove the new mount.
+    /// The caller must keep other daemons from mounting on `dir` in the meantime. Until the new mount is
+    /// known, a fence looks it up by path and could detach another node's tree.
+    ///
+    /// If a fence has already begun, this function blocks forever, because that fence would miss the new
+    /// mount.
     pub(crate) fn guard(dir: &Path) -> Arc<Self> {
         let fusermount = if rustix::process::geteuid().is_root() { None } else { mountpoint::fusermount() };
         let removal = Mutex::new(Removal::NotStarted);
@@ -144,8 +147,8 @@ impl FenceHook for MountGuard {
                 None => thread::sleep(POLL_INTERVAL),
             }
         }
-        // fusermount3 unmounts by path. If it ran after this process has exited, it could unmount the tree of
-        // a new daemon.
+        // Wait for fusermount3, because it unmounts by path. After this process has exited, that path may
+        // lead to the tree of a new daemon.
         if let Removal::Delegated(child) = &mut *removal {
             let deadline = Instant::now() + FUSERMOUNT_TIMEOUT;
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {

@@ -94,8 +94,9 @@ impl KernelStack {
         Ok(Self { config, debug, saved_threshold: OnceLock::new() })
     }
 
-    /// The cluster that an earlier daemon left in the kernel because file systems were using it. Fails if the
-    /// kernel has a cluster that was not created by a uo2cb daemon.
+    /// Returns the cluster that an earlier daemon left in the kernel, if any. A daemon leaves its cluster
+    /// there if file systems are still using it. Fails if the kernel's cluster was not created by a uo2cb
+    /// daemon.
     pub(super) fn existing_cluster(&self) -> io::Result<Option<ExistingCluster>> {
         let Ok(dir) = self.cluster() else { return Ok(None) };
         let mut regions = Vec::new();
@@ -202,8 +203,8 @@ impl KernelStack {
                 ];
                 set.extend(local.then(|| ("local", "1".into())));
                 let set = set.iter().try_for_each(|(file, value)| write(&dir, file, value));
-                // Remove a partly configured node. A later call would treat the node as already added and
-                // never complete it.
+                // If a write failed, remove the partly configured node. If the node stayed, later calls would
+                // skip it as already added.
                 set.inspect_err(|_| drop(fs::remove_dir(&dir)))?;
             }
         }
@@ -230,7 +231,8 @@ impl KernelStack {
         RebootGuard::start(&self.cluster()?.join(REGIONS_DIR), name, &users)
     }
 
-    /// Succeeds if the region does not exist. Fails with EBUSY while the region's volume is mounted.
+    /// Removes a region from the kernel. A missing region is not an error. Fails with EBUSY while the
+    /// region's volume is mounted.
     pub(super) fn remove_region(&self, name: &str) -> io::Result<()> {
         let removed = self.region(name).and_then(fs::remove_dir);
         removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })

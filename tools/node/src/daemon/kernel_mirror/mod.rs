@@ -1,18 +1,21 @@
 //! Mirrors the node's membership into the host kernel's o2cb, so that mounted OCFS2 file systems follow the
 //! uo2cb tree.
 //!
-//! OCFS2 gets node liveness from the kernel's own cluster stack, which reads it from a heartbeat disk. Each
-//! region in which the local node is up therefore gets a small private disk. The kernel writes its own
-//! heartbeat to that disk. The daemon writes synthetic heartbeats on behalf of all other nodes that are up in
-//! the tree (see [`SyntheticHeartbeat`]). The kernel's timeouts are so long that only the tree decides
-//! liveness, and never a missed heartbeat or a lost connection.
+//! OCFS2 learns which nodes are alive from the kernel's own cluster stack, and that stack reads a heartbeat
+//! disk. The daemon therefore gives the kernel a small private disk for each region in which the local node
+//! is up. The kernel writes its own heartbeat to that disk. The daemon writes synthetic heartbeats for all
+//! other nodes that are up in the tree (see [`SyntheticHeartbeat`]).
 //!
-//! The order of operations keeps a volume safe:
+//! Only the tree decides which nodes are alive. The kernel's timeouts are so long that a missed heartbeat or
+//! a lost connection never does.
 //!
-//! - The kernel gets a region only once the tree has symlinks for the local node and for every node that uses
-//!   the volume (see [`Presence`]). Until then, the kernel refuses to mount the volume.
-//! - The symlink(2) call for the local node returns when the kernel sees all nodes that have a symlink at
-//!   that time.
+//! With the user heartbeat, a node is up while it has a symlink in the region's directory. These rules keep a
+//! volume safe:
+//!
+//! - A region is added to the kernel only when the local node and every node that uses the volume have a
+//!   symlink (see [`Presence`]). Until then, the kernel refuses to mount the volume.
+//! - Creating the local node's symlink blocks until the kernel sees all nodes that have a symlink at that
+//!   time.
 //! - If the local node's symlink is removed while the volume is mounted, the node must self-fence with a
 //!   reboot. Other nodes would otherwise recover a journal that this host is still writing.
 
@@ -52,13 +55,14 @@ use presence_markers::Presence;
 use private_disk::Disk;
 use reboot_guard::RebootGuard;
 
-/// A call that has waited this long for the kernel logs a warning. The wait normally takes a few seconds.
+/// A warning is logged if the kernel takes longer than this to catch up with the tree. It normally takes a
+/// few seconds.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(30);
 /// Maximum number of new regions that are examined in one step.
 const REGION_BATCH_SIZE: usize = 100;
 const PANIC_ON_OOPS: &str = "/proc/sys/kernel/panic_on_oops";
-/// The mirror's consumer priority. The mirror gets each event before all other consumers, because they may
-/// rely on the kernel's file systems having seen it.
+/// The mirror's consumer priority, which puts it before all other consumers. When they get an event, they can
+/// rely on the kernel already knowing about it.
 const PRIORITY: i32 = i32::MIN;
 
 /// Mirrors the tree into the kernel until it is dropped.
@@ -82,22 +86,24 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// The nodes that are up in each region, according to the events handled so far. This can lag behind the
-    /// tree, because events are passed to the kernel one by one. The kernel must see a node's death even if
-    /// the node is already up again.
+    /// The nodes that are up in each region, according to the events handled so far.
+    ///
+    /// This can lag behind the tree, because events are passed to the kernel one by one. The lag is intended:
+    /// the kernel must see a node's death even if the node is already up again.
     up: BTreeMap<String, NodeSet>,
     /// The regions that also exist in the kernel.
     mirrored: BTreeMap<String, Region>,
-    /// The newest region of the tree that `pin_mounted_regions` has examined. Its next call continues with
-    /// the regions created after this one, to keep ocfs2-tools from removing them.
+    /// The newest region of the tree that `pin_mounted_regions` has examined. That function protects new
+    /// regions from removal by ocfs2-tools, and its next call resumes after this region.
     newest: Option<ItemId>,
     stopping: bool,
 }
 
 impl State {
-    /// Returns the set of nodes that are up in `region`, and creates the set on first use. `linked` is true
-    /// if the region uses the user heartbeat. In that case, creating the set also takes a reference on the
-    /// region, so that ocfs2-tools does not remove the region.
+    /// Returns the set of nodes that are up in `region`, and creates the set on first use.
+    ///
+    /// `linked` is true if the region uses the user heartbeat. The first use then also takes a reference on
+    /// the region, which keeps ocfs2-tools from removing it.
     fn members(&mut self, region: &str, linked: bool, log: &Log) -> &mut NodeSet {
         self.up.entry(region.to_owned()).or_insert_with(|| {
             if let Some(error) = linked.then(|| ocfs2_tools_refcount::add_reference(region).err()).flatten() {
@@ -114,8 +120,8 @@ impl State {
 struct Region {
     disk: Disk,
     synthetic: SyntheticHeartbeat,
-    /// Reboots the host if the daemon is killed while the volume is mounted. Set only with the disk
-    /// heartbeat, where the other nodes declare this node dead once the daemon stops writing heartbeats.
+    /// Reboots the host if the daemon is killed while the volume is mounted. Only the disk heartbeat needs
+    /// this guard. Its heartbeats stop with the daemon, so the other nodes would declare this node dead.
     _guard: Option<RebootGuard>,
     /// The on-disk marker that says this node may be using the volume. Set only with the user heartbeat.
     presence: Option<Presence>,
@@ -182,9 +188,9 @@ impl KernelMirror {
         Ok(mirror)
     }
 
-    /// Bind-mounts the tree at `dir` over the kernel's configfs tree, so that ocfs2-tools and cluster stacks
-    /// find the uo2cb tree there. They then cannot bypass uo2cb by starting a kernel heartbeat on a volume
-    /// directly.
+    /// Bind-mounts the uo2cb tree at `dir` over the kernel's configfs tree. ocfs2-tools and cluster stacks
+    /// then find the uo2cb tree at the usual path. This keeps them from starting a kernel heartbeat directly
+    /// on a volume, which would bypass uo2cb.
     pub(crate) fn cover(&self, dir: &Path) -> io::Result<()> {
         self.shared.stack.cover(&dir.join("cluster"))
     }
@@ -290,9 +296,9 @@ impl Shared {
         let is_known = known.is_some();
         drop(state);
         let result = match local_node.filter(|local_node| members.contains(*local_node)) {
-            // The local node is up, but the kernel does not have the region yet. Try to add the region on
-            // every up event. An earlier attempt may have failed because a node that uses the volume had no
-            // symlink yet.
+            // The local node is up, but the kernel does not have the region yet. Joining fails while a node
+            // that uses the volume has no symlink. This event may be for that node, so try again on every up
+            // event.
             Some(local_node) if up && !is_known => {
                 self.join(&cluster, local_node, &region, linked.then_some(volume))
             }
@@ -313,8 +319,8 @@ impl Shared {
         &self.monitor.log
     }
 
-    /// Adds a region to the kernel once the local node is up in the tree's region. `volume` is set if the
-    /// region uses the user heartbeat.
+    /// Adds the region `name` to the kernel. The local node must already be up in that region. `volume` is
+    /// the volume's UUID with the user heartbeat, and `None` with the disk heartbeat.
     fn join(
         &self,
         cluster: &ClusterStatus,
@@ -338,8 +344,8 @@ impl Shared {
         })
     }
 
-    /// Creates and starts a region in the kernel, along with the cluster if this is its first region. The
-    /// region takes ownership of `presence`, which is `None` if the region uses the disk heartbeat.
+    /// Creates and starts a region in the kernel. Also creates the cluster if the kernel does not have it
+    /// yet. The region takes ownership of `presence`, which is `None` with the disk heartbeat.
     fn start_mirroring(
         &self,
         cluster: &ClusterStatus,
@@ -347,9 +353,9 @@ impl Shared {
         name: &str,
         presence: &mut Option<Presence>,
     ) -> io::Result<()> {
-        // Copy the heartbeat mode (`local` or `global`) to the kernel, because it must match the mode that
-        // the volume was formatted for. The mode does not affect which nodes the kernel finds. The tree has
-        // this attribute only with the disk heartbeat.
+        // Copy the heartbeat mode (`local` or `global`) to the kernel. The kernel's mode must match the mode
+        // that the volume was formatted for. It has no effect on which nodes the kernel considers alive. The
+        // read fails with the user heartbeat, which has no `mode` attribute.
         let mode =
             Tree::new(&self.monitor, View::Config).read(format!("cluster/{}/heartbeat/mode", cluster.name));
         self.stack.set_up(cluster, mode.ok().as_deref())?;
@@ -458,8 +464,8 @@ impl Shared {
         self.stepped.notify_all();
     }
 
-    /// Removes everything from the kernel, except for regions whose volume is mounted. These keep their
-    /// current state until another daemon takes them over.
+    /// Removes the mirrored regions and the cluster from the kernel. A region whose volume is mounted stays,
+    /// and so does the cluster. Such a region keeps its current state until another daemon takes it over.
     fn tear_down(&self) {
         let mut state = self.state.lock();
         state.mirrored.retain(|name, region| match self.stack.remove_region(name) {
@@ -477,8 +483,8 @@ impl Shared {
             }
         });
         if state.mirrored.is_empty() {
-            // Uncover the kernel's configfs tree only if it has no regions left. Otherwise ocfs2-tools would
-            // see those regions and remove them.
+            // The kernel has no regions left, so its configfs tree can be made visible again. While regions
+            // remain, that tree stays covered, because ocfs2-tools would remove them.
             if let Err(error) = self.stack.uncover() {
                 self.log().warn(&format!(
                     "cannot unmount {KERNEL_CLUSTER_DIR}: {}; run `umount {KERNEL_CLUSTER_DIR}`",

@@ -2,9 +2,10 @@
 //! which nodes are being recovered.
 //!
 //! The live nodes come from the region's debugfs file. The kernel log shows when a dead node needs recovery.
-//! It does not show on every node when the recovery ends, because only the node that replays the journal logs
-//! that. Mounts and recoveries are therefore tracked through two kernel threads that are named after the
-//! volume. One exists while the volume is mounted, and the other while I/O waits for a recovery.
+//! The end of a recovery is logged only on the node that replays the journal.
+//!
+//! Mounts and recoveries are therefore tracked through two kernel threads that are named after the volume.
+//! One thread exists while the volume is mounted. The other exists while I/O waits for a recovery.
 //!
 //! The volume's debugfs file `fs_state` contains all of this, but must never be read. Reading it during an
 //! unmount can crash the kernel (6.1).
@@ -61,8 +62,8 @@ enum Change {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct RecoveryNotice {
     node: NodeNum,
-    /// The region named in the log message. While a volume is being mounted, its messages name no region. The
-    /// value is then `None`, and the notice applies to any region that has a recovery thread.
+    /// The region that the log message names, if any. The kernel names no region while it is mounting a
+    /// volume. A notice without a region applies to every region that has a recovery thread.
     region: Option<String>,
 }
 
@@ -132,8 +133,10 @@ fn comm_matches(comm: &str, name: &str) -> bool {
 impl KernelState {
     /// Updates the state from the kernel's current values, and returns each change with its Unix time.
     ///
-    /// `used` is true if the region has a user in the kernel. `dead` holds the new recovery notices from the
-    /// kernel log. `thread_exists` tells whether the volume has a kernel thread with a given name prefix.
+    /// - `live` holds the nodes that the kernel considers alive.
+    /// - `used` is true if a file system uses the region.
+    /// - `dead` holds the new recovery notices from the kernel log.
+    /// - `thread_exists` takes a name prefix, and tells whether the volume has such a kernel thread.
     fn update(
         &mut self,
         now: Now,

@@ -1,8 +1,9 @@
-//! Keeps ocfs2-tools from removing regions that a cluster stack manages.
+//! Keeps ocfs2-tools from removing regions that use the user heartbeat. Those regions belong to an external
+//! cluster stack.
 //!
-//! The tools count a region's users in a System V semaphore, and remove the region when the count drops to
-//! zero after an unmount or a failed mount. The daemon therefore holds one extra reference for as long as the
-//! node runs.
+//! The tools count a region's users in a System V semaphore. After an unmount or a failed mount, they remove
+//! the region if the count has dropped to zero. The daemon therefore holds one extra reference for as long as
+//! the node runs.
 
 use std::io;
 

@@ -1,8 +1,9 @@
-//! Presence markers in a volume's heartbeat area. Each node that may mount the volume writes one.
+//! Presence markers, which show on disk which nodes may be using a volume. Each such node writes a marker to
+//! its slot in the volume's heartbeat area.
 //!
-//! With the kernel mirror, OCFS2 takes its membership from the uo2cb tree and does not read this area. If a
-//! node uses the volume but is missing from the tree, the kernel considers that node dead and replays its
-//! journal. A joining node therefore first checks the area for other users.
+//! With the kernel mirror, OCFS2 takes its membership from the uo2cb tree and ignores the heartbeat area. A
+//! node that uses the volume could be missing from this host's tree. The kernel would consider that node dead
+//! and replay its journal. A joining node therefore first checks for the markers of other nodes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ const INACTIVITY_TIMEOUT: Duration = PERIOD.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for the write of the final block, which may never return if the disk hangs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The dead time in milliseconds that each block announces. Kernels warn if it differs from their own.
+/// The dead time in milliseconds that each block announces. A kernel that reads the block warns if its own
+/// dead time differs.
 const DEAD_MS: u32 = DEAD_THRESHOLD * PERIOD.as_millis() as u32;
 const MAX_SECTOR_BYTES: usize = 4096;
 
@@ -119,8 +121,8 @@ enum Command {
 }
 
 impl Presence {
-    /// Starts marking the local node as present. Fails if no disk has the volume, or if a node outside
-    /// `known` is using it.
+    /// Starts writing the local node's presence marker. `known` holds the nodes that are up in the tree.
+    /// Fails if any other node is using the volume, or if no disk has the volume.
     pub(super) fn begin(
         volume: Uuid,
         local_node: NodeNum,
@@ -148,8 +150,8 @@ impl Presence {
             now = slots.others(known)?;
             check(&now)?;
         }
-        // A node that has stopped writing its slot may still use the volume, because its kernel continues
-        // after its daemon is killed. So refuse to join if that kernel still accepts connections.
+        // A node that has stopped writing its slot may still use the volume. Its daemon may have been killed
+        // while its kernel keeps running. So refuse to join if that kernel still accepts connections.
         if let Some((node, _)) =
             now.iter().find(|(node, _)| *node != local_node && configfs::is_kernel_listening(cluster, *node))
         {
@@ -222,7 +224,7 @@ fn refuse<T>(why: String) -> io::Result<T> {
     Err(io::Error::other(why))
 }
 
-/// A template with a new generation, from which `next_block` derives the first block that is written.
+/// Returns a template block with a new generation. Pass it to `next_block` to get the first block to write.
 fn block(node: NodeNum) -> Block {
     Block { seq: 0, node: node.get(), generation: unix_now(None).as_secs(), dead_ms: DEAD_MS }
 }

@@ -86,8 +86,8 @@ pub(super) fn is_from_earlier_daemon(name: &str) -> bool {
     backing_file(name).starts_with(&format!("/memfd:{MEMFD_PREFIX}"))
 }
 
-/// Whether the daemon that created the private disk `name` used the disk heartbeat for its region. If so, the
-/// other nodes have declared this node dead since that daemon exited.
+/// Whether the private disk `name` was created for a region with the disk heartbeat. If so, this node's
+/// heartbeats stopped when the earlier daemon exited, and the other nodes have declared it dead.
 pub(super) fn used_disk_heartbeat(name: &str) -> bool {
     backing_file(name).starts_with(&format!("/memfd:{MEMFD_PREFIX}{DISK_HEARTBEAT_TAG}"))
 }

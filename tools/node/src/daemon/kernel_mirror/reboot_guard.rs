@@ -1,7 +1,8 @@
 //! Reboots the host if the daemon is killed while the other nodes rely on its heartbeats.
 //!
-//! The other nodes would declare this node dead and replay its journal while the local kernel still writes to
-//! the volume. A killed daemon cannot prevent that, so a small helper process waits for the daemon to exit.
+//! Without the reboot, the other nodes would declare this node dead and replay its journal. The local kernel
+//! would meanwhile keep writing to the volume. A killed daemon cannot reboot the host itself, so a small
+//! helper process does that when the daemon exits.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -26,8 +27,8 @@ read -r used < "$2"
 pub(super) struct RebootGuard(Child);
 
 impl RebootGuard {
-    /// Starts the helper for `region`, which is a directory in `regions`. The file `users` counts the file
-    /// systems that use the region.
+    /// Starts the helper process for one region. `region` is the name of a subdirectory of `regions`. The
+    /// file `users` holds the number of file systems that use the region.
     pub(super) fn start(regions: &Path, region: &str, users: &Path) -> io::Result<Self> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", SCRIPT, "sh", region]).arg(users).current_dir(regions);

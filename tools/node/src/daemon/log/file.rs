@@ -23,8 +23,10 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Opens the file that is now at `path`. Returns `None` if the path is a magic link such as /dev/stdout. Such
-/// a path cannot have been rotated, and its descriptor may now refer to anything, even a shared disk.
+/// Opens the file that is now at `path`.
+///
+/// Returns `None` if the path is a magic link such as /dev/stdout, which cannot have been rotated. Opening it
+/// would be unsafe, because the descriptor behind the link may now refer to anything, even a shared disk.
 pub(super) fn reopen(path: &Path) -> io::Result<Option<File>> {
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::CLOEXEC;
     let flags = flags | OFlags::NONBLOCK | OFlags::NOCTTY;
@@ -40,7 +42,8 @@ pub(super) fn reopen(path: &Path) -> io::Result<Option<File>> {
 
 /// If the log is a full pipe, calls `prepare` and enlarges the pipe, so that a few more lines fit. Does not wait.
 pub(super) fn enlarge_full_pipe(log: BorrowedFd<'_>, prepare: impl FnOnce()) {
-    // Get the pipe size first, so that only pipes are polled. On a FUSE file, poll(2) can block.
+    // This call fails unless the log is a pipe, so only pipes are polled below. On a FUSE file, poll(2) could
+    // block.
     let Ok(size) = fcntl_getpipe_size(log) else { return };
     if poll(&mut [PollFd::new(&log, PollFlags::OUT)], Some(&Timespec::default())) == Ok(0) {
         prepare();

@@ -65,8 +65,8 @@ pub enum LogTarget {
 }
 
 impl LogTarget {
-    /// Opens a file for appending, or a FIFO that has a reader. If the file does not exist, creates it with
-    /// mode 0600.
+    /// Opens a file for appending. If the file does not exist, creates it with mode 0600. A FIFO is accepted
+    /// too, if it has a reader.
     ///
     /// # Errors
     /// Fails if the file cannot be opened.
@@ -166,7 +166,8 @@ impl Log {
     pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
-        // Ignore the PID when comparing lines, because a shell loop starts a new process for each call.
+        // Lines that differ only in the caller's PID count as repetitions. A shell loop that retries a call
+        // has a new PID each time.
         let tag = with_caller(note, |caller| caller.pid = 0).map(|note| note.to_string()).unwrap_or_default();
         for queue in &queues.all {
             if queue.format == LogFormat::Json {

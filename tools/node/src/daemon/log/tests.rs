@@ -59,7 +59,7 @@ fn newlines_in_a_message_are_escaped() {
     assert_eq!(&text[24..], " WARN  open on /a\\nforged\n");
 }
 
-/// A shell loop starts a new process for each call, so the PIDs of repeated calls differ.
+/// If a shell loop retries a call, each attempt has a new PID. The log must still collapse the lines.
 #[test]
 fn repeated_lines_are_collapsed_regardless_of_pid() {
     for (format, marker) in [

@@ -1,6 +1,8 @@
-//! The log writer thread. It keeps lines separate even after a partial write, such as on a full disk. It also
-//! collapses identical lines in quick succession into a repeat count, so that a program that retries a
-//! failing call can neither fill the disk nor bury other lines.
+//! The log writer thread. It starts each message on a new line, even after a partial write, such as on a full
+//! disk.
+//!
+//! Identical lines in quick succession are collapsed into a repeat count. A program that retries a failing
+//! call can therefore neither fill the disk nor bury other lines.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -27,15 +29,18 @@ pub enum LogFormat {
     /// `2026-11-22T07:55:31.123Z WARN  message`
     #[default]
     Text,
-    /// One JSON object per line, with `time`, `level` and `message`. A failed call also has `call`, `path`,
-    /// `value`, `errno`, `rule`, `detail` (the conflicting or missing item), `pid` and `uid`. A line that
-    /// reports repetitions of the previous line has their number in `repeated`.
+    /// One JSON object per line. Every line has `time`, `level` and `message`. The other fields depend on the
+    /// line:
     ///
-    /// Once a local node is configured, `cluster`, `node` and `node_num` identify it. Lines about events have
-    /// `about` (`node`, `connection`, `hold`, `decision`, `beat`, `fence`, `kernel`, `daemon` or `fault`) and
-    /// the event type in `what`. Node up and down events have `edge` and `cause` instead of `what`. Further
-    /// fields include `peer`, `peer_num` and `region`. Events that are sent to watching clients are always
-    /// logged, unless `logmask` denies them.
+    /// - Once a local node is configured, `cluster`, `node` and `node_num` identify it.
+    /// - A failed call has `call`, `path`, `value`, `errno`, `rule`, `detail` (the conflicting or missing
+    ///   item), `pid` and `uid`.
+    /// - A repeat count has `repeated`, the number of repetitions of the previous line.
+    /// - An event has `about`, which is `node`, `connection`, `hold`, `decision`, `beat`, `fence`, `kernel`,
+    ///   `daemon` or `fault`. Its type is in `what`, but node up and down events have `edge` and `cause`
+    ///   instead. Further fields include `peer`, `peer_num` and `region`.
+    ///
+    /// Every event that is sent to watching clients is also logged, unless `logmask` denies it.
     Json,
 }
 
@@ -64,8 +69,8 @@ pub(super) struct WriterState {
     pub(super) unwritten: AtomicU64,
     /// The number of jobs that the writer has started. It stops increasing while the log is blocked.
     pub(super) progress: AtomicU64,
-    /// Set when the process is about to exit and the log is a full pipe. The writer then drops all queued
-    /// lines except the last one, to leave room in the pipe for the count of dropped lines.
+    /// Tells the writer to drop all queued lines except the last one. Set if the log is a full pipe when the
+    /// process is about to exit. Dropping the lines leaves room in the pipe to report how many were dropped.
     pub(super) skip_backlog: AtomicBool,
     /// The path from a reopen request. It is stored here if the queue was too full to take the request.
     pub(super) reopen: Mutex<Option<PathBuf>>,
@@ -118,7 +123,7 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
         }
     };
     let mut writer = Writer { out, file, format, state };
-    // While queued lines are being dropped before exit, this holds the newest one. It is kept because it says
+    // The newest line that arrived while `skip_backlog` was set. This line is not dropped, because it says
     // why the process exits.
     let mut newest: Option<String> = None;
     for job in Deduplicator::new(jobs) {

@@ -14,8 +14,9 @@ impl LockedState {
         RequestId(self.next_request - 1)
     }
 
-    /// Executes all pending actions of the engine, and takes `current` if one of them answers that call. If an
-    /// action fails synchronously, the failure is passed to the engine before any other input.
+    /// Executes all pending actions of the engine. If an action answers the call in `current`, `current`
+    /// becomes `None`. If an action fails synchronously, the failure is passed to the engine before any other
+    /// input.
     pub(super) fn run_actions(&mut self, monitor: &Monitor, current: &mut Option<CurrentCall<'_>>) {
         let mut failures = Vec::new();
         loop {
@@ -25,7 +26,8 @@ impl LockedState {
                 identity.update(self.engine.own());
             }
             loop {
-                // An action is large, so it is matched in place. Most calls cause only replies and changes.
+                // Handle replies and changes inline, because most calls cause nothing else. This avoids
+                // moving the large `Action` value into `run_action`.
                 let action = self.engine.poll_action();
                 monitor.track(|activity| action.iter().for_each(|action| activity.before_action(action)));
                 match action {
@@ -61,7 +63,8 @@ impl LockedState {
         }
     }
 
-    /// Reports a change to the mounts of `view`. `through` is the view of the mount that caused the change.
+    /// Notifies each mount of `view` that the tree has changed. If a call through a mount caused the change,
+    /// `through` is the view of that mount.
     fn notify_mounts(&self, view: View, through: Option<View>, change: &Change) {
         let mounts = || self.views.iter().filter(|(mounted, _)| *mounted == view);
         // If the tree has several mounts, the originating mount is unknown.
@@ -78,7 +81,8 @@ impl LockedState {
         }
     }
 
-    /// Executes an action other than a reply or a change. Returns the input that reports a synchronous failure.
+    /// Executes an action other than a reply or a change. If the action fails synchronously, returns the
+    /// failure as an input for the engine.
     #[inline(never)]
     fn run_action(&mut self, action: Action, monitor: &Monitor) -> Option<Input<'static>> {
         match action {
@@ -106,8 +110,8 @@ impl LockedState {
                     return Some(Input::Disk(disk, DiskResult::Opened(Err(refusal))));
                 }
             }
-            // The fence method is ignored here. The fence action reads it from `NodeIdentity`, because a
-            // self-fence can also start outside the engine.
+            // Ignore `method`. A self-fence can also start outside the engine, so the fence action always
+            // reads the method from `NodeIdentity`.
             Action::Fence { method: _, reason } => monitor.fence(&reason),
             Action::Note(note) => monitor.log.engine_record(&note, self.engine.own()),
             Action::Watched(topic, note) => {

@@ -24,8 +24,8 @@ pub(crate) trait Consumer: Send {
     /// The consumer must acknowledge the event with [`Monitor::delivered`].
     fn deliver(&self, event: Event);
 
-    /// Delivers an engine log record about connections, quorum or an impending fence to a watching client.
-    /// Records may be dropped.
+    /// Delivers one of the engine's log records to a watching client. The record is about connections, quorum
+    /// or an impending fence. Records may be dropped.
     fn on_engine_record(&self, _: Topic, _: &Note) {}
 
     /// Delivers a log record from the daemon itself to a watching client. Records may be dropped.
@@ -70,8 +70,8 @@ pub(crate) struct SubscriptionOptions<'a> {
 }
 
 impl LockedState {
-    /// Extends the acknowledgement timeouts of consumers that were starved of CPU. Must be called before each
-    /// input.
+    /// Extends the acknowledgement timeouts of consumers that were starved of CPU. Call this before passing
+    /// any input to the engine.
     pub(super) fn extend_consumer_timeouts(&mut self, now: Instant) {
         if self.deadline.is_none_or(|due| now < due) {
             debug_assert_eq!(self.engine.overdue(now).next(), None);

@@ -7,7 +7,8 @@ use uo2cb_core::{NodeNum, Now};
 
 /// Access to the kernel mirror, which passes the node's membership on to the host's OCFS2 file systems.
 pub(crate) trait MirrorHandle: Send + Sync {
-    /// Returns the reason if the node must not stop now, because a mounted file system depends on it.
+    /// The node must not stop while a mounted file system depends on it. In that case, returns a message that
+    /// says so.
     fn stop_blocker(&self) -> Option<String>;
 
     /// Pins exactly those regions whose volumes are mounted, so that their directories cannot be removed.

@@ -1,7 +1,8 @@
-//! The monitor: the single lock around the engine. A thread with an input (from FUSE, the timer, a client or
-//! the embedding program) takes the lock, passes the input to the engine, executes the resulting actions in
-//! order, and releases the lock. All events thus have one total order, and no request has to pass through
-//! another thread.
+//! The monitor: the single lock around the engine.
+//!
+//! Inputs come from FUSE, the timer, a client or the embedding program. The thread that has an input takes
+//! the lock and passes the input to the engine. It then executes the resulting actions in order, and releases
+//! the lock. All events thus have one total order, and no request has to pass through another thread.
 //!
 //! Nothing blocks under the lock. Replies are written to /dev/fuse or to a channel, events go to a channel,
 //! and log lines go to a queue. Code that runs under the lock must not call into the monitor again.
@@ -58,7 +59,8 @@ pub(crate) struct MonitorConfig {
     pub(crate) clock: Option<FastClock>,
     /// Whether all nodes in this node's network are known to share its clock.
     pub(crate) private_network: bool,
-    /// If set, a fence stops only this node, and is reported as a shutdown request through this handle.
+    /// If set, a fence stops the node but does not terminate the process. The fence is reported through this
+    /// handle, as a shutdown request.
     pub(crate) stop_on_fence: Option<ShutdownHandle>,
 }
 
@@ -68,7 +70,7 @@ pub(crate) struct Monitor {
     /// thread must hold no other lock when it takes this lock.
     state: Mutex<LockedState>,
     clock: Clock,
-    /// The timer in real time. It is unused on a fast clock, where `activity` has the deadline.
+    /// Wakes the engine at its deadlines. A node on a fast clock uses `activity` for that instead.
     timer: Timer,
     activity: Option<Arc<Activity>>,
     stop_on_fence: Option<ShutdownHandle>,
@@ -116,8 +118,8 @@ enum PendingRequest {
     Registration(ConsumerId, RegistrationCallback),
 }
 
-/// The call on a tree whose input the engine has just handled. It becomes a [`PendingRequest`] only if the
-/// actions of that input do not answer it.
+/// The call on a tree that the engine has just handled. If the resulting actions do not answer the call, it
+/// becomes a [`PendingRequest`].
 struct CurrentCall<'a> {
     request: RequestId,
     through: Option<View>,
@@ -169,7 +171,8 @@ impl Monitor {
         }))
     }
 
-    /// Adds an empty directory next to `cluster`, on which another configfs subsystem is mounted later.
+    /// Adds an empty directory next to `cluster`. The new directory is the mount point for another configfs
+    /// subsystem.
     pub(crate) fn add_subsystem_dir(&self, name: &str) -> Result<(), Refusal> {
         self.enter(|state, now| state.engine.add_other(name, now))
     }
@@ -224,7 +227,8 @@ impl Monitor {
         });
     }
 
-    /// Extends `respond` for a call that is traced, or that reads the `pid` of a heartbeat task.
+    /// Wraps `respond` for two kinds of call. A traced call is logged when it is answered. A read of a
+    /// region's `pid` attribute through a mount is forwarded to the region's `o2hb-REGION` thread.
     #[cold]
     fn wrap(
         &self,
@@ -250,8 +254,8 @@ impl Monitor {
         if self.traces { call_tracing::traced(self, engine, view, caller, op, respond) } else { respond }
     }
 
-    /// Whether `attribute` is the `pid` attribute of a region that has a heartbeat task. The value of that
-    /// attribute depends on the reader's PID namespace.
+    /// Whether `attribute` is the `pid` attribute of a region that has an `o2hb-REGION` thread. The
+    /// attribute's value then depends on the reader's PID namespace.
     fn is_task_pid(&self, engine: &Engine, view: View, item: ItemId, attribute: u8) -> bool {
         let kind = engine.tree(view).items().kind(item);
         let attribute = kind.and_then(|kind| kind.attributes.get(usize::from(attribute)));
@@ -368,7 +372,7 @@ impl Monitor {
         now
     }
 
-    /// Wakes the threads for which the actions of an input have queued jobs, and sets the timer.
+    /// Finishes an input. Wakes the disk and network threads if they have new jobs, and sets the timer.
     fn end_input(&self, state: &mut LockedState) {
         self.disks.flush();
         self.sockets.flush();

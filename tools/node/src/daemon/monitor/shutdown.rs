@@ -63,8 +63,8 @@ impl Monitor {
         written
     }
 
-    /// Terminates the process, unless `stop_on_fence` is set. In that case, the node has no further effect on
-    /// its disks and peers when this returns.
+    /// Terminates the process. If `stop_on_fence` is set, cuts the node off from its disks and peers instead,
+    /// and returns. The node then has no further effect on them.
     pub(super) fn fence(&self, reason: &FenceReason) {
         if self.stop_on_fence.is_none() {
             abort::self_fence(format_args!("fenced: {reason}"));
@@ -75,8 +75,8 @@ impl Monitor {
         let _ = self.fenced.set(reason.to_string());
     }
 
-    /// The caller must drop the returned mounts outside the monitor's lock, because unmounting waits for
-    /// threads that may need that lock.
+    /// Takes the mounts out of the monitor. The caller must drop them outside the monitor's lock, because
+    /// unmounting waits for threads that may need that lock.
     #[must_use]
     pub(crate) fn take_views(&self) -> Vec<(View, Mounted)> {
         self.enter(|state, _| std::mem::take(&mut state.views))
@@ -84,8 +84,8 @@ impl Monitor {
 }
 
 impl LockedState {
-    /// Fails the pending requests of a node that a fence has stopped, disconnects its consumers, and reports the
-    /// fence to the program.
+    /// Cleans up after a fence that has stopped only the node. Fails the pending requests, disconnects the
+    /// consumers, and reports the fence to the embedding program.
     pub(super) fn finish_fence(&mut self, monitor: &Monitor) {
         while let Some(&request) = self.pending.keys().next() {
             monitor.callers.remove(request);
@@ -101,8 +101,8 @@ impl LockedState {
     }
 
     pub(super) fn stop(&mut self, monitor: &Monitor) {
-        // Setting the latch wakes the thread in `shut_down` before this function has finished. That is safe,
-        // because that thread must take the monitor's lock before the node can stop.
+        // Setting `stopped` wakes the thread that waits in `shut_down`. That thread cannot stop the node too
+        // early, because it first needs the monitor's lock, which is held here.
         if !monitor.stopped.set() {
             return;
         }

@@ -17,15 +17,16 @@ use uo2cb_sys::fast_clock::Flow;
 use crate::daemon::abort;
 use crate::error::errno;
 
-/// Reading pauses while this many bytes are waiting to be sent, until the peer has read its replies.
+/// A connection is not read while its send buffer holds at least this many bytes. The peer must first read
+/// the replies that are waiting for it.
 const BACKPRESSURE_BYTES: usize = 64 * 1024;
 /// A connection whose send buffer would exceed this size is closed.
 const MAX_UNSENT_BYTES: usize = 1024 * 1024;
 /// `TCP_USER_TIMEOUT` in milliseconds, equal to the kernel's `O2NET_TCP_USER_TIMEOUT`. TCP must never time
 /// out a connection by itself.
 const USER_TIMEOUT_MS: u32 = 0x7fff_ffff;
-/// `TCP_USER_TIMEOUT` after close(2). Unsent data keeps the socket, and with it its network namespace, alive
-/// for at most this long.
+/// `TCP_USER_TIMEOUT` after close(2). A closed socket with unsent data lingers for at most this long. Until
+/// it is gone, its network namespace cannot be freed.
 const CLOSED_USER_TIMEOUT_MS: u32 = 600_000;
 
 #[derive(Debug)]
@@ -142,8 +143,9 @@ impl Connection {
                 Err(error) if is_retryable(&error) => break,
                 // The connection is closed later, when the next read reports the failure.
                 Err(error) => {
-                    // Save the error, unless it is EPIPE. EPIPE means that the peer closed its side before
-                    // resetting the connection, or that the reset was already detected.
+                    // Save the error, so that the next read reports it. Do not save EPIPE, which adds
+                    // nothing. It means that the peer closed its side before the reset, or that the reset was
+                    // already detected.
                     self.reset = self.reset.or(Some(errno(&error)).filter(|errno| errno.0 != libc::EPIPE));
                     self.sent = self.out.len();
                     break;

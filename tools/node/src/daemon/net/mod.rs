@@ -1,6 +1,6 @@
 //! The monitor's interface to the o2net sockets. Requests are queued here and executed by a single thread
-//! ([`thread`]), which waits for all sockets with epoll. No function that is called under the monitor's lock
-//! blocks.
+//! ([`thread`]), which waits for all sockets with epoll. The monitor calls some of these functions under its
+//! lock, and those never block.
 
 mod connection;
 mod listener;
@@ -106,8 +106,8 @@ impl Sockets {
         let mut running = self.running.lock();
         if running.is_none() {
             *running = Some(self.start().map_err(|error| errno(&error))?);
-            // Tell the fast clock that the new thread is busy. The thread may already have reported that it
-            // is idle, but the job below wakes it, and it then reports again.
+            // Tell the fast clock that the new thread is busy. This may overwrite the thread's first idle
+            // report. That is harmless, because the thread reports again after the job below.
             self.activity.iter().for_each(|activity| activity.net_busy());
         }
         self.push(Job::Listen(request));

@@ -1,5 +1,6 @@
-//! Selects the network namespace in which o2net sockets are created. The daemon uses the namespace of the
-//! process that writes to the configfs attribute `local`, if it is allowed to enter that namespace.
+//! Selects the network namespace in which o2net sockets are created. The daemon enters the namespace of the
+//! process that writes to the configfs attribute `local`. If the daemon may not enter that namespace, it
+//! stays in its own.
 
 use std::fs::{File, read_to_string};
 use std::io;
@@ -17,8 +18,8 @@ pub(super) fn enter(thread: u32) -> io::Result<()> {
     switch_to(if thread == 0 { std::process::id() } else { thread }).inspect_err(|_| leave())
 }
 
-/// Moves the calling thread back into this process's network namespace, so that the other namespace can be
-/// freed. Existing sockets stay in their namespace.
+/// Moves the calling thread back into this process's network namespace. The namespace that the thread leaves
+/// can then be freed. Existing sockets stay in their namespace.
 pub(super) fn leave() {
     let _ = switch_to(std::process::id());
 }
@@ -51,9 +52,11 @@ pub(super) fn may_listen(thread: u32, port: u16) -> bool {
     is_capable(thread, CAP_NET_BIND_SERVICE) && capabilities_apply(thread).unwrap_or(false)
 }
 
-/// Whether the capabilities of `thread` apply in the current network namespace. They apply only if the user
-/// namespace of `thread` owns that network namespace, or is an ancestor of its owner. The check is needed
-/// because any user can gain all capabilities in a new user namespace.
+/// Whether the capabilities of `thread` apply in the current network namespace. The check is needed because
+/// any user can gain all capabilities in a new user namespace.
+///
+/// Each network namespace is owned by a user namespace. The capabilities apply only if `thread` is in that
+/// user namespace or in one of its ancestors.
 fn capabilities_apply(thread: u32) -> io::Result<bool> {
     let wanted = identity(&File::open(format!("/proc/{thread}/ns/user"))?)?;
     let mut namespace = related_namespace(&File::open("/proc/thread-self/ns/net")?, NS_GET_USERNS)?;

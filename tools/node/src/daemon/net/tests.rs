@@ -24,7 +24,7 @@ enum Recorded {
 }
 
 /// Sends socket events to the test over a channel. If the second field is set, received bytes are echoed to
-/// the peer instead. Each echo is queued before the next read, as the monitor's replies are.
+/// the peer instead. Like a reply from the monitor, each echo is queued before the next read.
 struct Recorder(Sender<Recorded>, std::sync::OnceLock<Arc<Jobs>>);
 
 impl NetEvents for Recorder {

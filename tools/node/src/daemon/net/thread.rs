@@ -143,8 +143,8 @@ impl NetThread {
                 }
             }
             Job::StopListening => {
-                // Shut the listening socket down again. The monitor did so when it queued this job, but an
-                // earlier job may have bound a new socket since then.
+                // The monitor already shut the socket down when it queued this job. Repeat that, because a
+                // `Listen` job ahead of this one may have bound a new socket since.
                 self.listening.shut_down();
                 self.listener = None;
                 netns::leave();
@@ -212,8 +212,8 @@ impl NetThread {
         Ok(epoll::modify(&self.epoll, &**listener, epoll::EventData::new_u64(LISTENER_TOKEN), interest)?)
     }
 
-    /// Resumes accepting once the pause is over. Called before each epoll wait, because with busy connections
-    /// that wait may never time out.
+    /// Resumes accepting once the pause is over. Called before each epoll wait, and not only after a timeout,
+    /// because busy connections can keep epoll from ever timing out.
     fn resume_accepting_if_due(&mut self) -> io::Result<()> {
         if self.accept_paused_until.take_if(|until| *until <= Instant::now()).is_some() {
             self.watch_listener(true)?;

@@ -48,8 +48,8 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Expose exactly the files that mainline kernels have. Those kernels offer no choice of heartbeat
-    /// method.
+    /// Expose exactly the files that mainline kernels have. The heartbeat method then cannot be selected,
+    /// because those kernels have no file for it.
     #[must_use]
     pub fn mainline(mut self) -> Self {
         self.mainline = true;
@@ -163,9 +163,9 @@ impl Builder {
         self
     }
 
-    /// Also log each call on the trees with its caller, result and duration, so that [`log`](Self::log) and
-    /// [`observe`](Self::observe) show everything that a program does to them. The exception is stat(2),
-    /// which the kernel often answers from its cache.
+    /// Also log each call on the trees with its caller, result and duration. [`log`](Self::log) and
+    /// [`observe`](Self::observe) then show how a program uses the trees. The exception is stat(2), which the
+    /// kernel often answers from its cache.
     #[must_use]
     pub fn trace(mut self, trace: bool) -> Self {
         self.monitor.trace = trace;
@@ -186,8 +186,8 @@ impl Builder {
         self
     }
 
-    /// Let [`Node::set_faults`] and clients of the control socket change the simulated faults while the node runs. Its
-    /// disks are then accessed by threads, not through io_uring.
+    /// Let [`Node::set_faults`] and clients of the control socket change the simulated faults while the node
+    /// runs. The node then does its disk I/O with threads instead of io_uring.
     #[must_use]
     pub fn changeable_faults(mut self, changeable: bool) -> Self {
         self.monitor.disks.changeable = changeable;
@@ -225,9 +225,11 @@ impl Builder {
         self
     }
 
-    /// Declare that only nodes on this node's [`clock`](Self::clock) can use its network or its loop devices,
-    /// as in a lab or a sandbox. With `network`, the node accepts any address. With `loop_devices`, it
-    /// accepts loop devices.
+    /// Lift the restrictions of a fast [`clock`](Self::clock). With `network`, the node accepts any address.
+    /// With `loop_devices`, it accepts loop devices.
+    ///
+    /// The caller guarantees that only nodes on the same clock can use the network or the loop devices, as in
+    /// a lab or a sandbox.
     #[doc(hidden)]
     #[must_use]
     pub fn private(mut self, network: bool, loop_devices: bool) -> Self {

@@ -1,7 +1,7 @@
 //! Builds the reply to `status`, as a typed value or a JSON line. The reply describes the cluster stack, its
-//! disks and its log. Its size depends only on the number of regions and of the nodes in each.
+//! disks and its log. Its size depends only on how many regions there are and how many nodes each region has.
 //!
-//! To hold the monitor's lock only briefly, the engine's state is read in several parts, and the JSON is
+//! The monitor's lock is held only briefly. The engine's state is read in several parts, and the JSON is
 //! serialized outside the lock. Each part is internally consistent.
 
 mod regions;
@@ -159,7 +159,7 @@ fn peer(peer: &PeerStatus, cluster: Option<&protocol::Cluster>, now: Now) -> Pee
     })
 }
 
-/// A warning about a connection that is lost, or has been silent for half of the idle timeout.
+/// Returns a warning if the connection is lost, or has been silent for more than half of the idle timeout.
 fn warning(peer: &PeerStatus, idle: Option<Duration>, silent: Option<Duration>) -> Option<String> {
     match peer.phase {
         PeerPhase::Silent | PeerPhase::Connected => {

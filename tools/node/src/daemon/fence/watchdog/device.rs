@@ -67,8 +67,9 @@ impl Device {
         if let Some(why) = timeouts.range().unsuitable_reason(write_timeout) {
             return Err(why);
         }
-        // Test that the device can be armed and disarmed. With some drivers, setting the timeout already
-        // starts the device, but the kernel can stop it only after it has been armed explicitly.
+        // Test that the device can be armed and disarmed. This also stops a device that is already running,
+        // because some drivers start the device when its timeout is set. The kernel can stop such a device
+        // only after an explicit `arm`.
         let longest = timeouts.longest().seconds;
         let result =
             watchdog.set_timeout(longest).and_then(|_| watchdog.arm()).and_then(|()| watchdog.disarm());
@@ -88,9 +89,9 @@ impl Device {
         self.armed.is_some()
     }
 
-    /// Pings the device, and arms it if necessary, so that the host reboots within `time` unless there is
-    /// another ping. Returns the actual time until the reboot, or `None` if the device's timeout is
-    /// unchanged.
+    /// Pings the device, and arms it if necessary. Without another ping, the host then reboots within `time`.
+    ///
+    /// If the device got a new timeout, returns the actual time until the reboot. Otherwise returns `None`.
     pub(super) fn ping(&mut self, time: Duration) -> Result<Option<Duration>, Errno> {
         let timeout = self.timeouts.within(time);
         if self.armed == Some(timeout) {
@@ -167,8 +168,8 @@ impl Drop for WatchdogFile {
             return;
         }
         let _ = self.disarm();
-        // In case disarming failed, also use the watchdog's magic close feature: closing the device after
-        // writing `V` disarms it.
+        // In case `disarm` failed, also use the magic close feature. After a write of `V`, close(2) disarms
+        // the device.
         let _ = rustix::io::write(&self.0, b"V");
     }
 }

@@ -20,8 +20,8 @@ const ALARM_ONLY: u32 = 0x400;
 pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
     let numbers = (major(device), minor(device));
     let sysfs_dir = PathBuf::from(format!("/sys/dev/char/{}:{}", numbers.0, numbers.1));
-    // The legacy `/dev/watchdog` can belong to one of several drivers, which cannot be told apart without
-    // opening it. So all of those drivers must allow disarming.
+    // The legacy `/dev/watchdog` can belong to one of several drivers. Only opening the device would reveal
+    // which one, so every candidate must allow disarming.
     let settings: Vec<PathBuf> = if is_watchdog(&sysfs_dir) {
         vec![sysfs_dir.join("nowayout")]
     } else if numbers == LEGACY_DEVICE_NUMBER {
@@ -48,7 +48,8 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a driver with this identity and these options reboots the host if this process dies.
+/// Checks that the driver would reboot the host if the daemon died. `identity` and `options` are the values
+/// that the driver reports.
 pub(super) fn can_reboot(identity: &str, options: u32) -> Result<(), String> {
     if identity == IPMI_IDENTITY {
         // This driver reports no option flags, but supports all required features.

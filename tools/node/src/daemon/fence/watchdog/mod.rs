@@ -1,10 +1,11 @@
-//! The `watchdog` fence action, which stops pinging a watchdog device so that it reboots the host. Unlike the
-//! other actions, it also works if this process is killed, stopped or hung.
+//! The `watchdog` fence action, which stops pinging a watchdog device so that the device reboots the host.
+//! Unlike the other actions, this one also works if the process is killed, stopped or hung.
 //!
-//! One thread periodically checks whether the heartbeat writes succeed (see `ping_policy`). It must take the
-//! monitor's lock for that, at the priority of the heartbeat threads. A stuck monitor or an overloaded host
-//! therefore also leads to a reboot. Each node needs its own device, because the kernel lets a watchdog be
-//! opened only once.
+//! One thread periodically checks that the heartbeat writes succeed (see `ping_policy`). The check takes the
+//! monitor's lock, and the thread has the same priority as the heartbeat threads. A stuck monitor or an
+//! overloaded host therefore stops the pings too.
+//!
+//! Each node needs its own device, because the kernel lets a watchdog be opened only once.
 
 mod device;
 mod driver_checks;
@@ -97,9 +98,11 @@ impl Watchdog {
         Ok(())
     }
 
-    /// Disarms and closes the device after the node has stopped without a fence. If the stop was not clean,
-    /// the device stays armed, because writes that are stuck on a hung disk must not complete after the other
-    /// nodes have declared this node dead.
+    /// Disarms and closes the device after the node has stopped without a fence.
+    ///
+    /// After an unclean stop, the device stays armed and reboots the host. The reboot discards writes that
+    /// are stuck on a hung disk. Those writes must not complete after the other nodes have declared this node
+    /// dead.
     pub(crate) fn close(&self, clean: bool) {
         let _ = self.commands.try_send(if clean { Command::CleanStop } else { Command::UncleanStop });
         if let Some(thread) = self.thread.lock().take() {

@@ -1,42 +1,43 @@
 //! Decides when to ping the watchdog and with which timeout. The logic is pure and needs no device.
 //!
-//! The host must start to reboot before the other nodes declare this node dead. They do so one heartbeat
-//! period after its write timeout at the earliest (the time `Good::dead`). The policy must meet that deadline
+//! The host must start to reboot before the other nodes declare this node dead. The earliest time for that is
+//! `Good::dead`, one heartbeat period after this node's write timeout. The policy must meet this deadline
 //! whatever happens to this process between two polls:
 //!
 //! - If the process stalls (stopped, hung or starved of CPU), the device reboots the host one timeout after
 //!   the last ping.
 //! - If the process is killed, the kernel closes the device. The close counts as one more ping and restarts
-//!   the timeout. Each timeout is therefore short enough even for a kill just before the next poll
-//!   ([`MAX_PING_DELAY`]).
-//! - If the process stalls and is then killed, the timeout runs twice. It is therefore set to half of the
-//!   remaining time, if the device supports that.
+//!   the timeout. The policy reserves [`MAX_PING_DELAY`] for this, which covers a kill just before the next
+//!   poll.
+//! - If the process stalls and is then killed, the timeout runs twice. The timeout is therefore set to half
+//!   of the remaining time, if the device supports that.
 //! - If the node self-fences, the device gets its shortest timeout, so that the host reboots as soon as
 //!   possible.
 //!
 //! Right after a successful heartbeat, the [normal](RebootRange::normal_timeout) timeout is used. One second
 //! later, the timeout starts to shrink, until the next heartbeat succeeds.
 //!
-//! If the device's shortest timeout exceeds one second, there is a point before the write timeout at which
-//! another ping would keep the host alive for too long. The node self-fences at that point.
+//! If the device's shortest timeout exceeds one second, the node may have to self-fence before its write
+//! timeout. It does so as soon as another ping would keep the host alive for too long.
 
 use std::time::Duration;
 
 use uo2cb_core::{Beats, Instant};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum time from a poll to the final ping, which the kernel issues when the process exits.
+/// Maximum time from a poll until the process has exited. The exit closes the device, which counts as one
+/// last ping.
 pub(super) const MAX_PING_DELAY: Duration = Duration::from_secs(1);
 /// Extra safety margin for a device whose shortest timeout exceeds [`MIN_USEFUL_TIMEOUT`]. The margin allows
-/// for a busy host, which takes longer to terminate the process. It costs little, because with such a device
-/// the node must self-fence before its write timeout anyway.
+/// for a busy host, which takes longer to terminate the process. Such a device already forces the node to
+/// self-fence early, so the margin costs little.
 const SLOW_DEVICE_MARGIN: Duration = Duration::from_secs(1);
-/// The longest timeout that is used. A node that has stalled for so long will not recover.
+/// The upper limit for the watchdog timeout. A node that has stalled for this long will not recover.
 pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// With a timeout shorter than this, every brief stall would reboot the host.
 const MIN_USEFUL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The shortest and longest time from a ping to the reboot that a device supports.
+/// The range of a device's timeouts, measured as the time from a ping to the reboot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RebootRange {
     pub(super) shortest: Duration,
@@ -52,8 +53,8 @@ impl RebootRange {
                 "the watchdog's maximum timeout is {longest} s, but at least {required} s is required"
             ));
         }
-        // The shortest timeout must fit twice into the write timeout, because it runs twice if the process
-        // stalls and is then killed.
+        // The shortest timeout must fit twice into the write timeout. A stalled process may be killed just
+        // before the watchdog fires, and the kill restarts the timeout.
         (self.shortest > write_timeout / 2).then(|| {
             let (shortest, half) = (seconds(self.shortest), seconds(write_timeout / 2));
             format!(
@@ -68,9 +69,10 @@ impl RebootRange {
         if self.shortest > MIN_USEFUL_TIMEOUT { self.shortest + SLOW_DEVICE_MARGIN } else { self.shortest }
     }
 
-    /// The watchdog timeout while heartbeats succeed: half of the heartbeat write timeout. The watchdog
-    /// timeout may have to elapse twice, because the kernel pings the device once more when the process dies.
-    /// A shorter timeout would let a brief stall reboot the host.
+    /// The watchdog timeout while heartbeats succeed: half of the heartbeat write timeout.
+    ///
+    /// A longer timeout could reboot the host too late, because the kernel restarts the timeout when the
+    /// process dies. A shorter timeout would let a brief stall reboot the host.
     pub(super) fn normal_timeout(self, write_timeout: Duration) -> Duration {
         (write_timeout / 2).min(MAX_TIMEOUT).min(self.longest).max(self.shortest)
     }
@@ -86,7 +88,8 @@ pub(super) enum Step {
     StopPinging,
     /// Self-fence now, because after any further delay the device would reboot the host too late.
     FenceNow,
-    /// Self-fence now, because the device can never reboot the host in time with this write timeout.
+    /// Self-fence now, because the device is too slow for the node's write timeout. The field is that write
+    /// timeout.
     Unsuitable(Duration),
 }
 
@@ -151,8 +154,8 @@ mod tests {
         assert_eq!(SOFT.normal_timeout(Duration::MAX), MAX_TIMEOUT);
     }
 
-    /// Simulates a hung disk with several devices, and with the process killed after any poll. The host must
-    /// start to reboot before the other nodes declare the node dead.
+    /// Simulates a hung disk, once for each of several watchdog devices. The process may be killed after any
+    /// poll. The host must start to reboot before the other nodes declare the node dead.
     #[test]
     fn host_reboots_before_peers_declare_the_node_dead() {
         for (dead_threshold, shortest) in
@@ -178,7 +181,7 @@ mod tests {
                 }
                 now += POLL_INTERVAL;
             };
-            // After a fence, the device has its shortest timeout, which starts when the process exits.
+            // A fence sets the device to its shortest timeout. The exit of the process restarts that timeout.
             let exit = fence + Duration::from_millis(500);
             assert!(exit + range.shortest <= dead, "{case}: {fence:?}");
             // The node must not be fenced much earlier than without a watchdog.
@@ -187,14 +190,14 @@ mod tests {
         }
     }
 
-    /// When the process is killed, the kernel closes the device, and the close counts as a ping. In the worst
-    /// case, this happens just before the timeout would have expired.
+    /// When the process is killed, the kernel closes the device, and the close restarts the timeout. This
+    /// test assumes the worst case: the kill comes just before the timeout expires.
     #[test]
     fn host_reboots_in_time_if_the_process_is_stopped_and_then_killed() {
         for dead_threshold in [3, 7, 31, 61] {
             let (beats, _, dead) = good(dead_threshold);
-            // Stop the process just before the next regular heartbeat, and at two times when a heartbeat is
-            // overdue.
+            // The first stop is just before the next regular heartbeat. The other two are while a heartbeat
+            // is overdue.
             for stopped in [Duration::from_secs(2), dead / 2, dead - 2 * SOFT.shortest - MAX_PING_DELAY] {
                 let Step::Ping(reboot) = step(beats, at(stopped), SOFT) else {
                     panic!("{dead_threshold}: {stopped:?}")

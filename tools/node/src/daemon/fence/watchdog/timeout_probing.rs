@@ -18,9 +18,8 @@ pub(super) struct Timeout {
 /// The real time until the reboot for each nominal second of a device's timeout.
 fn real_second(identity: &str) -> Duration {
     Duration::from_millis(match identity {
-        // The TCO timer of Intel chipsets reboots the host when it expires for the second time. The first
-        // expiry only notifies the firmware, which may ignore it. `wdat_wdt` drives the same timer through an
-        // ACPI table.
+        // The TCO timer of Intel chipsets must expire twice before it reboots the host. The first expiry only
+        // notifies the firmware, which may ignore it. `wdat_wdt` drives the same timer through an ACPI table.
         "iTCO_wdt" | "wdat_wdt" => 2000,
         // softdog uses the kernel's clock.
         "Software Watchdog" => 1000,
