@@ -39,8 +39,8 @@ pub enum Error {
     Link(PathBuf, PathBuf, u32),
     /// The mount point was replaced by something else while a tree was being mounted on it.
     Replaced(PathBuf),
-    /// Two directories were given for the same view. Mounting a view twice is now allowed, so this error is
-    /// never returned.
+    /// No longer returned, because a view may now be mounted twice. This error meant that two directories
+    /// were given for the same view.
     SameView(View),
     /// The same directory was given for two views.
     SameMountPoint(PathBuf),

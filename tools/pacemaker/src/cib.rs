@@ -7,8 +7,8 @@ use std::collections::HashMap;
 
 use roxmltree::{Document, Node, NodeId};
 
-/// Cluster properties that Pacemaker 3.0.2 renamed, as pairs of the old name (which all versions accept) and the
-/// new name.
+/// The cluster properties that Pacemaker 3.0.2 renamed, as `(old name, new name)`. All versions accept the
+/// old names.
 pub(crate) const RENAMED_PROPERTIES: [(&str, &str); 6] = [
     ("stonith-enabled", "fencing-enabled"),
     ("stonith-action", "fencing-action"),
@@ -116,8 +116,8 @@ impl<'input> Cib<'input> {
         config.map(|config| self.nvpairs(config, "cluster_property_set", name)).unwrap_or_default()
     }
 
-    /// Returns the settings of a cluster property, given its old name. If the CIB uses the property's new name
-    /// and the cluster's Pacemaker knows that name, returns those settings instead.
+    /// Returns the settings of a cluster property. For a renamed property, `name` is the old name. Settings
+    /// under the new name take precedence, provided that the cluster's Pacemaker knows the new name.
     pub(crate) fn properties(&self, name: &str) -> Vec<Setting<'_>> {
         let new = RENAMED_PROPERTIES.iter().find(|(old, _)| *old == name && self.knows_new_names());
         let renamed = new.map(|(_, new)| self.named_properties(new)).filter(|all| !all.is_empty());

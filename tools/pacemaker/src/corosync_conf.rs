@@ -21,8 +21,8 @@ pub(crate) enum Entry {
 impl Section {
     /// Parses a whole file. Only the syntax is checked; Corosync validates the values.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        // `inner` is the section being parsed. `outer` is a stack with one entry per open brace. Each entry
-        // holds the enclosing section, and the name and line number of the section that the brace opened.
+        // `inner` is the section being parsed. Each opening brace pushes an entry on the stack `outer`. The
+        // entry holds the enclosing section, the new section's name, and the brace's line number.
         let (mut outer, mut inner) = (Vec::<(Self, &str, usize)>::new(), Self::default());
         for (line, number) in text.lines().map(str::trim).zip(1..) {
             let syntax_error = |why| Err(format!("line {number}: {why}; Corosync would not start"));
@@ -72,8 +72,8 @@ impl Section {
         self.sections("nodelist").flat_map(|list| list.sections("node")).collect()
     }
 
-    /// Returns the value and line number at a space-separated path such as `quorum two_node`. The last
-    /// occurrence takes precedence.
+    /// Returns the value and line number of a setting. `path` lists the sections and the key, as in `quorum
+    /// two_node`. If the setting occurs several times, the last one wins.
     pub(crate) fn find(&self, path: &str) -> Option<(&str, usize)> {
         let (first, rest) = path.split_once(' ').unwrap_or((path, ""));
         self.0.iter().rev().filter(|(name, _)| name == first).find_map(|(_, entry)| match entry {

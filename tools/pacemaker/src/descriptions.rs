@@ -130,9 +130,9 @@ impl ClusterModel {
         abbreviate(names)
     }
 
-    /// Builds a sentence such as `web may not run, and db may not be promoted`. `predicates[0]` follows the
-    /// started roles, and `predicates[1]` the promoted roles. A resource with both roles is listed only as
-    /// started.
+    /// Builds a sentence such as `web may not run, and db may not be promoted`. The started roles get the
+    /// text `predicates[0]`, and the promoted roles get `predicates[1]`. A resource with both roles is listed
+    /// only as started.
     pub(crate) fn describe_roles(&self, roles: &[Role], predicates: [&str; 2]) -> String {
         let (started, mut promoted): (Vec<Role>, Vec<Role>) = roles.iter().partition(|role| !role.promoted);
         promoted.retain(|role| !started.contains(&Role { promoted: false, ..*role }));
@@ -141,8 +141,8 @@ impl ClusterModel {
         clauses.collect::<Vec<_>>().join(", and ")
     }
 
-    /// Explains why roles do not run, in one sentence per reason. If `intended` is false, only the roles with
-    /// `Exemption::Untestable` are covered. If it is true, only the other roles are.
+    /// Explains why roles do not run, in one sentence per reason. If `intended` is true, covers the roles
+    /// that are stopped on purpose. If it is false, covers the roles with `Exemption::Untestable`.
     pub(crate) fn describe_exemptions(
         &self,
         exemptions: &BTreeMap<Role, Exemption>,

@@ -2,28 +2,31 @@
 //!
 //! Sources:
 //!
-//! - Agents named `fence_*`: their metadata in `tests/data/metadata` of fence-agents 4.17. An agent with `list`
-//!   and a required `plug` has ports, one with `port_as_ip` is a BMC, and one with an automatic `on` but no
-//!   `reboot` cuts off storage. `lib/fencing.py.py` rejects a `delay` that is not an integer.
+//! - Agents named `fence_*`: their metadata in `tests/data/metadata` of fence-agents 4.17.
+//!   `lib/fencing.py.py` rejects a `delay` that is not an integer. The metadata decides the kind:
+//!   - `Ports` if the agent has a `list` action and requires the `plug` parameter.
+//!   - `Bmc` if the agent has the `port_as_ip` parameter.
+//!   - Storage fencing if the agent has an automatic `on` action and no `reboot` action.
 //! - `fence_xvm` and `fence_virt`: `agents/virt/client/options.c` of fence-agents, which reads `delay` with atoi(3).
-//! - All others: the plugins of cluster-glue 1.0.12, and `agent/sbd.in` of sbd 1.5. Their `getconfignames` output
-//!   has no `delay`.
+//! - All others: the plugins of cluster-glue 1.0.12, and `agent/sbd.in` of sbd 1.5. Their `getconfignames`
+//!   output has no `delay`.
 
 /// What a fence device does to its target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum FenceKind {
-    /// A management controller that switches the one machine at its address. It loses power together with
-    /// that machine.
+    /// A management controller that controls the power of a single machine. If the machine loses power, so
+    /// does the controller.
     Bmc,
-    /// A PDU, blade chassis, hypervisor or cloud API that switches the machine on the requested port.
+    /// A PDU, blade chassis, hypervisor or cloud API that controls the power of several machines. The port in
+    /// the request selects the machine.
     Ports,
     /// A message on a shared disk makes the target's sbd daemon reset the target.
     SbdDisk,
     /// A SAN switch disables the target's port. The target keeps running, and can still fence other nodes
     /// through the switch.
     Fabric,
-    /// The target's SCSI registration is removed. The target keeps running, but can no longer remove the
-    /// registrations of other nodes.
+    /// The target's SCSI registration is removed. The target keeps running. Without its registration, it
+    /// cannot fence other nodes by removing theirs.
     Reservation,
     /// Succeeds only if the target is writing a crash dump.
     Kdump,
@@ -55,8 +58,8 @@ pub(crate) enum DelayParameter {
 use DelayParameter::{Ignored, Integer, LeadingDigits};
 use FenceKind::{Bmc, Dummy, Fabric, Kdump, Manual, Ping, Ports, Reservation, SbdDisk, Watchdog};
 
-/// The columns are the kind, the treatment of `delay`, a name prefix, and the agents' names without that
-/// prefix.
+/// The known agents. Each row has a kind, a treatment of `delay`, a common name prefix, and a list of agent
+/// names without that prefix.
 const AGENTS: [(FenceKind, DelayParameter, &str, &str); 18] = [
     (
         Bmc,
@@ -120,9 +123,9 @@ impl FenceAgent {
         !self.name.starts_with("fence_")
     }
 
-    /// The actions in the agent's metadata, other than `monitor` and `metadata`. They decide how Pacemaker
-    /// finds the device's targets, and whether it unfences nodes. Flags follow an action after colons, as in
-    /// `on:automatic`.
+    /// The actions in the agent's metadata, other than `monitor` and `metadata`. The actions decide how
+    /// Pacemaker finds the device's targets, and whether it unfences nodes. An action's flags are appended
+    /// with colons, as in `on:automatic`.
     pub(crate) fn actions(&self) -> &'static str {
         match self.kind {
             _ if self.is_plugin() => "on off reboot list status",
@@ -135,7 +138,7 @@ impl FenceAgent {
         }
     }
 
-    /// Returns the delay in seconds for this value of `delay`, or `None` if the agent rejects the value.
+    /// Parses the agent's `delay` parameter into seconds. Returns `None` if the agent would reject `value`.
     pub(crate) fn parse_delay(&self, value: &str) -> Option<u32> {
         let value = value.trim();
         match self.delay {

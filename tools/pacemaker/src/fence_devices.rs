@@ -28,8 +28,8 @@ pub(crate) struct FenceDevice {
 pub(crate) struct Target {
     /// The lowest fencing level that contains the device, if any.
     pub(crate) level: Option<i64>,
-    /// Set if Pacemaker's use of the device for this node depends on fencing levels that select nodes by
-    /// pattern or attribute. This module does not evaluate such levels.
+    /// True if it is unknown whether Pacemaker uses the device for this node. That is the case if fencing
+    /// levels select nodes by pattern or attribute. This module does not evaluate such levels.
     is_uncertain: bool,
     pub(crate) delay: Delay,
     /// Identifiers of the outlets or machines that the device switches for this node.
@@ -97,8 +97,8 @@ impl FenceDevice {
         self.targets.values().any(|target| target.delay.random > 0.0)
     }
 
-    /// The names that the agent prints for its `list` action on the node `on`. A device with ports is assumed
-    /// to know each node by its name or by its entry in `pcmk_host_map`.
+    /// The names that the agent prints for its `list` action. `on` is the node that runs the agent. A device
+    /// with ports is assumed to know each node by its name or by its entry in `pcmk_host_map`.
     pub(crate) fn listed_names<'a>(&'a self, on: usize, nodes: &'a [String]) -> Vec<&'a str> {
         match self.first_parameter(on, &PLUGIN_HOST_LISTS).filter(|_| self.agent.is_plugin()) {
             Some(list) => entries(list).into_iter().map(|(name, _)| name).collect(),
@@ -115,8 +115,8 @@ impl FenceDevice {
         mapped.filter(|ports| !ports.is_empty()).unwrap_or_else(|| vec![node])
     }
 
-    /// Whether the fencer on the node `on` considers the device able to fence `node`. See `pcmk_host_check` in
-    /// pacemaker-fenced(7).
+    /// Whether the fencer considers the device able to fence `node`. `on` is the node where the fencer runs.
+    /// See `pcmk_host_check` in pacemaker-fenced(7).
     pub(crate) fn is_eligible(&self, on: usize, node: &str, nodes: &[String]) -> bool {
         let lists = ["pcmk_host_list", "pcmk_host_map"];
         let check = match self.parameter(on, "pcmk_host_check") {
@@ -146,8 +146,8 @@ impl FenceDevice {
         Delay { fixed: base.min(max) + f64::from(agent), random: (max - base).max(0.0) }
     }
 
-    /// Identifies what the device switches when the node `on` asks it to fence `node`. Two devices with the same
-    /// address are the same hardware.
+    /// Identifies the outlets or machines that the device switches to fence `node`. `on` is the node that
+    /// runs the agent. Two devices with the same address are the same hardware.
     fn outlets(&self, on: usize, node: &str) -> Vec<String> {
         let address = self.first_parameter(on, &["ip", "ipaddr"]);
         let fixed = self
@@ -157,7 +157,8 @@ impl FenceDevice {
         let ports = match (self.kind(), fixed) {
             _ if !self.can_fence() => Vec::new(),
             (_, Some(fixed)) => fixed.split(',').collect(),
-            // Without an address of its own, a BMC agent uses the port as the address.
+            // A BMC has no ports. The exception is an agent without an address parameter: it takes the BMC's
+            // address from the port in `pcmk_host_map`. The next arm handles that case.
             (FenceKind::Bmc, None) if address.is_some() || !is_mapped => vec![""],
             (_, None) => self.ports(on, node),
         };

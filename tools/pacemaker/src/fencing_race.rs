@@ -34,14 +34,15 @@ impl FencingRace {
             |node| devices_for(devices, node).into_iter().map(move |device| device.targets[&node].delay);
         let has_arbiter =
             devices.iter().any(|device| matches!(device.kind(), FenceKind::Ping | FenceKind::Reservation));
-        // Only each node's first device may have a delay. Depending on the fencing levels, the delays of
-        // further devices might be added to it.
+        // The race is predictable only if no device after a node's first one has a delay. Depending on the
+        // fencing levels, such a delay might be added to the first device's delay.
         let has_further_delay = |node| delays(node).skip(1).any(|delay| delay != Delay::default());
         let depends_only_on_delays = !has_arbiter && !has_further_delay(0) && !has_further_delay(1);
         Some(Self { delays: [delays(0).next()?, delays(1).next()?], depends_only_on_delays })
     }
 
-    /// Whether both nodes are bound to be fenced, given the seconds that are added to each node's fixed delay.
+    /// Whether both nodes are certain to be fenced. `added` holds each node's extra delay in seconds, on top
+    /// of its fixed delay.
     pub fn is_certain(&self, added: [f64; 2]) -> bool {
         self.depends_only_on_delays
             && (self.delays[0].fixed + added[0] - self.delays[1].fixed - added[1]).abs() < POWER_OFF_SECS

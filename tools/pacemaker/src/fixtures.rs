@@ -43,7 +43,7 @@ pub(crate) fn parameters(settings: &str) -> Parameters {
     pairs.map(|(name, value)| (name.into(), value.into())).collect()
 }
 
-/// Returns a fence device that all nodes of a cluster with the nodes a, b and c may use.
+/// Returns a fence device for a cluster with the nodes a, b and c. All three nodes may use the device.
 pub(crate) fn device(name: &str, agent: &str, settings: &str) -> FenceDevice {
     let (name, agent, parameters) = (name.into(), FenceAgent::new(agent), vec![parameters(settings); 3]);
     let mut devices =

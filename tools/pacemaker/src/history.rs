@@ -24,8 +24,8 @@ pub enum Event {
     },
     /// `ended PROGRAM [STATUS]`: Corosync or Pacemaker has exited.
     DaemonExited {
-        /// True if Pacemaker will not be restarted. It exits in this way when it learns that its node was
-        /// fenced.
+        /// True if Pacemaker exited with status 100 and will not be restarted. Pacemaker uses that status
+        /// when it learns that its node was fenced.
         is_permanent: bool,
     },
     /// `up RESOURCE`

@@ -41,7 +41,8 @@ pub struct ClusterFiles {
 }
 
 impl ClusterFiles {
-    /// Reads and parses both files. Converts the output of `crm configure show` if crmsh is installed.
+    /// Reads and parses both files. If crmsh is installed, the file `cib` may also hold the output of `crm
+    /// configure show`, which is converted to XML.
     pub fn read(corosync: &Path, cib: &Path, tools: &Tools) -> Result<Self, CommandError> {
         let (text, conf) = (read_text(cib)?, read_text(corosync)?);
         let is_statement =
@@ -127,7 +128,8 @@ impl ClusterFiles {
     }
 }
 
-/// Finds the line of crmsh text from which an element of the converted CIB was made.
+/// Returns the number of the line in the crmsh `text` that defines `node`. `node` is an element of the CIB
+/// that crmsh generated from that text.
 fn crmsh_line(text: &str, node: Node<'_, '_>) -> Option<usize> {
     let lines: Vec<_> = text.lines().collect();
     // A statement begins with a keyword, followed by the ID of the element that it defines.
@@ -162,8 +164,8 @@ fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
     if rest.is_empty() {
         return Err(wrong_format_message(text, path));
     }
-    // Drop the XML declaration, because it may name another encoding and the text is now UTF-8. Drop the
-    // comments around the root element too, so that a tag in a comment is not mistaken for the root's.
+    // Drop the XML declaration, because it may name another encoding and the text is now UTF-8. Also drop the
+    // comments around the root element. A tag inside a comment could be mistaken for the root tag.
     let mut body = rest;
     while let Some((_, close)) =
         [("<?xml", "?>"), ("<!--", "-->")].iter().find(|(open, _)| body.trim_start().starts_with(open))
@@ -181,7 +183,8 @@ fn extract_cib(text: &str, path: &Path) -> Result<String, String> {
     })
 }
 
-/// Returns the offset after the first `end_tag` that is not in a comment, or the length of `text`.
+/// Returns the offset just after the first `end_tag` outside comments. Returns the length of `text` if there
+/// is no such tag.
 fn end_of(text: &str, end_tag: &str) -> usize {
     let mut offset = 0;
     while let Some(start) = text[offset..].find('<').map(|found| offset + found) {

@@ -1,7 +1,8 @@
-//! Prepares a normalized CIB for the lab's nodes, whose mock agents are installed under the real agents' names.
+//! Prepares a normalized CIB for the lab's nodes.
 //!
-//! Only OCF and fence agents can be replaced that way. A resource of another class, such as `systemd:nginx`,
-//! becomes `ocf:lab-systemd:nginx`, and the rules that select resources by class are adjusted.
+//! The lab installs mock agents under the names of the real agents. That works only for OCF and fence agents.
+//! A resource of another class becomes an OCF resource: for example, `systemd:nginx` becomes
+//! `ocf:lab-systemd:nginx`. Rules that select resources by class are adjusted to match.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +18,12 @@ use super::xml_edit::{Edits, added_property_id, instance_attributes_xml};
 const LAB_PROPERTIES: [(&str, &str); 2] = [
     // Pacemaker throttles itself under high load, but the host's load says nothing about the real cluster.
     ("load-threshold", "100000%"),
-    // Pacemaker need not wait long for its peers, because a lab node starts it only after Corosync has found
-    // all reachable ones.
+    // Pacemaker need not wait long for its peers. On a lab node, Corosync has already found all reachable
+    // peers when Pacemaker starts.
     ("dc-deadtime", "2s"),
 ];
-/// Cluster properties that apply until all nodes have joined. On a busy host, they ensure that a node that joins
-/// late is not fenced and still gets its resources.
+/// Cluster properties that apply until all nodes have joined. On a busy host, a node may join late. Without
+/// these properties, that node could be fenced or lose its resources to other nodes.
 const FORMATION_PROPERTIES: [(&str, &str); 2] =
     [("startup-fencing", "false"), ("stop-all-resources", "true")];
 
@@ -42,7 +43,7 @@ pub(crate) fn rewrite(text: &str, cib: &Cib<'_>, devices: &[FenceDevice]) -> Str
     edits.set_properties(cib, &LAB_PROPERTIES);
     convert_classes(cib, &mut edits);
     for device in devices.iter().filter(|device| device.agent.kind != FenceKind::Watchdog) {
-        // Pass the device's ID as a parameter, because the fencer does not pass it to the agent.
+        // The mock agent needs the device's ID, which the fencer does not provide. Add the ID as a parameter.
         let mut params = vec![("lab_device", device.name.clone())];
         // The mock agent applies a precomputed delay instead of the random one, so that runs are reproducible.
         params.extend(device.has_random_delay().then(|| ("pcmk_delay_max", "0".to_owned())));
@@ -65,8 +66,8 @@ fn convert_classes(cib: &Cib<'_>, edits: &mut Edits<'_>) {
     let by_class =
         || cib.elements("rsc_expression").filter(|expression| !expression.has_attribute("provider"));
     by_class().filter_map(convert).for_each(drop);
-    // Resources of other classes have now become OCF resources, but must not match an expression for
-    // `class="ocf"`. Replace such an expression with a rule that lists the original OCF providers.
+    // The converted resources now have `class="ocf"`, but must not match expressions that select that class.
+    // Replace each such expression with a rule that matches only the providers of the real OCF resources.
     let real = agents().filter(|one| one.attribute("class") == Some("ocf"));
     let providers: BTreeSet<_> =
         real.filter_map(|one| one.attribute("provider")).chain(["lab-none"]).collect();
@@ -97,7 +98,8 @@ pub struct Formation {
 }
 
 impl Formation {
-    /// Derives the formation CIB from the lab's CIB `text`. `cib` is the parsed form of `text`.
+    /// Applies `FORMATION_PROPERTIES` to the lab's CIB, and builds the commands that undo them. `text` is the
+    /// lab's CIB, and `cib` is its parsed form.
     pub(crate) fn new(text: &str, cib: &Cib<'_>) -> Self {
         let (mut edits, mut restore) = (Edits::new(text), Vec::new());
         edits.set_properties(cib, &FORMATION_PROPERTIES);

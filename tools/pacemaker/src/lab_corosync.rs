@@ -34,8 +34,8 @@ const REMOVED_KEYS: [&str; 9] = [
     "netmtu",
 ];
 /// The key prefixes that are removed when a Corosync 2 configuration is converted to `udpu`. Corosync 3 does
-/// not support these settings with UDP. None of them affects membership when all rings of a node fail
-/// together.
+/// not support these settings with UDP. Removing them does not affect membership, as long as all rings of a
+/// node fail together.
 const COROSYNC_2_KEYS: [&str; 7] =
     ["crypto_", "secauth", "rrp_", "interface", "ring1_addr", "transport", "vsftype"];
 const DEFAULT_SYNC_TIMEOUT_MS: u32 = 30_000;
@@ -93,7 +93,8 @@ impl LabCorosyncConf {
         let members = conf.sections_mut("nodelist").flat_map(|list| list.sections_mut("node"));
         for (member, number) in members.zip(1..) {
             let id = member.value("nodeid").map_or_else(|| number.to_string(), str::to_owned);
-            // The UDP transports derive a missing node ID from the node's address, which differs in the lab.
+            // Set the node ID explicitly. A UDP transport would derive a missing ID from the node's address,
+            // which is different in the lab.
             if is_udp {
                 member.set("nodeid", Some(&id));
             }
@@ -127,15 +128,15 @@ impl LabCorosyncConf {
         let logging = conf.section_or_insert(&["logging"]);
         logging.set("to_stderr", Some("yes"));
         logging.set("to_syslog", Some("no"));
-        // Without root, the node's socket buffers are smaller than Corosync requests.
-        // `allow_knet_handle_fallback` lets Corosync run anyway.
+        // Without root, Corosync cannot get socket buffers as large as it wants. `allow_knet_handle_fallback`
+        // lets Corosync run anyway.
         conf.section_or_insert(&["system"]).set("allow_knet_handle_fallback", Some("yes"));
         network.corosync = conf.text();
         Ok(network)
     }
 
-    /// Assigns a node its lab address on one ring. If the ring is configured with a host name, the name stays
-    /// and /etc/hosts maps it to the lab address, because Pacemaker may use it as the node name.
+    /// Assigns a node its lab address on one ring. A configured host name is kept, because Pacemaker may use
+    /// it as the node name. The lab's /etc/hosts then maps that name to the lab address.
     fn assign_address(&mut self, member: &mut Section, key: &str, number: usize, ring: usize) {
         let Some(configured) = member.value(key) else { return };
         let lab_address = address(number, ring);
@@ -160,7 +161,8 @@ impl LabCorosyncConf {
 /// Whether the cluster uses UDP instead of knet. Corosync 2 has no knet, and defaults to UDP multicast.
 fn uses_udp(conf: &Section) -> bool {
     let is_corosync_2 = || {
-        // knet needs a nodelist with 16-bit node IDs, and with names if there are several rings.
+        // knet needs a nodelist in which each node has a 16-bit ID. With several rings, each node also needs
+        // a name.
         let suits_knet = |member: &&Section| {
             member.value("nodeid").is_some_and(|id| id.parse::<u16>().is_ok())
                 && (member.value("name").is_some() || member.value("ring1_addr").is_none())
@@ -171,7 +173,8 @@ fn uses_udp(conf: &Section) -> bool {
     conf.value("totem transport").map_or_else(is_corosync_2, |transport| transport != "knet")
 }
 
-/// Converts a configuration to UDP unicast as Corosync 3 supports it. Returns descriptions of the changes.
+/// Converts a configuration to UDP unicast, and removes the settings that Corosync 3 does not support with
+/// UDP. Returns descriptions of the changes.
 fn convert_to_udpu(conf: &mut Section) -> Vec<&'static str> {
     let is_set = |key: &str| {
         conf.value(&format!("totem {key}")).is_some_and(|value| !["none", "off"].contains(&value))
@@ -197,8 +200,8 @@ fn add_nodelist(conf: &mut Section, cib: &Cib<'_>) {
     }
 }
 
-/// Returns a node's lab address on a ring. Each ring has its own subnet, and 10.9.1.0 is reserved for the
-/// lab's gateway.
+/// Returns a node's lab address on a ring. Each ring has its own /24 subnet. No ring uses 10.9.1.0/24, which
+/// is reserved for the lab's gateway.
 fn address(number: usize, ring: usize) -> String {
     format!("10.9.{}.{number}", if ring == 0 { 0 } else { 10 + ring })
 }

@@ -89,8 +89,8 @@ impl Resource {
     }
 
     pub(crate) fn limits(&self) -> Service {
-        // Keep the checker from reporting a service that never ran. The verdict finds missing roles itself,
-        // including promoted ones.
+        // With `expected: false`, the checker does not report a service that never ran. The verdict finds
+        // missing roles itself, including promoted ones.
         Service { most: self.max_active, promoted: self.max_promoted, expected: false }
     }
 }
@@ -130,8 +130,8 @@ pub struct ClusterModel {
 }
 
 impl ClusterModel {
-    /// Builds the model with the help of the Pacemaker installation that will run it. Fails if that Pacemaker
-    /// rejects the CIB.
+    /// Builds the model by querying `tools`, the Pacemaker installation that the lab will run. Fails if that
+    /// Pacemaker rejects the CIB.
     pub fn new(files: &ClusterFiles, tools: &Tools) -> Result<Self, CommandError> {
         let (original, mut notes) = (files.parse()?, Vec::new());
         let network = LabCorosyncConf::new(files, &original, &mut notes)?;
@@ -190,8 +190,8 @@ impl ClusterModel {
             let max_promoted = number("promoted_max").or(number("master_max"));
             for (node, attributes) in self.scheduler.attributes.iter_mut().enumerate() {
                 let Some(mut attribute) = on_node(node).attribute() else { continue };
-                // If the agent monitors the network (it has no `inactive` value), assume that it reports the
-                // value that the real cluster has recorded.
+                // Agents that monitor the network are the ones without an `inactive` value. Assume that such
+                // an agent reports the same value in the lab as the real cluster has recorded.
                 let recorded = attributes.remove(&attribute.name).filter(|_| attribute.inactive.is_none());
                 attribute.active = recorded.unwrap_or(attribute.active);
                 self.scheduler.agent_attributes.insert((name.clone(), node), attribute);
@@ -222,8 +222,8 @@ impl ClusterModel {
         Ok(())
     }
 
-    /// Gives each node the promotion scores that the real agents would set. A score that the CIB records is
-    /// used as it is. If the CIB has scores for some nodes but not for another online node, the agent is
+    /// Gives each node the promotion scores that the real agents would set. A score recorded in the CIB is
+    /// used unchanged. An online node may lack a score although other nodes have one. The agent is then
     /// assumed to forbid promotion on that node.
     fn add_promotion_scores(&mut self, cib: &Cib<'_>) {
         let (nodes, attributes) = (&self.scheduler.network.nodes, &mut self.scheduler.attributes);
@@ -272,9 +272,9 @@ impl ClusterModel {
         Ok(())
     }
 
-    /// Groups the resources that must have the same effective value for a setting, so that Pacemaker is asked
-    /// only once per group. `candidates` returns the places in the CIB that could define the value for a
-    /// resource. Resources without any such place are omitted.
+    /// Groups resources that are certain to have the same effective value for a setting. Pacemaker then needs
+    /// to be asked only once per group. For each resource, `candidates` returns the places in the CIB that
+    /// could define the value. Resources without any such place are omitted.
     fn group_by_settings<'a>(
         &self,
         cib: &'a Cib<'a>,
@@ -283,8 +283,8 @@ impl ClusterModel {
         let mut groups = HashMap::<_, Vec<usize>>::new();
         for (index, resource) in self.resources.iter().enumerate() {
             let settings = cib.by_id(&resource.name).map(&candidates).unwrap_or_default();
-            // If a resource has a single setting without a rule, only its value matters. Otherwise resources
-            // must share the same XML elements to be in one group.
+            // Resources with the same key form a group. For a single setting without a rule, the key is just
+            // the value. In all other cases, the key also includes the XML elements of the settings.
             let is_simple = settings.len() == 1 && !settings[0].node.parent().is_some_and(has_rule);
             let key: Vec<_> =
                 settings.iter().map(|one| (one.value, (!is_simple).then(|| one.node.id()))).collect();
@@ -295,7 +295,7 @@ impl ClusterModel {
         groups.into_values().collect()
     }
 
-    /// Asks Pacemaker what runs in the healthy cluster, and why the other roles do not.
+    /// Asks Pacemaker which roles run in the healthy cluster, and why the remaining roles are stopped.
     fn add_placement(&mut self, cib: &Cib<'_>) -> Result<(), CommandError> {
         let placement = self.scheduler.place(&self.files, &BTreeSet::new())?;
         for device in &mut self.devices {
@@ -416,7 +416,7 @@ fn check_agents(files: &ClusterFiles, cib: &Cib<'_>) -> Result<(), CommandError>
     Ok(())
 }
 
-/// Returns a note if the cluster runs another release series of Pacemaker than the check.
+/// Returns a note if the user's cluster and the lab run different release series of Pacemaker.
 fn version_note(cib: &Cib<'_>, tools: &Tools) -> Result<Option<String>, CommandError> {
     let Some([major, minor, _]) = cib.dc_version() else { return Ok(None) };
     let installed = tools.version()?;
@@ -436,8 +436,8 @@ fn node_states<'a>(cib: &'a Cib<'_>, node: &str) -> impl Iterator<Item = Node<'a
     states.filter(move |state| has_uname(*state, node))
 }
 
-/// Returns each node's attributes from the status section, if they can affect the placement. Fail counts and
-/// other records of past events are omitted.
+/// Returns, for each node, the attributes in the status section that can affect the placement. Fail counts
+/// and other records of past events are omitted.
 fn status_attributes(cib: &Cib<'_>, network: &LabCorosyncConf) -> Vec<Parameters> {
     let references = References::new(cib);
     let is_needed = |name: &str| {
@@ -462,8 +462,8 @@ fn granted_tickets(cib: &Cib<'_>) -> Vec<String> {
     states.filter(|state| is(state, "granted") && !is(state, "standby")).map(id).map(String::from).collect()
 }
 
-/// Returns an upper bound for the total of these delay settings. Each setting counts with its largest value,
-/// and the delays are assumed to occur one after another.
+/// Returns an upper bound for the total delay from the settings in `names`. The bound is the sum of each
+/// setting's largest value, as if the delays occurred one after another.
 fn total_delay(cib: &Cib<'_>, names: &[&str]) -> Duration {
     let longest = |name: &&str| {
         let values = cib.config_nodes().filter_map(|node| match node.attribute("name") {

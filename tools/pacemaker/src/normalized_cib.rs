@@ -85,8 +85,8 @@ impl Converter<'_> {
             );
             self.result.notes.push(note);
         }
-        // Add the score that schemas before 4.0 require in every rule. A newer CIB has scores only in
-        // location rules.
+        // Schemas before 4.0 require a score in every rule, but a newer CIB has scores only in location
+        // rules. Add the missing scores.
         let is_scored = |rule: &Node<'_, '_>| {
             ["score", "score-attribute", "id-ref"].iter().any(|key| rule.has_attribute(*key))
         };
@@ -95,8 +95,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Rewrites the settings whose meaning depends on the Pacemaker version. Afterwards, they mean in every
-    /// version what they mean in the user's cluster.
+    /// Rewrites the settings whose meaning depends on the Pacemaker version. Every version then interprets
+    /// them as the user's cluster does.
     fn translate_names(&mut self) {
         let cib = self.cib;
         for (old, new) in RENAMED_PROPERTIES {
@@ -129,8 +129,8 @@ impl Converter<'_> {
         }
     }
 
-    /// Makes the CIB's `nodes` section match Corosync's nodelist, as in a cluster that has run before.
-    /// Without these entries, a node may find no fence device right after startup.
+    /// Makes the CIB's `nodes` section match Corosync's nodelist, as in a cluster that has run before. If the
+    /// section is incomplete, a node can fail to find a fence device right after startup.
     fn sync_nodes(&mut self, network: &LabCorosyncConf) {
         let mut missing: Vec<_> = network.nodes.iter().zip(&network.ids).collect();
         for node in self.cib.nodes() {
@@ -198,8 +198,9 @@ impl Converter<'_> {
             let is_preference = constraint.attribute("score").is_some_and(|score| parse_score(score) >= 0);
             let remote_node = constraint.attribute("node").and_then(|node| remote_nodes.get(node));
             let Some(part) = missing.or(remote_node.filter(|_| is_preference)) else { continue };
-            // Mark the constraint's resources as depending on the removed part. Exempt the resource in
-            // `first` or `with-rsc`, because the dependency runs the other way.
+            // `part` is a removed bundle or remote node. Record that the constraint's resources depend on it.
+            // Skip the resource in `first` or `with-rsc`, because that is the resource on which the others
+            // depend.
             let independent: HashSet<_> =
                 ["first", "with-rsc"].iter().filter_map(|key| constraint.attribute(*key)).collect();
             let dependents = constrained_ids(constraint).filter(|id| !independent.contains(id));

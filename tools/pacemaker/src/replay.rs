@@ -58,8 +58,8 @@ pub struct Replay<'a> {
     pub(crate) fencings: Vec<Fencing>,
     pub(crate) rejected_devices: BTreeSet<usize>,
     pub(crate) unclean: BTreeSet<usize>,
-    /// Whether the cluster stabilized before the fault, during the fault, and after it. `None` if the driver did not
-    /// wait for that.
+    /// Whether the cluster stabilized in each phase: before the fault (0), during it (1) and after it (2). An
+    /// entry is `None` if the driver did not wait for a stable state in that phase.
     pub(crate) stabilized: [Option<bool>; 3],
     pub(crate) noticed: bool,
     pub(crate) has_unexpected_failure: bool,
@@ -119,9 +119,9 @@ impl<'a> Replay<'a> {
         roles
     }
 
-    /// Chooses the node on which to inject a fault. This is normally `planned`. But if the lab's placement
-    /// differs from `crm_simulate`'s and `planned` runs no resource, a node that runs resources is chosen
-    /// instead.
+    /// Chooses the node on which to inject a fault, which is normally `planned`. The lab may have placed the
+    /// resources differently than `crm_simulate` predicted. If that leaves `planned` without resources, a
+    /// node that runs resources is chosen instead.
     pub fn choose_target(&self, planned: usize) -> usize {
         let (all, busy) = (self.model.targets(), self.model.busy_nodes(&self.roles()));
         let rank = all.iter().filter(|node| !busy.contains(node)).position(|node| *node == planned);
@@ -252,7 +252,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Treats the node's resources that need the shared disks as stopped. All others keep running.
+    /// Records that `node` has lost the shared disks. If a resource on the node needs those disks, it now
+    /// counts as stopped. The node's other resources keep running.
     fn fence_storage(&mut self, time: Duration, node: usize) {
         self.storage_fenced.insert(node);
         let mut stopped: Vec<_> = self.checker.active().filter(|(on, ..)| node_index(*on) == node).collect();

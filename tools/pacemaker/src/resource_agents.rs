@@ -9,11 +9,12 @@ use super::scheduler::Parameters;
 
 /// An agent is assumed to write data if its lowercase name contains one of these strings.
 const DATA_AGENTS: &str = "filesystem lvm drbd zfs raid iscsi nfsserver sql maria galera postgres oracle db2 hana redis virtualdomain xen";
-/// An agent is assumed to manage only an IP address or a route if its lowercase name contains one of these
-/// strings.
+/// If an agent's lowercase name contains one of these strings, the agent is assumed to manage just an IP
+/// address or a route.
 const ADDRESS_AGENTS: &str = "ipaddr ipv6addr vip awseip -move- azure-lb";
-/// The file systems that several nodes may mount. Other types may be shared read-only, except for those in
-/// `JOURNALING_FS`, which write even then.
+/// The file systems that several nodes may mount concurrently. Other file systems may be shared only
+/// read-only. Those in `JOURNALING_FS` are unsafe to share, because they write to the disk even when mounted
+/// read-only.
 const SHAREABLE_FS: &str =
     "nfs4 nfs efs aznfs smbfs cifs none gfs2 glusterfs ceph ocfs2 overlay overlayfs tmpfs cvfs lustre";
 const JOURNALING_FS: &str = "ext4 ext4dev ext3 reiserfs reiser4 xfs jfs";
@@ -79,8 +80,8 @@ impl<'a> ResourceAgent<'a> {
         matches!(self.fs_type(), Some("gfs2" | "gfs" | "ocfs2"))
     }
 
-    /// Whether the resource keeps its data on the shared disks. Cutting its node off from them makes it
-    /// harmless.
+    /// Whether the resource keeps its data on the shared disks. Such a resource can do no harm once its node
+    /// is cut off from the disks.
     pub(crate) fn needs_shared_disk(self) -> bool {
         let is_network_fs = self.fs_type().is_some_and(|fs| is_listed(SHAREABLE_FS, fs));
         writes_data(self.name) && !name_matches(self.name, "drbd") && (!is_network_fs || self.is_cluster_fs())

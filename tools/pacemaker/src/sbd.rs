@@ -26,7 +26,7 @@ pub(crate) enum SbdMode {
     /// The node is reset as in `Diskless`, and also if it loses its peer. This mode applies with `two_node`.
     DisklessTwoNode,
     /// A node that loses quorum is not reset. This mode applies if the quorum device's `sync_timeout` exceeds
-    /// the watchdog timeout. sbd then distrusts the quorum, and never regards the cluster as having formed.
+    /// the watchdog timeout. sbd then ignores the reported quorum, so it never regards the cluster as formed.
     DistrustsQuorum,
 }
 

@@ -17,8 +17,8 @@ use super::resource_agents::AgentAttribute;
 use super::tools::{CIB_FILE, Tools, Workspace};
 use super::xml_edit::Edits;
 
-/// The simulation is repeated up to this many times, because a started resource may set a node attribute on
-/// which the placement of another resource depends.
+/// The maximum number of times that the simulation is repeated. A started resource may set a node attribute,
+/// and that attribute may change the placement of another resource.
 const MAX_ATTRIBUTE_ROUNDS: usize = 5;
 
 pub(crate) type Parameters = BTreeMap<String, String>;
@@ -41,7 +41,8 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// Returns the resource and the node of each start, or of each promotion if `promoted` is true.
+    /// Returns a `(resource, node)` pair for each start action. If `promoted` is true, returns the pairs for
+    /// the promote actions instead.
     pub(crate) fn instances(&self, promoted: bool) -> impl Iterator<Item = (&str, usize)> {
         let operation = if promoted { "promote" } else { "start" };
         let actions = self.actions.iter().filter(move |one| one.operation == operation);
@@ -91,7 +92,8 @@ fn parse_score_line(line: &str) -> Option<(&str, &str, i64)> {
 }
 
 impl Scheduler {
-    /// Returns where the resources of `files` run if all nodes except those in `down` are online.
+    /// Returns where Pacemaker places the resources that `files` configures. The nodes in `down` are offline,
+    /// and all others are online.
     pub(crate) fn place(
         &self,
         files: &ClusterFiles,

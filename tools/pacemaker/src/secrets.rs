@@ -1,7 +1,7 @@
-//! Hides the values in a CIB that the lab does not need, because any of them may be a password.
+//! Hides possible passwords in a CIB.
 //!
-//! A value is kept only if Pacemaker itself reads it or a rule refers to it. It does not matter whether its name
-//! suggests a secret.
+//! Any value may be a password, whatever its name. A value is therefore kept only if the lab needs it. The
+//! lab needs the values that Pacemaker itself reads or that a rule refers to.
 
 use std::collections::HashSet;
 
@@ -28,7 +28,8 @@ const META_ATTRIBUTES: &str = "allow-migrate allow-unhealthy-nodes clone-max clo
     maintenance master-max master-node-max migration-threshold multiple-active notify on-fail ordered priority \
     promotable promoted-max promoted-node-max provides record-pending requires resource-stickiness restart-type \
     role start-delay target-role timeout";
-/// The node attributes that Pacemaker reads, apart from those that start with `#` or `master-`.
+/// The node attributes that Pacemaker reads. It also reads those that start with `#` or `master-`, which are
+/// not listed here.
 const NODE_ATTRIBUTES: &str = "maintenance resource-discovery-enabled site-name standby terminate";
 
 fn is_listed(list: &str, name: &str) -> bool {
@@ -73,7 +74,8 @@ impl<'a> References<'a> {
             || self.node_attributes.iter().any(matches_pattern)
     }
 
-    /// Whether the lab needs the value of the nvpair `name` in the attribute set `set` of the element `owner`.
+    /// Whether the lab needs the value of the nvpair `name`. `set` is the tag name of the nvpair's attribute
+    /// set. `owner` is the tag name of that set's parent.
     fn needs(&self, owner: &str, set: &str, name: &str) -> bool {
         match (owner, set) {
             (_, "utilization") => true,

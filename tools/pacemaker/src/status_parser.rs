@@ -39,7 +39,8 @@ pub fn parse_stable_state(output: &str, names: &[String], expected: &BTreeSet<us
     let has_dc =
         document.descendants().any(|one| one.has_tag_name("current_dc") && is(&one, "present", "true"));
     let unclean = select(&|node| is(node, "unclean", "true"));
-    // A node whose resource has failed to stop is both online and unclean until it is fenced.
+    // Unclean nodes can be online too. After a failed stop, a node is both online and unclean until it is
+    // fenced.
     let online = select(&|node| is(node, "online", "true") && is(node, "pending", "false"));
     let has_failure = document.descendants().any(|one| one.has_tag_name("failure"));
     (has_dc && online == *expected && !document.descendants().any(is_pending))
@@ -59,14 +60,14 @@ pub fn priority_fencing_delay(graph: &str) -> f64 {
 }
 
 /// Returns whether the output of `crmadmin -S` shows a controller in transition. Run `crmadmin -S` for every
-/// node, not only for the DC. After two partitions merge, `crm_mon` may still name a node that is no longer
-/// the DC.
+/// node, because the DC is not reliably known. After two partitions merge, `crm_mon` may still report a
+/// former DC.
 pub fn is_in_transition(output: &str) -> bool {
     output.split(" S_").skip(1).any(|state| !state.starts_with("IDLE") && !state.starts_with("NOT_DC"))
 }
 
-/// Returns the first Corosync or Pacemaker error in a node's output. The timestamp is removed, and so is the
-/// file location of a parser error, which refers to the lab's copy of the configuration.
+/// Returns the first Corosync or Pacemaker error in a node's output, without the timestamp. A parser error
+/// also loses its file location, because that location is in the lab's copy of the configuration.
 pub fn first_error(output: &str) -> Option<&str> {
     const ERROR_MARKERS: [&str; 5] = ["parser error: ", "error   [", "\terror: ", "\tcrit: ", "\temerg: "];
     let (line, offset) = output

@@ -1,8 +1,8 @@
 //! Finds out why Pacemaker leaves a resource stopped, and whether that is intended.
 //!
 //! The method is an experiment. All settings of one [`ObstacleKind`] are undone, and Pacemaker's scheduler is
-//! asked again. A resource that now runs was stopped by that kind of setting. Pacemaker thus follows the
-//! dependencies between resources, and evaluates the rules.
+//! asked again. If the resource now runs, that kind of setting had stopped it. This module therefore does not
+//! need to follow dependencies between resources or evaluate rules. The scheduler does both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,14 +17,15 @@ use super::input::ClusterFiles;
 use super::model::{ClusterModel, PROMOTION_SCORE, Role};
 use super::xml_edit::Edits;
 
-/// The reason why a role is exempt from the requirement to run on some node.
+/// The reason why it is not a violation if a role runs nowhere.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Exemption {
     /// The configuration stops the role on purpose.
     Intended(String),
     /// The resource is pinned to a node on purpose, and that node is down.
     NodeLocal,
-    /// The role might run in the real cluster, but the lab cannot tell. No scenario can pass.
+    /// The role might run in the real cluster, but the lab cannot tell. A run with such a role is
+    /// inconclusive at best.
     Untestable(String),
 }
 
@@ -35,8 +36,8 @@ pub(crate) enum ObstacleKind {
     Disabled,
     /// Maintenance mode and `is-managed=false`.
     Unmanaged,
-    /// Settings that prevent a failover and are usually a mistake: constraints left by `pcs resource move`,
-    /// nodes in standby, and rules on known node attributes.
+    /// Settings that prevent a failover and are usually a mistake. These are constraints left by `pcs
+    /// resource move`, nodes in standby, and rules on node attributes that the lab can reproduce.
     LikelyMistake,
     /// Colocations that keep a resource away from another resource, or tie it to an unpromoted instance.
     Colocation,
@@ -61,8 +62,9 @@ impl Obstacle<'_> {
         match self.value {
             Some(value) => edits.set(self.node, "value", Some(value)),
             None if rules.is_empty() => edits.remove(self.node),
-            // Do not remove the rules, because other constraints may refer to them. Turn each into a slight
-            // preference for all nodes, which an opt-in cluster needs to run the resource at all.
+            // Do not remove the rules, because other constraints may refer to them. Instead, make each rule
+            // match all nodes with a score of 1. An opt-in cluster needs such a score to run the resource at
+            // all.
             None => rules.into_iter().for_each(|rule| {
                 edits.set(rule, "score", Some("1"));
                 edits.set(rule, "score-attribute", None);
@@ -190,9 +192,9 @@ impl<'a> ObstacleFinder<'a> {
 type Findings = BTreeMap<Role, (ObstacleKind, String)>;
 
 impl ClusterModel {
-    /// Finds out which kind of setting stops each `stopped` role while the nodes in `down` are offline.
-    /// Undoes one of the `kinds` after another, keeping the earlier changes, and notes when each role begins
-    /// to run.
+    /// Finds out which kind of setting stops each `stopped` role while the nodes in `down` are offline. The
+    /// `kinds` are undone one by one, and each stays undone. When a role begins to run, the kind that was
+    /// undone last is its cause.
     fn relax(
         &self,
         mut stopped: BTreeSet<Role>,
@@ -205,7 +207,7 @@ impl ClusterModel {
             let cib = files.parse()?;
             let obstacles = ObstacleFinder { model: self, files: &files, cib: &cib }.find(kind);
             let mut reasons: Vec<_> = obstacles.iter().map(|obstacle| obstacle.text.clone()).collect();
-            // The promotion scores and health attributes that the CIB records count as external conditions,
+            // The CIB may record promotion scores and health attributes. Treat them as external conditions,
             // because the real agents would change them. Reset them to values that let resources run.
             for (name, value) in
                 scheduler.attributes.iter_mut().flatten().filter(|_| kind == ObstacleKind::External)
@@ -239,8 +241,8 @@ impl ClusterModel {
         Ok(findings)
     }
 
-    /// Finds exemptions for the roles that Pacemaker does not run in the healthy cluster. A role without an
-    /// exemption is omitted.
+    /// Finds exemptions for the `stopped` roles, which Pacemaker does not run in the healthy cluster. The
+    /// result contains only the roles that are exempt.
     pub(crate) fn exempt_stopped(
         &self,
         stopped: BTreeSet<Role>,
@@ -272,8 +274,8 @@ impl ClusterModel {
         others_survived: bool,
     ) -> Result<BTreeMap<Role, Exemption>, CommandError> {
         use ObstacleKind::{Colocation, External, LikelyMistake, Pinned};
-        // Consider only the roles that the scheduler cannot place. The others were not stopped by the
-        // configuration, but by something like failed fencing.
+        // Consider only the roles that the scheduler cannot place. If the scheduler can place a lost role,
+        // the cause is not the configuration but something like failed fencing.
         let stopped = self.unplaceable(lost.iter().copied(), down)?;
         let findings = self.relax(stopped.clone(), down, &[LikelyMistake, Colocation, External, Pinned])?;
         let pinned = findings.iter().filter(|(_, (kind, _))| *kind == Pinned).map(|(role, _)| role.resource);
@@ -282,8 +284,8 @@ impl ClusterModel {
             Some((Colocation, constraint)) => Some(Exemption::Intended(format!("of {constraint}"))),
             Some((External, condition)) => Some(Exemption::Untestable(condition.clone())),
             Some((Pinned, _)) if local.contains(&role.resource) => Some(Exemption::NodeLocal),
-            // The resource is pinned, but other services survived. The check cannot tell whether the pinning
-            // is a mistake or the resource is a helper for its own node.
+            // The resource is pinned, but other services survived. The pinning may be a mistake, or the
+            // resource may be meant to serve only its own node. The check cannot tell which.
             Some((Pinned, setting)) if others_survived => Some(Exemption::Untestable(format!(
                 "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
             ))),

@@ -141,7 +141,8 @@ impl Workspace<'_> {
             command.arg(root).arg(program);
         }
         clear_cib_env(&mut command).args(args.iter().map(AsRef::as_ref)).env("CIB_file", self.path(CIB_FILE));
-        // Keep the tools' scratch files, which are further copies of the CIB, in this directory.
+        // Make the tools write their scratch files to the private workspace, because those files are copies
+        // of the CIB.
         command.envs(["CIB_shadow_dir", "HOME", "TMPDIR"].map(|name| (name, self.path(""))));
         let output = command.stdin(Stdio::null()).output();
         output.map_err(|error| CommandError::new(format!("cannot run {program}: {error}")))

@@ -75,8 +75,8 @@ pub(crate) fn newlines_only(text: &str) -> String {
     text.matches('\n').collect()
 }
 
-/// Builds an `instance_attributes` set that takes precedence over the resource's other sets. `purpose` is
-/// part of the set's ID, which keeps the IDs of several such sets unique.
+/// Builds an `instance_attributes` set that takes precedence over the resource's other sets. The set's ID
+/// includes `purpose`, so that several sets of one resource get different IDs.
 pub(crate) fn instance_attributes_xml(resource: &str, purpose: &str, params: &[(&str, String)]) -> String {
     let id = escape_xml(&format!("lab-{purpose}-{resource}"));
     let pairs: String = params.iter().map(|(name, value)| nvpair_xml(&id, name, value)).collect();

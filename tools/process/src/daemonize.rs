@@ -95,8 +95,8 @@ fn start_error(error: std::io::Error) -> CommandError {
     CommandError::new(format!("cannot start the daemon: {error}"))
 }
 
-/// Returns `program`, or /proc/self/exe if the executable has been replaced or removed since this process
-/// started.
+/// Returns a path with which this process can run its own executable. That is normally `program`. It is
+/// /proc/self/exe if the executable has been replaced or removed since this process started.
 pub fn runnable_exe(program: PathBuf) -> PathBuf {
     if program.exists() { program } else { "/proc/self/exe".into() }
 }
@@ -129,8 +129,8 @@ fn launch_with(
     };
     match serde_json::from_slice(&line) {
         Ok(Report::Ready { ready, .. }) => return Ok((child, ready)),
-        // Do not wait for the failed daemon to exit. One of its threads may be blocked on the mount of
-        // another, unresponsive daemon.
+        // Do not wait for the failed daemon to exit. One of its threads may be stuck in a file system that an
+        // unresponsive daemon serves.
         Ok(Report::Failed { code, error: message }) => return Err(CommandError { code, message }),
         // The daemon exited without a report.
         Err(_) => {}
@@ -143,8 +143,8 @@ fn launch_with(
     Err(CommandError::new(format!("the daemon exited before it was ready ({how})")))
 }
 
-/// Reads up to the first newline or EOF. Returns `None` on a timeout, which is extended while the daemon is
-/// starved of CPU.
+/// Reads up to the first newline or EOF. Returns `None` on a timeout. The time limit is extended while the
+/// daemon is starved of CPU.
 fn first_line(mut out: ChildStdout, pid: u32, limit: Duration) -> Option<Vec<u8>> {
     let mut line = Vec::new();
     let mut buffer = [0; 4096];
@@ -168,9 +168,9 @@ fn first_line(mut out: ChildStdout, pid: u32, limit: Duration) -> Option<Vec<u8>
     Some(line)
 }
 
-/// Runs in the daemon process that [`start`] has spawned. Creates a new session and calls the closure
-/// `start`. If the closure fails, reports the error and exits. Otherwise, releases the inherited working
-/// directory and output streams, reports that the daemon is ready, and calls `run`.
+/// The daemon's side of [`start`]. Creates a new session, and starts the daemon with the first closure. If
+/// that closure fails, reports the error and exits. On success, releases the inherited working directory and
+/// output streams. Then reports that the daemon is ready, and calls `run`.
 pub fn run_daemon<T>(
     start: impl FnOnce() -> Result<Ready<T>, CommandError>,
     run: impl FnOnce(Ready<T>) -> Result<(), CommandError>,
@@ -178,8 +178,8 @@ pub fn run_daemon<T>(
     close_inherited();
     // Fails only if this process leads a process group already.
     let _ = rustix::process::setsid();
-    // Open these descriptors before calling `start`. Afterwards the process may be out of descriptors, and a
-    // daemon that has started successfully must not fail at this step.
+    // Duplicate standard output and open /dev/null before calling `start`, which may use up all descriptors.
+    // Once the daemon has started, it must not fail for lack of these two.
     let streams = || {
         Ok((std::io::stdout().as_fd().try_clone_to_owned()?, File::options().write(true).open("/dev/null")?))
     };

@@ -75,7 +75,8 @@ impl Ancestor {
     fn is_wrapper(&self) -> bool {
         let own: Vec<_> = std::env::args_os().skip(1).collect();
         let runs_this = self.argv.len() > own.len() + 1 && self.argv.ends_with(&own);
-        // A shell (`sh -c LINE`) also counts as a wrapper if no other command follows this one on the line.
+        // A shell (`sh -c LINE`) also counts as a wrapper if this uo2cb command is the last command in
+        // `LINE`.
         let line = self.argv.iter().skip(1).filter_map(|arg| arg.to_str()).find_map(rest_of_line);
         runs_this || line.is_some_and(|rest| rest.is_empty() || self.is_make_recipe())
     }
@@ -87,8 +88,8 @@ impl Ancestor {
     }
 }
 
-/// Returns the commands that follow this one in a shell command line, or `None` if the line does not contain
-/// this command.
+/// Returns the part of a shell command line that follows this uo2cb command. Returns `None` if the line does
+/// not contain the command.
 fn rest_of_line(line: &str) -> Option<&str> {
     let (before, after) = line.rsplit_once(DIE_WITH_PARENT)?;
     before.contains(char::is_whitespace).then_some(())?;

@@ -10,8 +10,8 @@ use uo2cb_sys::error::CommandError;
 
 use super::spawn;
 
-/// Resets SIGCHLD to its default, so that this process can wait for its children. If the caller ignored
-/// SIGCHLD, the kernel would reap them automatically.
+/// Resets SIGCHLD to its default, so that this process can wait for its children. The process may have
+/// inherited `SIG_IGN`, which makes the kernel reap children automatically.
 pub fn reset_sigchld() {
     // SAFETY: `SIG_DFL` installs no handler function.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
@@ -69,8 +69,8 @@ pub enum SignalRequest {
     Reopen,
 }
 
-/// Calls `handler` on each termination signal, even if the parent had blocked the signal. No other catchable
-/// signal terminates the process afterwards.
+/// Calls `handler` on each termination signal, even if the parent had blocked the signal. After this call, no
+/// catchable signal terminates the process by its default action.
 pub fn on_termination(mut handler: impl FnMut() + Send + 'static) -> Result<(), CommandError> {
     on_signal(move |request| {
         if request == SignalRequest::Terminate {
@@ -81,8 +81,8 @@ pub fn on_termination(mut handler: impl FnMut() + Send + 'static) -> Result<(), 
 
 /// Like [`on_termination`], but also reports SIGHUP as a request to reopen the logs.
 pub fn on_signal(mut handler: impl FnMut(SignalRequest) + Send + 'static) -> Result<(), CommandError> {
-    // A hangup terminates the process only if it has a terminal and does not ignore SIGHUP. Otherwise the
-    // process is meant to outlive its session, as under nohup(1).
+    // Terminate on a hangup only if this process has a terminal and does not ignore SIGHUP. A process that
+    // lacks a terminal or ignores SIGHUP, as under nohup(1), is meant to outlive its session.
     let mut on_terminal = !is_ignored(libc::SIGHUP) && has_terminal();
     let real_time = libc::SIGRTMIN()..=libc::SIGRTMAX();
     let all = || {
@@ -146,7 +146,8 @@ fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// How long to wait after a SIGHUP for the terminal to disappear. It may remain open briefly after a hangup.
+/// How long to wait after a SIGHUP for the terminal to disappear. The terminal may remain open briefly after
+/// a hangup.
 const HANGUP_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// Returns whether a SIGHUP was caused by a terminal hangup, as opposed to log rotation.

@@ -2,8 +2,8 @@
 //!
 //! This crate is one of the lowest layers of uo2cb and contains no transport code. It has one type for each
 //! table in docs/control-socket-and-json.md. The daemon and the commands share these types, so each key is
-//! defined in one place. The main types are [`Request`], which a client sends, [`Line`], which a node sends,
-//! and [`Status`].
+//! defined in one place. The main types are [`Request`], [`Line`] and [`Status`]. A client sends a `Request`,
+//! and a node sends a `Line`.
 //!
 //! Deserialization accepts the output of other versions. Unknown keys are ignored, and a missing key takes
 //! its `Default` value.

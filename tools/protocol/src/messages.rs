@@ -1,5 +1,5 @@
-//! The message types, one for each table in docs/control-socket-and-json.md, which describes their keys.
-//! Fields are declared in output order.
+//! The message types. Each type corresponds to a table in docs/control-socket-and-json.md, and that table
+//! describes the keys. Fields are declared in output order.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,8 +69,8 @@ pub enum Request<'a> {
 }
 
 tables! {
-    /// A message from a node to a client. It has exactly one kind of payload. A message from another uo2cb
-    /// version may have no payload that this version knows.
+    /// A message from a node to a client. Each message has exactly one kind of payload. If another uo2cb
+    /// version sends a kind that this version does not know, all payload fields are `None`.
     Line {
         ended: Option<String> | missing,
         error: Option<Refused> | missing,
@@ -80,8 +80,8 @@ tables! {
         note: Option<Note> | missing,
         released: Option<bool> | missing,
         status: Option<Box<Status>> | missing,
-        /// The time of the exit, in a line that has the key `ended`. The uo2cb commands add this key to their
-        /// output.
+        /// The time of the exit, in a line that has the key `ended`. The uo2cb commands add `time` when they
+        /// print the line.
         time: Option<Time> | missing,
         watching: Option<Watching> | missing,
         /// A machine-readable reason for the exit, in a line that has the key `ended`.
@@ -208,8 +208,7 @@ pub enum View {
     Sysfs,
 }
 
-/// A map from each tree to a string, such as the tree's mount point. Trees without such a string have no
-/// entry.
+/// Maps trees to strings, for example to their mount points. A map need not have an entry for every tree.
 pub type Views = BTreeMap<View, String>;
 
 tables! {
@@ -443,7 +442,7 @@ pub struct Member {
     pub since: Time,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub beat_ms_ago: Option<u64>,
-    /// Whether the node is configured in the cluster. The key is omitted from the JSON if it is true.
+    /// Whether the node is configured in the cluster. The JSON has this key only if the value is false.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub configured: bool,
 }
@@ -518,7 +517,7 @@ tables! {
     Fault {
         /// For `kill`, the node whose stack requested the fencing.
         by: Option<u8> | missing,
-        /// The nodes that the fault affects. If it affects a single node, `cables.node` names that node.
+        /// The nodes that the fault affects. For a fault on a single node, `cables.node` is that node.
         #[serde(flatten)]
         cables: Cables,
         jitter_ms: Option<u64> | missing,
@@ -573,7 +572,8 @@ tables! {
     /// The result of `uo2cb lab check`.
     Checked {
         broken: Vec<BrokenRule>,
-        /// The error that stopped the check before all runs had finished, or the reason why a run is inconclusive.
+        /// Why the check has no complete result. Either an error stopped the check before all runs had
+        /// finished, or a run was inconclusive.
         error: Option<String>,
         faults: usize,
         fences: usize,
@@ -627,8 +627,8 @@ tables! {
         seconds: Option<u64> | missing,
         seed: u64,
         text: String,
-        /// Likely causes: how the cluster stack exited on the nodes involved or, with `--pacemaker`, the
-        /// settings that explain the violation.
+        /// The likely causes. The stack check reports how the cluster stack exited on the nodes involved. The
+        /// Pacemaker check reports the settings that explain the violation.
         why: Option<Vec<String>> | missing,
     }
 

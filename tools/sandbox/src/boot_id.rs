@@ -13,7 +13,7 @@ use super::namespaces::unshare;
 /// The identity of one boot of a node. A node counts as booted when its process starts.
 #[derive(Debug)]
 pub struct BootIdentity {
-    /// The node's DMI product UUID. It is `None` outside a lab, where the host's UUID is used.
+    /// The node's DMI product UUID. Outside a lab, this is `None` and the host's UUID is used.
     product_uuid: Option<u128>,
     boot_id: u128,
     /// When the node's process started, in seconds since the host booted.
@@ -25,7 +25,7 @@ impl BootIdentity {
     /// of its configfs tree. That path is unique to the node, so the DMI product UUID is derived from it.
     pub fn of(process: u32, tree: Option<&Path>) -> Self {
         let stat = uo2cb_sys::procfs::read_text(format!("/proc/{process}/stat")).unwrap_or_default();
-        // `starttime` is field 22. Count from the end of field 2, the process name, which may contain spaces.
+        // `starttime` is field 22. Field 2 is the process name and may contain spaces, so count from its end.
         let ticks = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(19)?.parse().ok());
         let ticks: u64 = ticks.unwrap_or_default();
         let host_boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();

@@ -25,7 +25,7 @@ pub struct Sandbox {
     pub boot: BootIdentity,
     /// The files that are presented as disks.
     pub devices: Vec<Device>,
-    /// The name and address of each node of the cluster that the command line defines.
+    /// The name and address of each node, if the command line defines a cluster.
     pub nodes: Vec<(String, Ipv4Addr)>,
     /// The address of the local node, if the command line defines a cluster.
     pub local_address: Option<Ipv4Addr>,
@@ -44,7 +44,8 @@ pub struct Sandbox {
 /// Environment variables as pairs of name and value.
 pub type Environment = Vec<(&'static str, OsString)>;
 
-/// Where the sandbox gets its trees, the FUSE mounts that emulate o2cb's configfs, sysfs and debugfs files.
+/// Where the sandbox gets its trees. A tree is a FUSE mount that emulates o2cb's files in configfs, sysfs or
+/// debugfs.
 #[derive(Debug)]
 pub enum TreeSource {
     /// The sandbox starts its own daemon. If the daemon exits, the command is killed.
@@ -96,7 +97,8 @@ pub enum Net {
     Host,
     /// A private namespace that this process has already entered.
     Entered,
-    /// The namespace of the process with this PID, which is another `uo2cb run` or any process in a sandbox.
+    /// The namespace of the process with this PID. That process is another `uo2cb run`, or any process in a
+    /// sandbox.
     OfProcess(u32),
 }
 

@@ -1,4 +1,5 @@
-//! Keeps the host's other configfs subsystems, such as `target` and `nvmet`, visible in the sandbox.
+//! Keeps the host's configfs subsystems other than o2cb visible in the sandbox. Examples are `target` and
+//! `nvmet`.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -29,8 +29,8 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     let mut log_option = OsString::from("--log=");
     log_option.push(log);
     command.arg(log_option).args(options).envs([RUNTIME_DIR_ENV]);
-    // Make the daemon exit with this process. This overrides any owner from the caller's `UO2CB_BELONGS_TO`,
-    // because that owner has no PID in the sandbox's PID namespace.
+    // Make the daemon exit with this process, even if the caller's `UO2CB_BELONGS_TO` names another owner.
+    // That owner has no PID in the sandbox's PID namespace.
     let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
         .map_err(|fail| CommandError { code: 125, ..fail })?;
     configfs_passthrough::bind_subsystems(&others)

@@ -74,9 +74,9 @@ pub(super) struct Disk {
     pub(super) source: PathBuf,
     backing: Backing,
     _loop_device: Option<File>,
-    /// The image file, which `drop` checks so as to warn if the command has created a partition table.
-    /// Partitions do not work without a loop device. `None` if the image has a loop device, or already had a
-    /// table at startup.
+    /// The image file. On drop, a warning is printed if the command has created a partition table in it,
+    /// because partitions need a loop device. `None` if the image has a loop device, or already had a table
+    /// at startup.
     unpartitioned: Option<File>,
 }
 
@@ -94,7 +94,7 @@ enum Backing {
     HostDevice,
     /// A loop device, with its directory relative to /sys.
     Loop(PathBuf),
-    /// A regular file that the kernel does not know as a disk, with its size in KiB.
+    /// A regular file, which the kernel does not treat as a disk. The value is the file's size in KiB.
     File(u64),
 }
 
@@ -110,7 +110,8 @@ impl Disk {
         ));
     }
 
-    /// For a loop device, the kernel's name (such as `loop3`), which the sandbox replaces with `name`.
+    /// Returns the kernel's name for the disk's loop device, such as `loop3`. The sandbox shows `self.name`
+    /// instead.
     pub(super) fn loop_name(&self) -> Option<&str> {
         let Backing::Loop(dir) = &self.backing else { return None };
         dir.file_name()?.to_str()
@@ -161,9 +162,8 @@ impl Disk {
     }
 }
 
-/// Renames disks and their partitions in a list such as /proc/partitions. Each pair in `disks` is the
-/// kernel's name for a disk and its new name. A host disk that already has one of the new names is omitted
-/// from the list.
+/// Renames disks and their partitions in a list such as /proc/partitions. `disks` holds pairs of `(kernel
+/// name, new name)`. If a host disk already has one of the new names, that disk is omitted from the list.
 pub(super) fn rename(list: &str, disks: &[(String, String)]) -> String {
     let new_name = |word: &str| {
         disks.iter().find_map(|(old, new)| match partition_number(old, word) {

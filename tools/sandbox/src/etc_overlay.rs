@@ -39,9 +39,9 @@ pub(super) fn install(persistent: bool) -> io::Result<()> {
     bind_o2cb_settings(if persistent { Path::new(PERSISTENT_ETC) } else { &scratch }, persistent)
 }
 
-/// Bind-mounts o2cb's settings directories from `store` into /etc. A directory that `store` lacks is first
-/// copied there from /etc. An ordinary user can change the copies, and no symlink or mount in them leads to
-/// the host's files.
+/// Bind-mounts o2cb's settings directories from `store` into /etc. If a directory is missing from `store`, it
+/// is first copied from /etc to `store`. An ordinary user can change the copies. No symlink or mount in the
+/// copies leads to the host's files.
 fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
     for name in O2CB_DIRS {
         let (stored, target) = (store.join(name), Path::new("/etc").join(name));
@@ -52,14 +52,14 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
             continue;
         }
         if !stored.is_dir() {
-            // Rename the copy into place once it is complete, because another sandbox may be starting with
-            // the same store.
+            // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be
+            // starting at the same time and using the same `store` directory.
             let new = tempfile::Builder::new().prefix(".etc-").tempdir_in(store)?;
             copy_tree(&target, new.path(), true)?;
             if persistent && new.path().join("o2cb").exists() {
-                // A lab node stores its settings in default/o2cb, as on Debian. This host has a second file,
-                // such as /etc/sysconfig/o2cb, and the init script reads only the first one that it finds.
-                // Give both files the node's settings.
+                // A lab node stores its settings in default/o2cb, as on Debian. This host also has a file
+                // such as /etc/sysconfig/o2cb. The init script reads only one of the two files, so give both
+                // the node's settings.
                 fs::copy(store.join("default/o2cb"), new.path().join("o2cb"))?;
             }
             match fs::rename(new.path(), &stored) {

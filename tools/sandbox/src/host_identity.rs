@@ -1,8 +1,11 @@
 //! The files in /etc that identify the sandbox as a host: hosts, hostname and machine-id.
 //!
-//! They are regular files in the sandbox's private /etc, not mount points, so that editors and configuration
-//! tools can replace them by rename(2). Each command on a lab node has its own sandbox, so the node keeps a
-//! master copy of each file in [`PERSISTENT_ETC`], and [`synchronize`] propagates changes through it.
+//! They are regular files in the sandbox's private /etc, not mount points. Editors and configuration tools
+//! can therefore replace them by rename(2).
+//!
+//! Each command on a lab node has its own sandbox. To share changes between these sandboxes, the node keeps a
+//! master copy of each file in [`PERSISTENT_ETC`]. [`synchronize`] copies changes to and from the master
+//! copies.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
@@ -35,8 +38,9 @@ fn baseline() -> PathBuf {
 /// Sets up the sandbox's identity files. Must be called in the new root, after /etc has been made private.
 pub(super) fn install(sandbox: &Sandbox) -> io::Result<()> {
     let etc = Path::new("/etc");
-    // If one of these files is a symlink into a directory that is shared with the host, a write would change
-    // the host's file. Replace the symlink with a copy. This applies to resolv.conf under WSL, for example.
+    // An identity file or resolv.conf may be a symlink into a directory that is shared with the host. Under
+    // WSL, resolv.conf is such a symlink. Replace the symlink with a copy, so that a write does not change
+    // the host's file.
     for path in NAMES.iter().chain(&["resolv.conf"]).map(|name| etc.join(name)) {
         let is_shared =
             |target: PathBuf| target.is_file() && !is_system(&target) && !target.starts_with("/run");
@@ -128,8 +132,8 @@ fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
     file.take(MAX_FILE_BYTES).read_to_end(&mut content).ok().map(|_| content)
 }
 
-/// Like [`replace`], but first unmounts the file. It is a bind mount if the host's file was a mount point and
-/// was too large to copy.
+/// Like [`replace`], but first removes any bind mount on `path`. The sandbox bind-mounts a file that is a
+/// mount point on the host and is too large to copy.
 fn replace_mounted(path: &Path, content: &[u8]) -> io::Result<()> {
     let _ = unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
     replace(path, content)

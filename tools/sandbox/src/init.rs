@@ -95,8 +95,9 @@ fn supervise(
     let Resources { disks, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
-    // Keep the commands of a lab node from reconfiguring the host's network, which such a node uses by
-    // default. `uo2cb run --net host` is exempt, because the user has explicitly asked for that network.
+    // A lab node uses the host's network by default, and its commands must not reconfigure that network.
+    // `uo2cb run --net host` may reconfigure it, because the user has explicitly asked for the host's
+    // network.
     let protect_network = sandbox.net == Net::Host && !matches!(sandbox.trees, TreeSource::Start { .. });
     let synchronize = || {
         host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
@@ -115,7 +116,7 @@ fn supervise(
     if sandbox.persistent_etc.is_some() {
         spawn("etc-sync", host_identity::synchronize_periodically)?;
     }
-    // Only the command stays in the parent's process group, so terminal signals do not reach this process.
+    // Leave the parent's process group, so that terminal signals reach the command but not this process.
     let _ = setpgid(None, None);
     let mut signals = parent.try_clone().map_err(parent_error)?;
     let command = pidfd_open(child, PidfdFlags::empty())
@@ -219,8 +220,8 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     Ok(Resources { disks, daemon, syslog: Some(syslog), proxies })
 }
 
-/// Releases the descriptors and working directory inherited from the caller, so that the caller does not wait
-/// for this process.
+/// Releases the descriptors and the working directory that were inherited from the caller. If this process
+/// kept an inherited pipe open, for example, the caller would have to wait for it to exit.
 fn detach_from_caller() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(&null);

@@ -92,8 +92,8 @@ pub(super) fn file_systems(host: &str) -> String {
     host.split_inclusive('\n').filter(|line| !ADDED.contains(line)).chain(added).collect()
 }
 
-/// Mounts the emulated `ocfs2_dlmfs`, and binds it to /dlm if a cluster is online. Its locks are local to the
-/// node and invisible to other nodes.
+/// Mounts the emulated `ocfs2_dlmfs`, and binds it to /dlm if a cluster is online. Locks in this file system
+/// are local to the node and invisible to other nodes.
 pub(super) fn mount_dlmfs(root: &Path, online: bool) -> io::Result<()> {
     let source = in_root(root, backup_mount(DLM));
     fs::create_dir_all(&source)?;

@@ -15,8 +15,9 @@ use super::{disk_images, init, namespaces, parent_process};
 const PTRACE_SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";
 
 impl Sandbox {
-    /// Runs a command in this sandbox. On success, this process exits with the command's status or dies of
-    /// the same signal. Must be called while the process is single-threaded.
+    /// Runs a command in this sandbox. On success, this process exits with the command's status. If a signal
+    /// killed the command, this process dies of that signal too. Must be called while the process is
+    /// single-threaded.
     ///
     /// # Errors
     /// The error's status is 126 if the command cannot be executed, 127 if it was not found, and 86 if the

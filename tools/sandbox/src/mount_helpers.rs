@@ -145,14 +145,14 @@ pub(super) fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     copy_owner_and_mode(from, to)
 }
 
-/// Gives `to` the mode of `from`, and also its owner if the caller is root.
+/// Copies the mode of the file `from` to the file `to`. Also copies the owner if the caller is root.
 pub(super) fn copy_owner_and_mode(from: &Path, to: &Path) -> io::Result<()> {
     let found = fs::metadata(from)?;
     let _ = chown(to, Some(found.uid()), Some(found.gid()));
     fs::set_permissions(to, found.permissions())
 }
 
-/// Bind-mounts a copy of `dir`, stored in `scratch`, over `dir`. Does nothing if `dir` is already
+/// Copies `dir` into `scratch`, and bind-mounts the copy over `dir`. Does nothing if `dir` is already
 /// copy-on-write.
 pub(super) fn make_private(dir: &Path, scratch: &Path) -> io::Result<()> {
     if !is_copy_on_write(dir) {
@@ -165,8 +165,8 @@ pub(super) fn make_private(dir: &Path, scratch: &Path) -> io::Result<()> {
 
 /// Mounts an overlay on `dir`, with its upper layer in `scratch`.
 pub(super) fn make_copy_on_write(dir: &Path, scratch: &Path) -> io::Result<()> {
-    // Reuse an existing overlay. The kernel allows only two nested overlays, and the command may need the
-    // second level.
+    // Reuse an existing overlay. The kernel stacks overlays at most two levels deep, and the command may need
+    // the second level.
     if is_copy_on_write(dir) {
         return Ok(());
     }

@@ -17,8 +17,8 @@ use super::{Net, Sandbox, network};
 /// How long to wait for another sandbox that is still creating its namespaces.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether root started this process. `enter_user` caches the result in advance, because geteuid(2) no longer
-/// returns the original UID if the user namespace is created but its UID map cannot be written.
+/// Whether root started this process. `enter_user` caches the result before it creates the user namespace. If
+/// writing the UID map then fails, geteuid(2) no longer returns the original UID.
 fn started_by_root() -> bool {
     static ROOT: OnceLock<bool> = OnceLock::new();
     *ROOT.get_or_init(|| geteuid().is_root())
@@ -31,8 +31,8 @@ pub(crate) fn unshare(flags: UnshareFlags) -> Result<(), Errno> {
     unsafe { unshare_unsafe(flags) }
 }
 
-/// Enters a new user namespace as its root, and creates the namespaces in `others` with it. Must be called
-/// while the process is single-threaded.
+/// Enters a new user namespace, in which this process is root. The same unshare(2) call also creates the
+/// namespaces in `others`. Must be called while the process is single-threaded.
 pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     started_by_root();
@@ -94,8 +94,8 @@ fn open_namespaces(pid: u32) -> Result<(File, File), CommandError> {
     })
 }
 
-/// Finds the init process of the sandbox whose parent process is `parent`, and waits until it has created its
-/// namespaces. Returns `parent` if there is no such sandbox.
+/// Finds the init process of a sandbox, and waits until init has created its namespaces. `parent` is the
+/// sandbox's parent process. Returns `parent` itself if that process exits or the wait times out.
 fn find_init(parent: u32) -> u32 {
     let mount_ns = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
     let deadline = Instant::now() + JOIN_TIMEOUT;
@@ -114,8 +114,8 @@ fn find_init(parent: u32) -> u32 {
 
 /// Creates or joins the network, mount, UTS and IPC namespaces. Called in the sandbox's init process.
 pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Result<()> {
-    // Set up the network before creating the mount namespace, because `find_init` in another sandbox takes
-    // the new mount namespace as the sign that this network is ready.
+    // Set up the network before creating the mount namespace. Another sandbox may be waiting in `find_init`.
+    // As soon as it sees the new mount namespace, it assumes that this network is ready.
     if let Some(net) = net {
         move_into_link_name_space(net.as_fd(), Some(LinkNameSpaceType::Network))?;
     }

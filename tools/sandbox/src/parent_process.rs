@@ -54,7 +54,7 @@ impl Parent {
             }
             OwnedFd::from_raw_fd(fd)
         };
-        // Do not watch the caller under nohup(1) or setsid(1), because the command must then outlive it.
+        // Under nohup(1) or setsid(1), the command must outlive the caller, so do not watch the caller.
         // SAFETY: the calls take no pointers.
         let leader = unsafe { libc::getsid(0) == libc::getpid() };
         let caller = getppid().filter(|_| !leader && !is_ignored(libc::SIGHUP));
@@ -99,8 +99,8 @@ impl Parent {
         }
     }
 
-    /// Forwards signals until init, the last process of the sandbox, has exited. In a joined sandbox, init
-    /// may outlive this call to serve the command's background processes.
+    /// Forwards signals until init has exited. Init is the last process of the sandbox. In a joined sandbox,
+    /// this call returns without waiting for init, which keeps serving the command's background processes.
     ///
     /// This is a single poll(2) loop, because a process cannot create threads after unshare(2) with
     /// `CLONE_NEWPID`.
@@ -118,8 +118,8 @@ impl Parent {
                 status.exit_reason.get_or_insert_with(|| terminated("the process that started it exited"));
                 kill_sandbox();
             }
-            // In a joined sandbox, do not wait for init to exit. If the command is still running, init kills
-            // it as soon as this process exits.
+            // In a joined sandbox, return without waiting for init to exit. The command cannot be left
+            // running, because init kills it as soon as this process exits.
             if let Some(reason) = status.exit_reason.take_if(|_| joined) {
                 return reason;
             }
@@ -176,8 +176,8 @@ impl Parent {
     }
 }
 
-/// Whether the terminal's foreground process group is gone. A shell may have taken the terminal back when it
-/// moved this process to the background. The terminal is then not abandoned, and must stay with the shell.
+/// Whether the terminal's foreground process group no longer exists. Only then may this process take the
+/// terminal back. If a shell has moved this process to the background, the terminal must stay with the shell.
 fn is_abandoned(terminal: &BorrowedFd<'_>) -> bool {
     // SAFETY: the calls take no pointers, and signal 0 only tests whether the group exists.
     unsafe {

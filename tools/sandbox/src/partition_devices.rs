@@ -86,7 +86,8 @@ impl Disks {
         Self(disks.iter().map(entry).collect())
     }
 
-    /// The device number of each partition that the kernel knows, by its name in the sandbox.
+    /// Returns the partitions of `disk` that the kernel knows. Maps each partition's name in the sandbox to
+    /// its device number.
     fn partitions(&self, disk: &str) -> BTreeMap<String, u64> {
         let Some(Some(device)) = self.0.get(disk) else { return BTreeMap::new() };
         let partition = |dir: PathBuf| {
@@ -118,8 +119,8 @@ impl Disks {
         }
     }
 
-    /// Makes the device nodes in /dev match the kernel's partitions of `disk`. This also removes the
-    /// partition nodes of a host disk that has the same name.
+    /// Makes the device nodes in /dev match the kernel's partitions of `disk`. If the host has a disk with
+    /// the same name as `disk`, that disk's partition nodes are removed from the sandbox.
     fn update(&self, disk: &str) -> io::Result<()> {
         let mut missing = self.partitions(disk);
         missing.retain(|name, _| !self.0.contains_key(name));

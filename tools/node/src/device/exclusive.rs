@@ -26,7 +26,7 @@ impl ExclusiveDevice {
     /// Locks a disk for exclusive use.
     ///
     /// # Errors
-    /// Fails if the path is not a writable disk, or if the disk is in use. The message names the user of the
+    /// Fails if the path is not a writable disk, or if the disk is in use. The message says what is using the
     /// disk.
     pub fn acquire(disk: &Path) -> Result<Self, CommandError> {
         let path = std::path::absolute(disk).unwrap_or_else(|_| disk.to_owned());
@@ -51,8 +51,8 @@ impl ExclusiveDevice {
     }
 }
 
-/// Returns the reason why the host kernel prevents writes to a disk, if any. The disk may be read-only,
-/// mounted, or part of another device.
+/// Returns the reason why the host kernel prevents writes to a disk, if any. Possible reasons are that the
+/// disk is read-only, is mounted, or is part of another device.
 fn host_usage(disk: &Path) -> Option<String> {
     let own = identity(disk)?;
     let disks = dir_entries(Path::new("/sys/block"));

@@ -48,13 +48,14 @@ pub struct Slots<'a> {
 }
 
 impl Slots<'_> {
-    /// Checks that the node with the number `own` can start heartbeating in these slots. Fails if another
-    /// node is writing to slot `own`. Also fails if a node on this host uses these slots for a different
-    /// cluster, that is, a cluster whose addresses differ from `nodes`.
+    /// Checks that node number `own` can start heartbeating in these slots. Fails if another node is writing
+    /// to slot `own`. Also fails if a node on this host uses these slots for a different cluster. A cluster
+    /// counts as different if its addresses differ from `nodes`.
     ///
-    /// `pid` is the starting node's process. If that process already has the device open, the slots are not
-    /// checked, because the node detects overlaps between its own regions. The check is slow only if slot
-    /// `own` was not released cleanly, as after a crash.
+    /// `pid` is the process ID of the node that is starting. If that process already has the device open, the
+    /// slots are not checked. The node itself detects overlaps between its own regions.
+    ///
+    /// The check is slow only if slot `own` was not released cleanly, as after a crash.
     ///
     /// The caller must keep the returned file open until the region is steady. The file's lock reserves the
     /// slot against nodes that start concurrently.
@@ -63,13 +64,12 @@ impl Slots<'_> {
         let others = || DiskWriter::find_all(self.path);
         let slot =
             self.area.start_block.saturating_add(own.into()).saturating_mul(self.area.block_bytes.into());
-        // If this user cannot open the device for writing, do not lock the slot. That is not an error here,
-        // because the node may have access and reports an error itself if it does not.
+        // Skip the lock if this user cannot open the device for writing. The node may still have access to
+        // the device. If the node has no access either, it reports the error itself.
         let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(self.path).ok();
         if file.as_ref().is_some_and(|file| !lock(file, SLOT_LOCK_BASE.saturating_add(slot))) {
-            // The slot is already locked. That is an error only if another process has the device open.
-            // Otherwise, this process holds the lock itself, because it is starting two regions on the
-            // device.
+            // The slot is already locked. If no other process has the device open, the lock is this process's
+            // own and is no conflict. That happens when this process starts two regions on one device.
             if let Some(process) = others().first() {
                 return reject(format!(
                     "{process} is starting another node {own} on this device; use a different device"
@@ -109,8 +109,8 @@ impl Slots<'_> {
         Ok(slots)
     }
 
-    /// Polls the slots that match `filter`. A slot that differs from its contents in `before` has a live
-    /// node. Returns a description of the first such node.
+    /// Polls the slots that match `filter`, and describes the first live node that it finds. `before` is an
+    /// earlier snapshot of the slots. A node is live if its slot has changed since that snapshot.
     fn find_live_node(
         self,
         mut before: Vec<(usize, Found)>,
@@ -134,8 +134,8 @@ impl Slots<'_> {
         Ok(None)
     }
 
-    /// Returns an error message if `process` is heartbeating in these slots for a cluster whose node
-    /// addresses differ from `nodes`.
+    /// Returns an error message if `process` is heartbeating in these slots for a different cluster. A
+    /// cluster counts as different if its addresses differ from `nodes`.
     fn other_cluster(self, process: &DiskWriter, nodes: &[NodeAddress]) -> Option<String> {
         let status = process.status()?;
         let overlaps = |disk: &Disk| {

@@ -8,7 +8,7 @@ use uo2cb_core::heartbeat::disk::{Block, Found};
 use uo2cb_core::ocfs2::{Area, AreaError, heartbeat_area};
 use uo2cb_sys::error::CommandError;
 
-/// Opens a block device or file read-only. It bypasses the page cache where possible, because other hosts
+/// Opens a block device or file read-only. Reads bypass the page cache where possible, because other hosts
 /// write to the disk.
 pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
     DirectFile::open_to_read(path).map_err(|error| match error {
@@ -31,8 +31,8 @@ pub const PARTITIONED_DISK_ERROR: &str = "disk has a partition table; specify on
 pub fn has_partitions(device: &DirectFile) -> bool {
     let mut sector = [0; 512];
     let is_read = read_any(device, 0, &mut sector) == Ok(sector.len());
-    // There are four 16-byte entries, each with the boot flag (0x80 or 0) at offset 0, the type at 4 and the
-    // length at 12.
+    // The partition table has four entries of 16 bytes. In an entry, the boot flag (0x80 or 0) is at offset
+    // 0, the type at offset 4 and the length at offset 12.
     let (entries, end) = sector[446..].split_at(64);
     let is_entry = |entry: &[u8]| entry[0] & 0x7f == 0;
     let is_used = |entry: &[u8]| entry[4] != 0 && !is_zeroed(&entry[12..]);
@@ -234,8 +234,8 @@ impl SlotCounts {
             let good = Block::decode(block).good;
             written.all += 1;
             written.good += usize::from(good);
-            // In a torn heartbeat block, the bytes after the fields are still zero. Such a block does not
-            // count as foreign data.
+            // Do not count a torn heartbeat block as foreign data. A torn block is invalid too, but the bytes
+            // after its fields are still zero.
             written.other += usize::from(!good && !is_zeroed(&block[Block::FIELDS..]));
         }
         written

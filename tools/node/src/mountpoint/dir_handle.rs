@@ -48,8 +48,8 @@ struct LinkWatcher {
 }
 
 impl LinkWatcher {
-    /// Watches the symlink `name` in `dir`. If that fails, the mount still proceeds, and a change is detected
-    /// only by comparing the symlinks before and after.
+    /// Watches the symlink `name` in `dir`. Errors are ignored. Without a watch, a change is detected only by
+    /// comparing the symlinks before and after the mount.
     fn add(&mut self, dir: &OwnedFd, name: &OsStr) {
         self.names.push(name.to_owned());
         if self.inotify.is_none() {
@@ -60,7 +60,8 @@ impl LinkWatcher {
         let _ = inotify::add_watch(queue, fd_path(dir), flags);
     }
 
-    /// Whether an entry with the name of a watched symlink has changed, or the event queue has overflowed.
+    /// Whether a watched symlink may have changed. Returns true if an inotify event names one of the
+    /// symlinks. Also returns true if the event queue has overflowed.
     fn changed(&self) -> bool {
         let Some(queue) = &self.inotify else { return false };
         let mut buffer = [MaybeUninit::uninit(); 4096];
@@ -111,8 +112,8 @@ impl Place {
         self.links == later.links && !self.watcher.changed()
     }
 
-    /// Whether the symlinks are unchanged since this handle was opened. If a symlink has a recent ctime,
-    /// first waits for [`SETTLED`].
+    /// Whether the symlinks in the path have stayed unchanged since this handle was opened. A symlink with a
+    /// recent ctime may be about to change again. If there is one, this call first sleeps for [`SETTLED`].
     pub(crate) fn links_are_stable(&self) -> bool {
         let now = unix_now(None);
         let is_recent = |link: &Link| {
@@ -212,8 +213,8 @@ struct Resolver<'a> {
     how: Follow,
     links: Vec<Link>,
     watcher: LinkWatcher,
-    /// Whether the directory was reached through `.`, a magic link or another step that looks up no name.
-    /// Such a step does not cross into a file system that is mounted on the directory.
+    /// True if the walk may have missed a mount on the directory that it has reached. The kernel enters a
+    /// mount only when it looks up a name. Steps such as `.` or a magic link look up no name.
     bypassed_mounts: bool,
 }
 
@@ -237,8 +238,8 @@ impl Walker for Resolver<'_> {
         }
         let failed = |errno: Errno| mount_point_error(self.path, errno.into());
         let next = open(&fd, name, OFlags::NOFOLLOW).map_err(failed)?;
-        // Treat a failure as "not a symlink". statx(2) fails on the root of another user's FUSE mount, and
-        // such a root cannot be a symlink.
+        // If statx(2) fails, assume that `next` is not a symlink. The call fails on the root of another
+        // user's FUSE mount, which cannot be a symlink.
         let found = cached_statx(&next)
             .ok()
             .filter(|found| FileType::from_raw_mode(found.stx_mode.into()) == FileType::Symlink);
@@ -295,8 +296,8 @@ fn is_other_user(uid: u32) -> bool {
 
 /// Whether the descriptor is in a uo2cb tree that contains no further mounts.
 fn in_tree(fd: &OwnedFd) -> bool {
-    // FUSE mounts have major number 0. Checking that first avoids reading the mount table, which can be slow,
-    // for each path component.
+    // Check the major number first, which is 0 for FUSE mounts. This function runs for each path component,
+    // and reading the mount table can be slow.
     if cached_statx(fd).is_ok_and(|found| found.stx_dev_major != 0) {
         return false;
     }

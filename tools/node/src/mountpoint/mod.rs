@@ -130,7 +130,7 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Whether `dir` now resolves to the mount with this ID, through the same symlinks as before the mount.
+    /// Whether `dir` now resolves to the mount `mounted`, through the same symlinks as before mounting.
     pub(crate) fn confirms(&self, dir: &Path, mounted: Id) -> bool {
         Place::open(dir, Follow::IntoTree).is_ok_and(|now| now.id == mounted && self.handle.same_links(&now))
     }
@@ -158,7 +158,7 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
     let lock = match inspected.ok_or_else(|| Error::Hangs(dir.to_owned()))? {
         Ok((true, _)) => return Err(Error::NotEmpty(dir.to_owned())),
         Ok((false, lock)) => lock,
-        // A directory that this user may not read can still be mounted on, but not locked.
+        // This user cannot read the directory, and so cannot lock it. Mounting on it is still possible.
         Err(error) if io::Error::kind(&error) == io::ErrorKind::PermissionDenied => {
             return Ok(Prepared { recovered, handle, _lock: None });
         }

@@ -20,9 +20,11 @@ pub struct Conf {
 }
 
 impl Conf {
-    /// Parses a file as ocfs2-tools 1.8 does, and returns the cluster called `name`, or the only cluster. A
-    /// file that the tools reject is accepted with a warning if its meaning is clear. Values that the tools
-    /// accept but the kernel would reject are errors.
+    /// Parses a file as ocfs2-tools 1.8 does, and returns the cluster called `name`. If `name` is `None`, the
+    /// file must define exactly one cluster.
+    ///
+    /// If ocfs2-tools would reject the file but its meaning is clear, the file is accepted with a warning. If
+    /// the kernel would reject a value, that is an error even if ocfs2-tools accepts the value.
     pub fn read(file: &[u8], name: Option<&str>) -> Result<Self, Mistakes> {
         let mut diagnostics = Diagnostics::default();
         let text = decode(file, &mut diagnostics);
@@ -133,7 +135,8 @@ fn choose<'a>(
     Err(Mistakes::one(why))
 }
 
-/// Validates a cluster name. ocfs2-tools starts a cluster only if its name has at most 16 letters and digits.
+/// Validates a cluster name. ocfs2-tools starts a cluster only if its name is alphanumeric and at most 16
+/// characters long.
 fn cluster_name(name: &str) -> Result<String, String> {
     let fits = name.len() <= 16 && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if fits {

@@ -111,8 +111,9 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
         let indented = text.starts_with(SPACES);
         let bare = text.trim_start_matches(SPACES).trim_end_matches(['\r', ' ', '\t']);
         let kind = bare.strip_suffix(':').filter(|kind| is_identifier(kind));
-        // Warn about a CRLF only on a blank line or a stanza header. After a parameter's value, ocfs2-tools
-        // treats the CR as white space. Always warn if the lines end with a lone CR.
+        // Warn about the line endings that ocfs2-tools rejects. A lone CR is rejected on every line. A CRLF
+        // is rejected only on a blank line or a stanza header. After a parameter's value, the CR counts as
+        // white space.
         if end == '\r' || text.ends_with('\r') && (bare.is_empty() || kind.is_some()) {
             diagnostics
                 .tools_would_reject(line, "the line ends with a carriage return (Windows line ending)");
@@ -189,8 +190,8 @@ fn is_identifier(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// Describes the first character that is invisible or looks like a space, but is not white space to
-/// ocfs2-tools.
+/// Finds the first invisible or space-like character that ocfs2-tools does not treat as white space. Returns
+/// a description of that character.
 fn find_unusual_space(text: &str) -> Option<String> {
     let odd = |char: &char| match char {
         ' ' | '\t' | '\r' => false,

@@ -66,8 +66,8 @@ impl fmt::Display for Member {
 }
 
 impl Cluster {
-    /// The member that represents this host: the one called `name`, or by default the one that matches the
-    /// host name. As in ocfs2-tools, the comparison ignores case and a domain suffix of the host name.
+    /// Returns the member that represents this host. The member is found by `name`, which defaults to the
+    /// host name. As in ocfs2-tools, case is ignored, and so is the host name's domain suffix.
     pub fn local(&self, name: Option<&str>) -> Result<&Member, Mistakes> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let wanted = name.unwrap_or(&host);

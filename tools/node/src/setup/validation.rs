@@ -67,8 +67,8 @@ impl Diagnostics {
         self.warnings.push(Mistake { line: Some(line), what: message });
     }
 
-    /// Warns about a problem for which ocfs2-tools would reject the file. uo2cb understands such a file, but a
-    /// real host could not join its cluster with it.
+    /// Warns about a problem that would make ocfs2-tools reject the file. uo2cb can still read the file, but
+    /// a real host could not use it to join the cluster.
     pub(super) fn tools_would_reject(&mut self, line: usize, problem: &str) {
         self.warning(line, format!("{problem}; ocfs2-tools would reject this file"));
     }
@@ -111,8 +111,8 @@ fn merged(mut all: Vec<Mistake>) -> Vec<Mistake> {
     merged.collect()
 }
 
-/// Finds members with a duplicate name, number or address. Each member is paired with its line in the file,
-/// if any.
+/// Finds members with a duplicate name, number or address. Each entry of `members` also has the member's line
+/// number, if the member comes from a file.
 pub(super) fn conflicts(members: &[(Option<usize>, Member)]) -> Vec<Mistake> {
     let mut errors = Vec::new();
     for (index, (line, one)) in members.iter().enumerate() {

@@ -149,8 +149,9 @@ impl<'a> Diagnoser<'a> {
         with_fix(cause, format!("without `{key}: {value}`"), files)
     }
 
-    /// Builds a diagnosis whose fix enables fencing and adds a power switch for each node that has no fence
-    /// device. In a two-node cluster, a new device for the first node gets a delay to avoid a fencing race.
+    /// Builds a diagnosis that suggests fencing as the fix. The fix enables fencing, and adds a power switch
+    /// for each node without a fence device. In a two-node cluster, the first node's new switch gets a delay
+    /// to avoid a fencing race.
     fn fix_by_fencing(&self, cause: String) -> Option<Diagnosis> {
         let device = |(index, node): (usize, &String)| {
             let mut params = vec![("pcmk_host_list", node.clone())];
@@ -281,8 +282,8 @@ impl<'a> Diagnoser<'a> {
         })
     }
 
-    /// Detects that no other node can fence the target, because its fence devices are missing, disabled or banned
-    /// from all other nodes.
+    /// Detects a target that no other node can fence. The target's fence devices are missing, disabled, or
+    /// banned from all other nodes.
     fn unfenceable(&self) -> Option<Diagnosis> {
         let (model, target) = (self.model, self.target());
         if !model.relies_on_devices() || !model.devices_for(target).is_empty() {
@@ -306,7 +307,8 @@ impl<'a> Diagnoser<'a> {
             let cause = format!("no other node may use {list} to fence {node}, because of {}", obstacle.text);
             return self.fix_by_undoing(cause, &obstacle);
         }
-        // The usual cause is a host list that uses a different name for the node.
+        // Usually a node has no device because a host list spells the node's name differently. Look for that
+        // list.
         let unmatched = real()
             .filter(|device| self.nodes().iter().all(|node| !device.is_eligible(0, node, self.nodes())));
         let lists = ["pcmk_host_list", "pcmk_host_map", "hostlist", "hostname"];
@@ -323,8 +325,8 @@ impl<'a> Diagnoser<'a> {
         }
     }
 
-    /// Detects a target that was not fenced because the CIB has fencing levels, and its devices are in none
-    /// that applies to it.
+    /// Detects a target that was not fenced because of the CIB's fencing levels. The target has fence
+    /// devices, but no level for the target contains them.
     fn missing_from_levels(&self) -> Option<Diagnosis> {
         let (level, target) = (self.cib.elements("fencing-level").next()?, self.target());
         let device = *self.model.devices_for(target).first()?;
@@ -348,10 +350,10 @@ impl<'a> Diagnoser<'a> {
         self.fix_in_cib(cause, text, |edits| obstacle.undo(self.cib, edits))
     }
 
-    /// Finds the obstacle that prevents a placement for which `is_good` holds.
+    /// Finds the obstacle that prevents a good placement. `is_good` decides whether a placement is good.
     ///
-    /// The obstacles are listed in the order of `kinds`. A binary search finds the shortest prefix of that
-    /// list that must be undone for a good placement. The last obstacle of that prefix is the result.
+    /// The obstacles are ordered by `kinds`. The result is the obstacle at which the placement turns good, if
+    /// they are undone one by one. A binary search finds that obstacle.
     fn decisive_obstacle(
         &self,
         kinds: &[ObstacleKind],
@@ -371,8 +373,8 @@ impl<'a> Diagnoser<'a> {
     }
 
     /// Detects a constraint or a setting that leaves a resource without a node. A fix is suggested only for
-    /// standby mode and for `cli-*` constraints, which `pcs resource move` leaves behind. Other settings may
-    /// be intended.
+    /// standby mode and for `cli-*` constraints, which `pcs resource move` leaves behind. Other settings get
+    /// no fix, because the user may have chosen them on purpose.
     fn placement(&self) -> Option<Diagnosis> {
         let down = if self.violation.rule == Rule::NoStart { &BTreeSet::new() } else { &self.verdict.down };
         let role = *self.violation.roles.first()?;

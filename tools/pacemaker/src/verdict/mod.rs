@@ -29,7 +29,7 @@ const FLAPPING_STARTS: usize = 3;
 pub enum Rule {
     /// A resource was active or promoted on too many nodes.
     SplitBrain,
-    /// A fence device was used that may switch off another node instead of its target.
+    /// The cluster used a fence device that might switch off the wrong node.
     WrongNode,
     /// A node that had a cluster file system mounted was lost and not fenced.
     UnfencedFileSystem,
@@ -205,22 +205,22 @@ impl Replay<'_> {
         Violation { rule, text, time, duration: None, roles: Vec::new(), nodes: Vec::new(), device: None }
     }
 
-    /// The actions that powered off or reset a node, or cut it off from the shared disks. Fencing a node with
-    /// two power supplies takes two actions.
+    /// The actions that powered off a node, reset it, or cut it off from the shared disks. One fencing can
+    /// yield several actions, for example if the node has two power supplies.
     fn effective_fencings(&self) -> impl Iterator<Item = &Fencing> {
         self.fencings.iter().filter(|fencing| fencing.is_effective())
     }
 
-    /// The nodes that were fenced, plus the node on which the fault was injected. That node is not added if
-    /// it has fenced a node itself.
+    /// The nodes that count as down. These are the fenced nodes and the target of the injected fault. A
+    /// target that has carried out a fencing counts only if it was fenced too.
     fn down_nodes(&self) -> BTreeSet<usize> {
         let fenced = self.effective_fencings().map(|fencing| fencing.target);
         let has_won = |target: &usize| self.effective_fencings().any(|fencing| fencing.by == *target);
         fenced.chain(self.injection.map(|fault| fault.target).filter(|target| !has_won(target))).collect()
     }
 
-    /// Whether any failover service ran outside `down`, either before the fault or after a takeover. Clone
-    /// instances do not count, unless they are promoted.
+    /// Whether a failover service ran on a node that is not in `down`. It does not matter whether the service
+    /// ran there before the fault or moved there later. Clone instances count only if they are promoted.
     fn has_surviving_service(&self, down: &BTreeSet<usize>) -> bool {
         let before =
             self.before_fault.iter().flat_map(|(role, nodes)| nodes.iter().map(move |node| (role, node)));
@@ -281,7 +281,8 @@ impl Replay<'_> {
             Scenario::PartitionedStart => &self.at_heal.as_ref()?.0,
             _ => &self.before_fault,
         };
-        // A device that reports success without switching anything lets recovery begin while the node still writes.
+        // A device may report success without switching anything off. Recovery then begins while the node is
+        // still writing.
         let is_faked = scenario != Scenario::NodeCrash && !self.has_fenced();
         let is_unfenced = !self.model.options.fencing_enabled
             || self.stabilized[1] == Some(true) && (self.unclean.contains(&target) || is_faked);
@@ -299,8 +300,8 @@ impl Replay<'_> {
         (!roles.is_empty()).then_some(Violation { roles, nodes: vec![target], ..violation })
     }
 
-    /// Detects resources that keep restarting after the fault was healed. Counting the starts tells them
-    /// apart from a cluster that was merely too slow for the time limit.
+    /// Detects resources that keep restarting after the fault was healed. A slow cluster can also fail to
+    /// stabilize within the time limit, so the number of starts is checked too.
     fn flapping(&self) -> Option<Violation> {
         let limit = FLAPPING_STARTS * self.model.nodes().len();
         let flapping =
@@ -433,8 +434,8 @@ impl Replay<'_> {
                 &self.model.devices.iter().find(is_confusable).filter(|_| step != FenceStep::Failed)?.name;
             Some(format!("{name} may be used both for {node} and for another node; check its host list"))
         };
-        // Uncertainty about sbd's settings does not make a crash or a hang inconclusive, because the watchdog
-        // then resets the node regardless of the quorum.
+        // Ignore uncertainty about sbd's settings in the crash and hang scenarios. After a crash or a hang,
+        // the watchdog resets the node regardless of the quorum.
         let needs_sbd = self
             .injection
             .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));

@@ -1,4 +1,5 @@
-//! Tests of the verdict on histories that real runs have recorded. Only the start of their clocks was changed.
+//! Tests of the verdict, using histories that were recorded in real runs. The only change to the histories is
+//! that their timestamps were shifted.
 
 use super::super::fixtures::device;
 use super::super::history::History;
@@ -9,8 +10,9 @@ const NODE_CRASH: &str = include_str!("histories/node-crash.txt");
 const FAILS_BACK: &str = include_str!("histories/fails-back.txt");
 const LOCAL_RESOURCE: &str = include_str!("histories/local-resource.txt");
 
-/// Builds a cluster with the first `nodes` of a, b and c. A resource whose name ends in `-fs` is a file system, and
-/// `dlm` and `share-fs` are clones. A device is given as its ID, its agent and its parameters.
+/// Builds a cluster with `nodes` nodes, which are named a, b and c in that order. A resource whose name ends
+/// in `-fs` is a file system. The resources `dlm` and `share-fs` are clones. Each device is given as `(ID,
+/// agent, parameters)`.
 fn cluster(nodes: usize, resources: &str, devices: &[(&str, &str, &str)]) -> ClusterModel {
     let resource = |name: &str| Resource {
         name: name.into(),

@@ -12,9 +12,10 @@ use rustix::thread::{CapabilitySet, capabilities, remove_capability_from_boundin
 /// The capabilities that the command keeps, because they act on the sandbox's own files, processes and
 /// namespaces. All others are dropped, including those that future kernels add.
 ///
-/// `SYS_ADMIN` is needed to mount, and [`super::syscall_filter`] restricts its other uses. With `SYS_BOOT`, a
-/// reboot only terminates the PID namespace. PAM needs the audit capabilities to set a login UID. They are
-/// harmless, because no audit socket can be opened.
+/// - `SYS_ADMIN` is needed to mount. [`super::syscall_filter`] restricts its other uses.
+/// - `SYS_BOOT` is harmless, because a reboot only terminates the PID namespace.
+/// - PAM needs the audit capabilities to set a login UID. These capabilities are harmless, because the
+///   command cannot open an audit socket.
 const RETAINED: [CapabilitySet; 28] = [
     CapabilitySet::AUDIT_CONTROL,
     CapabilitySet::AUDIT_WRITE,
@@ -52,8 +53,9 @@ const NETWORK_TOOLS: [&str; 8] = ["ifconfig", "ip", "ip6tables", "ipset", "iptab
 /// effective capabilities.
 pub(crate) fn restrict(protect_network: bool) -> io::Result<()> {
     let mut kept: CapabilitySet = RETAINED.into_iter().collect();
-    // Drop `CAP_NET_ADMIN` only if it could change the host's network. If an outer user namespace owns that
-    // network, the capability does not apply to it. Keep it in that case, because `unshare --net` needs it.
+    // Drop `CAP_NET_ADMIN` only if the command could use it to change the host's network. The command cannot
+    // do so if an outer user namespace owns that network. The capability is then kept, because `unshare
+    // --net` needs it.
     if protect_network && owning_user_namespace(File::open("/proc/self/ns/net")?).is_some() {
         kept.remove(CapabilitySet::NET_ADMIN);
     }
@@ -61,8 +63,8 @@ pub(crate) fn restrict(protect_network: bool) -> io::Result<()> {
     for capability in (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit)) {
         if !kept.contains(capability) {
             match remove_capability_from_bounding_set(capability) {
-                // Failing to drop a capability from the bounding set matters only for root. Other users do
-                // not regain capabilities from that set when they execute a program.
+                // Treat this failure as an error only for root. When root executes a program, it regains the
+                // capabilities in the bounding set. Other users do not.
                 Err(Errno::PERM) if geteuid().is_root() && sets.permitted.contains(capability) => {
                     return Err(io::Error::other("CAP_SETPCAP is missing; grant it to the container"));
                 }

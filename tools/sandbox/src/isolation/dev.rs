@@ -113,8 +113,8 @@ impl Builder<'_> {
             fs::create_dir(target)?;
             self.copy_directory(path)
         } else if kind.is_block_device() && self.disks_in_use.contains(&metadata.rdev()) {
-            // Tools can still list a disk that the host uses, but the `nodev` flag makes open(2) fail with
-            // EACCES.
+            // The host is using this disk. Keep the disk visible so that tools can list it, but mount it with
+            // `nodev` so that open(2) fails with EACCES.
             mount_helpers::bind(path, &target, false)?;
             let flags = MountAttrFlags::MOUNT_ATTR_RDONLY | MountAttrFlags::MOUNT_ATTR_NODEV;
             mount_helpers::restrict(&target, flags)
@@ -162,10 +162,10 @@ pub(crate) fn device_number(dir: &Path) -> Option<u64> {
 }
 
 /// The device numbers of the disks that the host is using. A disk or partition is in use if it is mounted, is
-/// used for swap, or has another device built on it. The disk that contains such a partition is also in use.
+/// used for swap, or has another device built on it. A disk is also in use if one of its partitions is.
 /// `host` is the directory that contains /sys and /proc.
 ///
-/// Opening each disk with `O_EXCL` would also detect this, but would make a concurrent mkfs or mount on the
+/// Do not probe the disks by opening them with `O_EXCL`. That would make a concurrent mkfs or mount on the
 /// host fail.
 fn disks_in_use(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
     let list = |dir: PathBuf| dir_entries(&dir).map(|entry| entry.path());

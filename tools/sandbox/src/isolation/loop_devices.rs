@@ -1,5 +1,5 @@
-//! Ties the loop devices that the command attaches to the lifetime of the sandbox, and protects the host's
-//! loop devices from the command.
+//! Makes sure that the command's loop devices do not outlive the sandbox. Also protects the host's loop
+//! devices from the command.
 //!
 //! Init attaches each device on the command's behalf with `LO_FLAGS_AUTOCLEAR`, and keeps it open in a
 //! thread. The kernel therefore detaches the device at the latest when the sandbox exits.
@@ -61,9 +61,9 @@ impl LoopDevices {
                 } else {
                     call.read(2, &mut config)?;
                 }
-                // If the calling program has set `LO_FLAGS_AUTOCLEAR` itself, as `mount -o loop` does, let
-                // the kernel execute the ioctl unchanged. The kernel then detaches the device when it is
-                // unmounted.
+                // Set `LO_FLAGS_AUTOCLEAR`. If the calling program has already set the flag, as `mount -o
+                // loop` does, pass the ioctl on to the kernel unchanged. The kernel then detaches the device
+                // on unmount.
                 if set_autoclear(&mut config[status]) {
                     return Ok(Outcome::Continue);
                 }
@@ -91,8 +91,8 @@ impl LoopDevices {
         }
     }
 
-    /// Keeps a device open until [`release`] is called for it. With `lab run --join`, another process may
-    /// call [`release`].
+    /// Keeps a device open until [`release`] is called for it. With `lab run --join`, that call can come from
+    /// another process, so it arrives through a socket.
     fn hold(&self, device: &OwnedFd, minor: u32) -> io::Result<()> {
         // Reopen the device instead of keeping the caller's open file, which may hold a lock or an exclusive
         // claim.
@@ -123,7 +123,8 @@ fn socket(minor: u32) -> PathBuf {
     Path::new(INTERNAL_DIR).join(format!("loop{minor}"))
 }
 
-/// Makes the thread that holds the device close it, if there is such a thread, and waits until it has.
+/// Tells the device's holder thread to close the device, and waits until the device is closed. Does nothing
+/// if no thread holds the device.
 fn release(minor: u32) {
     if let Ok(mut holder) = UnixStream::connect(socket(minor)) {
         let _ = holder.read(&mut [0]);

@@ -1,8 +1,9 @@
-//! Isolates the sandbox from the host. A command can change the user's data on the host. Changes to anything
-//! else stay inside the sandbox or are refused, unless an option shares that state with the host.
+//! Isolates the sandbox from the host. A command can change the user's data on the host. All other changes
+//! stay inside the sandbox or are refused. Command-line options can share more with the host.
 //!
-//! This protects against accidents and is not a security boundary. `docs/sandbox-isolation.md` lists each
-//! kind of state. /proc and /sys are isolated in `proc_and_sys.rs`, and /etc in `etc_overlay.rs`.
+//! The isolation protects against accidents and is not a security boundary. `docs/sandbox-isolation.md` lists
+//! what is isolated and what is shared. /proc and /sys are isolated in `proc_and_sys.rs`, and /etc in
+//! `etc_overlay.rs`.
 
 pub(super) mod capabilities;
 pub(super) mod dev;

@@ -39,8 +39,8 @@ const MOUNTABLE_TYPES: &str = "tmpfs ramfs overlay devpts mqueue hugetlbfs fuse 
     ext2 ext3 ext4 xfs btrfs f2fs vfat msdos exfat ntfs ntfs3 iso9660 udf squashfs erofs \
     nfs nfs4 cifs smb3 ceph 9p virtiofs";
 
-/// The file in [`INTERNAL_DIR`] that lists the sandbox's mounts of host file systems. It is a file because
-/// processes that join the sandbox later need the list too.
+/// The file in [`INTERNAL_DIR`] that lists the sandbox's mounts of host file systems. The list is stored in a
+/// file so that processes that join the sandbox later can read it.
 const HOST_MOUNTS: &str = "host-mounts";
 
 const CAP_SYS_ADMIN: u32 = 21;
@@ -55,8 +55,8 @@ pub(crate) fn record_host(host: &Mounts) -> io::Result<()> {
     fs::write(Path::new(INTERNAL_DIR).join(HOST_MOUNTS), lines.collect::<String>())
 }
 
-/// Identifies a mount by its device number and mount point. The device number alone is not enough, because
-/// the kernel reuses it after the host unmounts the file system.
+/// Identifies a mount by its device number and mount point. The device number alone is not enough. After the
+/// host unmounts a file system, the kernel can give its number to another file system.
 fn describe(mount: &Mount) -> String {
     format!("{} {:?}", mount.device, mount.point)
 }
@@ -157,8 +157,8 @@ fn mount_read_only(call: &Call, kind: &CString) -> Result<Outcome, Errno> {
         fchdir(&root)?;
         chroot(c".")?;
         fchdir(&cwd)?;
-        // Mount in a further child process, because setns(2) does not move the caller into a PID namespace.
-        // Only its new children start there.
+        // Mount in a further child process. After setns(2), the caller stays in its old PID namespace, and
+        // only its new children enter the joined namespace.
         // SAFETY: the closure only makes a system call.
         unsafe { run_in_child::run(|| mount(&*source, &*target, &**kind, flags, data.as_deref())) }
     };
@@ -172,8 +172,9 @@ fn string(call: &Call, argument: usize) -> Result<Option<CString>, Errno> {
     (call.arguments[argument] != 0).then(read).transpose()
 }
 
-/// Opens the path in system call argument number `argument` with `O_PATH`. The path is resolved as in the
-/// calling process, and a relative path starts at its descriptor `dir`.
+/// Opens a path argument of the system call with `O_PATH`. `argument` is the index of that argument. The path
+/// is resolved as in the calling process. A relative path starts at `dir`, which is a descriptor of the
+/// calling process.
 fn resolve(call: &Call, dir: i32, argument: usize) -> Result<OwnedFd, Errno> {
     let path = call.path(argument)?;
     if path.starts_with(b"/") {

@@ -17,7 +17,8 @@ use super::syscall_errno::last_errno;
 /// # Safety
 /// The caller may have other threads, so `job` must only make system calls. It must not allocate or lock.
 pub(super) unsafe fn run(job: impl FnOnce() -> Result<(), Errno>) -> Result<(), Errno> {
-    // The exit signal is 0, so only this function can reap the child: wait(2) in other threads ignores it.
+    // Create a child that sends no signal when it exits. A plain wait(2) in another thread ignores such a
+    // child, so only this function can reap it.
     // SAFETY: without flags, clone(2) copies the process like fork(2). The child only runs `job`.
     let pid = unsafe { libc::syscall(libc::SYS_clone, 0_usize, 0_usize, 0_usize, 0_usize, 0_usize) };
     if pid < 0 {

@@ -13,7 +13,8 @@ use crate::paths::{INTERNAL_DIR, dir_entries, in_root};
 /// Deep enough for /run/user/UID/DAEMON/SOCKET.
 const MAX_DEPTH: usize = 3;
 
-/// Shares the files in /run/user, and covers each socket outside the `shared` paths with an empty file.
+/// Shares /run/user with the host, but hides each socket there by mounting an empty file over it. Sockets in
+/// the `shared` paths stay visible.
 pub(crate) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let users = Path::new("/run/user");
     if !users.is_dir() {
@@ -32,8 +33,8 @@ pub(crate) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -
             if kind.is_socket() {
                 ignore_missing(mount_bind(&cover, in_root(root, &path)).map_err(with_path(&path)))?;
             } else if kind.is_dir() && depth < MAX_DEPTH {
-                // Descend only into tmpfs mounts, because a desktop session has FUSE mounts here that may
-                // hang.
+                // Enter a mount only if it is a tmpfs. A desktop session has FUSE mounts in /run/user, and
+                // those may hang.
                 if mounts.top(&path).is_none_or(|mount| mount.kind == "tmpfs") {
                     pending.push((path, depth + 1));
                 }

@@ -1,5 +1,8 @@
-//! Shares selected paths inside the sandbox's private directories with the host. These paths are the user's
-//! data, for example below /var or /usr, and the paths named in command-line options.
+//! Shares selected paths with the host, although they lie in directories that are private to the sandbox. Two
+//! kinds of path are shared:
+//!
+//! - The user's data, for example below /var or /usr.
+//! - The paths named in command-line options.
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -21,8 +24,9 @@ use crate::mount_helpers::{create_mount_point, stop_mount_propagation, with_path
 use crate::namespaces::unshare;
 use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUNTIME_DIR, dir_entries};
 
-/// The names of system directories. A path such as /usr/local/bin consists only of these names, so it stays
-/// private even if it is the working or home directory. A leading /var is ignored, as in /var/lib.
+/// The names of system directories. A path stays private if all of its components are in this list, as in
+/// /usr/local/bin. That holds even for the working or home directory. A leading /var is ignored, so /var/lib
+/// stays private too.
 const STANDARD_NAMES: [&str; 18] = [
     "bin", "cache", "dev", "etc", "include", "lib", "lib32", "lib64", "libexec", "local", "lock", "log",
     "opt", "run", "sbin", "share", "spool", "usr",
@@ -56,8 +60,9 @@ pub fn is_configfs_subsystem(path: &Path) -> bool {
     path.strip_prefix(CONFIG).is_ok_and(|rest| rest.iter().next().is_some_and(|name| name != "cluster"))
 }
 
-/// Returns the canonical paths to bind-mount from the host. These are the `named` paths and the user's data
-/// directories, if they lie in a directory that is private to the sandbox. No returned path is below another.
+/// Returns the canonical paths to bind-mount from the host. The candidates are the `named` paths and the
+/// user's data directories. A candidate is returned only if it lies in a directory that is private to the
+/// sandbox. No returned path is below another.
 pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let variables =
         ["HOME", "TMPDIR", "SSH_AUTH_SOCK"].into_iter().filter_map(env::var_os).map(PathBuf::from);
@@ -104,8 +109,7 @@ impl HostMounts {
         Self::open_with(paths, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
     }
 
-    /// Copies the mounts that a command needs in a sandbox that is already running. Must be called on the
-    /// host.
+    /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
     pub fn open_for_join(named: &[PathBuf]) -> io::Result<Self> {
         let mut paths = paths(named);
         // Every sandbox already shares /var/tmp.
@@ -115,8 +119,8 @@ impl HostMounts {
             let job = || {
                 unshare(UnshareFlags::NEWNS)
                     .or_else(|_| unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS))?;
-                // Stop propagation first, so that mounts made in the sandbox cannot reach the host through
-                // the copy.
+                // Stop propagation before open_tree(2) clones the mount. Otherwise, mounts made in the
+                // sandbox could propagate from the clone to the host.
                 stop_mount_propagation()?;
                 open_tree(CWD, path.as_c_str(), CLONE_TREE)
             };
@@ -130,9 +134,9 @@ impl HostMounts {
         for path in paths {
             match clone(path) {
                 Ok(tree) => mounts.push((path.clone(), tree)),
-                // Skip paths that are inaccessible or missing on the host. The user may lack search
-                // permission on the working directory's parent, and a region's disk may exist only in the
-                // sandbox.
+                // Skip paths that are inaccessible or missing on the host. For example, the working directory
+                // is inaccessible without search permission on its parent. A region's disk is missing if it
+                // exists only in the sandbox.
                 Err(error) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::ENOENT)) => {}
                 Err(error) => return Err(with_path(path)(error)),
             }

@@ -22,8 +22,8 @@ pub(crate) fn is_system(path: &Path) -> bool {
     path.iter().nth(1).is_some_and(|top| SYSTEM_DIRECTORIES.iter().any(|name| top == *name))
 }
 
-/// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Skips the
-/// mounts in the `shared` paths, because [`super::shared_paths`] attaches them.
+/// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts at
+/// or below a `shared` path are left to [`super::shared_paths`].
 pub(crate) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let mut builder = Builder { root, mounts, shared, overlays: 0 };
     for entry in fs::read_dir("/")? {
@@ -65,9 +65,9 @@ impl Builder<'_> {
         let target = in_root(self.root, path);
         self.overlays += 1;
         let scratch = in_root(self.root, INTERNAL_DIR).join("layers").join(self.overlays.to_string());
-        // An overlay is useless if this user may not write to the directory, because the overlay keeps the
-        // permissions. Mounting the overlay fails if overlays are nested too deeply, or if the file system
-        // cannot be a lower layer. In all these cases, bind the directory read-only.
+        // Bind the directory read-only if an overlay is useless or cannot be mounted. An overlay keeps the
+        // permissions, so it is useless if this user may not write to the directory. Mounting fails if
+        // overlays are nested too deeply, or if the file system cannot be a lower layer.
         let writable = try_overlay && access(path, Access::WRITE_OK).is_ok();
         if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
             return mount_helpers::bind_read_only(path, &target, true);
@@ -101,8 +101,9 @@ impl Builder<'_> {
     }
 }
 
-/// Only local file systems get an overlay. A network or FUSE file system may hang, and a container host has
-/// hundreds of virtual mounts below /var, which would slow down startup.
+/// Whether `mount` is a local file system. Only those get an overlay. Network and FUSE file systems are
+/// excluded because they may hang. Virtual file systems are excluded to keep startup fast, because a
+/// container host has hundreds of them below /var.
 fn is_local(mount: &Mount) -> bool {
     mount.device.major != 0 && !mount.kind.starts_with("fuse")
         || ["btrfs", "tmpfs", "zfs"].contains(&mount.kind.as_str())
