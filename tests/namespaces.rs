@@ -9,8 +9,10 @@ use uo2cb_tests::{host_programs, skip};
 /// Set in the process that runs inside the namespaces.
 const INSIDE: &str = "UO2CB_TEST_IN_NAMESPACES";
 
-/// A multithreaded process cannot enter a user namespace, so the test executable is started again and runs
-/// only the calling test. `test` must be that test's full name.
+/// Runs `body` as root in new namespaces. `test` must be the full name of the calling test.
+///
+/// A multithreaded process cannot enter a user namespace. This function therefore starts the test executable
+/// again inside the namespaces, to run only that test.
 pub(crate) fn run_as_mapped_root(test: &str, body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return match uo2cb::mountpoint::may_mount(false) {

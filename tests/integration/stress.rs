@@ -48,8 +48,8 @@ fn stress(time: Duration, seed: u64) {
     expected
         .extend(["cluster", "cluster/c", "cluster/c/node", "cluster/c/heartbeat", SHARED].map(str::to_owned));
     expected.extend([SHARED_NODE.to_owned(), format!("{SHARED_NODE}#")]);
-    // All workers create and remove this link, so its final state is unknown. It is checked against the
-    // events below.
+    // All workers create and remove this symlink, so it may or may not exist at the end. The code below
+    // checks that the events agree with the tree.
     let common = format!("{SHARED}/s1");
     if tree.contains(&common) {
         expected.insert(common);
@@ -74,8 +74,8 @@ fn stress(time: Duration, seed: u64) {
     assert!(end < start + 8 * 1024, "the daemon grew from {start} to {end} KiB");
 }
 
-/// Collects the paths of the directories and symlinks below `dir`. For each node that has a number, it also
-/// adds the node's path followed by `#`. Checks that each symlink points to the node of the same name.
+/// Collects the paths of the directories and symlinks below `dir`. A node that has a number gets a second
+/// entry, `PATH#`. Also checks that each symlink points to the node of the same name.
 fn walk(root: &Path, dir: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
         let (path, kind) = (entry.path(), entry.file_type().unwrap());

@@ -46,7 +46,8 @@ pub(crate) struct Workers {
     workers: Vec<Worker>,
     lines: Receiver<Line>,
     sender: Sender<Line>,
-    /// How often each link was created (true) and removed (false), according to the workers' reports.
+    /// How many times the workers reported each change of a symlink. The flag in the key is true for a
+    /// creation and false for a removal.
     changes: BTreeMap<(Member, bool), u64>,
     pub(crate) kills: u64,
     pub(crate) slowest: Duration,
@@ -203,8 +204,8 @@ impl Workers {
         }
     }
 
-    /// A new worker must find the objects of the killed worker that it replaces, except for any that the
-    /// interrupted call may have changed.
+    /// Checks that a new worker found the objects that its killed predecessor had. Only the objects affected
+    /// by the predecessor's interrupted call may differ.
     fn check_initial_scan(&mut self, number: usize, watcher: Option<&Watcher>) {
         let worker = &mut self.workers[number];
         let (in_flight, found) = (worker.in_flight.take(), std::mem::take(&mut worker.found));

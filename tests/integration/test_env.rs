@@ -1,5 +1,5 @@
-//! A daemon with a temporary directory for its mount, control socket and log. Dropping it removes all of
-//! them.
+//! A test daemon. Its mount point, control socket and log are in a temporary directory. Dropping the
+//! `TestEnv` stops the daemon and removes the directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -45,8 +45,8 @@ fn scenarios() {
     });
 }
 
-/// Starts the node `name`. It runs as a daemon if `options` contains `name`, and as a kernel in a guest
-/// otherwise. `options` is the text after `boots:` in the scenario, and may also include a dead threshold.
+/// Starts the node `name`. `options` is the text after `boots:` in the scenario. It lists the nodes that run
+/// as daemons, and may include a dead threshold. A node that is not listed runs as a kernel in a guest.
 fn boot(cluster: &Cluster, name: &str, options: &str, guest: Builder) -> Result<Box<dyn Target>, Error> {
     let node = scenario::number(name)?;
     let threshold = options.split(' ').find_map(|option| option.parse().ok()).unwrap_or(DEAD_THRESHOLD);
@@ -61,8 +61,8 @@ fn boot(cluster: &Cluster, name: &str, options: &str, guest: Builder) -> Result<
     Ok(Box::new(kernel))
 }
 
-/// Builds a guest that can mount the volume. On unmount, the kernel runs `ocfs2_hb_ctl -K -u UUID`, so the
-/// guest gets a script of that name that removes the region.
+/// Builds a guest that can mount the volume. On unmount, the kernel runs `ocfs2_hb_ctl -K -u UUID` to remove
+/// the region. The guest gets a shell script as a substitute for that program.
 fn with_volume(cluster: &Cluster, writer: &Program) -> Builder {
     let (uuid, path) = (&cluster.region.name, cluster.region.path());
     let leave = format!("#!/bin/busybox sh\n[ \"$1 $2 $3\" = '-K -u {uuid}' ] && rmdir {TREE}/{path}\n");

@@ -5,8 +5,8 @@ use crate::model::run::run;
 
 #[test]
 fn writing_the_available_modes_does_not_change_the_mode() {
-    // Writes `user` to `heartbeat_available_modes`. On a real mount, the file's permission bits would prevent
-    // this write.
+    // Write `user` to `heartbeat_available_modes`. The test calls the engine directly, so the file's
+    // permission bits do not prevent the write.
     run(&[Store(1, 54)]);
 }
 
@@ -46,8 +46,8 @@ fn a_canceled_removal_leaves_the_node_usable() {
 
 #[test]
 fn a_local_node_being_removed_cannot_be_pinned() {
-    // Removing the node has to wait for a bind of the listening socket that is still pending. To get there,
-    // the node is made local twice, which starts two binds, and only the second bind completes.
+    // Make the node local twice, which starts two binds of the listening socket. Complete only the second
+    // bind. The removal of the node then has to wait for the first bind.
     run(&[
         Mode(1),
         Cluster(0),

@@ -42,8 +42,8 @@ struct Run {
     calls: u64,
     /// The connections that the engine has requested. All of them will be refused.
     refused: Vec<ConnectionId>,
-    /// Whether the engine is listening. If so, it may also connect to peers, which adds deadlines that the
-    /// model does not have.
+    /// Whether the engine is listening for peers. A listening engine may have network timers, which the model
+    /// lacks. The engine's next deadline may then be earlier than the model's.
     listens: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The inputs that are passed to both the engine and the reference model. Their outputs are compared as lines
-//! of text.
+//! The inputs that are passed to both the engine and the reference model. The engine's outputs are compared
+//! with the model's as lines of text.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ pub(crate) enum Call {
 pub(crate) enum Resolution {
     Cancel,
     Listening(Option<Errno>),
-    /// Opening the device fails with this errno. With `None`, the open succeeds, but the sector size is too
-    /// large for any region.
+    /// The result of opening a region's device. `Some` holds the errno of a failed open. `None` is a
+    /// successful open of a device whose sectors are too large for any region.
     Device(Option<Errno>),
 }
 

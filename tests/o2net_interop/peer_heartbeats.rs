@@ -13,7 +13,8 @@ use uo2cb_test_support::periodic_job::PeriodicJob;
 use uo2cb_tests::guest::Error;
 use uo2cb_tests::nodes::cluster::{BLOCK, DEAD_THRESHOLD, START_BLOCK};
 
-/// Half the heartbeat period, so that the node under test finds a new block at each of its reads.
+/// The time between two heartbeats of a peer. It is half the heartbeat period, so that every read by the node
+/// under test finds a new block.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes the heartbeats of the peers until it is dropped.

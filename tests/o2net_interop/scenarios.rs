@@ -15,7 +15,8 @@ use uo2cb_tests::o2net_wire::{Header, REQUEST};
 use crate::o2net_interop::scripted_peer::Peer;
 use crate::o2net_interop::test_env::TestEnv;
 
-/// Before and after each scenario, the subject has no connection and node 6 is the only live peer.
+/// A scenario's name and the function that runs it. Before and after each scenario, the subject has no
+/// connection, and node 6 is the only live peer.
 pub(crate) type Scenario = (&'static str, fn(&mut TestEnv) -> Result<(), Error>);
 
 pub(crate) fn all() -> Vec<Scenario> {
@@ -48,7 +49,7 @@ fn expect_disconnect(env: &TestEnv, state: u8) -> Result<(), Error> {
     env.expect_line(LOST).map(drop)
 }
 
-/// Waits until the subject itself closes the connection. It must log the `LOST` line, but no `SHUTDOWN` line.
+/// Waits until the subject itself closes the connection. The subject must log `LOST`, but not `SHUTDOWN`.
 fn expect_closed_by_subject(env: &TestEnv, peer: &mut Peer) -> Result<(), Error> {
     peer.expect_close()?;
     env.expect_line(LOST)?;

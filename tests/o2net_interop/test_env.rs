@@ -18,7 +18,8 @@ use uo2cb_tests::switch::{PORT, frame};
 use crate::o2net_interop::peer_heartbeats::PeerHeartbeats;
 use crate::o2net_interop::scripted_peer::Peer;
 
-/// Peers with higher node numbers connect to the subject. The subject connects to peers with lower numbers.
+/// The subject's node number. Peers with higher numbers connect to the subject. The subject connects to peers
+/// with lower numbers.
 pub(crate) const SUBJECT: u8 = 5;
 /// The nodes 1 to `NODES` are configured.
 const NODES: u8 = 9;
@@ -144,8 +145,8 @@ impl TestEnv {
         let begin = Instant::now();
         peer.ping()?;
         self.mark();
-        // Measure later times from the ping above, because the subject's timeouts start at the last message
-        // that it received. `mark` has set `self.begin` to a later time.
+        // `mark` has just reset `self.begin`. Move it back to the time of the ping, because the subject's
+        // timeouts start at the last message that it received.
         self.begin = begin;
         Ok(peer)
     }

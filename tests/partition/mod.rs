@@ -32,9 +32,9 @@ use uo2cb_tests::partition::{History, scenarios};
 /// `k` for a kernel, `o` for a daemon.
 const DEFAULT_CASES: &[(&str, &str)] =
     &[("5", "oo"), ("4a", "ko"), ("4b", "ok"), ("2b", "ooo"), ("3a", "oooo"), ("1f", "oo"), ("u", "ooo")];
-/// A scenario that `on_the_fast_clock` skips unless it is selected by name. Its number of connection attempts
-/// depends on the TCP backoff of the host's kernel, and can exceed the number recorded on guests even on the
-/// real clock.
+/// A scenario that `on_the_fast_clock` skips unless it is selected by name. In this scenario, the number of
+/// connection attempts depends on the TCP backoff of the host's kernel. Even on the real clock, there can be
+/// more attempts than were recorded on guests.
 const HOST_DEPENDENT: &str = "7-reset";
 /// The limit for the total CPU cost of concurrent scenarios. Two CPUs can run twelve guests.
 const MAX_COST: usize = 12 * GUEST_COST;
@@ -76,8 +76,8 @@ fn with_kernels() {
     parallel::run_group("partition", nodes::can_run(), |uo2cb| run_chosen(uo2cb, true));
 }
 
-/// Runs the selected cases that include a kernel or, if `with_kernel` is false, those that include none.
-/// Returns whether all passed.
+/// Runs the selected cases, and returns whether all passed. If `with_kernel` is true, only cases that include
+/// a kernel node run. If it is false, only the other cases run.
 fn run_chosen(uo2cb: &Path, with_kernel: bool) -> Result<bool, Error> {
     let begin = Instant::now();
     let mut selectors = parallel::selectors();

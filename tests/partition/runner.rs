@@ -33,8 +33,8 @@ struct Runner {
     blocks: SlotMonitor,
     daemons: Vec<u8>,
     holders: Vec<u8>,
-    /// Measures the host's disk latency. It is `None` with a fast clock, which does not skip time during disk
-    /// I/O.
+    /// Measures the host's disk latency. `None` with a fast clock, because that clock waits for disk I/O
+    /// before it skips time.
     latency: Option<DiskLatency>,
     /// Keeps a fast clock from skipping time, except while this runner is waiting.
     waiter: Waiter,
@@ -118,8 +118,8 @@ impl Runner {
         let Self { nodes, blocks, waiter, cluster, .. } = self;
         let (clock_guard, count) = (std::mem::replace(waiter, Waiter::new(None)), scenario.nodes);
         let started = thread::scope(|scope| {
-            // Keep a fast clock from skipping time until every node has begun to heartbeat. It would
-            // otherwise skip while the writes to `dev` block.
+            // Keep a fast clock from skipping time until every node has begun to heartbeat. Without this
+            // guard, the clock would skip time while `start` is blocked in its write to `dev`.
             scope.spawn(|| {
                 if clock_guard.clock().is_some() && !scenario.user {
                     let have_begun = || Ok((1..=count).all(|node| blocks.last(node).is_some()).then_some(()));

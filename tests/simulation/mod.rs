@@ -1,8 +1,9 @@
 //! Runs the simulator (`uo2cb_tests::sim`) on random clusters, on configurations that once failed, and on a
 //! very large cluster.
 //!
-//! `UO2CB_SIM_SEEDS` sets the number of seeds (default 48), and `UO2CB_SIM_FIRST` the first one. A failing
-//! configuration is shrunk and printed with the tail of its trace, ready to be pasted into `regressions.rs`.
+//! `UO2CB_SIM_SEEDS` sets the number of seeds (default 48). `UO2CB_SIM_FIRST` sets the first seed. If a
+//! configuration fails, the test shrinks it and prints it in a form that can be pasted into `regressions.rs`.
+//! The test also prints the tail of the trace.
 
 mod regressions;
 mod scenarios;

@@ -5,8 +5,8 @@ use uo2cb_tests::sim::run_config::{ALL, DiskFault, Fault, SimConfig};
 
 use crate::simulation::check;
 
-/// A node whose heartbeat was delayed by its disk took two samples in quick succession, and so declared other
-/// nodes dead up to 2 s too early.
+/// A disk delays a node's heartbeat. The bug was that the node then took two samples in quick succession. As
+/// a result, it declared other nodes dead up to 2 s too early.
 #[test]
 fn samples_after_a_late_beat_are_two_seconds_apart() {
     let faults = vec![
@@ -18,8 +18,9 @@ fn samples_after_a_late_beat_are_two_seconds_apart() {
     check(SimConfig { seed: 3585, regions: 4, global: true, faults, ..SimConfig::default() });
 }
 
-/// A write completed late, and the write timeout was counted from its completion. Other nodes had seen the
-/// write earlier, and so declared the node dead before it self-fenced.
+/// A write reaches the disk early but completes late. The bug was that the write timeout counted from the
+/// completion. Other nodes counted from when they saw the write, so they declared the writer dead before it
+/// self-fenced.
 #[test]
 fn the_write_timeout_counts_from_the_write() {
     let faults = vec![
@@ -29,8 +30,8 @@ fn the_write_timeout_counts_from_the_write() {
     check(SimConfig { seed: 1256, global: true, dead_threshold: 12, faults, ..SimConfig::default() });
 }
 
-/// The last heartbeat before a region became steady did not arm the write timeout, so a disk that hung from
-/// then on was never detected.
+/// A disk hangs just after its region becomes steady. The bug was that the write timeout was not armed yet,
+/// so the hang was never detected.
 #[test]
 fn the_beat_that_makes_it_steady_arms_the_write_timeout() {
     let kind = DiskFault::Slow(2_776_953);
@@ -50,8 +51,8 @@ fn the_last_block_has_the_time_of_its_write() {
     check(SimConfig { seed: 520, nodes: 3, regions: 3, global: true, dead_threshold: 5, ..config });
 }
 
-/// The bug was that a write slower than the write timeout made its region steady. The timeout is measured
-/// from the start of that write, so it expired immediately.
+/// A write takes longer than the write timeout. The bug was that this write could make its region steady. The
+/// timeout counts from the start of the write, so it then expired immediately.
 #[test]
 fn a_write_slower_than_the_timeout_is_not_a_good_beat() {
     let faults = vec![
@@ -65,8 +66,8 @@ fn a_write_slower_than_the_timeout_is_not_a_good_beat() {
     check(SimConfig { seed: 3_011_002, nodes: 3, regions: 2, global: true, dead_threshold: 11, ..config });
 }
 
-/// A node shut down while a hung disk blocked the removal of a region. The pending rmdir must get its reply
-/// immediately, and the last block must still be written.
+/// A hung disk blocks the removal of a region, and then the node shuts down. The pending rmdir must get its
+/// reply immediately. The region's final heartbeat block must still be written.
 #[test]
 fn a_shutdown_completes_a_hung_removal() {
     let faults = vec![
@@ -90,8 +91,8 @@ fn a_region_that_failed_during_a_pause_still_negotiates() {
     check(SimConfig { seed: 13_017, nodes: 2, regions: 3, global: true, dead_threshold: 9, ..config });
 }
 
-/// A late timer reported a connection as idle at the instant it closed. The simulator had already discarded
-/// the connection, and wrongly rejected the report.
+/// A timer runs late and reports a connection as idle just as the connection closes. The bug was in the
+/// simulator, which had already discarded the connection and so rejected the report.
 #[test]
 fn a_connection_may_be_reported_idle_as_it_closes() {
     let faults = vec![
@@ -114,8 +115,9 @@ fn idle_time_may_start_before_the_partition() {
     check(SimConfig { seed: 20_007_020, nodes: 2, global: true, dead_threshold: 6, buffer: 150, ..config });
 }
 
-/// Stale reads make a node appear dead in one region and then in a second one. The node does not recover in
-/// the first region in between, because one new block is not enough to mark it alive again.
+/// Stale reads make a node appear dead in one region, and later in a second region. The stale reads in the
+/// first region have ended by then. The node still appears dead there, because one new block is not enough to
+/// mark it alive again.
 #[test]
 fn stale_reads_may_affect_regions_in_succession() {
     let stale = |disk, at, end| Fault { node: ALL, at, end, kind: Disk(disk, DiskFault::StaleRead) };
@@ -129,8 +131,8 @@ fn stale_reads_may_affect_regions_in_succession() {
     check(SimConfig { seed: 50_014_018, nodes: 2, regions: 2, dead_threshold: 6, ..config });
 }
 
-/// A peer's read hangs, and finally returns a stale block. During that read, the node's own hung write gets a
-/// timeout extension, and the node writes again.
+/// Node A's read hangs. Meanwhile, node B gets a timeout extension for a hung write, and then writes again.
+/// When A's read finally completes, it returns B's old block.
 #[test]
 fn a_read_from_before_an_extension_may_complete_late() {
     let hang = |node, at, end| Fault { node, at, end, kind: Disk(1, DiskFault::HangDone) };
@@ -139,8 +141,8 @@ fn a_read_from_before_an_extension_may_complete_late() {
     check(SimConfig { seed: 50_049_689, nodes: 2, regions: 3, global: true, dead_threshold: 8, ..config });
 }
 
-/// A node may self-fence on its write timeout before the quorum decision. Here its disk returns errors until
-/// just before a partition, and the write timeout expires during the partition.
+/// A node's write timeout may expire before its quorum decision is due. Here the node's disk returns errors
+/// until just before a partition. The write timeout expires during the partition, and the node self-fences.
 #[test]
 fn a_write_timeout_may_expire_after_the_disk_recovers() {
     let faults = vec![
@@ -151,8 +153,8 @@ fn a_write_timeout_may_expire_after_the_disk_recovers() {
     check(SimConfig { seed: 50_052_964, nodes: 2, dead_threshold: 12, ..config });
 }
 
-/// On a slow node, the call to recreate a symlink ran before the call to remove it, so the symlink was
-/// missing at the end.
+/// A slow node removes a symlink and recreates it. The bug was that the two calls ran in reverse order, so
+/// the symlink was missing at the end.
 #[test]
 fn a_slow_node_makes_and_removes_links_in_order() {
     let faults = vec![
@@ -163,8 +165,8 @@ fn a_slow_node_makes_and_removes_links_in_order() {
     check(SimConfig { seed: 50_168_453, nodes: 2, user: true, dead_threshold: 6, exits: true, ..config });
 }
 
-/// A node is told to shut down between removing a region and recreating it. A hung disk delays the shutdown
-/// past the time of the recreation.
+/// A node removes a region and is then told to shut down. A hung disk delays the shutdown until the region is
+/// due to be recreated. The node must not recreate the region.
 #[test]
 fn a_region_is_not_recreated_during_shutdown() {
     let faults = vec![
@@ -176,9 +178,11 @@ fn a_region_is_not_recreated_during_shutdown() {
     check(SimConfig { seed: 50_389_969, nodes: 2, regions: 3, global: true, dead_threshold: 9, ..config });
 }
 
-/// Node B may need twice the idle timeout to detect a one-way partition from B to A. A keepalive from A is in
-/// flight when the partition begins, and A then sends nothing for one idle timeout. A's next message restarts
-/// B's idle timer just before it would expire.
+/// A node may need twice the idle timeout to detect a one-way partition. Here traffic from B to A is lost.
+///
+/// 1. A keepalive request from A is in flight when the partition begins. It restarts B's idle timer.
+/// 2. B's response is lost, so A sends nothing for one idle timeout.
+/// 3. A's next message restarts B's idle timer just before the timer would expire.
 #[test]
 fn a_message_in_flight_may_double_the_idle_time() {
     let faults = vec![

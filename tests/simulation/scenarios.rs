@@ -1,12 +1,14 @@
 //! Simulates the partition scenarios that were observed on real kernels, and checks that the engine behaves
-//! the same. The tests are numbered like the scenarios in `uo2cb_tests::partition`, whose node 1 is node 0
-//! here. The dead threshold is 7, the idle timeout 5 s, and the keepalive and reconnect delays 1 s. Fencing
-//! reboots the host.
+//! the same. Each test has the number of its scenario in `uo2cb_tests::partition`. Nodes are numbered from 0
+//! here, but from 1 there. The dead threshold is 7, the idle timeout is 5 s, and the keepalive and reconnect
+//! delays are 1 s. Fencing reboots the host.
 //!
-//! The expected times are the kernel's without its timer slack. A connection becomes idle 4 to 5 s after the
-//! partition, because keepalives are sent once per second. The decision follows 18 s later (18.2 to 20 s on
-//! kernels). Each scenario runs with several seeds, which shift the phases of heartbeats and keepalives.
-//! Scenarios 2b, 2c, 3 and 4 are covered by the check of random partitions in `sim::partition_invariants`.
+//! The expected times are those of the kernel, minus the slack of its timers. A connection becomes idle 4 to
+//! 5 s after the partition, because keepalives are sent once per second. The quorum decision follows 18 s
+//! later (18.2 to 20 s on kernels).
+//!
+//! Each scenario runs with several seeds, which shift the phases of heartbeats and keepalives. Scenarios 2b,
+//! 2c, 3 and 4 have no test here, because `sim::partition_invariants` covers them with random partitions.
 
 use uo2cb_tests::sim::event_loop::Simulation;
 use uo2cb_tests::sim::run_config::{ALL, DiskFault, Fault, Filter, Kind, SimConfig};
@@ -133,8 +135,8 @@ fn scenario_8a_8b_a_flapping_link_fences_no_node() {
 
 #[test]
 fn scenario_9_a_filtered_port_is_retried_at_the_kernels_rate() {
-    // `lines` is the expected number of connection attempts between 65 and 115 s. `interval` is the number of
-    // seconds within which the nodes must connect once the port is open.
+    // Each failed connection attempt logs one line. `lines` is the expected number of these lines between 65
+    // and 115 s. Once the port is open, the nodes must connect within `interval` seconds.
     for (filter, lines, interval) in
         [(Filter::Drop, 10, 5.0), (Filter::Refuse, 50, 1.0), (Filter::NoRoute, 50, 1.0)]
     {

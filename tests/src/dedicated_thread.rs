@@ -7,8 +7,10 @@ use crate::guest::Error;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A thread that runs jobs one at a time. It is needed because the parent-death signal of a child process is
-/// tied to the thread that spawned it, and because a network namespace is entered per thread.
+/// A thread that runs jobs one at a time. It has two uses:
+///
+/// - It keeps a child process alive. The child gets its parent-death signal when the spawning thread exits.
+/// - It runs jobs in a network namespace. Entering a namespace affects only the calling thread.
 #[derive(Debug)]
 pub struct DedicatedThread {
     jobs: Option<Sender<Job>>,

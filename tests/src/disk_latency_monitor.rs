@@ -1,8 +1,8 @@
 //! Measures the host's disk latency, for tests that check timing.
 //!
-//! A disk that stalls for seconds delays a heartbeat through no fault of the node. Tests with time limits
-//! therefore time small direct writes to the same file system, and extend their limits by the measured
-//! delays.
+//! The host's disk can stall for seconds, which delays a heartbeat through no fault of the node. This module
+//! measures such delays with small direct writes to the same file system. Tests add the measured delays to
+//! their time limits.
 
 use std::fs::File;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! A file system workload that can verify its data after a crash.
 //!
-//! It writes many small files. Each is created under a temporary name, synced, renamed, recorded in a log,
-//! and removed later. Every file whose number it has printed must survive a crash of its node.
+//! The workload writes many small, numbered files. It creates each file under a temporary name, syncs it,
+//! renames it and records it in a log. It then prints the file's number. From then on, the file must survive
+//! a crash of the node, until the workload removes it as too old.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _, stdout};
@@ -92,8 +93,8 @@ impl Files {
     }
 }
 
-/// Removes a file if it exists. A writer that crashed between removing the file and updating its log repeats
-/// the removal after its restart.
+/// Removes a file if it exists. The file is already gone if the writer removed it and then crashed before
+/// updating its log.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -17,7 +17,7 @@ use crate::host_programs;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A server process and its mount points. Dropping this value stops the server and removes them.
+/// A server process and its mount points. Dropping this value stops the server and removes the mount points.
 #[derive(Debug)]
 pub struct Mount {
     server: Child,
@@ -44,7 +44,7 @@ impl Mount {
         Ok(mount)
     }
 
-    /// Starts a release build of the daemon, with the user heartbeat and logging to the file `log`.
+    /// Starts a release build of the daemon in user heartbeat mode. The daemon logs to the file `log`.
     pub fn for_benchmark(log: &Path) -> Result<Self, Error> {
         let mut daemon = Command::new(host_programs::release_uo2cb()?);
         daemon.arg("mount");
@@ -52,8 +52,8 @@ impl Mount {
         Self::start(daemon, &["--heartbeat-mode", "user", "--foreground", "--log", log])
     }
 
-    /// Starts an arbitrary FUSE server. The mount point and then `options` are appended to the command
-    /// `server`. The server is terminated when the calling thread exits.
+    /// Starts an arbitrary FUSE server with the command line `server MOUNT_POINT options`. The server is
+    /// terminated when the calling thread exits.
     pub fn start(server: Command, options: &[&str]) -> Result<Self, Error> {
         Self::start_with(server, &[], options)
     }

@@ -14,9 +14,9 @@ use crate::starvation_monitor::Monitor;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Runs each list in the `probe` program, after resetting the tree, and returns the results. `paths` holds
-/// the tree's root and the probe's other `BasePaths`. `monitor` watches the probe
-/// for CPU starvation.
+/// Runs each list in the `probe` program and returns the results. Resets the tree before each list. `paths`
+/// holds the probe's path arguments, and the first one is the tree's root. `monitor` watches the probe for
+/// CPU starvation.
 pub fn run_lists(paths: &[OsString], lists: &[OpList], monitor: &Monitor) -> Result<Vec<Vec<String>>, Error> {
     let program = host_programs::test_binary("probe")?;
     let mut results = Vec::new();

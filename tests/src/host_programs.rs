@@ -26,8 +26,8 @@ pub fn test_binary(name: &str) -> Result<PathBuf, Error> {
     Ok(target_dir()?.join("debug").join(name))
 }
 
-/// The path of the `uo2cb` binary, which is rebuilt if necessary. The environment variable `UO2CB` overrides
-/// it.
+/// Rebuilds the `uo2cb` binary if necessary, and returns its path. The environment variable `UO2CB` overrides
+/// the path.
 pub fn uo2cb() -> Result<PathBuf, Error> {
     // Use the same settings as `cargo test`, so that an existing build is reused.
     build_uo2cb("test", "--workspace", "debug/uo2cb")
@@ -103,7 +103,8 @@ pub fn resident_kib(pid: u32) -> Result<u64, Error> {
     Ok(resident.trim_end_matches(" kB").parse()?)
 }
 
-/// Builds a shell command with the workspace's binaries in `PATH` and a timeout of ten minutes.
+/// Prepares to run `command` in a shell, with a timeout of ten minutes. The workspace's binaries come first
+/// in `PATH`.
 pub(crate) fn shell(command: &str) -> Result<Command, Error> {
     let path = [target_dir()?.join("debug").into(), std::env::var_os("PATH").unwrap_or_default()];
     let mut shell = Command::new("timeout");

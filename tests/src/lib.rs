@@ -1,13 +1,13 @@
 //! Test infrastructure for the `system` and `kernels` test executables, the benchmarks and the fuzz targets.
 //! No product crate depends on it.
 //!
-//! - Conformance tests use the [`probe`] to run the same operation list twice, in a [`guest`] that boots a
-//!   real kernel and on a uo2cb [`fuse_server`]. Both get identical [`heartbeat_disks`], and the results are compared line by
-//!   line.
+//! - Conformance tests run each operation list twice with the [`probe`], and compare the results line by
+//!   line. One run is on a real kernel in a [`guest`], and the other is on a uo2cb [`fuse_server`]. Both runs
+//!   get identical [`heartbeat_disks`].
 //! - Interoperability tests form clusters of [`nodes`], in which daemons and kernels heartbeat on one disk.
 //!   For [`partition`] tests, every node is attached to one [`switch`].
-//! - A [`scenario`] is a script of commands to run on nodes and of the results to expect.
-//! - Tests that check timing compensate for the host's [`disk_latency_monitor`].
+//! - A [`scenario`] is a script that lists commands to run on nodes, with their expected results.
+//! - Tests that check timing use the [`disk_latency_monitor`] to allow for delays of the host's disk.
 //! - [`sim`] simulates whole clusters in virtual time, and [`stress`] loads a mount from many processes.
 //!   Neither needs a guest.
 #![allow(missing_docs, reason = "an unpublished crate, in which many names need no explanation")]

@@ -66,8 +66,8 @@ impl Lines {
         join(&self.lines.lock())
     }
 
-    /// Waits up to `timeout` for end of file, and returns whether it was reached. Until then, lines written
-    /// just before the program exited may be missing.
+    /// Waits up to `timeout` for end of file, and returns whether it was reached. Before end of file, the
+    /// last lines may be missing even if the program has exited.
     pub(crate) fn wait_for_eof(&self, timeout: Duration) -> bool {
         let until = Instant::now() + timeout;
         while !self.reader.is_finished() && Instant::now() < until {
@@ -97,8 +97,9 @@ pub(crate) fn quorum_message(line: &str) -> Option<String> {
     text.starts_with("node ").then(|| format!("o2quo_{function} {text}"))
 }
 
-/// Converts a daemon log line about a quorum hold, `o2quo: quorum hold set on node 2 (...), 1 total` or `...
-/// released on ...`, to the kernel's format. Returns `None` for other lines.
+/// Converts a daemon log line about a quorum hold to the kernel's format. Returns `None` for other lines.
+///
+/// The daemon logs `o2quo: quorum hold set on node 2 (...), 1 total`, or the same with `released`.
 pub fn hold_message(text: &str) -> Option<String> {
     let rest = text.strip_prefix("o2quo: quorum hold ")?;
     let (what, rest) = match rest.strip_prefix("set on node ") {

@@ -34,8 +34,8 @@ pub fn make(image: &Path, extra: &[&str]) -> Result<Region, Error> {
     // Fill the image with zeros, so that it is not sparse. With a sparse image, QEMU would write each
     // heartbeat as 4096 bytes and overwrite the neighboring slots.
     std::fs::write(image, vec![0; VOLUME_SIZE])?;
-    // `-F` skips the check whether the volume is in use, because no cluster is configured. `-x` suppresses
-    // prompts.
+    // `-F` skips the check for other users of the volume. That check needs a cluster, and none is configured.
+    // `-x` suppresses prompts.
     let options = ["-q", "-x", "-F", "-J", "size=4M", "-b", "4096", "-C", "4096", "-N", "4"];
     output(Command::new("mkfs.ocfs2").args(options).args(extra).arg(image))?;
     let file = File::open(image)?;

@@ -1,8 +1,10 @@
 //! Encodes arbitrary bytes as printable ASCII tokens, for the arguments and results of probe operations.
 //!
 //! Printable ASCII characters are written literally, except for space and `%`. All other bytes are written as
-//! `%XX`. A lone `%` is the empty string. `%{N*TOKEN}` repeats `TOKEN` N times, which keeps 255-byte names
-//! and 4096-byte writes readable. That form is decoded but never produced.
+//! `%XX`. A lone `%` is the empty string.
+//!
+//! The decoder also accepts `%{N*TOKEN}`, which repeats `TOKEN` N times. This keeps 255-byte names and
+//! 4096-byte writes readable in operation lists. The encoder never produces this form.
 
 /// Encodes `bytes` as one token.
 pub(crate) fn escape(bytes: &[u8]) -> String {

@@ -1,9 +1,11 @@
 //! Loads and expands the operation lists (`*.ops`) of the conformance tests.
 //!
-//! Each line is an operation, or a comment that starts with `#`. A line followed by indented values is a
-//! template of operations separated by ` ; `, and is expanded once for each value. In a template, `<>` is the
-//! value, `<#>` is its index, and `<4#+1>` is four times the index plus one. The value `5..8` expands to 5, 6
-//! and 7. `MACROS` defines abbreviations for common setup sequences.
+//! Each line is an operation, or a comment that starts with `#`. `MACROS` defines abbreviations for common
+//! setup sequences.
+//!
+//! A line is a template if indented values follow it. The template is expanded once for each value, and may
+//! contain several operations separated by ` ; `. In a template, `<>` is the value, `<#>` is the value's
+//! index, and `<4#+1>` is four times the index plus one. The value `5..8` expands to 5, 6 and 7.
 
 use std::path::Path;
 use std::{fs, io};

@@ -15,7 +15,7 @@ pub enum Tree {
     O2cb,
     /// The configfs tree of nvmet, which supports symlinks.
     Nvmet,
-    /// The tree of the node manager and the heartbeat, with disks on which regions run.
+    /// The same tree as `O2cb`, plus test disks so that regions can start.
     Regions,
     /// The node manager's files in /sys/fs/o2cb. Lists reach the stack glue's files in /sys/fs/ocfs2 by a
     /// relative path, `@/../ocfs2`.
@@ -51,7 +51,8 @@ pub fn run_lists(
     let modules: &[&str] = match tree {
         Tree::O2cb | Tree::Regions => &["ocfs2_nodemanager"],
         Tree::Nvmet => &["nvmet"],
-        // Load `ocfs2` as well, because it registers its locking protocol version with the stack glue.
+        // Load `ocfs2` as well. It registers the locking protocol version that the stack glue shows in
+        // `max_locking_protocol`.
         Tree::Sysfs => &["ocfs2_stack_o2cb", "ocfs2"],
     };
     let mut builder = modules.iter().copied().fold(Guest::builder().kernel(series), Builder::module);
@@ -93,8 +94,8 @@ pub fn run_lists(
     Ok(results)
 }
 
-/// Returns a command that prints the probe's kernel stacks and its progress to the console shortly before the
-/// list times out.
+/// Returns a shell command that helps to diagnose a hung operation list. Shortly before `LIST_TIMEOUT`, the
+/// command prints the probe's kernel stacks and its progress to the console.
 fn watchdog(results: &str) -> String {
     let seconds = LIST_TIMEOUT.as_secs() - 30;
     let stacks = "for pid in $(pidof probe exe); do echo $pid; head -8 /proc/$pid/stack; done";

@@ -52,9 +52,10 @@ pub fn selectors() -> Vec<String> {
     std::env::var("UO2CB_SCENARIOS").unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
 
-/// Runs scenarios in parallel and prints their results. A scenario runs only if its name contains all
-/// `filters`, and its thread gets that name. Returns whether at least one ran and all passed. Failures are
-/// printed with the prefix `failed: `, which `tests/run` searches for.
+/// Runs scenarios in parallel and prints their results. Returns whether at least one ran and all passed.
+///
+/// A scenario runs only if its name contains all `filters`. Each scenario runs in a thread named after it.
+/// Failures are printed with the prefix `failed: `, which `tests/run` searches for.
 pub fn run_scenarios<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     group: &str,
     filters: &[String],

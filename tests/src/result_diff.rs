@@ -91,8 +91,8 @@ impl Table {
         Ok(Self(entries))
     }
 
-    /// Compares a kernel's live results with its recorded results, and returns a line for each difference. A
-    /// result may vary between runs if it matches a known difference that is marked `not always: `.
+    /// Compares a kernel's new results (`live`) with its recorded results, and returns a line for each
+    /// change. Ignores a change if both results match a known difference that is marked `not always: `.
     pub fn changes(&self, list: &OpList, recorded: &[String], live: &[String]) -> Vec<String> {
         let varies = |operation: &str, result: &str| {
             self.0.iter().any(|KnownDifference { patterns: [pattern, kernel, ours], reason }| {

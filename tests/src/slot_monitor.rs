@@ -17,8 +17,8 @@ use crate::nodes::cluster::{BLOCK, START_BLOCK};
 /// The polling interval, which is also the precision of the recorded times.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The polling interval on a fast clock, which skips idle time. It is longer because the clock has to stop at
-/// every poll.
+/// The polling interval on a fast clock, which skips idle time. It is longer than `POLL_INTERVAL`, because
+/// the clock cannot skip past a poll.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A buffer that is aligned and sized for direct I/O with any sector size.
@@ -105,8 +105,8 @@ impl SlotMonitor {
     }
 }
 
-/// Starts a fake peer that heartbeats until the result is dropped. `slot` is counted from the start of the
-/// disk.
+/// Starts a fake peer that heartbeats until the returned value is dropped. `slot` is a block number on the
+/// disk, not an index within a region.
 pub fn fake_peer(disk: &Path, slot: u64, node: u8, dead_threshold: u32) -> std::io::Result<FakePeer> {
     let block = move |seq| {
         let mut slot = [0; BLOCK];

@@ -12,8 +12,8 @@ use uo2cb_test_support::periodic_job::PeriodicJob;
 
 use crate::guest::Error;
 
-/// The time between two samples. Run queue delay is summed over two intervals, which equal one heartbeat
-/// period.
+/// The time between two samples. A thread's run queue delay is summed over two intervals. Together, the two
+/// intervals last one heartbeat period.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A thread counts as starved if its run queue delay over two sample intervals reaches this value.
 const STARVED_DELAY: Duration = Duration::from_secs(1);
@@ -70,9 +70,11 @@ impl Monitor {
     }
 }
 
-/// Runs `step` and passes its result to `problems`. If there are problems and a watched process was starved
-/// of CPU, repeats the step and reports that on standard error. Returns the last result, which may still have
-/// problems. A step that returns an error is not repeated.
+/// Runs `step`, and repeats it if CPU starvation may have made it fail. `problems` lists the failures in a
+/// result. The step is repeated if that list is not empty and a watched process was starved. Each repetition
+/// is reported on standard error.
+///
+/// Returns the last result, which may still have problems. A step that returns an error is not repeated.
 pub fn repeat_if_starved<T>(
     name: &str,
     mut step: impl FnMut(&Monitor) -> Result<T, Error>,

@@ -53,7 +53,7 @@ impl Reference {
     }
 
     fn release(&mut self, consumer: &Consumer) {
-        // A single pin means that the consumer holds a region in global mode, where it pins only the local
+        // A consumer has exactly one pin only if it holds a region in global mode. That pin is on the local
         // node.
         if consumer.pins.len() == 1 {
             self.users -= 1;
@@ -91,8 +91,8 @@ impl Reference {
         self.consumers.iter().filter(wants).min_by_key(order)
     }
 
-    /// Whether the next consumer may receive the event while earlier consumers have not acknowledged it yet.
-    /// All of these consumers must have a timeout and the same priority.
+    /// Whether the next consumer may receive the event before the earlier consumers have acknowledged it. The
+    /// next consumer and the earlier ones must all have a timeout and the same priority.
     pub(super) fn next_may_join(&self) -> bool {
         self.next_consumer().is_some_and(|next| {
             next.subscription.timeout.is_some()
@@ -103,8 +103,8 @@ impl Reference {
     }
 
     pub(super) fn deliver_events(&mut self, now: Duration) {
-        // If an expired deadline is noticed late, extend it once. The daemon may have been paused while the
-        // consumer's acknowledgment was waiting to be read.
+        // If an expired deadline is noticed late, extend it once. The consumer may have acknowledged in time,
+        // while the daemon was paused and could not read the acknowledgment.
         for (.., deadline, extended) in self.unacked.iter_mut().filter(|delivery| !delivery.3) {
             if deadline.is_some_and(|at| at + Duration::from_millis(50) < now) {
                 (*deadline, *extended) = (Some(now + Duration::from_secs(1)), true);

@@ -142,8 +142,8 @@ pub(crate) struct Reference {
     /// The consumers that have received the current event but have not acknowledged it, as (consumer,
     /// priority, deadline, whether the deadline was extended).
     unacked: Vec<(u64, i32, Option<Duration>, bool)>,
-    /// The time at which the first notified consumer starts to count as slow. From then on, other consumers
-    /// may be notified concurrently.
+    /// The time until which the current event goes to only one consumer. If that consumer has not
+    /// acknowledged by then, it counts as slow, and other consumers may receive the event too.
     slow: Option<Duration>,
     /// Deferred replies, as (event number, request, result). A reply is sent once all events with a lower
     /// number have been delivered.

@@ -266,7 +266,8 @@ impl Reference {
         }
     }
 
-    /// Fails the pending writes to `dev`, because no region can start without a local node.
+    /// Fails the pending writes to `dev`. Called at shutdown and when the local node is unset, because no
+    /// region can start after that.
     pub(super) fn stop_regions(&mut self) {
         let serial = |opening: &Opening| Some(self.entries.get(opening.dir.as_ref()?)?.serial);
         let mut waiting: Vec<_> =

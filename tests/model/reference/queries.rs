@@ -169,7 +169,8 @@ impl Reference {
             .any(|entry| matches!(&entry.content, Content::Link { target, .. } if target == path))
     }
 
-    /// Whether an rmdir is pending for this directory or, if it is a default group, for its parent.
+    /// Whether an rmdir is pending for the directory at `path`. A default group is removed with its parent,
+    /// so the parent is checked instead.
     pub(super) fn is_being_removed(&self, path: &str) -> bool {
         let default = self.kind(path).is_some_and(Kind::is_default) && path != "cluster" && !path.is_empty();
         let item = if default { parent(path) } else { path };

@@ -50,9 +50,10 @@ fn live_node(env: &mut TestEnv) -> Result<(), Error> {
 
 /// Checks that a requested quorum decision waits until a quorum hold is released.
 ///
-/// A disconnect starts the quorum delay, and the peer reconnects before the delay expires. The delay still
-/// requests a decision, but there is no hold to release. The decision comes only after the next disconnect
-/// and reconnect have set and released a hold.
+/// 1. The peer disconnects, which sets a hold and starts the quorum delay.
+/// 2. The peer reconnects, which releases the hold. The delay keeps running.
+/// 3. The delay expires and requests a decision. No hold is released at this point, so the decision waits.
+/// 4. The peer disconnects and reconnects again. This sets and releases a hold, which triggers the decision.
 fn decided_later(env: &mut TestEnv) -> Result<(), Error> {
     const DECISION: &str = "not fencing this node, heartbeating: 2, connected: 2, lowest: 5 (reachable)";
     for _ in 0..2 {

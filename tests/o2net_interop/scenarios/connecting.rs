@@ -36,7 +36,8 @@ const STATE_8: &str = "o2net: Connection to node n2 (num 2) at 10.9.0.2:7777 shu
 fn accept(listener: &TcpListener) -> Result<Peer, Error> {
     let socket = listener.try_clone()?;
     let (sender, accepted) = std::sync::mpsc::channel();
-    // `accept` has no timeout, so run it in a thread. The thread exits at the next connection.
+    // `accept` has no timeout, so run it in a thread. If the wait below times out, the thread stays blocked
+    // until a connection arrives.
     thread::spawn(move || {
         let _ = sender.send(socket.accept());
     });
@@ -111,8 +112,8 @@ fn closed(env: &mut TestEnv) -> Result<(), Error> {
     let listener = env.listen(LOWER)?;
     env.up(LOWER)?;
     drop(accept(&listener)?);
-    // The subject sees either the peer's FIN, or the RST with which the closed socket answers the subject's
-    // handshake.
+    // The subject sees either a FIN or an RST. The peer's closed socket sends the RST in response to the
+    // subject's handshake.
     wait("a line of the shutdown", || Ok(env.count(STATE_7) + env.count(STATE_8) > 0))?;
     // The subject tries again after the reconnect delay.
     let mut peer = accept(&listener)?;

@@ -1,6 +1,8 @@
-//! Scenarios in which peers flood the subject. The kernel logs every occurrence, whereas the daemon logs the
-//! first few and counts the rest. The subject must not leak, spin, miss a heartbeat or drop a well-behaved
-//! peer.
+//! Scenarios in which peers flood the subject. The subject must not leak, spin, miss a heartbeat or drop a
+//! well-behaved peer.
+//!
+//! A flood repeats the same log message many times. The kernel logs every repetition. The daemon logs the
+//! first few and counts the rest.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -105,7 +107,8 @@ pub(super) fn run_flood(
     })
 }
 
-/// Checks that there were `count` log lines with the text `of`, including the lines that were suppressed.
+/// Checks that the subject logged a message `count` times. Suppressed repetitions count too. `of` is a part
+/// of the message's text.
 fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
     let total = || -> usize {
         let number = |text: &str, before: &str| text.strip_prefix(before)?.split(' ').next()?.parse().ok();
@@ -121,8 +124,8 @@ fn expect_logged(env: &TestEnv, of: &str, count: usize) -> Result<(), Error> {
         }
         total
     };
-    // Each connect timeout may cost one line, because the subject may then drop a half-established connection
-    // without logging it.
+    // Allow one missing line for each connect timeout. At such a timeout, the subject may drop a
+    // half-established connection without logging it.
     let least = || count.saturating_sub(env.count("No connection established with node"));
     wait(&format!("{count} times {of:?}, logged or suppressed"), || Ok(total() >= least()))?;
     let (logged, total) = (env.count(of), total());

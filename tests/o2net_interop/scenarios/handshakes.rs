@@ -16,8 +16,8 @@ pub(super) const ALL: &[Scenario] = &[
     ("a connection ends inside the handshake", interrupted),
 ];
 
-/// The subject logs only the first mismatch, in the order version, idle timeout, keepalive delay, heartbeat
-/// timeout.
+/// The subject logs only the first mismatch in a handshake. It checks the fields in this order: version, idle
+/// timeout, keepalive delay, heartbeat timeout.
 fn refused(env: &mut TestEnv) -> Result<(), Error> {
     let valid = Handshake::VALID;
     let version = "Advertised net protocol version 12 but 11 is required";
@@ -92,7 +92,8 @@ fn with_message(env: &mut TestEnv) -> Result<(), Error> {
     super::messages::expect_status(&mut peer, request, 1)
 }
 
-/// The first 32 bytes are parsed as a handshake with a different version. The rest is ignored.
+/// The subject parses the first 32 bytes as a handshake and rejects its protocol version. It ignores the
+/// remaining bytes.
 fn garbage(env: &mut TestEnv) -> Result<(), Error> {
     for bytes in [
         vec![0xff; 32],
@@ -108,8 +109,8 @@ fn garbage(env: &mut TestEnv) -> Result<(), Error> {
     env.establish(PEER).map(drop)
 }
 
-/// If fewer bytes than a full handshake arrive, the subject waits until the idle timeout expires, regardless
-/// of their content.
+/// The peer sends fewer bytes than a full handshake. Whatever those bytes are, the subject waits for the rest
+/// until the idle timeout expires.
 fn incomplete(env: &mut TestEnv) -> Result<(), Error> {
     let half = Handshake::VALID.bytes()[..31].to_vec();
     for bytes in [half, keepalive(KEEP_REQUEST), Vec::new()] {

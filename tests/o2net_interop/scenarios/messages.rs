@@ -26,8 +26,8 @@ pub(super) const TIMEOUT: u16 = 1;
 const APPROVAL: u16 = 2;
 pub(super) const KEY: u32 = 0x4cd7_1b4e;
 
-/// Checks that the next message is the status response to `request`. It echoes the request's identifying
-/// fields and padding.
+/// Checks that the next message is the status response to `request`. The response must echo the request's
+/// identifying fields and padding.
 pub(super) fn expect_status(peer: &mut Peer, request: Header, sys: u32) -> Result<(), Error> {
     let expected = Header { magic: STATUS, length: 0, sys, status: 0, ..request };
     match peer.next()? {
@@ -170,8 +170,8 @@ fn flood(env: &mut TestEnv) -> Result<(), Error> {
     env.expect_no_line("o2net:")
 }
 
-/// The subject buffers only a bounded amount of data for a peer that never reads, and otherwise keeps
-/// working.
+/// The peer sends requests but does not read the responses. The subject must keep working, and must buffer
+/// only a bounded amount of data.
 fn never_reads(env: &mut TestEnv) -> Result<(), Error> {
     let mut peer = env.establish(PEER)?;
     let request = UNHANDLED.bytes().repeat(1000);

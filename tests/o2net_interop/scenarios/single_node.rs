@@ -9,8 +9,9 @@ use crate::o2net_interop::test_env::{SUBJECT, TestEnv, WAIT_TIMEOUT};
 
 pub(super) const ALL: &[Scenario] = &[("another writer has its slot while it is alone", second_writer)];
 
-/// The only live node must not self-fence when a second writer corrupts its slot. Its heartbeats fail, but it
-/// concludes that the writes of all nodes hang, and keeps extending its own write timeout.
+/// The subject is the only live node, and a second writer corrupts its slot. The subject must not self-fence.
+/// It treats its failed heartbeats as a hung write. No other node has to agree, so it keeps extending its own
+/// write timeout.
 fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
     env.leave(PEER)?;
     env.mark();
@@ -19,9 +20,9 @@ fn second_writer(env: &mut TestEnv) -> Result<(), Error> {
         "o2hb: all nodes hb write hung, maybe region R1 (",
     ];
     let begin = Instant::now();
-    // Keep overwriting the slot until each expected line has been logged twice. A fixed duration is not
-    // enough: the subject logs a hung write after 6 s (half of the write timeout), and on a busy host a
-    // heartbeat between two overwrites can restart that timer.
+    // Keep overwriting the slot until each expected line has been logged twice. The subject logs a hung write
+    // after 6 s without a good heartbeat. On a busy host, a heartbeat may succeed between two overwrites and
+    // restart those 6 s. A fixed duration would therefore not be enough.
     while begin.elapsed() < Duration::from_secs(20) || lines.iter().any(|message| env.count(message) < 2) {
         if begin.elapsed() > WAIT_TIMEOUT {
             return Err(format!("{:?} lines {lines:?}", lines.map(|message| env.count(message))).into());

@@ -88,8 +88,8 @@ fn sessions(with_seeds: bool) -> Result<Vec<Session>, Error> {
     Ok(sessions)
 }
 
-/// Keeps the sessions whose names begin with a prefix listed in `UO2CB_SCENARIOS`, or all sessions if it is
-/// not set.
+/// Keeps the sessions whose names begin with a prefix listed in `UO2CB_SCENARIOS`. Keeps all sessions if that
+/// variable is not set.
 pub fn select(mut sessions: Vec<Session>) -> Result<Vec<Session>, Error> {
     let prefixes = parallel::selectors();
     sessions.retain(|session| {
@@ -120,8 +120,8 @@ pub fn compare_mounts(sessions: &[Session], recording: &Recording, is_complete: 
             if session.tree == Tree::Regions {
                 repeat_if_starved(&session.name, compare, Report::unexplained)
             } else {
-                // The results for the other trees do not depend on timing, so these sessions are never
-                // repeated.
+                // Only the results for `Tree::Regions` depend on timing. CPU starvation cannot affect this
+                // session, so run it only once.
                 compare(&Monitor::default())
             }
         }

@@ -38,8 +38,8 @@ pub(super) fn get(series: &str) -> Result<Kernel, Error> {
     Ok(Kernel::below(&directory(series)?)?)
 }
 
-/// Returns the cache directory of a kernel series. If it does not exist yet, downloads the newest kernel of
-/// that series that apt offers.
+/// Returns the cache directory of a kernel series. If the directory does not exist yet, downloads the newest
+/// kernel that apt offers for the series.
 pub(super) fn directory(series: &str) -> Result<PathBuf, Error> {
     let name =
         if series == DEFAULT_SERIES { "guest-kernel".into() } else { format!("guest-kernel-{series}") };
@@ -80,7 +80,7 @@ fn fetch(cache: &Path, series: &str) -> Result<(), Error> {
     Ok(fs::rename(&extracted, cache)?)
 }
 
-/// Runs apt commands. The field holds options that select the package lists. If it is empty, apt uses the
+/// Runs apt commands. The field holds options that select the package lists. Without options, apt uses the
 /// host's lists.
 struct Apt(Vec<String>);
 

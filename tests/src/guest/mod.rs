@@ -279,8 +279,8 @@ impl Guest {
         self.shell.console().so_far()
     }
 
-    /// Returns QEMU's exit status if it has exited, after reading the rest of the console. If the guest
-    /// reboots, QEMU exits with status 0.
+    /// If QEMU has exited, reads the rest of the console and returns the exit status. A reboot of the guest
+    /// makes QEMU exit with status 0.
     pub(crate) fn try_wait(&mut self) -> Result<Option<ExitStatus>, Error> {
         let status = self.child.try_wait()?;
         if status.is_some() {

@@ -36,8 +36,8 @@ pub struct DaemonNode {
     is_fast: bool,
     hold: Option<Hold>,
     exit: Option<NodeExit>,
-    // This field must be dropped last. Dropping it stops the thread that spawned the daemon, which terminates
-    // the daemon.
+    // This field must be dropped last, because dropping it terminates the daemon. The daemon gets its
+    // parent-death signal when the namespace's thread exits.
     netns: NetNamespace,
 }
 
@@ -97,8 +97,8 @@ impl DaemonNode {
         Ok(daemon)
     }
 
-    /// Returns the lines collected so far. A fast clock skips idle time, so the real time at which a line was
-    /// read is meaningless. In that case each line gets the time of the timestamp in its text.
+    /// Returns the lines collected so far. With a fast clock, each line's time comes from the timestamp in
+    /// its text. That clock skips idle time, so the real time at which a line was read is meaningless.
     fn timed(&self, lines: &Lines) -> Vec<Line> {
         lines.so_far().into_iter().map(|line| if self.is_fast { line.at_timestamp() } else { line }).collect()
     }

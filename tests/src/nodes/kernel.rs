@@ -23,8 +23,8 @@ pub struct KernelNode {
     guest: Guest,
     monitor: PathBuf,
     exit: Option<NodeExit>,
-    /// Whether the guest self-fences by panicking. If so, the test kills QEMU as soon as the kernel logs that
-    /// it is fencing itself. A normal QEMU exit would let a hung write reach the disk.
+    /// Whether the guest self-fences by panicking instead of rebooting. If so, the test kills QEMU as soon as
+    /// the kernel logs that it is fencing itself. Killing QEMU keeps a hung write from reaching the disk.
     panics: bool,
 }
 
@@ -46,8 +46,9 @@ impl KernelNode {
         Ok(kernel)
     }
 
-    /// Makes the node self-fence by panicking instead of rebooting. A reboot makes QEMU exit normally, which
-    /// lets a hung write reach the disk. After a panic, the test can kill QEMU instead.
+    /// Makes the node self-fence by panicking instead of rebooting, so that a hung write never reaches the
+    /// disk. After a reboot, QEMU would exit normally and complete the write. After a panic, the test kills
+    /// QEMU.
     pub fn fence_by_panic(&mut self) -> Result<(), Error> {
         self.panics = true;
         // Make the kernel halt after a panic, instead of rebooting, until QEMU is killed.
@@ -123,8 +124,8 @@ impl Node for KernelNode {
                 self.kill()?;
                 self.exit = Some(NodeExit::Fenced);
             } else if let Some(status) = self.guest.try_wait()? {
-                // Search for the fencing message again. The console output is certain to be complete only now
-                // that QEMU has exited.
+                // Search for the fencing message again. The console output may have been incomplete before
+                // QEMU exited.
                 let fenced = status.success() && self.has_logged_fence();
                 self.exit =
                     Some(if fenced { NodeExit::Fenced } else { NodeExit::Other(format!("QEMU: {status}")) });

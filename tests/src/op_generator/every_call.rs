@@ -4,18 +4,20 @@ use crate::op_list::{OpList, expand};
 use crate::oracle::Tree;
 
 enum Kind {
-    /// A directory. The field is the name of the subdirectory that the list tries to create in it.
+    /// A directory. The generated operations try to create a subdirectory in it, and the field is that
+    /// subdirectory's name.
     Dir(&'static str),
-    /// An attribute. The field holds the open flags for the descriptor that the list tries to write to.
+    /// An attribute. The generated operations open it and try to write to it, and the field holds the open
+    /// flags.
     Attribute(&'static str),
-    /// A nonexistent path. The field is the operation to run in place of `mkdir OBJECT`. It must fail,
+    /// A nonexistent path. The field is an operation that replaces `mkdir OBJECT`. This operation must fail,
     /// because creating the path would change the later results.
     Missing(&'static str),
 }
 
 use Kind::{Attribute, Dir, Missing};
 
-/// A name that exceeds `NAME_MAX`. Used in directories where `mkdir` with a valid name would succeed.
+/// A name that exceeds `NAME_MAX`. It makes `mkdir` fail in directories where a valid name would succeed.
 const TOO_LONG: &str = "%{256*x}";
 
 const O2CB: [(&str, &str, Kind); 13] = [
@@ -43,9 +45,12 @@ const SYSFS: [(&str, &str, Kind); 4] = [
 
 /// Returns the lists for a tree. There are none for `Tree::Nvmet` and `Tree::Regions`.
 pub fn lists(tree: Tree) -> Vec<OpList> {
-    // `objects` are the objects under test, and `begin` holds the setup operations. `paths` holds four helper
-    // paths: a symlink target, a directory, a second object for renames, and the directory to list at the
-    // end.
+    // `objects` are the objects under test, and `begin` holds the setup operations. `paths` holds:
+    //
+    // - a target for symlinks,
+    // - a directory,
+    // - a second object for renames,
+    // - the directory to list at the end.
     let (objects, begin, paths) = match tree {
         Tree::O2cb => {
             let begin = "mkdir cluster/c1\nmkdir cluster/c1/node/n0\nmkdir cluster/c1/heartbeat/R1\n";

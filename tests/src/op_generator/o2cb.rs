@@ -26,8 +26,8 @@ fn pick_from(rng: &mut Rng, choices: &'static str) -> &'static str {
     rng.pick(&choices.split(' ').collect::<Vec<_>>())
 }
 
-/// Returns the first lines of a list. They create objects for the random operations to use, and open every
-/// descriptor.
+/// Returns the setup operations of a random list. They create a few objects and open a file for each name in
+/// `DESCRIPTORS`. The random operations then have something to work on.
 pub(super) fn start(rng: &mut Rng) -> Vec<String> {
     let created = ["cluster/c1", "cluster/c1/node/n0", "cluster/c1/heartbeat/R1"];
     let mut lines: Vec<String> = created.iter().map(|path| format!("mkdir {path}")).collect();

@@ -139,8 +139,9 @@ fn check_expectation(scenario: &Scenario, expect: &Expect, history: &History) ->
         }
         Expect::Lists { node, live, connected } => check_node_lists(history, node, live, connected),
         Expect::NoSyn => {
-            // Ignore SYNs sent to a daemon that has exited. Its connections are closed, so its peers try to
-            // reconnect. The expectations come from kernels, whose connections just go silent when they die.
+            // Ignore SYNs sent to a daemon that has exited. The exit closes the daemon's connections, so its
+            // peers try to reconnect. `NoSyn` describes kernels, and a dead kernel leaves its connections
+            // open.
             let gone = |syn: &&Syn| {
                 history.exits.iter().any(|(at, node, _)| {
                     *node == syn.to && *at < syn.at + EARLY_TOLERANCE && history.daemons.contains(node)

@@ -40,8 +40,8 @@ pub struct History {
     pub holders: Vec<u8>,
     /// The events delivered to the consumers on the nodes in `holders`, as (time, node, text).
     pub notifications: Vec<(f64, u8, String)>,
-    /// The test's own writes that measure the host's disk latency, as (expected completion time, actual
-    /// completion time).
+    /// The writes with which the test measured the host's disk latency. Each entry is (expected completion
+    /// time, actual completion time).
     pub writes: Vec<(f64, f64)>,
 }
 
@@ -51,8 +51,8 @@ impl History {
         self.writes.iter().map(|(due, end)| (end.min(to) - due.max(from)).max(0.0)).sum()
     }
 
-    /// For a heartbeat block first seen at `at`, returns how many seconds earlier it may have been written.
-    /// That is the time since the previous read of the disk. Returns 0 if no block was first seen at `at`.
+    /// Returns how long a heartbeat block may have been on the disk before the test first saw it at `at`.
+    /// This is the time since the test's previous read. Returns 0 if no block was first seen at `at`.
     fn read_delay(&self, at: f64) -> f64 {
         let reads = self.block_reads.iter().find(|(_, read)| read.total_cmp(&at).is_eq());
         reads.map_or(0.0, |(before, read)| read - before)

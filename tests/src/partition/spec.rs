@@ -11,8 +11,8 @@ pub struct Scenario {
     pub description: &'static str,
     /// How many nodes there are; they are numbered from 1.
     pub nodes: u8,
-    /// Whether the cluster uses the user heartbeat, which only uo2cb supports. In this mode, symlinks declare
-    /// which nodes are up, and all nodes are up from the start.
+    /// Whether the cluster uses the user heartbeat, which only uo2cb supports. In that mode, a node is up if
+    /// it has a symlink in the region. The scenario starts with all nodes up.
     pub user: bool,
     /// Steps to perform before the regions start. If this list is not empty, the scenario's time 0 is when
     /// the regions start, and the runner does not wait for the nodes to connect.
@@ -82,8 +82,8 @@ pub enum Step {
     /// Starts a consumer that keeps the region in use on these nodes, as a mounted file system does. Has no
     /// effect on kernel nodes.
     Hold(&'static [u8]),
-    /// Adds a second IP address to a node's interface. The second field is the node number that the address
-    /// is derived from.
+    /// `Address(node, other)` gives `node` a second IP address: the address that node number `other` would
+    /// have.
     Address(u8, u8),
 }
 
@@ -103,11 +103,11 @@ pub enum Since {
     OwnBlock,
 }
 
-/// An expectation of a scenario.
+/// An expectation of a scenario. Several variants share these fields:
 ///
-/// `window` is the earliest and the latest time at which the event occurred on kernels. `count` is the
-/// minimum and the maximum number of occurrences. In a text, `@1` expands to the name of node 1 as it appears
-/// in logs.
+/// - `window` is the earliest and the latest time for the event, as observed on real kernels.
+/// - `count` is the minimum and the maximum number of occurrences.
+/// - `text` is the text to search for. Except in `Never`, `@1` expands to node 1's name in the logs.
 #[derive(Clone, Copy, Debug)]
 pub enum Expect {
     /// The node logs lines that contain this text, the first one within the window.
@@ -116,8 +116,8 @@ pub enum Expect {
     Survives(&'static [u8], &'static str),
     /// These nodes fence themselves, and give this reason in their logs.
     Fence { nodes: &'static [u8], why: &'static str, since: Since, window: (f64, f64) },
-    /// Each node in the first list declares each node in the second list dead. It also logs the loss of each
-    /// of these connections exactly once.
+    /// Each node in the first list declares each node in the second list dead. For each such pair, the first
+    /// node logs the lost connection exactly once.
     Down(&'static [u8], &'static [u8]),
     /// None of these nodes logs a line that contains this text.
     Never { nodes: &'static [u8], text: &'static str },
@@ -160,8 +160,8 @@ impl Fault {
         }
         match self.length {
             None => format!("hang=write@{begin}ms.."),
-            // Simulate the hang by delaying only the first write, for the whole duration of the fault. This
-            // is enough because the daemon starts no other write until that write completes.
+            // Simulate the hang by delaying one write for the whole duration of the fault. The daemon starts
+            // no other write until that write completes.
             Some(length) => {
                 format!("delay=write:{}ms@{begin}ms..{}ms", (length * 1000.0) as u64, begin + 2500)
             }
@@ -176,9 +176,9 @@ impl Scenario {
 
     /// Whether the scenario works only with uo2cb nodes.
     pub fn is_daemon_only(&self) -> bool {
-        // `LeaveAsync` makes the lowest node leave while all disks hang. A uo2cb node keeps extending the
-        // other nodes' write timeouts until it has left. A kernel does not, so the other nodes would
-        // self-fence 12 s later.
+        // `LeaveAsync` behaves differently on a kernel. The step makes the lowest node leave while all disks
+        // hang. A uo2cb node keeps approving timeout extensions until it has left. A kernel stops approving
+        // them, so the other nodes would self-fence 12 s later.
         let only = |step: &Step| matches!(step, Step::Fail(_) | Step::LeaveAsync(_));
         self.user || self.steps.iter().any(|(_, step)| only(step))
     }

@@ -32,7 +32,8 @@ impl<'a> Args<'a> {
         unescape(self.token()?).ok_or(Failure::Invalid)
     }
 
-    /// The next argument as a path. A leading `@`, `^`, `~` or `+` selects one of the probe's base paths.
+    /// Parses the next argument as a path. Expands a leading `@`, `^`, `~` or `+N` to the matching path in
+    /// `BasePaths`.
     pub(super) fn path(&mut self) -> Result<OsString, Failure> {
         let token = self.token()?;
         let (base, rest) = match token.as_bytes().first() {

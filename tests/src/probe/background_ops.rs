@@ -13,7 +13,7 @@ use super::args::Args;
 use super::path_ops::no_data;
 use super::{Failure, OpResult, Probe};
 
-/// How long to wait for an operation to finish or take effect. This is longer than starting any region takes.
+/// How long to wait for an operation to finish or take effect. Any region starts within this time.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much earlier than its nominal time a heartbeat may occur.
@@ -68,8 +68,8 @@ impl Probe {
         Ok(String::new())
     }
 
-    /// `end NAME [SECONDS]`: returns the operation's result, `killed SIGNAL`, or `blocked` if it does not
-    /// finish in time.
+    /// `end NAME [SECONDS]`: waits for a background operation and returns its result. Returns `killed SIGNAL`
+    /// if a signal killed the process, and `blocked` if the wait times out.
     fn join(&mut self, args: &mut Args<'_>) -> OpResult {
         let name = args.token()?;
         let timeout = match args.optional() {
@@ -166,8 +166,8 @@ fn sleep(args: &mut Args<'_>) -> OpResult {
     Ok(String::new())
 }
 
-/// Restores the default action of the termination signals. The tests may have inherited some as ignored, for
-/// example if a shell started them in the background.
+/// Restores the default action of the termination signals. Some of these signals may be ignored at startup,
+/// for example if a shell runs the tests in the background.
 pub(super) fn reset_signals() -> std::io::Result<()> {
     for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM] {
         // SAFETY: the call takes no pointers, and `SIG_DFL` is always a valid handler.

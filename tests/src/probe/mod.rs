@@ -43,8 +43,8 @@ use base_paths::BasePaths;
 enum Failure {
     Errno(Errno),
     Invalid,
-    /// Text to print as the result, without the prefix `ok`. `end` and `periods` use this variant even when
-    /// they succeed.
+    /// A result that is printed as it is, without the prefix `ok`. It need not be an error: the verbs `end`
+    /// and `periods` always return their output this way.
     Text(String),
 }
 

@@ -16,8 +16,8 @@ use crate::slot_monitor::Page;
 
 /// The interval between the synthetic heartbeats written by `beats`.
 const BEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// How far a slot's timestamp may be from the current time. This allows for two heartbeat periods and a slow
-/// host.
+/// A slot's timestamp counts as current if it is less than this far from the wall clock. The value allows for
+/// two heartbeat periods and a slow host.
 const MAX_SLOT_AGE_SECS: u64 = 10;
 
 impl Probe {

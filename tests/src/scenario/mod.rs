@@ -50,28 +50,29 @@ use log_events::{Topic, match_prefix};
 
 /// How long to wait for a command to finish or for a node to exit.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
-/// Part of the error for a node that went down as expected, but whose log lacks the expected message.
+/// The start of the error message for a `dies` step in which the node went down but did not log the expected
+/// text.
 pub const MISSING_LAST_MESSAGE: &str = "the node went down without logging";
 /// How long to wait for a log event, which may take several heartbeat periods.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(40);
 const PERIOD_SECS: f64 = 2.0;
-/// How many seconds late an event may be on a loaded host. `LATE_PER_PERIOD` is added for each heartbeat
-/// period, and the measured disk delay is added as well. Lower limits get no such slack, because declaring a
-/// node dead too early is unsafe.
+/// How many seconds late an event may be on a loaded host. An upper limit is also extended by the measured
+/// disk delay, and by `LATE_PER_PERIOD` for each heartbeat period. Lower limits are much stricter, because
+/// declaring a node dead too early is unsafe.
 const LATE_TOLERANCE: f64 = 4.0;
 const LATE_PER_PERIOD: f64 = 0.2;
-/// How many seconds are subtracted from a lower limit that is given in heartbeat periods. This is needed
-/// because slots are evaluated only when they are read, and the guest's clock is not known exactly.
+/// How many seconds early an event may be if its limits are given in heartbeat periods. The measured times
+/// are inexact: a node evaluates slots only when it reads them, and the guest's clock is not known exactly.
 const EARLY_TOLERANCE: f64 = 0.5;
-/// How far before a measured interval to look for disk delays. They are subtracted from the interval's lower
-/// limit.
+/// Disk delays count against a step's lower limit if they occurred within this time before the step's start.
+/// See `check_limits` for the reason.
 const DELAY_LOOKBACK: Duration = Duration::from_secs(10);
 /// The o2net idle timeout.
 const IDLE_SECS: f64 = 5.0;
 /// The maximum average interval between keepalive requests.
 const MAX_KEEPALIVE_SECS: f64 = 1.5;
-/// The longest pause, in seconds, that the `keeps writing` step allows between two writes. The host's disk
-/// delay during the pause is added.
+/// The longest pause, in seconds, that the `keeps writing` step allows between two writes. Delays of the
+/// host's disk during the pause extend this limit.
 const MAX_WRITE_PAUSE: f64 = 10.0;
 
 /// A node, guest or host on which a script can run commands.
@@ -99,7 +100,8 @@ pub fn names(text: &str) -> impl Iterator<Item = &str> {
     sections(text).into_keys().filter(|name| name.contains(' '))
 }
 
-/// Runs the preamble of the script `text` and then `steps`, which may call its sections.
+/// Runs `steps`, which may call the sections of the script `text`. The script's lines before its first
+/// section run first.
 pub fn run_script(
     name: &str,
     text: &str,
@@ -190,8 +192,8 @@ struct Step<'a> {
 
 /// The time limits of a step, such as `in 3..4 beats`.
 ///
-/// If `since` is `in`, time counts from the last action. If it is `then` or `for`, time counts from the last
-/// event. The unit is heartbeat periods if `beats` is set, and seconds otherwise.
+/// `since` holds the first word. With `"in"`, time counts from the last action. With `"then"` or `"for"`,
+/// time counts from the last event. The unit is heartbeat periods if `beats` is set, and seconds otherwise.
 struct Limits<'a> {
     since: &'a str,
     min: f64,
@@ -415,7 +417,8 @@ impl Runner<'_> {
     fn check_keepalives(&self, name: &str) -> Result<(), Error> {
         let (capture, now) = (self.captured(name)?, SystemTime::UNIX_EPOCH.elapsed()?);
         let own = address(number(name)?);
-        // Returns (sent by this node, time in seconds) for each message with the magic number `magic`.
+        // Returns a pair for each message with this magic number: whether the node `name` sent it, and its
+        // time in seconds.
         let times = |magic| {
             let messages = capture.messages.iter();
             let fits = messages.filter(|message| message.header.is_some_and(|header| header.magic == magic));
@@ -423,9 +426,9 @@ impl Runner<'_> {
         };
         let (requests, responses) = (times(KEEP_REQUEST), times(KEEP_RESPONSE));
         let (end, time) = (now.as_secs_f64(), self.last_action.elapsed().as_secs_f64());
-        // Measure the gaps between keepalive requests across all nodes, because a single node may send none.
-        // A node sends a request only after receiving nothing for the keepalive delay, and its peer's
-        // requests can prevent that.
+        // Measure the gaps between keepalive requests from any node, because one node may send none. A node
+        // sends a request only if it has received nothing for the keepalive delay. Each request from its peer
+        // restarts that delay.
         let asked = requests.iter().map(|(_, at)| *at);
         let asked: Vec<_> = [end - time].into_iter().chain(asked).chain([end]).collect();
         let longest = asked.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
@@ -453,8 +456,8 @@ impl Runner<'_> {
         let Some(Limits { since, mut min, mut max, beats }) = step.limits else { return Ok(()) };
         let from = if since == "in" { self.last_action } else { self.last_event };
         if beats {
-            // Reduce the lower limit by any disk delay just before the interval. Such a delay holds up a
-            // node's heartbeat, so the node was already silent when the interval started.
+            // Reduce the lower limit by any disk delay just before `from`. Such a delay holds up a node's
+            // heartbeat. The node then falls silent before `from`, and is declared dead that much earlier.
             let before =
                 from.checked_sub(DELAY_LOOKBACK).map(|begin| self.latency.delay_between(begin, from));
             min = min * PERIOD_SECS - EARLY_TOLERANCE - before.unwrap_or_default().as_secs_f64();
@@ -470,8 +473,9 @@ impl Runner<'_> {
     }
 }
 
-/// Checks that the `writer` program has kept writing since the last line `mark` in a kernel's log. The
-/// program logs one number per write. `disk_delay` returns the delay of the host's disk between two instants.
+/// Checks that the `writer` program has kept writing. The program logs one number per write in the kernel's
+/// `log`. Only the lines after the last `mark` line count. `disk_delay` returns the delay of the host's disk
+/// between two instants.
 fn check_writes(log: &[Line], disk_delay: impl Fn(Instant, Instant) -> Duration) -> Result<(), Error> {
     // Parses a line of `writer` into (the guest's timestamp, the time at which the line reached the host).
     let write = |line: &Line| {

@@ -70,9 +70,9 @@ impl Simulation {
         }
     }
 
-    /// Checks the start time of a heartbeat. The first heartbeat must start immediately. Each later one must
-    /// start 2 s after the previous one started, or when the previous one completes if that is later. Only a
-    /// steady region may start a heartbeat early, to align with other regions.
+    /// Checks the start time of a heartbeat. The first heartbeat must start immediately. Later heartbeats
+    /// must start 2 s apart. If a heartbeat takes longer than 2 s, the next one must start when it completes.
+    /// Only a steady region may start a heartbeat early, to align with other regions.
     fn check_beat_time(&mut self, n: usize, region: usize) {
         let now = self.now;
         let delayed = self.may_be_delayed(n);
@@ -122,8 +122,8 @@ impl Simulation {
         let session = session.unwrap_or_else(|| panic!("no request to a closed disk: node {n} {kind:?}"));
         let region = node.region_of(item).or_else(|| node.last_blocks.get(&item).map(|(region, _)| *region));
         let Some(region) = region else {
-            // The request has no region if a heartbeat was due at shutdown. The engine then starts the
-            // heartbeat and abandons it in the same call.
+            // The region is already gone. This happens if a heartbeat is due at shutdown: the engine submits
+            // the heartbeat's request and stops the region in the same call.
             assert!(node.stopping, "no request to a closed disk: node {n} {kind:?}");
             return true;
         };

@@ -36,15 +36,15 @@ impl Simulation {
         }
     }
 
-    /// Records the sequence number found in the node's own slot by the first read of a region. The node's own
-    /// sequence numbers continue from that value. A value too large to come from a clock is replaced by 0.
+    /// Records the sequence number that a region's first read found in the node's own slot. The node's writes
+    /// continue from that number. They start from 0 if the number is too large to come from a clock.
     pub(super) fn record_initial_seq(&mut self, n: usize, region: usize, found: &Found) {
         let seq = if found.good { found.block.seq } else { 0 };
         self.nodes[n].regions[region].seq = if seq < SEQ_LIMIT { seq } else { 0 };
     }
 
-    /// Checks the sequence number of a write. It must be the wall-clock time in seconds or the previous
-    /// sequence number plus 1, whichever is greater. No value is therefore written twice.
+    /// Checks the sequence number of a write. The number must be the wall-clock time in seconds, but at least
+    /// the previous number plus 1. This ensures that no number is written twice.
     pub(super) fn check_seq(&mut self, n: usize, region: usize, block: &Block) {
         let clock = self.clocks(n).unix.as_secs();
         let last = &mut self.nodes[n].regions[region].seq;

@@ -113,7 +113,8 @@ impl Simulation {
     /// check while an event is unacknowledged.
     pub(super) fn check_consumers(&self, n: usize) {
         let node = &self.nodes[n];
-        // A shutdown unregisters the consumers, so they do not receive the down events that it causes.
+        // Skip the check during a shutdown. The consumers are unregistered by then, so they miss the final
+        // down events.
         if node.stopping || node.consumers.values().any(|consumer| consumer.delivering) {
             return;
         }

@@ -28,7 +28,8 @@ impl Simulation {
             return Some(format!("node {n} waits for {:?}", node.requests));
         }
         if self.config.user {
-            // Every node must have a symlink for all nodes, because network faults do not affect symlinks.
+            // This node must have one symlink for each node of the cluster. Network faults do not affect
+            // symlinks.
             let all = node.live.equals(&(0..self.config.nodes).collect());
             return (!all).then(|| format!("node {n} has links to {:?}", node.live));
         }

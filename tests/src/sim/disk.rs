@@ -31,7 +31,8 @@ impl Disk {
         self.snapshots.insert(fault, self.slots.clone());
     }
 
-    /// Reads slots from the disk, or from the snapshot of `fault` if one is given.
+    /// Reads slots from the disk. If `fault` is given, reads them from the snapshot that was taken for that
+    /// fault.
     fn read(&self, fault: Option<usize>, first: u32, count: u32) -> Vec<u8> {
         let slots = fault.and_then(|fault| self.snapshots.get(&fault)).unwrap_or(&self.slots);
         slots[first as usize * SLOT..][..count as usize * SLOT].to_vec()
@@ -53,8 +54,8 @@ pub(super) struct Io {
     pub(super) incarnation: u32,
     /// The directory of the region.
     pub(super) item: ItemId,
-    /// The ID that was assigned when the disk was opened. It distinguishes this request from those issued
-    /// before the disk was closed and reopened.
+    /// The ID that the disk got when it was opened. If the disk has a different ID when the request
+    /// completes, the disk was closed and reopened in between.
     pub(super) session: u64,
     /// The index of the region, which is also the index of the disk.
     pub(super) region: usize,
@@ -70,8 +71,8 @@ pub(super) struct Io {
 }
 
 impl Simulation {
-    /// Submits a request to its disk. For a write, returns whether other nodes will see it. That requires the
-    /// whole block to reach the disk with a new sequence number.
+    /// Submits a request to its disk. For a write, returns whether other nodes will see it. They see a write
+    /// only if the whole block reaches the disk and has a new sequence number.
     pub(super) fn submit(&mut self, n: usize, mut io: Io) -> bool {
         let touches = |(number, fault): (usize, &Fault)| match fault.kind {
             Kind::Disk(disk, kind) => {

@@ -1,4 +1,4 @@
-//! The simulator's state and event loop, which calls the engines in order of virtual time.
+//! The simulator's state and its event loop. The loop calls the engines in order of virtual time.
 
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write};
@@ -66,7 +66,7 @@ pub struct Simulation {
     steps_now: u32,
 }
 
-/// A run is extended by at most this time if a node has not yet started a region or connected.
+/// How much extra time a run gets, at most, for its nodes to start their regions and connect.
 const MAX_EXTENSION: Us = 600 * SEC;
 const EXTENSION: Us = 20 * SEC;
 /// A run with more steps than this at one virtual instant has a livelock.
@@ -137,16 +137,19 @@ impl Simulation {
         while self.step() {}
     }
 
-    /// Runs for the configured duration, extended if necessary, and checks that the cluster has recovered.
+    /// Runs for the configured duration, and checks that the cluster has recovered. Runs longer if the
+    /// recovery may still be in progress.
     pub fn run(&mut self) {
         let planned = self.config.length;
         loop {
             self.run_to_end();
             self.now = self.config.length;
             let problem = self.convergence_problem();
-            // Recovery can take longer than the configured duration for two reasons. Nodes that start
-            // simultaneously keep each other from becoming steady. After a long partition, a connection stays
-            // idle until TCP retransmits, which can take two minutes.
+            // Recovery can take longer than the configured duration in two cases:
+            //
+            // - Nodes that start simultaneously keep each other from becoming steady, and have to retry.
+            // - After a long partition, a connection stays idle until TCP retransmits. That can take two
+            //   minutes.
             let retrying = self.nodes.iter().flat_map(|node| &node.regions).any(|region| region.failures > 0);
             let unconnected = problem.is_some() && self.config.faults.iter().any(Fault::disrupts_network);
             if !(retrying || unconnected) || self.now >= planned + MAX_EXTENSION {

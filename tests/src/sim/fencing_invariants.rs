@@ -5,29 +5,32 @@
 //! is one sample. Let `issued` be the time at which the writer submitted its last good heartbeat, and D the
 //! dead threshold. The period is 2 s.
 //!
-//! - The write timeout expires at `issued` + (D - 1) x 2 s. A running writer reacts exactly then. A paused
-//!   writer reacts as soon as it resumes, before any write. With local heartbeat, it self-fences. With global
-//!   heartbeat, the region fails, and the node self-fences if half of the quorum regions have failed.
-//! - An observer never declares the writer dead before that timeout expires, regardless of latencies, pauses
-//!   and late heartbeats. The observer needs D unchanged samples that start at least 2 s apart. They all
-//!   follow the sample that saw the write, so none of them precedes `issued`.
-//! - An observer that heartbeats on time may take up to 2 s longer, because it first sees the write up to one
-//!   period later. It declares the writer dead no later than `issued` + (D + 1) x 2 s, plus the duration of
-//!   the write and of one heartbeat.
+//! - The write timeout expires at `issued` + (D - 1) x 2 s. With local heartbeat, the writer then
+//!   self-fences. With global heartbeat, the region fails, and the writer self-fences if half of the quorum
+//!   regions have failed. A running writer reacts exactly at the timeout. A paused writer reacts as soon as
+//!   it resumes, before any write.
+//! - An observer never declares the writer dead before the write timeout expires. This holds regardless of
+//!   latencies, pauses and late heartbeats. After it has seen the write, the observer needs D unchanged
+//!   samples that start at least 2 s apart. Even the first of these samples starts no earlier than `issued`.
+//! - An observer that heartbeats on time sees the write up to one period after it reaches the disk. That
+//!   observer declares the writer dead no later than `issued` + (D + 1) x 2 s. The durations of the write and
+//!   of one heartbeat add to this limit.
 //! - A write submitted before the deadline may reach the disk at any later time. No program can prevent that.
 //!
 //! The protocol guarantees nothing in the following cases, so [`Simulation::check_silent`] accepts them:
 //!
-//! - The write was acknowledged but lost or torn, or the observer has read stale data since it last saw a
-//!   change.
-//! - The observer's dead threshold is smaller than the writer's, or two nodes write to one slot.
-//! - The observer's last sample is older than the writer's last recovery. A recovery is the first good
-//!   heartbeat after an interruption. Interruptions are the region's start, an expired write timeout, an
-//!   extension, and a lost or torn write.
+//! - The disk acknowledged the write, but lost or tore it.
+//! - The observer has read stale data since it last saw the slot change.
+//! - The observer's dead threshold is smaller than the writer's.
+//! - Two nodes write to one slot.
+//! - The observer has taken no sample since the writer last recovered. A writer recovers with its first good
+//!   heartbeat after an interruption. Interruptions are the region's start, an expired write timeout, a
+//!   timeout extension, and a lost or torn write.
 //! - The writer's timeout was extended for a hung write, and the writer has not written since. An observer
-//!   may have taken up to (D - 1) / 2 samples before its own write hung, and resumes counting if its disk
-//!   recovers first. It may therefore declare the writer dead too early. The error is at most half the write
-//!   timeout plus 1 s, the interval at which the lowest live node polls for extension requests.
+//!   may then declare the writer dead too early. The observer may have counted up to (D - 1) / 2 samples
+//!   before its own write hung. If its disk recovers first, it continues from that count. It is early by at
+//!   most half the write timeout plus 1 s. (The lowest live node polls for extension requests once per
+//!   second.)
 //! - The region is not steady yet. It has no write timeout, and the write to its configfs attribute `dev` has
 //!   not returned.
 
@@ -43,8 +46,8 @@ pub(super) fn write_timeout(dead_threshold: u32) -> Us {
 }
 
 impl Simulation {
-    /// Expires the due write timeouts of node `n`. Returns whether the node's engine must self-fence in the
-    /// current call.
+    /// Handles the write timeouts of node `n` that have expired. Returns whether the node's engine must
+    /// self-fence in the current call.
     pub(super) fn expire_write_timeouts(&mut self, n: usize) -> bool {
         let (now, global) = (self.now, self.config.global);
         let mut expired = false;
@@ -77,7 +80,7 @@ impl Simulation {
     }
 
     /// Whether the protocol guarantees that `observer` sees `writer` as live. The module comment lists the
-    /// cases in which it does not.
+    /// cases without this guarantee.
     fn is_guaranteed_live(&self, writer: &Node, active: &ActiveRegion, observer: &Node, slot: &Slot) -> bool {
         active.deadline.is_some_and(|deadline| deadline > self.now)
             && active.last_good.is_some_and(|good| good.visible)
@@ -86,12 +89,14 @@ impl Simulation {
             && observer.dead_threshold >= writer.dead_threshold
     }
 
-    /// Checks that node `b` is allowed to declare node `num` dead. Called when `num` has fallen silent in its
-    /// last live region.
+    /// Checks that node `b` is allowed to declare node `num` dead. Called when `b` finds `num` silent in the
+    /// last region in which `num` was live.
     ///
-    /// Skips a region in which `b` has never seen `num` live. Also skips a region until `b` has read the slot
-    /// three times since `num` resumed heartbeating. One good heartbeat makes `num` alive again, but `b` must
-    /// see the slot change twice to know that.
+    /// The check skips a region in which `b` cannot know yet that `num` is alive:
+    ///
+    /// - `b` has never seen `num` live in the region.
+    /// - `b` has read the slot fewer than three times since `num` resumed heartbeating. Three reads are
+    ///   needed, because `b` must see the slot change twice.
     pub(super) fn check_dead(&self, b: usize, num: u8) {
         let (observer, Some(writer)) = (&self.nodes[b], self.sole_writer(num)) else { return };
         for (at, (written, observed)) in writer.regions.iter().zip(&observer.regions).enumerate() {

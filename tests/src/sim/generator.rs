@@ -9,7 +9,8 @@ const FIRST_FAULT: Us = 30 * SEC;
 const RECOVERY: Us = 170 * SEC;
 
 impl SimConfig {
-    /// Generates the configuration for a seed. It simulates 2 to 16 nodes for ten minutes.
+    /// Generates the configuration for a seed. The run has 2 to 16 nodes and lasts ten minutes of virtual
+    /// time.
     pub fn from_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
         let mut config = Self {
@@ -24,8 +25,8 @@ impl SimConfig {
             ..Self::default()
         };
         match seed % 8 {
-            // A run without faults. Boot the nodes close together, because a region may fail to become steady
-            // while nodes keep joining.
+            // This run has no faults. Boot its nodes at nearly the same time, because a region may fail to
+            // become steady while nodes keep joining.
             7 => config.start_spread = 2 * SEC,
             3 => config.add_long_partition(&mut rng),
             5 => config.use_user_heartbeat(&mut rng),

@@ -71,8 +71,8 @@ impl Simulation {
             self.check_heartbeating(n);
         }
         self.set_wake(n);
-        // The list of quorum regions matters only with several regions. If the only region fails, the node
-        // self-fences whatever the list says.
+        // Read the engine's list of quorum regions only if there are several regions. A node with one region
+        // self-fences when that region fails, whether or not it is a quorum region.
         let several = self.config.global && self.config.regions > 1;
         if beats && several && self.nodes[n].regions.iter().any(|region| region.active.is_some()) {
             self.read_quorum(n);
@@ -144,7 +144,7 @@ impl Simulation {
     }
 
     /// Updates the reference state with the slots that a read returned. A region's first read only records
-    /// the initial contents of the slots. `written` is the block that the engine writes in response to the
+    /// the initial contents of the slots. `written` is the heartbeat block that the engine writes after this
     /// read.
     fn process_slots(
         &mut self,
@@ -177,8 +177,8 @@ impl Simulation {
                 good = seq != 0 && (node, found_seq, found_generation) == (own, seq, generation);
                 found = Found { block, good: true, ..found };
             }
-            // Save the slot's state for `check_silent`, because `judge` changes it. Stale data in the current
-            // read must count in that check too.
+            // `check_silent` needs the slot's state from before `judge` changes it. Mark the copy as stale if
+            // the current read is stale, because that also excuses a wrong verdict.
             let mut before = *slot;
             before.stale |= stale;
             let verdict = slot.judge(&found, dead_threshold, counts);

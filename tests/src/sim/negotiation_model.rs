@@ -1,12 +1,12 @@
 //! A reference model of the write timeout negotiation for hung disks, written from the specification alone.
 //!
-//! A node reports a hung write when half of the remaining write timeout has passed. The remaining time is
-//! measured when the last good write completes, or when the timeout is extended. The node never reports
-//! earlier, and never after a failed heartbeat.
+//! The write timeout restarts when a good write completes, and when the timeout is extended. A node reports a
+//! hung write halfway between that moment and the deadline. The node never reports earlier, and never after a
+//! failed heartbeat.
 //!
 //! The master is the lowest live node. It approves an extension only if every node that it sees as live has
-//! requested one since the master's last good write or approval. An approval restarts the write timeout of
-//! each node that receives it.
+//! requested one. Only the requests since the master's last good write or approval count. An approval
+//! restarts the write timeout of each node that receives it.
 
 use uo2cb_core::Note;
 use uo2cb_core::heartbeat::disk::DiskNote;
@@ -30,9 +30,9 @@ impl Simulation {
             }
             DiskNote::Hung { node: other, master, .. } => {
                 let due = active.deadline.map(|_| active.hung_at);
-                // Accept a report of a hung write even after the write timeout has expired, if the node was
-                // paused or slow. This can happen only with global heartbeat, where a node can survive a
-                // failed region.
+                // A paused or slow node may report a hung write after its write timeout has expired. Accept
+                // this only with global heartbeat, because only then can a node survive an expired write
+                // timeout.
                 let failed = due.is_none() && delayed && self.config.global;
                 let lowest = node.live.0.keys().next().copied();
                 let ok = *other == uo2cb_core::NodeNum::new(own.into()).unwrap_or(*other)

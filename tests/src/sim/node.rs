@@ -36,7 +36,7 @@ pub(super) struct Node {
     pub(super) started_at: Us,
     /// The offset of the node's wall clock, in seconds.
     pub(super) wall_offset: i64,
-    /// The node's own node number. It differs from the node's index only if it is misconfigured.
+    /// The node's number. It equals the node's index unless the node is misconfigured.
     pub(super) own: u8,
     pub(super) dead_threshold: u32,
     /// The node's number of slots in each region.
@@ -44,8 +44,8 @@ pub(super) struct Node {
     pub(super) paused_until: Us,
     /// When the engine's earliest timer is due.
     pub(super) due: Option<Us>,
-    /// When the simulator will call the engine for the timer in `due`. This is later than `due` on a slow
-    /// node, and `None` on a paused node.
+    /// The time at which the simulator will actually run the timer in `due`. On a slow node, this is later
+    /// than `due`. On a paused node, it is `None`.
     pub(super) wake: Option<Us>,
     /// Events that arrived while the node was paused.
     pub(super) queued: VecDeque<Event>,
@@ -75,8 +75,8 @@ pub(super) struct Node {
     pub(super) powered: bool,
     /// The address and port on which the node listens.
     pub(super) listens: Option<([u8; 4], u16)>,
-    /// Maps the engine's connection IDs to the simulator's connection number and the index of this node's
-    /// endpoint.
+    /// The node's connections, keyed by the engine's ID. Each value is (the simulator's connection number,
+    /// the index of this node's endpoint in that connection).
     pub(super) sockets: BTreeMap<ConnectionId, (u64, usize)>,
     /// The connection whose closure the simulator is currently reporting to the engine. The engine may still
     /// send on it, because the engine runs its due timers before it handles the report.

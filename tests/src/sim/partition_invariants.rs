@@ -1,34 +1,34 @@
 //! Checks that a network partition in an otherwise healthy cluster makes exactly the right nodes self-fence,
 //! at the right time.
 //!
-//! A partition is checked only if it meets these conditions:
+//! A partition is checked only if it lasts long enough and overlaps no other fault. These conditions must
+//! also hold when it starts:
 //!
-//! - It lasts long enough and overlaps no other fault.
-//! - When it starts, every node is running, steady, heartbeating on time and connected to all others, and has
-//!   no quorum decision pending.
-//! - Every node has received a message from each peer within the keepalive delay. Otherwise the silence might
-//!   date from an earlier partition, after which TCP has not retransmitted yet.
-//! - No message is in flight, because such a message could delay the detection of the partition. A sender
-//!   whose response is lost stays quiet for one idle timeout. Its next message can then arrive just as the
-//!   receiver's idle timer expires.
+//! - Every node is running, steady, heartbeating on time and connected to all others.
+//! - No node has a quorum decision pending.
+//! - Every node has received a message from each peer within the keepalive delay. This excludes connections
+//!   that are still silent from an earlier partition, because TCP has not retransmitted yet.
+//! - No message is in flight. Such a message could delay the detection of the partition. Its sender gets no
+//!   response and stays quiet for one idle timeout. The sender's next message can then restart the receiver's
+//!   idle timer at the last moment.
 //!
 //! Under these conditions, every node that has lost a peer makes one quorum decision while all nodes are
 //! still heartbeating. A node detects a silent peer one idle timeout after the partition, plus or minus the
 //! keepalive delay. Detection takes longest in a one-way partition, because one more message arrives. All
 //! nodes without quorum self-fence before the heartbeat could declare any of them dead.
 //!
-//! A node must self-fence if it is connected to fewer than half of all nodes, counting itself, or to exactly
-//! half without the lowest node. At most one group survives a complete partition. After a partial one, such
-//! as a single broken link, the same nodes survive as with kernels (scenario 2a in
-//! `tests/src/partition/scenarios`).
+//! A node must self-fence if it is connected to fewer than half of all nodes, counting itself. With exactly
+//! half, it must self-fence unless that half includes the lowest node. At most one group survives a complete
+//! partition. A partition can also be partial, such as one broken network link. The same nodes then survive
+//! as with kernels (scenario 2a in `tests/src/partition/scenarios`).
 //!
-//! If fencing only terminates the process, the fenced node's host resets its connections. Minority nodes that
-//! were still connected to the fenced node then set a quorum hold, and decide only after the heartbeat has
-//! declared that node dead. In this mode, the check requires only that the first minority nodes self-fence in
-//! time and that no majority node self-fences.
+//! The check is weaker if fencing only terminates the process, because the fenced node's host then resets its
+//! connections. A minority node that loses such a connection sets a quorum hold. Its decision waits until the
+//! heartbeat has declared the fenced node dead. In this mode, only the first minority nodes must self-fence
+//! in time, and no majority node may self-fence.
 //!
-//! Nothing is checked if a quorum hold exists or if nodes join or leave in the meantime, because the quorum
-//! rules guarantee nothing then.
+//! Nothing is checked if a quorum hold exists, or if nodes join or leave during the partition. The quorum
+//! rules guarantee nothing in those cases.
 
 use super::event_loop::Simulation;
 use super::fencing_invariants::write_timeout;
@@ -40,8 +40,9 @@ use super::{MS, PERIOD, Us};
 const LATENCY: Us = 200 * MS;
 
 impl Simulation {
-    /// Called when a partition starts. Schedules a check of which nodes self-fence, if the cluster is healthy
-    /// and no other fault interferes. Partitions that start at the same instant share one check.
+    /// Called when a partition starts. Schedules a check that the right nodes self-fence. Does nothing if the
+    /// cluster is unhealthy or another fault interferes. Partitions that start at the same instant share one
+    /// check.
     pub(super) fn begin_partition(&mut self) {
         let keepalive = Us::from(self.config.timeouts[1]) * MS;
         let at = self.now;

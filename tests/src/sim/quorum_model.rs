@@ -1,16 +1,16 @@
 //! A reference model of connections and quorum, written from the specification alone.
 //!
 //! With the log mask QUORUM enabled, a node logs every input to its quorum logic. This module checks those
-//! records:
+//! records against the following rules:
 //!
 //! - A connection is reported idle exactly one idle timeout after its last complete message, or after the
 //!   previous report.
 //! - `o2quo_hb_still_up` is logged exactly one quorum delay after the first connection error, unless the
 //!   delay is canceled. No node self-fences because of quorum without logging this record.
-//! - Whether a decision is made, and its outcome, follow from the inputs by the kernel's rules
+//! - Given the same inputs, a node decides when the kernel would, and with the same outcome
 //!   (`o2quo_make_decision`).
-//! - Quorum's set of heartbeating nodes matches the disks. Each node in its connected set has a connection
-//!   that is not idle.
+//! - The nodes that the quorum logic counts as heartbeating are those that are live on the disks.
+//! - Each node that the quorum logic counts as connected has a connection that is not idle.
 //!
 //! A paused or slow node may be late, but never early.
 
@@ -34,8 +34,8 @@ struct Stream {
     peer: u8,
     partial: Vec<u8>,
     handshake_done: bool,
-    /// When the idle timer last restarted. A complete message restarts it, and so does logging the connection
-    /// as idle.
+    /// The time at which the idle timer last restarted. The timer restarts when a complete message arrives,
+    /// and when the connection is logged as idle.
     idle_since: Us,
 }
 
@@ -44,10 +44,11 @@ struct Stream {
 struct PeerState {
     /// Whether the connection was reported idle and nothing has been received since.
     silent: bool,
-    /// When the quorum delay after a connection error ends. The node must then log `o2quo_hb_still_up`.
+    /// The end of the quorum delay that a connection error has started. At this time, the node must log
+    /// `o2quo_hb_still_up`.
     due: Option<Us>,
-    /// When a connection that was not idle was lost. The next connection attempt must wait one idle timeout
-    /// from then.
+    /// The time at which the connection was lost, or `None` if it was idle then. The next connection attempt
+    /// must come at least one idle timeout after this time.
     lost: Option<Us>,
 }
 
@@ -61,8 +62,8 @@ pub(super) struct QuorumModel {
     pub(super) connected: BTreeSet<u8>,
     held: BTreeSet<u8>,
     pending: bool,
-    /// Whether a quorum hold was released while a decision was pending. Only such a release triggers the
-    /// decision.
+    /// Whether a quorum hold was released while a decision was pending. A pending decision is not made until
+    /// this happens.
     released: bool,
 }
 
@@ -208,8 +209,8 @@ impl Simulation {
             NetNote::NotConnected(address) => {
                 let peer = address.num.get();
                 let state = node.quorum.peers.entry(peer).or_default();
-                // Delay the next connection attempt only if the connection was not idle. After an idle
-                // connection closes, the kernel reconnects immediately (`nn_timeout`).
+                // The next connection attempt must wait only if the lost connection was not idle. After an
+                // idle connection closes, the kernel reconnects immediately (`nn_timeout`).
                 state.lost = (!state.silent).then_some(now);
                 state.silent = false;
             }
@@ -267,8 +268,8 @@ impl Simulation {
                 model.pending = true;
                 model.drop_hold(peer);
             }
-            // `o2quo_set_hold` and `o2quo_clear_hold` are logged here only for holds on the local node, which
-            // need no check.
+            // The remaining records are `o2quo_set_hold` and `o2quo_clear_hold`. They reach this function
+            // only for holds on the local node, which need no check.
             _ => {}
         }
     }

@@ -32,8 +32,8 @@ pub(super) struct Region {
 pub(super) struct BeatWrite {
     /// When the write was submitted.
     pub(super) issued: Us,
-    /// Whether other nodes will see the write. That requires the whole block to reach the disk with a new
-    /// sequence number.
+    /// Whether other nodes will see the write. They see it only if the whole block reaches the disk and has a
+    /// new sequence number.
     pub(super) visible: bool,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct ActiveRegion {
     pub(super) completed: Us,
     /// When the current heartbeat started.
     pub(super) began: Us,
-    /// The start time of the last heartbeat in which unchanged samples counted towards the dead threshold.
+    /// The start time of the last heartbeat for which `counts` returned true.
     pub(super) counted: Option<Us>,
     /// The write in flight.
     pub(super) write: Option<BeatWrite>,
@@ -71,15 +71,16 @@ pub(super) struct ActiveRegion {
     pub(super) steady: bool,
     /// When the region's write timeout expires.
     pub(super) deadline: Option<Us>,
-    /// The completion time of the first good heartbeat after the last interruption. Interruptions are the
-    /// region's start, an expired write timeout, an extension, and a write that no other node saw.
+    /// The time at which the region last recovered. A region recovers when it completes its first good
+    /// heartbeat after an interruption. Interruptions are the region's start, an expired write timeout, a
+    /// timeout extension, and a write that no other node saw.
     pub(super) recovered: Us,
     /// The start times of the last three heartbeats that read the slots, oldest first.
     pub(super) samples: [Us; 3],
     /// With global heartbeat, whether this is a quorum region whose write timeout has expired.
     pub(super) failed: bool,
-    /// The time from which a pending write counts as hung. It is halfway between the last restart of the
-    /// write timeout and `deadline`.
+    /// A write counts as hung if it is still pending at this time. This is halfway between the last restart
+    /// of the write timeout and `deadline`.
     pub(super) hung_at: Us,
     /// Whether the last heartbeat failed with an I/O error. While this is set, the node must not report a
     /// hung write.
@@ -110,8 +111,8 @@ impl ActiveRegion {
         (self.failed, self.extended) = (false, true);
     }
 
-    /// Whether unchanged samples in the current heartbeat count towards the dead threshold. If they do,
-    /// records the heartbeat's start time in `counted`.
+    /// Whether the current heartbeat counts towards the dead threshold of the slots that have not changed. It
+    /// counts if it started at least one period after the last heartbeat that counted. Updates `counted`.
     pub(super) fn counts(&mut self) -> bool {
         let counts = self.counted.is_none_or(|last| self.began >= last + PERIOD);
         if counts {

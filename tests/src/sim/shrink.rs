@@ -12,8 +12,7 @@ pub fn shrink(mut config: SimConfig, failure: &str) -> SimConfig {
     let rule = failure.split(':').next();
     let fails =
         |config: &SimConfig| event_loop::run(config).is_err_and(|other| other.split(':').next() == rule);
-    // Silence the panic hook. Each attempt that still fails panics, and the failure has already been
-    // reported.
+    // Silence the panic hook. Every failing attempt panics, but the failure has already been reported.
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
     loop {

@@ -26,7 +26,7 @@ const REFUSED: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::ECON
 const UNREACHABLE: SocketEvent = SocketEvent::Closed(Closing::Reset(Errno(libc::EHOSTUNREACH)));
 const NO_ROUTE: SocketEvent = SocketEvent::Closed(Closing::NotTried(Errno(libc::ENETUNREACH)));
 
-/// How often an unanswered SYN is retransmitted. The interval starts at 1 s and doubles each time.
+/// How many times an unanswered SYN is retransmitted. The interval starts at 1 s and doubles each time.
 const SYN_RETRIES: usize = 6;
 /// How long ARP resolution takes to fail with `EHOSTUNREACH`, as observed on kernels.
 const ARP_TIMEOUT: Us = 3_070 * MS;
@@ -64,9 +64,10 @@ pub(super) struct Flow {
     pub(super) bytes: Vec<u8>,
     /// Whether a FIN follows `bytes`.
     pub(super) fin: bool,
-    /// How many bytes of `bytes` have reached the receiver, but are unacknowledged because the ACK was lost.
+    /// How much of `bytes` the receiver already has. This data is unacknowledged because the ACK was lost.
     pub(super) arrived: usize,
-    /// When the data was first lost and how often its transmission has failed, or `None` if no data is lost.
+    /// The retransmission state, as (time of the first loss, number of failed transmissions). `None` if no
+    /// data is lost.
     pub(super) lost: Option<(Us, usize)>,
     /// The arrival time of the latest data. Data sent later must not arrive earlier.
     pub(super) arrival: Us,

@@ -6,8 +6,8 @@ use super::event_loop::Simulation;
 use super::simulated_tcp::{RESET, SocketEvent, Tcp};
 use super::{MS, Us};
 
-/// The retransmission times in milliseconds since the loss, as observed between Linux kernels. The interval
-/// grows to at most 120 s.
+/// The times at which TCP retransmits lost data, in milliseconds since the data was first lost. They were
+/// observed between Linux kernels. The interval grows to at most 120 s.
 const RETRANSMIT_TIMES: [Us; 15] = [
     210, 420, 840, 1_700, 3_350, 6_800, 13_400, 26_900, 53_800, 107_500, 215_000, 335_000, 455_000, 575_000,
     695_000,
@@ -100,8 +100,8 @@ impl Simulation {
         }
         let mut arrivals = Vec::new();
         if forward {
-            // If ACKs cannot get back to the sender, only the first transmission is delivered. Later data
-            // waits for the acknowledgement.
+            // If ACKs cannot get back to the sender, deliver only the first batch of data. Later data has to
+            // wait until that batch is acknowledged.
             let new = flow.arrived == 0 || back;
             if new && flow.bytes.len() > flow.arrived {
                 arrivals.push(SocketEvent::Bytes(flow.bytes[flow.arrived..].to_vec()));

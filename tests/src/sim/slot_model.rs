@@ -40,8 +40,9 @@ impl Slot {
         }
         self.changed += u32::from(changed);
         self.equal = if restarted { 0 } else { self.equal + u32::from(!changed) };
-        // A change clears the stale flag only while the node is live. If stale data has made the node appear
-        // dead, the flag stays until the node is live again, which takes two changes.
+        // A new sequence number clears `stale` only if the slot's node is live. If stale data has made the
+        // node appear dead, `stale` stays set until the node is live again. That takes two new sequence
+        // numbers.
         self.stale &= !(changed && self.live);
         if found.good {
             self.last = (seq, generation);

@@ -38,9 +38,11 @@ pub(super) fn call<'a>(engine: &Engine, view: View, path: &'a str, text: Option<
     }
 }
 
-/// Returns the paths and texts for [`call`] that configure a cluster of `nodes` nodes, with `own` as the
-/// local node. `timeouts` holds the idle timeout, keepalive delay and reconnect delay. The node
-/// `wrong_address` is configured with an unused address.
+/// Returns the steps that configure a cluster of `nodes` nodes. Each step is a (path, text) pair for
+/// [`call`].
+///
+/// `own` is the local node. `timeouts` holds the idle timeout, keepalive delay and reconnect delay. The node
+/// `wrong_address` gets an unused address.
 pub(super) fn cluster(
     nodes: u8,
     own: u8,
@@ -73,7 +75,8 @@ pub(super) fn cluster(
     calls
 }
 
-/// Returns the paths and texts for [`call`] that configure a region, except for its device.
+/// Returns the steps that configure a region, except for its device. Each step is a (path, text) pair for
+/// [`call`].
 pub(super) fn region(name: &str, blocks: u32) -> Vec<(String, Option<String>)> {
     let dir = format!("cluster/c/heartbeat/{name}");
     let files = [("block_bytes", 512), ("start_block", 1), ("blocks", blocks)];

@@ -23,7 +23,8 @@ impl Simulation {
         }
     }
 
-    /// Creates or removes the symlink for a node, unless it is already in that state.
+    /// On node `n`, creates the symlink for node `num` if `up` is true, and removes it otherwise. Does
+    /// nothing if no change is needed.
     pub(super) fn link(&mut self, n: usize, num: u8, up: bool) {
         let node = &mut self.nodes[n];
         let (Some(dir), Some(engine)) = (node.regions[0].item, &node.engine) else { return };

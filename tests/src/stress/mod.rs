@@ -1,14 +1,18 @@
 //! A stress worker that randomly creates and removes its own objects in a mounted tree, and checks the result
 //! of each call. A few objects are shared with the other workers.
 //!
-//! The worker reports its progress on standard output. It first prints `= NAME` for each of its existing
-//! objects, followed by `=`. Before a call that may change an object, it prints `> NAME`. Afterwards it
-//! prints `+ NAME` (created), `- NAME` (removed) or `.` (unchanged). The reader thus knows the state after
-//! each call, and which object a killed worker was about to change.
+//! The worker reports its progress on standard output. The test thus knows the state after each call, and
+//! which object a killed worker was about to change.
 //!
-//! The last line is `wrong TEXT` after an unexpected result, or `gone` if the server has exited. If the
-//! worker stops because its standard input was closed, the last line is `end` followed by the duration of the
-//! slowest call in microseconds.
+//! - At startup, the worker prints `= NAME` for each of its existing objects. A lone `=` ends this list.
+//! - Before a call that may change an object, it prints `> NAME`.
+//! - After the call, it prints `+ NAME` (created), `- NAME` (removed) or `.` (unchanged).
+//!
+//! The last line tells why the worker stopped:
+//!
+//! - `wrong TEXT`: a call had an unexpected result.
+//! - `gone`: the server has exited.
+//! - `end TIME`: standard input was closed. TIME is the duration of the slowest call in microseconds.
 
 mod calls;
 
@@ -109,8 +113,8 @@ impl Worker {
     }
 }
 
-/// Whether removing the object `above` also removes the object `name`. That is the case if they are the same,
-/// or if `above` is a node and `name` is its number (`NODE#`).
+/// Whether removing the object `above` also removes the object `name`. Removing an object removes the object
+/// itself. Removing a node also removes its number, which is tracked as the object `NODE#`.
 pub fn is_below(name: &str, above: &str) -> bool {
     matches!(name.strip_prefix(above), Some("" | "#"))
 }

@@ -1,6 +1,6 @@
-//! The test network. It wraps the product's [`Switch`](uo2cb::lan::Switch) and connects both network
-//! namespaces and QEMU guests. It can filter TCP connections to a node, and writes delivered and dropped
-//! frames to two pcap files.
+//! The test network, a wrapper around the product's [`Switch`](uo2cb::lan::Switch). Each port leads to a
+//! network namespace or to a QEMU guest. The switch can filter TCP connections to a node. It writes delivered
+//! frames to one pcap file and dropped frames to another.
 
 pub mod frame;
 mod guest_port;
@@ -107,7 +107,8 @@ impl Switch {
         };
     }
 
-    /// The path of the capture of dropped frames if `dropped` is set, and of delivered frames otherwise.
+    /// The path of a pcap file. `dropped` selects the file with the dropped frames instead of the delivered
+    /// ones.
     pub fn capture(&self, dropped: bool) -> PathBuf {
         self.dir.join(if dropped { "dropped.pcap" } else { "delivered.pcap" })
     }

@@ -20,9 +20,10 @@ impl NetNamespace {
         Ok(Self(thread))
     }
 
-    /// Runs `job` on the namespace's thread and waits for its result. Child processes inherit the namespace.
-    /// Dropping this value ends the thread, which triggers any parent-death signal that the children have
-    /// set.
+    /// Runs `job` on the namespace's thread and waits for its result.
+    ///
+    /// A process that `job` spawns inherits the namespace. If that process has set a parent-death signal, it
+    /// receives the signal when this `NetNamespace` is dropped.
     pub fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
         self.0.run(job)
     }
@@ -34,8 +35,8 @@ impl NetNamespace {
         self.run(move || host_programs::output(&mut ip))?.map(drop)
     }
 
-    /// Creates the interface of `node` with the node's address, and returns the file through which the switch
-    /// exchanges its frames.
+    /// Creates the network interface of `node` and assigns the node's address. Returns the file through which
+    /// the switch sends and receives the interface's frames.
     pub(super) fn create_interface(&self, node: u8) -> Result<File, Error> {
         Ok(self.run(move || uo2cb::lan::netns::cable(node))??)
     }

@@ -103,8 +103,8 @@ fn a_partition_also_blocks_arp() {
     let Some(net) = net("cut from the start") else { return };
     net.switch.partition(&[&[1], &[2]]);
     let _listener = net.listen();
-    // The error is usually a timeout. On a busy host, ARP resolution may fail first, which makes the host
-    // unreachable.
+    // The error is usually a timeout. On a busy host, ARP resolution may fail first, which gives
+    // `EHOSTUNREACH`.
     let error = net.connect(DROP_TIMEOUT).unwrap_err().kind();
     assert!(matches!(error, ErrorKind::TimedOut | ErrorKind::HostUnreachable), "{error:?}");
     net.switch.heal_all();

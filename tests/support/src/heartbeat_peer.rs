@@ -22,8 +22,8 @@ pub struct FakePeer {
 }
 
 impl FakePeer {
-    /// Starts heartbeating in `slot`, which is counted from the start of the disk. `block` builds the block
-    /// for a sequence number.
+    /// Starts heartbeating on each of `disks`. `slot` is a block number on the disk, not an index within a
+    /// region. The function `block` takes a sequence number and returns the bytes to write.
     pub fn on<P: AsRef<Path>>(
         disks: impl IntoIterator<Item = P>,
         slot: usize,

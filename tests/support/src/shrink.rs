@@ -1,7 +1,7 @@
 //! Shrinks a failing test input to a minimal list.
 
-/// Removes progressively smaller chunks of `list`, keeping each removal after which `fails` still returns
-/// true.
+/// Shrinks `list` by removing progressively smaller chunks. A chunk stays removed only if `fails` still
+/// returns true for the shorter list.
 pub fn shrink<T: Clone>(mut list: Vec<T>, fails: impl Fn(&[T]) -> bool) -> Vec<T> {
     loop {
         let before = list.len();

@@ -129,8 +129,8 @@ impl BareLoop {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phases {
-    /// The threads are spread over the period. So are the kernel's o2hb threads, because their regions start
-    /// at different times.
+    /// The threads run at different times within the period. This matches the kernel's o2hb threads, whose
+    /// regions start at different times.
     Staggered,
     /// All threads run at the same moment. This understates the real cost, because the threads find warm
     /// caches and an active disk.

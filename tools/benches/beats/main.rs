@@ -5,15 +5,15 @@
 //! files in memory, so that it measures scheduling delay and not disk latency. `BEATS_DIR` overrides both
 //! locations.
 //!
-//! Each variant runs in its own process, one after another. Only the two variants of the lateness table run
-//! in parallel, so that both are under the same stress-ng load. The targets are printed with the results, and
-//! missing them is not a failure.
+//! Each variant runs in its own process. The cost variants run one after another. The two lateness variants
+//! run in parallel, so that both are under the same stress-ng load. The performance targets are printed with
+//! the results, but a missed target does not fail the benchmark.
 //!
 //! If `BEATS_DIR` is on ext4, the kernel adds to the lateness. Every asynchronous direct write to ext4
 //! completes in a normal-priority kernel worker, which competes with the load. (In Linux 6.18 this is
 //! `iomap_dio_complete_work`; the `workqueue_queue_work` tracepoint shows it once per heartbeat.) Under
-//! stress-ng, the 99th percentile of lateness was 191 ms for nodes with real-time priority, and 4.4 ms for a
-//! concurrent loop of pread(2) and pwrite(2) with the same priority.
+//! stress-ng, the 99th percentile of lateness was 191 ms for nodes with real-time priority. It was 4.4 ms for
+//! a loop of pread(2) and pwrite(2) that ran at the same time with the same priority.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod baselines;

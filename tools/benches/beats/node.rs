@@ -43,8 +43,8 @@ pub(crate) fn measure_one(paths: &[PathBuf], nodes: usize) {
     start_regions(&node, paths);
     // Watch only a few files, because inotify adds to the cost.
     let mut watch = WriteTimes::new(&paths[..4]);
-    // Skip the first periods. Each region shortens one period there, so that all regions heartbeat at the
-    // same time.
+    // Do not measure the first two periods. During that time, each region starts one heartbeat early to align
+    // with the other regions.
     watch.run(PERIOD * 2);
     watch.clear();
     let before = baselines::cpu_time();
@@ -54,7 +54,7 @@ pub(crate) fn measure_one(paths: &[PathBuf], nodes: usize) {
     let up = node.state().regions.iter().filter(|region| region.up.len() == 1).count();
     assert_eq!(up, paths.len(), "the node must be up in all regions");
     report(spent, &format!("{:+.4} %", 100.0 * error));
-    // A clean shutdown of this many regions is slow and is not part of the measurement.
+    // Exit without stopping the node. A clean shutdown of this many regions is slow, and it is not measured.
     std::process::exit(0);
 }
 

@@ -13,7 +13,7 @@ use super::PERIOD;
 
 pub(crate) struct WriteTimes {
     inotify: OwnedFd,
-    /// The write times per file. Watch descriptors are numbered from 1, in the order of the files.
+    /// The write times of each file. A file's index is its inotify watch descriptor minus 1.
     beats: Vec<Vec<Instant>>,
 }
 

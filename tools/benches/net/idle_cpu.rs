@@ -57,8 +57,8 @@ fn run_trial(connected: bool) -> f64 {
     spent.as_secs_f64() * 100.0 / IDLE_DURATION.as_secs_f64() / NODES as f64
 }
 
-/// If `connected` is false, the peers are configured with a port on which no process listens, and the node
-/// tries to connect only once.
+/// Starts and configures the node with the number `own`. If `connected` is false, the node gets a wrong port
+/// for its peers and tries to connect only once.
 fn start_node(own: usize, port: u16, connected: bool) -> Node {
     let node = Node::builder().start().unwrap();
     let member = |num: usize| {

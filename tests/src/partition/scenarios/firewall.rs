@@ -30,9 +30,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .before(&[Step::Filter(1, Filter::Unreachable)])
         .steps(&[(60.0, Step::Open(1))])
         .expect(&[
-            // A busy host makes fewer attempts. An ICMP error that arrives while the first SYN is still being
-            // sent does not abort the attempt. That attempt lasts until TCP retransmits the SYN a second
-            // later.
+            // The range is wide because an attempt can take a second longer on a busy host. TCP does not
+            // abort an attempt if the ICMP error arrives while the first SYN is still being sent. The attempt
+            // then lasts until the SYN is retransmitted.
             Expect::Attempts { to: 1, count: (30, 60) },
             line(2, "o2net: Connection to @1 shutdown, state 7", (2.0, 4.3), (30, 60)),
             line(2, NO_CONNECTION_1, (7.0, 10.5), (8, 12)),

@@ -8,8 +8,8 @@ use super::{Expect, Scenario, Since, Step, scenario};
 const HUNG: (f64, f64) = (5.9, 7.2);
 /// The write timeout, (dead threshold - 1) x 2 s.
 pub(super) const TIMEOUT: (f64, f64) = (11.9, 12.4);
-/// The time window in which the lowest node approves an extension of the write timeout. It ends later than
-/// `HUNG`, because the lowest node checks only once per second whether all requests have arrived.
+/// The time window in which the lowest node approves an extension of the write timeout. That node checks only
+/// once per second whether all requests have arrived, so this window ends later than `HUNG`.
 const APPROVED: (f64, f64) = (5.9, 8.4);
 
 const HUNG_1: &str = "o2hb: node 1 hb write hung for 6s on region R1 (";
@@ -128,8 +128,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             line_after_block(2, APPROVAL, 1, APPROVED, (1, 1)),
             line_after_block(3, APPROVAL, 1, APPROVED, (1, 1)),
             line_after_block(2, WITH_1, 2, HUNG, (2, 2)),
-            // The approval of an extension restarts the write timeout 7 to 8.4 s after the last block, so the
-            // nodes self-fence that much later.
+            // The approval restarts the write timeout, so the nodes self-fence 12 s after the approval.
             write_timeout_fence(&[2, 3], (17.9, 20.8)),
         ]),
     scenario(

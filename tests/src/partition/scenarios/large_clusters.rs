@@ -1,4 +1,5 @@
-//! Scenarios with five nodes, and one with four nodes whose remaining links form a chain.
+//! Scenarios with five nodes, and one scenario with four nodes. In the latter, a partition leaves the nodes
+//! connected only as a chain.
 
 use super::{Expect, HALF_OF_FOUR, Scenario, Step, fence, scenario};
 

@@ -48,9 +48,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 ],
             },
             Expect::Down(&[1], &[2]),
-            // The window follows from the time at which node 2 self-fences. Node 2 writes its last block up
-            // to 2 s before that, and is declared down 14 to 16 s after the block. With kernels, it was
-            // declared down at 37.0 s.
+            // Node 2 writes its last block up to 2 s before it self-fences. Node 1 declares it down 14 to 16
+            // s after that block. With kernels, the down event came at 37.0 s.
             down_event(1, (34.3, 41.2), (1, 1)),
             Expect::Members(&[1]),
             Expect::NoSyn,
@@ -70,8 +69,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 "o2quo_clear_hold node 2, 0 total",
                 TWO_OF_THREE,
                 "o2quo_conn_err node 2, 2 total",
-                // Node 1 logs this line a second time after another quorum delay. No quorum decision follows,
-                // because the hold on node 2 has already been released.
+                // Node 1 logs this line a second time after another quorum delay. No quorum decision follows.
+                // Only the release of a hold triggers one, and the hold on node 2 is already gone.
                 "o2quo_hb_still_up node 2",
             ],
         },
@@ -180,9 +179,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
             Expect::Members(&[1, 2]),
             Expect::NoSyn,
         ]),
-    // The partitions are 15 s apart, so that TCP has time to retransmit between them. The run on real kernels
-    // used 6 s, which can be too short, depending on earlier round-trip times. The connection then stays
-    // silent, and node 2 self-fences.
+    // The network works for 15 s between partitions, so that TCP has time to retransmit. The run on real
+    // kernels used 6 s. That can be too short, because TCP's retransmission timeout depends on earlier
+    // round-trip times. Without a retransmission, the connection stays silent and node 2 self-fences.
     scenario("8b", "two nodes, 3 cuts of 9 s, 15 s between", 2, 75.0)
         .steps(&[
             (0.0, Step::Split(&[&[1], &[2]])),

@@ -1,5 +1,5 @@
-//! Scenarios that change the membership (with the user heartbeat), attributes, addresses or connections, with
-//! or without a partition.
+//! Scenarios that change attributes, addresses, connections or the membership, with or without a partition.
+//! The membership changes use the user heartbeat.
 
 use crate::nodes::cluster::{Call, REGION, make_node};
 use crate::switch::{Filter, frame};
@@ -97,8 +97,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .expect(&[
             line(2, "o2net: Connection to @1 shutdown, state 7", (0.0, 1.5), (2, 8)),
             line(2, "No longer connected to @1", (0.0, 1.5), (1, 1)),
-            // Node 1 notices the reset only when it retransmits after the port is opened. Until then it
-            // receives no ACKs, so TCP backs off exponentially.
+            // While its port is filtered, node 1 receives no ACKs, so its TCP backs off exponentially. Node 1
+            // notices the reset only at its first retransmission after the port is opened.
             line(1, "o2net: Connection to @2 shutdown, state 7", (8.0, 15.0), (1, 1)),
             line(1, "No longer connected to @2", (8.0, 15.0), (1, 1)),
             line(2, "o2net: Connected to @1", (8.0, 16.0), (1, 1)),
