@@ -9,8 +9,8 @@ mod devices;
 #[path = "fuzz/replay.rs"]
 mod fuzz;
 mod integration;
+mod mapped_root;
 mod model;
-mod namespaces;
 mod simulation;
 
 /// The number in an environment variable, or `default` if it holds none.

@@ -55,7 +55,7 @@
 //! - [`tree`]: the semantics of configfs, independent of o2cb.
 //! - [`nodeman`]: the node manager, which stores the cluster and its nodes.
 //! - [`heartbeat`]: the generic heartbeat layer (regions, their live nodes, up/down events) and the methods
-//!   `disk` and `user`. `heartbeat/synthetic.rs` is for drivers. It generates the blocks for a private
+//!   `disk` and `user`. `heartbeat/kernel_mirror.rs` is for drivers. It generates the blocks for a private
 //!   heartbeat disk that make a kernel mirror the tree.
 //! - [`quorum`]: decides whether this node must self-fence after losing contact with live nodes.
 //! - [`net`]: o2net, the connections and messages between nodes.

@@ -35,7 +35,9 @@ pub use service_trait::{Respond, Responder, Service};
 pub use uo2cb_sys::mountinfo::SUBTYPE;
 // These modules were part of this crate up to version 0.3.0.
 #[doc(hidden)]
-pub use uo2cb_sys::{mountinfo as mounts, procfs, statx as look, timeout as patience, which as programs};
+pub use uo2cb_sys::{
+    hang_detection as patience, mountinfo as mounts, procfs, statx as look, which as programs,
+};
 
 // Aliases for the names that these modules had up to version 0.3.0.
 #[doc(hidden)]

@@ -19,9 +19,9 @@ use rustix::fs::{AtFlags, CWD, OFlags, StatxFlags, readlinkat, statx};
 use rustix::io::Errno;
 use uo2cb_core::View;
 use uo2cb_core::tree::Change;
+use uo2cb_sys::hang_detection::{parallel_map, run_with_timeout};
 use uo2cb_sys::mountinfo::{Device, Id, Mount, Mounts, SUBTYPE};
 use uo2cb_sys::statx;
-use uo2cb_sys::timeout::{parallel_map, run_with_timeout};
 
 use crate::cache_invalidation::Invalidator;
 use crate::filesystem::{MountState, TreeFilesystem};

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_sys::timeout::run_on_thread;
+use uo2cb_sys::hang_detection::run_on_thread;
 
 /// The timeout and quotas of a worker pool.
 #[derive(Clone, Copy, Debug)]

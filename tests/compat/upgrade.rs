@@ -18,7 +18,7 @@ use uo2cb_tests::poll::until;
 
 use crate::compat::test_env::TestDir;
 use crate::compat::{lines, recorded};
-use crate::namespaces::run_as_mapped_root;
+use crate::mapped_root::run_as_mapped_root;
 
 fn serve(client: UnixStream, node: &Path) {
     let node = UnixStream::connect(node).unwrap();

@@ -8,7 +8,7 @@ use uo2cb_tests::guest::{DEFAULT_SERIES, Error, NEWEST};
 use uo2cb_tests::heartbeat_disks::LoopDevices;
 use uo2cb_tests::{parallel, skip};
 
-use crate::namespaces::run_as_mapped_root;
+use crate::mapped_root::run_as_mapped_root;
 
 #[test]
 fn rootless_lists_match_kernel_6_1() {

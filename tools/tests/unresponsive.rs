@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::random_kill::{MARKER_VAR, MarkedProcesses};
 use crate::common::{TestEnv, fails, kill, kill_and_wait, send_request, text, until, wait_for_exit};
-use crate::mount_identity::umount_all;
+use crate::mount_points::umount_all;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};

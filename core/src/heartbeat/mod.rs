@@ -5,10 +5,10 @@
 //! the active method.
 
 pub mod disk;
+pub mod kernel_mirror;
 mod method_registry;
 mod method_trait;
 mod region_membership;
-pub mod synthetic;
 #[cfg(test)]
 mod tests;
 mod user_method;
@@ -39,4 +39,4 @@ pub fn mainline_methods() -> Vec<Box<dyn Method>> {
 
 // An alias for the name used up to version 0.3.0.
 #[doc(hidden)]
-pub use self::synthetic as played;
+pub use self::kernel_mirror as played;

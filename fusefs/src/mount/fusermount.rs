@@ -13,7 +13,7 @@ use std::{env, thread};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use uo2cb_sys::timeout::{self, WaitTarget};
+use uo2cb_sys::hang_detection::{self, WaitTarget};
 use uo2cb_sys::which;
 
 use super::{MountSpec, Options};
@@ -70,7 +70,7 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
         Some(received)
             .filter(|result| !matches!(result, Err(error) if error.kind() == io::ErrorKind::WouldBlock))
     };
-    let received = timeout::wait(FUSERMOUNT_TIMEOUT, &WaitTarget::Process(child.id()), receive)
+    let received = hang_detection::wait(FUSERMOUNT_TIMEOUT, &WaitTarget::Process(child.id()), receive)
         .unwrap_or_else(|| Err(timeout_error()))
         .and_then(|fuse| {
             fuse.ok_or_else(|| io::Error::other("fusermount3 did not return a FUSE file descriptor"))
@@ -97,7 +97,7 @@ pub(super) fn detach(point: &Path) -> io::Result<()> {
 /// contains its message.
 fn wait_for_helper(child: &mut Child, timeout: Duration) -> io::Result<()> {
     let awaited = WaitTarget::Process(child.id());
-    let Some(status) = timeout::wait(timeout, &awaited, |time| wait_timeout(child, time)) else {
+    let Some(status) = hang_detection::wait(timeout, &awaited, |time| wait_timeout(child, time)) else {
         let _ = child.kill();
         // Reap fusermount3 to avoid a zombie. SIGKILL terminates it even if it is stopped, but not during
         // uninterruptible I/O, so the wait needs a timeout.

@@ -176,8 +176,9 @@ fn mount(tree: Tree, release: Release) -> Result<Mount, Error> {
         Tree::O2cb => Mount::mainline(release, &[], true),
         Tree::Regions => Mount::mainline(release, &["--debugfs"], true),
         Tree::Sysfs => Mount::mainline(release, &["--sysfs"], true),
-        Tree::Nvmet => {
-            Mount::start(Command::new(host_programs::test_binary("nvmet")?), &[&release.to_string()])
-        }
+        Tree::Nvmet => Mount::start(
+            Command::new(host_programs::test_binary("nvmet_tree_server")?),
+            &[&release.to_string()],
+        ),
     }
 }

@@ -18,13 +18,13 @@ mod fast_clock;
 pub mod frame;
 mod gateway;
 mod impairment;
-#[doc(hidden)]
-pub mod isolated;
 mod netlink;
 pub mod netns;
 mod port;
 mod random;
 mod rx_ring;
+#[doc(hidden)]
+pub mod sandbox_network;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -16,12 +16,12 @@ pub mod mountpoint;
 pub mod setup;
 mod version;
 
-pub use daemon::abort::STATUS as CRASH_STATUS;
 #[doc(hidden)]
-pub use daemon::disk::pid_namespace_proxy::HeartbeatProxies;
+pub use daemon::disk::region_pid_proxy::HeartbeatProxies;
 #[doc(hidden)]
 pub use daemon::failpoint::panic_at;
 pub use daemon::fence::FenceAction;
+pub use daemon::fence_exit::STATUS as CRASH_STATUS;
 pub use daemon::in_process_consumers::Subscription;
 pub use daemon::in_process_tree::{Entry, Tree};
 pub use daemon::log::{LogFormat, LogTarget};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
 use super::history::{Entry, Event, FenceStep};
-use super::list_format::{abbreviate, join_with_and};
+use super::message_lists::{abbreviate, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
 use super::scenario::Scenario;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cib::{Cib, is_true, parse_score, parse_seconds};
+use super::cib_query::{Cib, is_true, parse_score, parse_seconds};
 use super::fence_agents::{FenceAgent, FenceKind};
 use super::scheduler::Parameters;
 

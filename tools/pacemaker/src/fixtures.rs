@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::cib::Cib;
+use super::cib_query::Cib;
 use super::fence_agents::FenceAgent;
 use super::fence_devices::{FenceDevice, assign_targets};
 use super::input::ClusterFiles;

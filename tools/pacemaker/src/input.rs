@@ -10,7 +10,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{as_operand, escape_path, shell_quote};
 use uo2cb_sys::magic_bytes;
 
-use super::cib::{Cib, Setting, id, line};
+use super::cib_query::{Cib, Setting, id, line};
 use super::corosync_conf::Section;
 use super::tools::Tools;
 use super::xml_edit::newlines_only;

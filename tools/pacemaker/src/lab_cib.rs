@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use roxmltree::Node;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{Cib, id};
+use super::cib_query::{Cib, id};
 use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
 use super::secrets;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use uo2cb_sys::error::CommandError;
 
-use super::cib::{Cib, id};
+use super::cib_query::{Cib, id};
 use super::corosync_conf::{Entry, Section};
 use super::input::{ClusterFiles, display_name};
-use super::list_format::join_with_and;
+use super::message_lists::join_with_and;
 
 const MAX_NODES: usize = 16;
 const MAX_RINGS: usize = 8;

@@ -10,7 +10,7 @@
 //! 4. A [`Replay`] of the history yields the [`Verdict`].
 //! 5. [`ClusterModel::diagnose`] finds the setting that explains a [`Violation`], and may suggest a [`Fix`].
 
-mod cib;
+mod cib_query;
 mod corosync_conf;
 mod descriptions;
 mod diagnosis;
@@ -23,7 +23,7 @@ mod history;
 mod input;
 mod lab_cib;
 mod lab_corosync;
-mod list_format;
+mod message_lists;
 mod mock_config;
 mod model;
 mod normalized_cib;
@@ -45,7 +45,7 @@ pub use history::{Entry, Event, FenceStep, History};
 pub use input::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles};
 pub use lab_cib::Formation;
 pub use lab_corosync::LabCorosyncConf;
-pub use list_format::join_with_and;
+pub use message_lists::join_with_and;
 pub use model::{ClusterModel, Resource, Role};
 pub use replay::{Injection, Replay};
 pub use sbd::Sbd;

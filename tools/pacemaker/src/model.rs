@@ -8,7 +8,7 @@ use roxmltree::Node;
 use uo2cb_core::judge::service::Service;
 use uo2cb_sys::error::CommandError;
 
-use super::cib::{
+use super::cib_query::{
     Cib, Setting, children, collective_parents, has_rule, id, is_true, parse_seconds, parse_version,
     referable_ids,
 };

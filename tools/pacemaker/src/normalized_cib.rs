@@ -10,7 +10,7 @@ use std::fs;
 use roxmltree::Node;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{Cib, RENAMED_PROPERTIES, children, constrained_ids, id, parse_score};
+use super::cib_query::{Cib, RENAMED_PROPERTIES, children, constrained_ids, id, parse_score};
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 use super::tools::Tools;

@@ -4,7 +4,7 @@
 //! The sources are `heartbeat/Filesystem` and `heartbeat/ethmonitor` of resource-agents 4.12, and `controld`,
 //! `ping` and `attribute` in `agents/ocf` of Pacemaker 2.1 and 3.0.
 
-use super::cib::is_true;
+use super::cib_query::is_true;
 use super::scheduler::Parameters;
 
 /// An agent is assumed to write data if its lowercase name contains one of these strings.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::cib::{Cib, Setting, parse_seconds};
+use super::cib_query::{Cib, Setting, parse_seconds};
 use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
 use super::input::ClusterFiles;

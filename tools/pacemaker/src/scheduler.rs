@@ -9,7 +9,7 @@ use roxmltree::{Document, Node};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{Cib, children, id, parse_score};
+use super::cib_query::{Cib, children, id, parse_score};
 use super::input::ClusterFiles;
 use super::lab_corosync::LabCorosyncConf;
 use super::normalized_cib::NormalizedCib;

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use super::cib::{Cib, Setting, children};
+use super::cib_query::{Cib, Setting, children};
 use super::xml_edit::Edits;
 
 const PLACEHOLDER: &str = "hidden";

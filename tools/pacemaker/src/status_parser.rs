@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use roxmltree::{Document, Node};
 
-use super::cib::{children, parse_seconds};
+use super::cib_query::{children, parse_seconds};
 
 /// The message that Corosync logs when it has lost a node.
 pub const NODE_LOST_MESSAGE: &str = "A processor failed";

@@ -10,7 +10,7 @@ use roxmltree::Node;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{
+use super::cib_query::{
     Cib, INFINITY, Setting, children, constrained_ids, has_rule, id, parse_score, referable_ids,
 };
 use super::input::ClusterFiles;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use roxmltree::Node;
 use uo2cb_sys::escape::escape_xml;
 
-use super::cib::{Cib, Setting, children, has_rule, id};
+use super::cib_query::{Cib, Setting, children, has_rule, id};
 
 /// Pending replacements in an XML text. Each replacement refers to a byte range of the original text.
 pub(crate) struct Edits<'a> {

@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use serde::{Deserialize, Serialize};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::timeout::{AdaptiveTimeout, WaitTarget};
+use uo2cb_sys::hang_detection::{AdaptiveTimeout, WaitTarget};
 
 use super::{Progress, json_line, parent_death, print_text};
 

@@ -15,7 +15,7 @@ mod metrics;
 mod mount;
 mod node_subscription;
 mod run;
-mod start;
+mod start_region;
 mod status;
 mod status_text;
 mod systemctl;
@@ -112,7 +112,7 @@ enum Command {
     Demo(demo::Demo),
     Timeline(timeline::Timeline),
     Format(format::Format),
-    Start(start::Start),
+    Start(start_region::Start),
     Dump(dump::Dump),
     Examples(examples::Examples),
     Completions(completions::Completions),

@@ -18,7 +18,7 @@ use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
-use uo2cb_sys::timeout::run_with_timeout;
+use uo2cb_sys::hang_detection::run_with_timeout;
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
 use crate::cli::common_args;
@@ -271,7 +271,7 @@ impl Mount {
         if let Some(failpoint) = &self.panic_at {
             uo2cb::panic_at(failpoint);
         }
-        uo2cb::on_missing_address(uo2cb::lan::isolated::claim);
+        uo2cb::on_missing_address(uo2cb::lan::sandbox_network::claim);
         let socket = control::new_socket()
             .map_err(|error| CommandError::new(format!("cannot create the control socket: {error}")))?;
         let dir = mountpoint::canonical(&self.dir)?;

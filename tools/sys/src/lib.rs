@@ -3,7 +3,7 @@
 //! Among the uo2cb crates that make system calls, this one is the lowest layer. It is an implementation
 //! detail, so programs should use the `uo2cb` crate instead. The main types here are:
 //! - [`mountinfo::Mounts`], a parsed mount table.
-//! - [`timeout::AdaptiveTimeout`], a timeout that distinguishes a hung peer from CPU starvation.
+//! - [`hang_detection::AdaptiveTimeout`], a timeout that distinguishes a hung peer from CPU starvation.
 
 pub mod atomic_file;
 pub mod error;
@@ -11,6 +11,7 @@ pub mod escape;
 pub mod escaped_names;
 pub mod exec_error;
 pub mod fast_clock;
+pub mod hang_detection;
 pub mod loop_device;
 pub mod magic_bytes;
 pub mod mountinfo;
@@ -20,7 +21,6 @@ pub mod psi;
 pub mod range_lock;
 pub mod sched;
 pub mod statx;
-pub mod timeout;
 pub mod unix_socket;
 pub mod which;
 pub mod word_wrap;

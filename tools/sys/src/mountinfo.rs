@@ -139,7 +139,7 @@ impl Mounts {
         // Use a large buffer, because each read(2) waits for the kernel's mount lock. `fs::read` would start
         // with reads of 32 bytes.
         let mut table = Vec::with_capacity(16 << 10);
-        crate::timeout::waiting_for_kernel_lock(|| fs::File::open(path)?.read_to_end(&mut table))?;
+        crate::hang_detection::waiting_for_kernel_lock(|| fs::File::open(path)?.read_to_end(&mut table))?;
         Ok(Self::parse(&table))
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use uo2cb_core::membership::{Departure, Input, Member, Message, Ring};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::timeout::run_with_timeout;
+use uo2cb_sys::hang_detection::run_with_timeout;
 
 pub(super) use self::node_list::NodeList;
 

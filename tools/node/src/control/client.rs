@@ -12,8 +12,8 @@ use serde_json::{Value, from_value};
 use uo2cb_protocol::{About, Line, Refused, Request, Status, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
+use uo2cb_sys::hang_detection::{self, WaitTarget};
 use uo2cb_sys::procfs::state_and_parent;
-use uo2cb_sys::timeout::{self, WaitTarget};
 use uo2cb_sys::unix_socket::connect_with_timeout;
 
 use super::Fenced;
@@ -208,7 +208,7 @@ impl Client {
 
     fn receive_or_time_out(&mut self, timeout: Option<Duration>) -> Result<Value, Failure> {
         let line = match (timeout, self.pid) {
-            (Some(timeout), Some(pid)) => timeout::wait(timeout, &WaitTarget::Process(pid), |time| {
+            (Some(timeout), Some(pid)) => hang_detection::wait(timeout, &WaitTarget::Process(pid), |time| {
                 self.read_line(Some(time)).transpose()
             }),
             _ => self.read_line(timeout).transpose(),

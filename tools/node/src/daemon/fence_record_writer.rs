@@ -21,8 +21,8 @@ use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
-use super::abort::worker::Worker;
-use super::abort::{FenceHook, register};
+use super::fence_exit::worker::Worker;
+use super::fence_exit::{FenceHook, register};
 use super::log::Log;
 use super::threads;
 use crate::control::Fenced;

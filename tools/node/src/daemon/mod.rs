@@ -7,7 +7,6 @@
 //! the top are the fence actions, the node and the client interfaces. The node also starts `kernel_mirror`,
 //! which can rebuild the tree of a killed daemon.
 
-pub(crate) mod abort;
 mod callback_panics;
 mod caller_signals;
 pub(crate) mod clock;
@@ -16,6 +15,7 @@ pub(crate) mod disk;
 pub(crate) mod failpoint;
 mod fast_clock_activity;
 pub(crate) mod fence;
+pub(crate) mod fence_exit;
 mod fence_identity;
 mod fence_record_writer;
 pub(crate) mod in_process_consumers;

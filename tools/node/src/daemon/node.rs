@@ -32,7 +32,7 @@ use super::kernel_mirror::{self, KernelMirror};
 use super::monitor::{Monitor, SubscriptionOptions};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
-use super::{abort, failpoint, fence, prefault, status};
+use super::{failpoint, fence, fence_exit, prefault, status};
 use crate::control::{self, NodeInfo};
 use crate::error::{Error, view_name, with_context};
 use crate::last_failed_call;
@@ -151,7 +151,7 @@ impl Node {
             None => stop.stop(format!("{} was unmounted", escape_path(&path))),
             // If a FUSE thread panicked, the panic hook has already terminated the process, unless the hook
             // was replaced.
-            Some(error) => abort::self_fence(format_args!(
+            Some(error) => fence_exit::self_fence(format_args!(
                 "internal error: the FUSE server for {} failed: {error}",
                 escape_path(&path)
             )),
@@ -407,7 +407,7 @@ impl Node {
 
     fn wait_within(&self, timeout: Option<Duration>) -> Option<String> {
         let why = self.monitor.panics.wait(self.stop.requests(), timeout);
-        abort::block_if_fencing();
+        fence_exit::block_if_fencing();
         why
     }
 }
@@ -458,7 +458,7 @@ impl Drop for Node {
         }
         self.monitor.log.event("daemon", "stopped", "stopped");
         self.monitor.log.flush(LOG_FLUSH_TIMEOUT);
-        abort::block_if_fencing();
+        fence_exit::block_if_fencing();
         // Close the connections last, because a client that requested the stop treats EOF as the sign that
         // the node has stopped.
         self.server = None;

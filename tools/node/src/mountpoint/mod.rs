@@ -14,9 +14,9 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use rustix::thread::{CapabilitySet, capabilities, no_new_privs};
 pub(crate) use uo2cb_fusefs::fusermount;
+pub use uo2cb_sys::hang_detection::parallel_map;
+pub(crate) use uo2cb_sys::hang_detection::run_with_timeout;
 use uo2cb_sys::mountinfo::{Device, Id, Mounts};
-pub use uo2cb_sys::timeout::parallel_map;
-pub(crate) use uo2cb_sys::timeout::run_with_timeout;
 
 use crate::error::Error;
 pub(crate) use dir_handle::fd_path;

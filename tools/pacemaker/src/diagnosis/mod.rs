@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::cib::{Cib, Setting, id, parse_seconds};
+use super::cib_query::{Cib, Setting, id, parse_seconds};
 use super::corosync_conf::Section;
 use super::fence_agents::{DelayParameter, FenceKind};
 use super::fence_devices::FenceDevice;
 use super::fencing_race::SAFE_DELAY_GAP_SECS;
 use super::input::{ClusterFiles, display_name};
-use super::list_format::join_with_and;
+use super::message_lists::join_with_and;
 use super::model::{ClusterModel, Resource, Role};
 use super::resource_agents::Refusal;
 use super::sbd::{SbdMode, watchdog_setting};

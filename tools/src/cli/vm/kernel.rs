@@ -10,11 +10,10 @@ use clap::{Args, Subcommand};
 use rustix::fs::{FlockOperation, flock};
 use uo2cb::control::escape_path;
 use uo2cb::vm::Kernel;
+use uo2cb_process::Progress;
 use uo2cb_process::print_text;
 use uo2cb_sys::error::CommandError;
 use uo2cb_vm::apt::{Apt, Package};
-
-use super::Progress;
 
 /// The modules that a lab VM needs to run a node with `mount --kernel`.
 pub(crate) const MODULES: [&str; 5] = ["fuse", "loop", "ocfs2", "ocfs2_stack_o2cb", "ocfs2_dlmfs"];

@@ -16,7 +16,7 @@ use uo2cb_core::{ConsumerId, Engine, Note, Topic, escape_bytes, unescape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Line, Request, make};
 use uo2cb_sys::fast_clock::FastClock;
-use uo2cb_sys::timeout::{AdaptiveTimeout, WaitTarget};
+use uo2cb_sys::hang_detection::{AdaptiveTimeout, WaitTarget};
 
 use super::ephemeral_links::EphemeralLinks;
 use super::outgoing::Outgoing;

@@ -6,9 +6,9 @@ mod close;
 mod fault_injection;
 mod io;
 mod open;
-pub(crate) mod pid_namespace_proxy;
 mod region_overlap;
 mod region_pid;
+pub(crate) mod region_pid_proxy;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,9 +24,9 @@ use uo2cb_core::{Errno, ItemId, OpId, Refusal};
 use uo2cb_fusefs::Respond;
 use uo2cb_sys::loop_device;
 
-use super::abort;
 use super::failpoint;
 use super::fast_clock_activity::Activity;
+use super::fence_exit;
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
@@ -99,7 +99,7 @@ struct DiskThreads {
     closer: Closer,
 }
 
-impl<T: Send> abort::FenceHook for Mailbox<T> {
+impl<T: Send> fence_exit::FenceHook for Mailbox<T> {
     fn cut_off(&self) {
         self.halt();
     }
@@ -113,7 +113,7 @@ impl Disks {
         events: Weak<dyn DiskEvents>,
     ) -> Self {
         let jobs = Arc::default();
-        abort::register(&jobs);
+        fence_exit::register(&jobs);
         let (devices, claims, running) = Default::default();
         let (disk_faults, first_open) = (DiskFaults::new(&config), Once::new());
         Self { config, disk_faults, log, activity, events, jobs, devices, claims, first_open, running }

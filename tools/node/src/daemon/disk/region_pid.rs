@@ -19,7 +19,7 @@ use uo2cb_core::{Errno, Name, Refusal};
 use uo2cb_fusefs::Respond;
 use uo2cb_sys::escape::strip_errno;
 
-use super::pid_namespace_proxy::{Connection, NAME_BYTES, SYNC_INTERVAL, pid_namespace, socket_path};
+use super::region_pid_proxy::{Connection, NAME_BYTES, SYNC_INTERVAL, pid_namespace, socket_path};
 use crate::daemon::log::Log;
 use crate::daemon::threads::thread_id;
 
@@ -53,7 +53,7 @@ impl Task {
     }
 
     pub(super) fn rename_thread(&self) {
-        super::pid_namespace_proxy::rename_thread(&self.name);
+        super::region_pid_proxy::rename_thread(&self.name);
     }
 
     pub(super) fn run(mut self) {

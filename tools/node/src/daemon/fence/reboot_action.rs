@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use uo2cb_core::FenceMethod;
 use uo2cb_sys::procfs::is_capable;
 
-use crate::daemon::abort::{FenceHook, is_volume_in_use, register, set_exit_hook};
+use crate::daemon::fence_exit::{FenceHook, is_volume_in_use, register, set_exit_hook};
 use crate::daemon::fence_identity::NodeIdentity;
 use crate::error::{Error, with_context};
 

@@ -12,7 +12,7 @@ use rustix::fs::{CWD, Mode, OFlags, fstatfs, openat, statfs};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::geteuid;
-use uo2cb_core::heartbeat::synthetic::DEAD_THRESHOLD;
+use uo2cb_core::heartbeat::kernel_mirror::DEAD_THRESHOLD;
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, NodeStatus};
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};

@@ -34,14 +34,14 @@ use std::time::Duration;
 use std::{fs, io};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use uo2cb_core::heartbeat::synthetic::{Kernel, STEP, SyntheticHeartbeat};
+use uo2cb_core::heartbeat::kernel_mirror::{Kernel, STEP, SyntheticHeartbeat};
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::ocfs2::Uuid;
 use uo2cb_core::{ClusterStatus, Engine, ItemId, NodeNum, NodeSet, View};
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::fast_clock::unix_now;
 
-use super::abort;
+use super::fence_exit;
 use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::Tree;
 use super::log::Log;
@@ -210,7 +210,7 @@ fn restore(
         for (name, _) in &regions {
             if stack.is_used(name) {
                 // The other nodes may already have replayed this node's journal.
-                abort::self_fence_with_volume_in_use(format_args!(
+                fence_exit::self_fence_with_volume_in_use(format_args!(
                     "the volume of region {name} is still mounted, but peers consider this node dead \
                      because its previous daemon exited"
                 ));
@@ -396,7 +396,7 @@ impl Shared {
         match self.stack.remove_region(name) {
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) => {
                 // The other nodes may already be replaying this host's journal.
-                abort::self_fence_with_volume_in_use(format_args!(
+                fence_exit::self_fence_with_volume_in_use(format_args!(
                     "this node was removed from region {name} while its volume was mounted"
                 ))
             }

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_core::heartbeat::synthetic::STEP;
+use uo2cb_core::heartbeat::kernel_mirror::STEP;
 use uo2cb_core::{ClusterStatus, Engine, NodeNum, NodeSet, Now};
 use uo2cb_protocol::{Facts, Note, make};
 

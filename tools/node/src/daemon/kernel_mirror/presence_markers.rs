@@ -13,7 +13,7 @@ use std::{fs, io, thread};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded, unbounded};
 use uo2cb_blockio::{Device as _, DirectFile, read_any};
 use uo2cb_core::heartbeat::disk::{Block, PERIOD};
-use uo2cb_core::heartbeat::synthetic::DEAD_THRESHOLD;
+use uo2cb_core::heartbeat::kernel_mirror::DEAD_THRESHOLD;
 use uo2cb_core::ocfs2::{Uuid, heartbeat_area, volume_uuid};
 use uo2cb_core::{ClusterStatus, NodeNum, NodeSet};
 use uo2cb_sys::escape::strip_errno;

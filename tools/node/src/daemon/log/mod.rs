@@ -36,7 +36,7 @@ use self::fields::{daemon_event_details, details};
 use self::recent_errors::{RecentErrors, with_caller};
 pub use self::writer::LogFormat;
 use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
-use super::abort;
+use super::fence_exit;
 use super::fence_identity::{Names, NodeIdentity};
 use super::threads::{self, ThreadKind};
 use crate::mountpoint::fd_path;
@@ -154,7 +154,7 @@ impl Log {
         // A log without a destination stores `None`, so that it spends no time on formatting lines or waking
         // threads.
         let queues = (!queues.is_empty()).then(|| Arc::new(Queues { all: queues, sink }));
-        queues.iter().for_each(abort::register);
+        queues.iter().for_each(fence_exit::register);
         Ok(Self { queues, recent_errors: Arc::default(), clock })
     }
 
@@ -364,7 +364,7 @@ impl Queues {
     }
 }
 
-impl abort::FenceHook for Queues {
+impl fence_exit::FenceHook for Queues {
     fn report_reason(&self, why: &str) {
         for queue in &self.all {
             // Raise the writer's priority, because on a busy host it might not be scheduled before the

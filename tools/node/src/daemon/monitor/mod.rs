@@ -31,13 +31,13 @@ use uo2cb_core::{
 use uo2cb_fusefs::{Mounted, Respond, Responder, Service};
 use uo2cb_sys::fast_clock::FastClock;
 
-use super::abort;
 use super::callback_panics::Panics;
 use super::caller_signals::{Callers, InterruptOn};
 use super::clock::{Clock, Timer};
 use super::disk::{DiskConfig, DiskEvents, Disks};
 use super::failpoint;
 use super::fast_clock_activity::Activity;
+use super::fence_exit;
 use super::fence_identity::{IdentityUpdater, NodeIdentity};
 use super::fence_record_writer::FenceRecordFile;
 use super::log::Log;
@@ -393,7 +393,7 @@ impl Monitor {
     fn with_lock<T>(&self, work: impl FnOnce(&mut LockedState) -> T) -> T {
         // A thread that takes the lock recursively would deadlock.
         if !threads::enter_monitor() {
-            abort::self_fence("internal error: the monitor was entered recursively");
+            fence_exit::self_fence("internal error: the monitor was entered recursively");
         }
         threads::raise_priority_if_needed();
         let mut state = self.state.lock();
@@ -405,7 +405,7 @@ impl Monitor {
             }
             // The panic hook has already terminated the process, unless the program has replaced the hook.
             // The state is still locked here, so no other thread can see it half updated.
-            Err(_) => abort::self_fence("internal error: the o2cb engine panicked"),
+            Err(_) => fence_exit::self_fence("internal error: the o2cb engine panicked"),
         }
     }
 }

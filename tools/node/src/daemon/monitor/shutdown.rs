@@ -7,7 +7,7 @@ use uo2cb_core::{FenceReason, Input, Refusal, View};
 use uo2cb_fusefs::Mounted;
 
 use super::{Activity, CloseReason, LockedState, Monitor};
-use crate::daemon::abort;
+use crate::daemon::fence_exit;
 
 const FINAL_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -67,7 +67,7 @@ impl Monitor {
     /// and returns. The node then has no further effect on them.
     pub(super) fn fence(&self, reason: &FenceReason) {
         if self.stop_on_fence.is_none() {
-            abort::self_fence(format_args!("fenced: {reason}"));
+            fence_exit::self_fence(format_args!("fenced: {reason}"));
         }
         self.disks.cut_off();
         self.sockets.cut_off();

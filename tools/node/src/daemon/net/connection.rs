@@ -14,7 +14,7 @@ use uo2cb_core::nodeman::Address;
 use uo2cb_core::{ConnectionId, Errno};
 use uo2cb_sys::fast_clock::Flow;
 
-use crate::daemon::abort;
+use crate::daemon::fence_exit;
 use crate::error::errno;
 
 /// A connection is not read while its send buffer holds at least this many bytes. The peer must first read
@@ -196,7 +196,7 @@ impl OpenConnections {
     }
 }
 
-impl abort::FenceHook for OpenConnections {
+impl fence_exit::FenceHook for OpenConnections {
     fn cut_off(&self) {
         // Other threads hold the lock only briefly, to add or remove a connection. Use `try_lock` anyway,
         // because a fence must never wait.

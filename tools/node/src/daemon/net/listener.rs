@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use uo2cb_core::nodeman::Address;
 
-use crate::daemon::abort;
+use crate::daemon::fence_exit;
 
 static ADD_ADDRESS: OnceLock<fn(Ipv4Addr) -> bool> = OnceLock::new();
 
@@ -45,7 +45,7 @@ impl ListenSocket {
     }
 }
 
-impl abort::FenceHook for ListenSocket {
+impl fence_exit::FenceHook for ListenSocket {
     fn cut_off(&self) {
         // A fence must not wait for the lock. If another thread is binding or shutting down the socket just
         // now, the socket stays open until the process exits.

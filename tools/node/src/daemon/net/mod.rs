@@ -22,8 +22,8 @@ use uo2cb_core::{Caller, Errno, FenceReason, RequestId};
 use self::connection::OpenConnections;
 use self::listener::ListenSocket;
 pub use self::listener::on_missing_address;
-use super::abort::{self, FenceHook};
 use super::fast_clock_activity::Activity;
+use super::fence_exit::{self, FenceHook};
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
@@ -85,9 +85,9 @@ impl Sockets {
     ) -> Self {
         let loopback_only = activity.is_some() && !private_network;
         let (jobs, listening, open) = (Arc::default(), Arc::default(), Arc::default());
-        abort::register(&jobs);
-        abort::register(&open);
-        abort::register(&listening);
+        fence_exit::register(&jobs);
+        fence_exit::register(&open);
+        fence_exit::register(&listening);
         Self { log, activity, loopback_only, owner, jobs, listening, open, running: Mutex::new(None) }
     }
 
@@ -153,7 +153,7 @@ impl Sockets {
             // Self-fence, because without its sockets this node is unreachable, and other nodes would
             // consider it dead although it still heartbeats.
             let what = strip_errno(&error);
-            abort::self_fence(format_args!("fenced: {}", FenceReason::Network { what }));
+            fence_exit::self_fence(format_args!("fenced: {}", FenceReason::Network { what }));
         })
     }
 

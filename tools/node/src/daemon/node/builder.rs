@@ -14,8 +14,8 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::Node;
 use crate::control::{self, NodeInfo};
-use crate::daemon::abort::{self, fatal_signals};
 use crate::daemon::fence::{self, FenceAction};
+use crate::daemon::fence_exit::{self, fatal_signals};
 use crate::daemon::log::{Log, LogCallback, LogFormat, LogTarget};
 use crate::daemon::monitor::{Monitor, MonitorConfig};
 use crate::daemon::shutdown_handle::ShutdownHandle;
@@ -297,7 +297,7 @@ impl Builder {
     /// Starts the node. Its mounts are usable when this returns. On failure, nothing is left behind.
     pub fn start(self) -> Result<Node, Error> {
         self.check()?;
-        abort::prepare(threads::spawn_urgent).map_err(Error::System)?;
+        fence_exit::prepare(threads::spawn_urgent).map_err(Error::System)?;
         if threads::is_dedicated() {
             fatal_signals::install_handlers(threads::spawn_urgent).map_err(Error::System)?;
         }

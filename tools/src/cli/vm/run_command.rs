@@ -1,19 +1,11 @@
 //! Runs a command in a VM. Its standard streams, signals and exit status behave as if it ran on the host.
 
-mod boot_notices;
-mod kernel;
-mod options;
-mod scp_replacement;
-
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, stdin, stdout};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{env, fs};
 
-pub(crate) use boot_notices::BootNotices;
-pub(crate) use kernel::{MODULES, Vm};
-pub(crate) use options::VmOptions;
 use parking_lot::Mutex;
 use ratatui::crossterm::terminal;
 use rustix::process::{Signal, getpid, kill_process};
@@ -24,11 +16,13 @@ use uo2cb_sandbox::{command_line, forwarded_signals, not_started, reraise_signal
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::{exec_error, which};
 
+use super::{BootNotices, VmOptions};
+
 /// The file in which `run --vm` saves the console output after a kernel crash.
 const CONSOLE_FILE: &str = "vm.console";
 
 /// `uo2cb run --vm`: runs a command or a shell in a new VM, and exits in the same way as the command.
-pub(super) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> Result<(), CommandError> {
+pub(crate) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> Result<(), CommandError> {
     let signals = SignalForwarder::start()?;
     let failed = |why: &dyn std::fmt::Display| CommandError::new(format!("run --vm: {why}"));
     working_dir().map_err(|error| failed(&error.message))?;
@@ -67,12 +61,12 @@ fn save_console(console: &str) -> String {
 
 /// Returns the current directory. The VM shares it with the host and runs the command in it, so writes there
 /// persist.
-pub(super) fn working_dir() -> Result<PathBuf, CommandError> {
+pub(crate) fn working_dir() -> Result<PathBuf, CommandError> {
     env::current_dir()
         .map_err(|error| CommandError::new(format!("cannot determine the current directory: {error}")))
 }
 
-pub(super) fn exit_like_command(argv: &[OsString], exit: Exit) -> Result<(), CommandError> {
+pub(crate) fn exit_like_command(argv: &[OsString], exit: Exit) -> Result<(), CommandError> {
     match exit {
         Exit::Exited(status) => std::process::exit(status),
         Exit::Killed(signal) => reraise_signal(signal),
@@ -86,14 +80,14 @@ pub(super) fn exit_like_command(argv: &[OsString], exit: Exit) -> Result<(), Com
 }
 
 /// Forwards this process's signals to a command in a VM.
-pub(super) struct SignalForwarder(Arc<Mutex<Option<Control>>>);
+pub(crate) struct SignalForwarder(Arc<Mutex<Option<Control>>>);
 
 impl SignalForwarder {
     /// Blocks the signals to forward, and starts a thread that forwards them to the command. If the command
     /// is not running yet, such a signal kills this process and its VM instead.
     ///
     /// Must be called before other threads exist, because each thread has its own signal mask.
-    pub(super) fn start() -> Result<Self, CommandError> {
+    pub(crate) fn start() -> Result<Self, CommandError> {
         let blocked = signals::set(forwarded_signals().chain([libc::SIGWINCH, libc::SIGTSTP]));
         // SAFETY: the set is a local variable.
         unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, std::ptr::null_mut()) };
@@ -113,7 +107,7 @@ impl SignalForwarder {
 
     /// Runs a command or a shell with this process's standard streams. `configure` can modify the task first.
     /// Returns `None` if the VM has exited.
-    pub(super) fn run(
+    pub(crate) fn run(
         &self,
         agent: &Agent,
         argv: &[OsString],

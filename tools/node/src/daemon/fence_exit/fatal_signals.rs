@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustix::thread::futex;
 
 use super::worker::SpawnFn;
-use crate::daemon::abort;
+use crate::daemon::fence_exit;
 
 const FATAL_SIGNALS: [(libc::c_int, &str); 7] = [
     (libc::SIGABRT, "SIGABRT"),
@@ -49,7 +49,7 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
             .iter()
             .find(|(signal, _)| signal.unsigned_abs() == received)
             .map_or("?", |(_, name)| name);
-        abort::self_fence(format_args!("internal error or external signal: received {name}"))
+        fence_exit::self_fence(format_args!("internal error or external signal: received {name}"))
     };
     spawn("fatal-signals", Box::new(wait))?;
     for signal in signals() {
@@ -68,7 +68,7 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
 }
 
 extern "C" fn on_fatal_signal(signal: libc::c_int, info: *const libc::siginfo_t, _: *const libc::c_void) {
-    abort::arm_deadline();
+    fence_exit::arm_deadline();
     RECEIVED_SIGNAL.store(signal.unsigned_abs(), Ordering::SeqCst);
     let _ = futex::wake(&RECEIVED_SIGNAL, futex::Flags::PRIVATE, 1);
     // SAFETY: the system passes a valid pointer, as SA_SIGINFO is set.
