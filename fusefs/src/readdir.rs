@@ -21,8 +21,9 @@ const AFTER_DOTS: u64 = 2;
 /// start.
 #[derive(Default)]
 pub(crate) struct DirCursor {
-    /// The last reply started at position `from`, just after the object `before`.
+    /// The position at which the last reply started.
     from: u64,
+    /// The object that precedes that position.
     before: Option<Object>,
     /// The objects in the last reply.
     returned: Vec<Object>,

@@ -83,7 +83,7 @@ pub struct NodeEdge {
     pub node: NodeName,
     /// The region that the node joined or left.
     pub region: RegionName,
-    /// Whether the node joined its first region or left its last one.
+    /// True if the node was in no region before the transition, or is in none after it.
     pub whole: bool,
     /// Which transitions the region's heartbeat method reports to consumers.
     pub telling: Telling,

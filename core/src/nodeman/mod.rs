@@ -64,7 +64,7 @@ pub struct Cluster {
     by_num: BTreeMap<NodeNum, ItemId>,
     by_address: BTreeMap<Address, ItemId>,
     local: Option<ItemId>,
-    /// The pending write to a node's `local` attribute, as the node and the write's request id. The node
+    /// The node and the request id of a pending write to the node's `local` attribute. The node
     /// becomes local once its address is bound. A bind result with another request id belongs to an earlier
     /// write and is ignored.
     starting: Option<(ItemId, RequestId)>,

@@ -112,7 +112,7 @@ impl Views {
         tree.finish_removal(&mut stack, item, call);
     }
 
-    /// Passes all changes since the last call to `report`, one tree after another.
+    /// Calls `report` for each change that has not been taken yet, one tree after another.
     pub(crate) fn take_changes(&mut self, mut report: impl FnMut(View, Change)) {
         self.config.drain_changes(|change| report(View::Config, change));
         self.sysfs.drain_changes(|change| report(View::Sysfs, change));

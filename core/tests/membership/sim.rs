@@ -41,8 +41,8 @@ pub(crate) enum Event {
     Fault(Fault),
     /// Confirms that the incarnation has been fenced. The `u32` is the node that receives the confirmation.
     Confirm(Incarnation, u32),
-    /// Powers off the node of this incarnation, unless the incarnation has already ended. The `u32` is the
-    /// node that then receives the confirmation.
+    /// Powers off the node of this incarnation, unless the incarnation has already ended. Then sends a
+    /// `Confirm` for the incarnation to the node with the given number.
     Fence(Incarnation, u32),
 }
 

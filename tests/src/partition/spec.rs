@@ -177,8 +177,9 @@ impl Scenario {
     /// Whether the scenario works only with uo2cb nodes.
     pub fn is_daemon_only(&self) -> bool {
         // `LeaveAsync` behaves differently on a kernel. The step makes the lowest node leave while all disks
-        // hang. A uo2cb node keeps approving timeout extensions until it has left. A kernel stops approving
-        // them, so the other nodes would self-fence 12 s later.
+        // hang. The other nodes survive only while the lowest node approves extensions of their write
+        // timeouts. A uo2cb node approves them until it has left. A kernel stops at once, so the other nodes
+        // would self-fence 12 s later.
         let only = |step: &Step| matches!(step, Step::Fail(_) | Step::LeaveAsync(_));
         self.user || self.steps.iter().any(|(_, step)| only(step))
     }

@@ -56,9 +56,9 @@ pub const MISSING_LAST_MESSAGE: &str = "the node went down without logging";
 /// How long to wait for a log event, which may take several heartbeat periods.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(40);
 const PERIOD_SECS: f64 = 2.0;
-/// How many seconds late an event may be on a loaded host. An upper limit is also extended by the measured
-/// disk delay, and by `LATE_PER_PERIOD` for each heartbeat period. Lower limits are much stricter, because
-/// declaring a node dead too early is unsafe.
+/// How many seconds after a step's latest time an event may still occur, for a loaded host. The measured disk
+/// delay is added to this, and so is `LATE_PER_PERIOD` for each heartbeat period. The tolerance for early events
+/// is much smaller, because declaring a node dead too early is unsafe.
 const LATE_TOLERANCE: f64 = 4.0;
 const LATE_PER_PERIOD: f64 = 0.2;
 /// How many seconds early an event may be if its limits are given in heartbeat periods. The measured times

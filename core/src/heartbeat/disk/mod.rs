@@ -174,8 +174,8 @@ impl Disk {
     /// Forgets the expired write timeouts of stopping regions, provided that another region is still steady.
     /// Call this before a region stops.
     ///
-    /// Those timeouts are harmless, because peers still see this node in the steady region. They must not
-    /// become this node's fence deadline when the last steady region stops.
+    /// Peers saw this node alive in the steady region, so those timeouts needed no fence. If they were kept,
+    /// they would fence this node as soon as the last steady region stops.
     fn drop_expired_stopping_deadlines(&mut self, now: Instant) {
         if self.regions.values().any(|region| region.running().is_some_and(|run| run.deadline.is_some())) {
             for region in self.stopping.values_mut() {

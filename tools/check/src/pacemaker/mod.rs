@@ -119,8 +119,8 @@ pub(crate) fn run(
 struct Results {
     /// The finished runs, by their index in the plan.
     finished: BTreeMap<usize, ScenarioResult>,
-    /// The rule and cause of each failure for which a re-run has started. This ensures that each fix is
-    /// verified only once.
+    /// A failed scenario is re-run with the suggested fix, but only once for each rule and cause. This set
+    /// has the pairs whose re-run has started.
     verified: BTreeSet<(&'static str, String)>,
 }
 

@@ -196,7 +196,8 @@ impl Activity {
     /// Main function of the thread that skips time while calls through a mount are blocked.
     ///
     /// Unmodified tools know nothing of the fast clock, so they never ask it to skip time. They simply block,
-    /// for example in a write to the attribute `dev`. This thread waits on the clock on their behalf.
+    /// for example in a write to the attribute `dev`. The clock skips time only while a thread waits on it,
+    /// so this thread waits on their behalf.
     pub(crate) fn skip_for_blocked_calls(&self) {
         loop {
             let mut state = self.state.lock();

@@ -187,37 +187,37 @@ impl Node {
         Tree::new(&self.monitor, View::Debugfs)
     }
 
-    /// [`Tree::mkdir`] in [`config`](Self::config).
+    /// Calls [`Tree::mkdir`] on the [configfs tree](Self::config).
     pub fn mkdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         self.config().mkdir(path)
     }
 
-    /// [`Tree::rmdir`] in [`config`](Self::config).
+    /// Calls [`Tree::rmdir`] on the [configfs tree](Self::config).
     pub fn rmdir(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         self.config().rmdir(path)
     }
 
-    /// [`Tree::symlink`] in [`config`](Self::config).
+    /// Calls [`Tree::symlink`] on the [configfs tree](Self::config).
     pub fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<(), Refusal> {
         self.config().symlink(target, link)
     }
 
-    /// [`Tree::unlink`] in [`config`](Self::config).
+    /// Calls [`Tree::unlink`] on the [configfs tree](Self::config).
     pub fn unlink(&self, path: impl AsRef<Path>) -> Result<(), Refusal> {
         self.config().unlink(path)
     }
 
-    /// [`Tree::read`] in [`config`](Self::config).
+    /// Calls [`Tree::read`] on the [configfs tree](Self::config).
     pub fn read(&self, path: impl AsRef<Path>) -> Result<String, Refusal> {
         self.config().read(path)
     }
 
-    /// [`Tree::write`] in [`config`](Self::config).
+    /// Calls [`Tree::write`] on the [configfs tree](Self::config).
     pub fn write(&self, path: impl AsRef<Path>, data: impl AsRef<[u8]>) -> Result<usize, Refusal> {
         self.config().write(path, data)
     }
 
-    /// [`Tree::list`] in [`config`](Self::config).
+    /// Calls [`Tree::list`] on the [configfs tree](Self::config).
     pub fn list(&self, path: impl AsRef<Path>) -> Result<Vec<Entry>, Refusal> {
         self.config().list(path)
     }

@@ -74,8 +74,8 @@ pub(super) fn holding(region: String, up: &[UpIn]) -> Value {
     value(make!(Line { holding: Some(make!(protocol::Holding { region, up })) }))
 }
 
-/// Converts a list of nodes that are up. `held` is the region that the client holds, if any. It fills in the
-/// region name, which the entries lack with the disk heartbeat.
+/// Converts a list of nodes that are up. With the disk heartbeat, the entries name no region. They then get
+/// the name `held`, which is the region that the client holds.
 pub(crate) fn up(up: &[UpIn], held: Option<&str>) -> Vec<Up> {
     let one = |up: &UpIn| {
         make!(Up {
