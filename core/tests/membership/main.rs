@@ -1,12 +1,12 @@
 //! Runs the membership protocol on simulated clusters. Rings split and merge, sometimes through transient
 //! rings, and nodes, Corosync instances and bridges crash, freeze and recover. `sim.rs` has the cluster,
-//! `corosync.rs` the Corosync model, and `faults.rs` the faults.
+//! `corosync_model.rs` the Corosync model, and `faults.rs` the faults.
 //!
 //! `UO2CB_MEMBERSHIP_RUNS` sets the number of simulated clusters (default 600), and `UO2CB_MEMBERSHIP_FIRST`
 //! the first seed.
 #![allow(clippy::unwrap_used)]
 
-mod corosync;
+mod corosync_model;
 mod faults;
 mod sim;
 

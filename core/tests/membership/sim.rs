@@ -9,7 +9,7 @@ use uo2cb_core::membership::{
 };
 use uo2cb_test_support::rng::Rng;
 
-use crate::corosync::Corosync;
+use crate::corosync_model::Corosync;
 use crate::faults::Fault;
 
 pub(crate) type Micros = u64;

@@ -12,14 +12,12 @@
 
 mod cib_query;
 mod corosync_conf;
-mod descriptions;
 mod diagnosis;
 mod fence_agents;
 mod fence_devices;
 mod fencing_race;
 #[cfg(test)]
 mod fixtures;
-mod history;
 mod input;
 mod lab_cib;
 mod lab_corosync;
@@ -28,7 +26,9 @@ mod mock_config;
 mod model;
 mod normalized_cib;
 mod replay;
+mod report_text;
 mod resource_agents;
+mod run_history;
 mod sbd;
 mod scenario;
 mod scheduler;
@@ -41,13 +41,13 @@ mod xml_edit;
 
 pub use diagnosis::{Diagnosis, Fix};
 pub use fencing_race::{DelaySample, FencingRace};
-pub use history::{Entry, Event, FenceStep, History};
 pub use input::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles};
 pub use lab_cib::Formation;
 pub use lab_corosync::LabCorosyncConf;
 pub use message_lists::join_with_and;
 pub use model::{ClusterModel, Resource, Role};
 pub use replay::{Injection, Replay};
+pub use run_history::{Entry, Event, FenceStep, History};
 pub use sbd::Sbd;
 pub use scenario::Scenario;
 pub use tools::{Tools, clear_cib_env};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use uo2cb_core::judge::service::{self, Checker, Fault};
 use uo2cb_core::{Instant, NodeNum};
 
-use super::history::{Entry, Event, FenceStep, History};
 use super::model::{ClusterModel, Resource, Role, Roles};
+use super::run_history::{Entry, Event, FenceStep, History};
 use super::scenario::Scenario;
 
 /// The fault of a run.

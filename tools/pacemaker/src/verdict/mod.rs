@@ -13,11 +13,11 @@ use uo2cb_sys::error::CommandError;
 
 use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
-use super::history::FenceStep;
 use super::message_lists::{MAX_LISTED, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
 use super::resource_agents::{is_address, writes_data};
+use super::run_history::FenceStep;
 use super::scenario::Scenario;
 use super::stopped_resources::Exemption;
 

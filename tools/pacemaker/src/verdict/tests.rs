@@ -2,8 +2,8 @@
 //! that their timestamps were shifted.
 
 use super::super::fixtures::device;
-use super::super::history::History;
 use super::super::model::Resource;
+use super::super::run_history::History;
 use super::*;
 
 const NODE_CRASH: &str = include_str!("histories/node-crash.txt");

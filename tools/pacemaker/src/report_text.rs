@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
-use super::history::{Entry, Event, FenceStep};
 use super::message_lists::{abbreviate, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
+use super::run_history::{Entry, Event, FenceStep};
 use super::scenario::Scenario;
 use super::stopped_resources::Exemption;
 
