@@ -50,7 +50,7 @@ pub(crate) struct DiskConfig {
     /// backing files for nodes on the same clock.
     pub(crate) private_loop_devices: bool,
     /// The directory of the control socket. Lab sandboxes listen there for requests to start a [proxy
-    /// thread](pid_namespace_proxy).
+    /// thread](region_pid_proxy).
     pub(crate) runtime_dir: Option<PathBuf>,
 }
 

@@ -6,7 +6,7 @@
 //! also has a task with the same name as the kernel's thread. The I/O thread adopts the task's priority.
 //!
 //! Commands on a lab node run in PID namespaces that do not contain the daemon. When such a command reads
-//! `pid`, the region's task requests a [proxy](super::pid_namespace_proxy) in that namespace and returns the
+//! `pid`, the region's task requests a [proxy](super::region_pid_proxy) in that namespace and returns the
 //! proxy's thread ID.
 
 use std::collections::HashMap;

@@ -1,6 +1,6 @@
 //! Self-fencing: stops this node immediately, before other nodes declare it dead and take over its resources.
 //!
-//! [`fence_exit`](super::abort) runs the registered hooks and terminates the process. The hooks include the
+//! [`fence_exit`](super::fence_exit) runs the registered hooks and terminates the process. The hooks include the
 //! [`FenceAction`], which is prepared at node startup.
 
 mod action;
