@@ -1,4 +1,4 @@
-//! Backward compatibility tests. Four commits count as releases: 541cf0a, 5d85687, 6a0bab8 and 9f5bc3a.
+//! Backward compatibility tests. Five commits count as releases: 541cf0a, 5d85687, 6a0bab8, 9f5bc3a and 40476f5.
 //!
 //! The output of each release is stored in a directory named after its commit, created by
 //! `tests/compat/record COMMIT`.
@@ -56,6 +56,9 @@ mod types {
     mod of_9f5bc3a {
         include!("9f5bc3a/types.rs");
     }
+    mod of_40476f5 {
+        include!("40476f5/types.rs");
+    }
 }
 
 use std::collections::BTreeSet;
@@ -63,7 +66,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The commits that count as releases, oldest first.
-const RELEASED: [&str; 4] = ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a"];
+const RELEASED: [&str; 5] = ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5"];
 
 fn recorded(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(release).join(name)
