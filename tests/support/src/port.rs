@@ -28,9 +28,12 @@ mod tests {
     #[test]
     fn reserved_port_accepts_a_listener_and_is_not_reassigned() {
         let port = reserve();
-        // Request many ephemeral ports. Fewer may be free, so stop at the first failure.
-        let others: Vec<_> = (0..2000).map_while(|_| TcpListener::bind("127.0.0.1:0").ok()).collect();
-        assert!(others.iter().all(|other| other.local_addr().unwrap().port() != port));
+        // Request about as many ephemeral ports as exist. Close each at once, because a login may have only
+        // 1,024 file descriptors.
+        for _ in 0..30_000 {
+            let other = TcpListener::bind("127.0.0.1:0").unwrap();
+            assert_ne!(other.local_addr().unwrap().port(), port);
+        }
         assert_ne!(reserve(), port);
         for _ in 0..2 {
             drop(TcpListener::bind(("127.0.0.1", port)).unwrap());
