@@ -25,14 +25,14 @@ jobs:
   default-tier:
     name: default tier
     runs-on: ubuntu-latest
-    timeout-minutes: 20
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
       - run: sudo apt-get update && sudo apt-get install --yes fuse3
       - name: Allow unprivileged user namespaces
         # Ubuntu 24.04 restricts them, and labs and `uo2cb run` need them.
         run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
-      - run: cargo test --locked
+      - run: tests/as-user
 
   # These tiers need root on Debian 12. tests/run installs their packages.
   root-tiers:
