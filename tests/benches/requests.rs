@@ -1,7 +1,7 @@
 //! Measures the cost of system calls on the daemon's mount. The baseline is a null FUSE file system with the
 //! same cache settings.
 //!
-//! The daemon runs as it does for users: a release build, in its own process, with logging enabled. The null
+//! The daemon runs as it does for users: a package's build, in its own process, with logging enabled. The null
 //! file system also has its own process. Both servers are pinned to the same CPU as the calling process,
 //! because a benchmark across two CPUs mostly measures the scheduler.
 //!

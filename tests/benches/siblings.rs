@@ -1,7 +1,7 @@
 //! Measures the cost of system calls in very large directories.
 //!
 //! The cost of an operation must not grow with the number of entries, except for readdir, which grows
-//! linearly. As in the `requests` benchmark, the daemon is a release build with logging enabled.
+//! linearly. As in the `requests` benchmark, the daemon is a package's build with logging enabled.
 
 #[path = "support/listing.rs"]
 mod listing;

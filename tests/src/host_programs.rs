@@ -33,9 +33,9 @@ pub fn uo2cb() -> Result<PathBuf, Error> {
     build_uo2cb("test", "--workspace", "debug/uo2cb")
 }
 
-/// The path of a release build of `uo2cb`, for benchmarks. The environment variable `UO2CB` overrides it.
+/// The path of a fully optimized `uo2cb`, for benchmarks. The environment variable `UO2CB` overrides it.
 pub(crate) fn release_uo2cb() -> Result<PathBuf, Error> {
-    build_uo2cb("release", "--package=uo2cb", "release/uo2cb")
+    build_uo2cb("dist", "--package=uo2cb", "dist/uo2cb")
 }
 
 fn build_uo2cb(profile: &'static str, packages: &str, binary: &str) -> Result<PathBuf, Error> {
