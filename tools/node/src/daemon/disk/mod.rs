@@ -6,6 +6,7 @@ mod close;
 mod fault_injection;
 mod io;
 mod open;
+mod open_queue;
 mod region_overlap;
 mod region_pid;
 pub(crate) mod region_pid_proxy;

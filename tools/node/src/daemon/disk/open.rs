@@ -2,7 +2,7 @@
 //! the configfs attribute `dev`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_blockio::{Device, DirectFile, Holder, Info, Kind, OpenError, read_any};
@@ -12,29 +12,16 @@ use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
 use uo2cb_sys::procfs::proc_is_own;
 
 use super::super::log::Log;
+use super::open_queue::{OpenPermit, OpenQueue};
 use super::to_core_errno;
 
 /// How many devices can be opened concurrently. Each open occupies a thread, and a hung device may never
 /// respond.
 const MAX_CONCURRENT_OPENS: usize = 64;
+/// Queued opens fail if none of the opens in progress finishes within this time.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-static OPENS_IN_PROGRESS: AtomicUsize = AtomicUsize::new(0);
-
-/// Counts as one open in progress until it is dropped.
-pub(super) struct OpenPermit;
-
-impl OpenPermit {
-    fn acquire() -> Option<Self> {
-        let begin = |count: usize| (count < MAX_CONCURRENT_OPENS).then_some(count + 1);
-        OPENS_IN_PROGRESS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, begin).ok().map(|_| Self)
-    }
-}
-
-impl Drop for OpenPermit {
-    fn drop(&mut self) {
-        OPENS_IN_PROGRESS.fetch_sub(1, Ordering::Relaxed);
-    }
-}
+static OPENS: OpenQueue = OpenQueue::new(MAX_CONCURRENT_OPENS, STALL_TIMEOUT);
 
 /// Reopens the file that the caller's descriptor refers to, and logs the reason if that fails. The returned
 /// permit counts towards `MAX_CONCURRENT_OPENS` until it is dropped.
@@ -42,7 +29,7 @@ pub(super) fn device(
     request: &OpenRequest,
     strict: bool,
     log: &Log,
-) -> Result<(Arc<dyn Device>, OpenPermit), Refusal> {
+) -> Result<(Arc<dyn Device>, OpenPermit<'static>), Refusal> {
     let OpenRequest { caller, descriptor, .. } = *request;
     let refused = |refusal: Refusal, why: &dyn std::fmt::Display| {
         let (pid, uid, errno) = (caller.pid, caller.uid, refusal.errno());
@@ -56,8 +43,10 @@ pub(super) fn device(
     if !proc_is_own() {
         return Err(refused(access_denied, &"/proc belongs to a different PID namespace than the daemon"));
     }
-    let Some(permit) = OpenPermit::acquire() else {
-        let why = "too many opens are blocked on unresponsive devices";
+    let Some(permit) = OPENS.acquire() else {
+        let why = format!(
+            "{MAX_CONCURRENT_OPENS} other opens have been blocked for {STALL_TIMEOUT:?}; check their devices"
+        );
         return Err(refused(Refusal::System(Errno::EBUSY), &why));
     };
     let holder = Holder { thread: caller.pid, uid: caller.uid };
