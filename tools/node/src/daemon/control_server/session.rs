@@ -16,11 +16,11 @@ use uo2cb_core::{ConsumerId, Engine, Note, Topic, escape_bytes, unescape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Line, Request, make};
 use uo2cb_sys::fast_clock::FastClock;
-use uo2cb_sys::hang_detection::{AdaptiveTimeout, WaitTarget};
 
 use super::ephemeral_links::EphemeralLinks;
 use super::outgoing::Outgoing;
 use super::protocol_conversion;
+use super::starvation_check::StarvationCheck;
 use crate::control::{MAX_LINE_BYTES, NodeInfo, peer_pid};
 use crate::daemon::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions};
 use crate::daemon::shutdown_handle::ShutdownHandle;
@@ -267,8 +267,7 @@ impl Session {
                 watches: region.is_none(),
                 clock: clock.clone(),
                 ack_timeout: node.ack_timeout,
-                extension: peer_pid(&self.out.stream)
-                    .map(|pid| AdaptiveTimeout::new(WaitTarget::Process(pid), node.ack_timeout)),
+                starvation: peer_pid(&self.out.stream).map(|pid| StarvationCheck::new(pid, node.ack_timeout)),
             }),
             Box::new(move |result| {
                 let line = match (&result, name) {
@@ -388,7 +387,7 @@ struct ClientConsumer {
     clock: Option<FastClock>,
     ack_timeout: Duration,
     /// Extends the timeout while the client is starved of CPU. It is `None` if the client's PID is unknown.
-    extension: Option<AdaptiveTimeout>,
+    starvation: Option<StarvationCheck>,
 }
 
 impl Consumer for ClientConsumer {
@@ -412,7 +411,7 @@ impl Consumer for ClientConsumer {
     }
 
     fn timeout_extension(&mut self) -> Option<Duration> {
-        self.extension.as_mut()?.more()
+        self.starvation.as_mut()?.extension()
     }
 
     fn close(self: Box<Self>, why: CloseReason) {

@@ -7,28 +7,38 @@ use uo2cb_sys::procfs::name;
 
 use super::Monitor;
 
+/// The caller of a traced call.
+pub(super) struct TracedCaller {
+    caller: Caller,
+    program: Option<Vec<u8>>,
+}
+
+impl TracedCaller {
+    /// Returns `None` if `op` is not worth logging. Reads /proc, so call this outside the monitor's lock.
+    pub(super) fn of(caller: Caller, op: &Op<'_>) -> Option<Self> {
+        // Leave out the opening of a file, with or without truncation.
+        let opens = match op {
+            Op::Open { .. } => true,
+            Op::SetAttr(_, change) => *change == SetAttr { size: change.size, ..SetAttr::default() },
+            _ => false,
+        };
+        if opens { None } else { Some(Self { caller, program: name(caller.pid) }) }
+    }
+}
+
 /// Wraps `respond` so that the call is logged when it is answered. Failed calls that would have modified the
 /// tree are left out, because the engine already logs them.
 pub(super) fn traced(
     monitor: &Monitor,
     engine: &Engine,
     view: View,
-    caller: Caller,
+    TracedCaller { caller, program }: TracedCaller,
     op: &Op<'_>,
     respond: Respond,
 ) -> Respond {
-    // Opening a file, with or without truncation, is not worth logging.
-    let opens = match op {
-        Op::Open { .. } => true,
-        Op::SetAttr(_, change) => *change == SetAttr { size: change.size, ..SetAttr::default() },
-        _ => false,
-    };
-    if opens {
-        return respond;
-    }
     // Resolve the path now, because the call may remove it.
     let Some((call, path, value)) = op.described(engine.tree(view).items()) else { return respond };
-    let (read_only, program) = (op.looks(), name(caller.pid));
+    let read_only = op.looks();
     let (clock, log) = (monitor.clock.clone(), monitor.log.clone());
     let begin = clock.mono();
     Box::new(move |result| {

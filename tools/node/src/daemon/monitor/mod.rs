@@ -44,6 +44,7 @@ use super::log::Log;
 use super::net::{NetEvents, Sockets};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
+use call_tracing::TracedCaller;
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
 pub(crate) use kernel_mirror::{KernelState, MirrorHandle, Recovery};
@@ -205,11 +206,17 @@ impl Monitor {
             Op::Rmdir { .. } => Some(InterruptOn::Death),
             _ => None,
         };
+        let traced = if self.traces { TracedCaller::of(caller, &op) } else { None };
         self.with_lock(|state| {
             let now = self.begin_input(state);
             let mut wrapped;
-            let responder = if self.traces || matches!(op, Op::Show { .. }) {
-                wrapped = Some(self.wrap(&state.engine, through, view, caller, &op, responder.defer()));
+            let responder = if traced.is_some() || matches!(op, Op::Show { .. }) {
+                let mut respond =
+                    self.forward_pid_read(&state.engine, through, view, caller, &op, responder.defer());
+                if let Some(traced) = traced {
+                    respond = call_tracing::traced(self, &state.engine, view, traced, &op, respond);
+                }
+                wrapped = Some(respond);
                 &mut wrapped
             } else {
                 responder
@@ -227,10 +234,10 @@ impl Monitor {
         });
     }
 
-    /// Wraps `respond` for two kinds of call. A traced call is logged when it is answered. A read of a
-    /// region's `pid` attribute through a mount is forwarded to the region's `o2hb-REGION` thread.
+    /// Wraps `respond` so that a read of a region's `pid` attribute through a mount is forwarded to the
+    /// region's `o2hb-REGION` thread.
     #[cold]
-    fn wrap(
+    fn forward_pid_read(
         &self,
         engine: &Engine,
         through: Option<View>,
@@ -239,7 +246,7 @@ impl Monitor {
         op: &Op<'_>,
         respond: Respond,
     ) -> Respond {
-        let respond = match *op {
+        match *op {
             Op::Show { item, attribute } if self.is_task_pid(engine, view, item, attribute) => {
                 let disks = Arc::clone(&self.disks);
                 Box::new(move |result| match result {
@@ -250,8 +257,7 @@ impl Monitor {
                 })
             }
             _ => respond,
-        };
-        if self.traces { call_tracing::traced(self, engine, view, caller, op, respond) } else { respond }
+        }
     }
 
     /// Whether `attribute` is the `pid` attribute of a region that has an `o2hb-REGION` thread. The
