@@ -78,8 +78,12 @@ pub(crate) trait FenceHook: Send + Sync {
     /// Performs cleanup that is less urgent and may take a moment, such as detaching a mount.
     fn clean_up(&self) {}
 
-    /// Waits briefly for background work, such as writing the reason. This is the last phase.
+    /// Waits briefly for background work, such as writing the reason. This is normally the last phase.
     fn finish(&self) {}
+
+    /// Like `report_reason`, but called only if the host should have rebooted and has not. `why` contains
+    /// the reason for the fence and the error. A second call of `finish` follows.
+    fn report_failure(&self, _why: &str) {}
 }
 
 /// The lock is held only briefly, during registration and during a fence.
@@ -129,6 +133,17 @@ pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
     all.iter().for_each(|hook| hook.clean_up());
     line.finish();
     all.iter().for_each(|hook| hook.finish());
+
+    if let Err(error) = run_exit_hook() {
+        let why = format!(
+            "{why}; the host could not be rebooted ({error}), so power it off before other nodes recover it"
+        );
+        all.iter().for_each(|hook| hook.report_failure(&why));
+        let mut line = FinalMessage::new(&why);
+        line.begin();
+        line.finish();
+        all.iter().for_each(|hook| hook.finish());
+    }
     exit()
 }
 
@@ -171,20 +186,23 @@ fn enforce_deadline() {
     exit()
 }
 
-static EXIT_HOOK: OnceLock<fn()> = OnceLock::new();
+static EXIT_HOOK: OnceLock<fn() -> io::Result<()>> = OnceLock::new();
 
 /// Sets a hook that runs immediately before a self-fence exits the process. The hook runs on the fencing
 /// thread or on the deadline thread. It must not block, take a lock or allocate. Only the first hook that is
-/// set in a process is used.
-pub(crate) fn set_exit_hook(hook: fn()) {
+/// set in a process is used. It returns an error if it should have rebooted the host and could not.
+pub(crate) fn set_exit_hook(hook: fn() -> io::Result<()>) {
     let _ = EXIT_HOOK.set(hook);
+}
+
+fn run_exit_hook() -> io::Result<()> {
+    EXIT_HOOK.get().map_or(Ok(()), |hook| hook())
 }
 
 /// Exits without running destructors or exit handlers.
 pub(crate) fn exit() -> ! {
-    if let Some(hook) = EXIT_HOOK.get() {
-        hook();
-    }
+    // An error cannot be reported here, because that could block.
+    let _ = run_exit_hook();
     // SAFETY: _exit has no preconditions.
     unsafe { libc::_exit(STATUS) }
 }

@@ -31,7 +31,8 @@ use crate::control::Fenced;
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The timeout for a record that must be synced to disk because the host reboots.
 const SYNC_TIMEOUT: Duration = Duration::from_millis(400);
-/// Bytes that are preallocated in the file, so that writing the record takes a single disk access.
+/// Bytes that are preallocated in the file, so that writing the record takes a single disk access and
+/// succeeds even if the file system has filled up.
 const PREALLOCATED_BYTES: usize = 4096;
 /// No record is longer than this.
 const MAX_RECORD_BYTES: u64 = 64 * 1024;
@@ -57,12 +58,7 @@ pub(crate) struct FenceRecordFile {
 impl FenceRecordFile {
     /// Opens or creates a node's record file in `dir`. `node_path` is the node's mount point or socket. If
     /// `durable` is true, the record survives a reboot.
-    pub(crate) fn open(
-        dir: &Path,
-        node_path: &Path,
-        durable: bool,
-        clock: Option<FastClock>,
-    ) -> io::Result<Arc<Self>> {
+    fn open(dir: &Path, node_path: &Path, durable: bool, log: &Log) -> io::Result<Arc<Self>> {
         let path = dir.join(format!("{:016x}.fence", hash(node_path.as_os_str().as_bytes())));
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -73,16 +69,26 @@ impl FenceRecordFile {
         }
         let node_path = node_path.to_string_lossy().into_owned();
         let previous = read(&file, &node_path);
-        if durable && previous.is_none() {
+        if previous.is_none() {
             file.write_all_at(&[b'\n'; PREALLOCATED_BYTES], 0)?;
-            file.sync_all()?;
+            if durable {
+                file.sync_all()?;
+            }
         }
+
         let lock = file.try_clone()?;
+        let clock = log.clock().cloned();
+        let log = log.clone();
+        let shown_path = escape_path(&path);
         let writer = Worker::start("fence-record", threads::spawn_urgent, move |line| {
             // A single write suffices. The remainder of an older, longer record forms a second line, which is
             // never read.
             let written = file.write_all_at(line.as_bytes(), 0);
-            written.and_then(|()| if durable { file.sync_data() } else { Ok(()) }).is_ok()
+            let result = written.and_then(|()| if durable { file.sync_data() } else { Ok(()) });
+            if let Err(error) = &result {
+                log.warn(&format!("cannot write the fence record {shown_path}: {error}"));
+            }
+            result.is_ok()
         })?;
         let record = Arc::new(Self {
             path,
@@ -112,7 +118,7 @@ impl FenceRecordFile {
         let dir = if reboots { state_dir() } else { socket_dir.to_owned() };
         let created =
             if reboots { DirBuilder::new().recursive(true).mode(0o700).create(&dir) } else { Ok(()) };
-        match created.and_then(|()| Self::open(&dir, node_path, reboots, log.clock().cloned())) {
+        match created.and_then(|()| Self::open(&dir, node_path, reboots, log)) {
             Ok(record) => {
                 if let Some(Fenced { time, pid, why, .. }) = record.previous() {
                     log.warn(&format!(
@@ -203,6 +209,10 @@ impl FenceHook for FenceRecordFile {
         let _ = self.writer.submit(format!("{record}\n"));
     }
 
+    fn report_failure(&self, why: &str) {
+        self.report_reason(why);
+    }
+
     fn finish(&self) {
         self.writer.wait(if self.durable { SYNC_TIMEOUT } else { WRITE_TIMEOUT });
     }
@@ -220,8 +230,9 @@ mod tests {
     #[test]
     fn next_daemon_on_the_same_path_reads_the_last_fence() {
         let dir = tempfile::tempdir().unwrap();
-        let open =
-            |node_path: &str| FenceRecordFile::open(dir.path(), Path::new(node_path), false, None).unwrap();
+        let open = |node_path: &str| {
+            FenceRecordFile::open(dir.path(), Path::new(node_path), false, &Log::discard()).unwrap()
+        };
         let count = || fs::read_dir(dir.path()).unwrap().count();
         let first = open("/a");
         assert_eq!((first.previous(), count()), (None, 1));
@@ -245,9 +256,19 @@ mod tests {
     }
 
     #[test]
+    fn space_for_the_record_is_allocated_before_a_fence() {
+        let dir = tempfile::tempdir().unwrap();
+        let record = FenceRecordFile::open(dir.path(), Path::new("/a"), false, &Log::discard()).unwrap();
+        let size = || fs::metadata(&record.path).unwrap().len();
+        assert_eq!(size(), PREALLOCATED_BYTES as u64);
+        fenced(&record, "why");
+        assert_eq!(size(), PREALLOCATED_BYTES as u64);
+    }
+
+    #[test]
     fn invalid_records_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
-        let open = || FenceRecordFile::open(dir.path(), Path::new("/a"), true, None);
+        let open = || FenceRecordFile::open(dir.path(), Path::new("/a"), true, &Log::discard());
         let record = open().unwrap();
         let path = record.path.clone();
         fenced(&record, "why");

@@ -2,9 +2,11 @@
 //! requires root and must be selected explicitly.
 
 use std::fs::{self, File, OpenOptions};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use rustix::fs::{PROC_SUPER_MAGIC, fstatfs};
 use uo2cb_core::FenceMethod;
 use uo2cb_sys::procfs::is_capable;
 
@@ -17,6 +19,8 @@ const SYSRQ_TRIGGER: &str = "/proc/sysrq-trigger";
 /// /proc/sysrq-trigger, which stays open for the lifetime of the process. If it cannot be opened, the value
 /// is `None` and a fence uses only reboot(2).
 static SYSRQ_FILE: OnceLock<Option<File>> = OnceLock::new();
+/// The result of [`may_reboot`] at startup.
+static MAY_REBOOT: AtomicBool = AtomicBool::new(false);
 /// The command to write to /proc/sysrq-trigger on exit: `b` (reboot), `c` (panic), or 0 for none.
 static SYSRQ_COMMAND: AtomicU8 = AtomicU8::new(0);
 /// The identity of the first node that was started in this process.
@@ -37,12 +41,13 @@ impl Reboot {
         if !rustix::process::geteuid().is_root() {
             return Err(Error::FenceRoot);
         }
-        let opened = OpenOptions::new().write(true).open(SYSRQ_TRIGGER);
-        if let Err(error) = &opened {
-            if !may_reboot() {
-                return Err(Error::FenceMachine(with_context(SYSRQ_TRIGGER, error)));
-            }
+        let opened = open_sysrq_trigger();
+        let may_reboot = may_reboot();
+        if let (Err(error), false) = (&opened, may_reboot) {
+            return Err(Error::FenceMachine(with_context(SYSRQ_TRIGGER, error)));
         }
+
+        MAY_REBOOT.store(may_reboot, Ordering::SeqCst);
         let _ = SYSRQ_FILE.set(opened.ok());
         let _ = FIRST_NODE.set(Arc::clone(identity));
         set_exit_hook(reboot_if_requested);
@@ -56,6 +61,15 @@ impl FenceHook for Reboot {
     fn cut_off(&self) {
         SYSRQ_COMMAND.fetch_max(sysrq_command(&self.identity), Ordering::SeqCst);
     }
+}
+
+fn open_sysrq_trigger() -> io::Result<File> {
+    let file = OpenOptions::new().write(true).open(SYSRQ_TRIGGER)?;
+    // A container may have /dev/null mounted there, which would accept the command and do nothing.
+    if fstatfs(&file)?.f_type != PROC_SUPER_MAGIC {
+        return Err(io::Error::other("another file is mounted there"));
+    }
+    Ok(file)
 }
 
 /// The SysRq command for a fence of this node.
@@ -73,19 +87,25 @@ fn sysrq_command(identity: &NodeIdentity) -> u8 {
 
 /// Reboots the host or panics its kernel, if a fence has requested that. This function returns only if
 /// nothing was requested or the kernel refuses. It takes no locks and allocates no memory.
-fn reboot_if_requested() {
+fn reboot_if_requested() -> io::Result<()> {
     let command = match (SYSRQ_COMMAND.load(Ordering::SeqCst), FIRST_NODE.get()) {
         (0, Some(identity)) => sysrq_command(identity),
         (command, _) => command,
     };
     if command == 0 {
-        return;
+        return Ok(());
     }
+
+    let mut error = rustix::io::Errno::PERM;
     if let Some(Some(trigger)) = SYSRQ_FILE.get() {
-        let _ = rustix::io::write(trigger, &[command]);
+        error = rustix::io::write(trigger, &[command]).err().unwrap_or(error);
+    }
+    if !MAY_REBOOT.load(Ordering::SeqCst) {
+        return Err(error.into());
     }
     // SAFETY: takes no pointers.
     unsafe { libc::reboot(libc::RB_AUTOBOOT) };
+    Err(io::Error::last_os_error())
 }
 
 /// Whether reboot(2) would reboot the host. In a child PID namespace it would only terminate that namespace.

@@ -377,6 +377,12 @@ impl fence_exit::FenceHook for Queues {
         }
     }
 
+    fn report_failure(&self, why: &str) {
+        for queue in &self.all {
+            queue.line(Level::Warning, "", why.to_owned(), Details::default);
+        }
+    }
+
     fn finish(&self) {
         if !self.flush(FENCE_FLUSH_TIMEOUT / 2) {
             self.skip_backlog_of_full_pipe();
