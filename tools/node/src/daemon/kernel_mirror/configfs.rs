@@ -17,6 +17,7 @@ use uo2cb_core::{ClusterStatus, NodeNum, NodeSet, NodeStatus};
 
 use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::reboot_guard::RebootGuard;
+use crate::daemon::log::Log;
 use crate::error::with_context;
 use crate::mountpoint::fd_path;
 use crate::setup::{Cluster, Member, Settings};
@@ -226,9 +227,9 @@ impl KernelStack {
     }
 
     /// Starts a guard that reboots the host if this process exits while a file system uses the region.
-    pub(super) fn guard(&self, name: &str) -> io::Result<RebootGuard> {
+    pub(super) fn guard(&self, name: &str, log: &Log) -> io::Result<RebootGuard> {
         let users = Path::new(O2HB_DEBUG_DIR).join(name).join(PINNED_FILE);
-        RebootGuard::start(&self.cluster()?.join(REGIONS_DIR), name, &users)
+        RebootGuard::start(&self.cluster()?.join(REGIONS_DIR), name, &users, log)
     }
 
     /// Removes a region from the kernel. A missing region is not an error. Fails with EBUSY while the

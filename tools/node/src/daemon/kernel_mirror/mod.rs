@@ -363,8 +363,10 @@ impl Shared {
         let disk = Disk::new(name, local_node, disk_heartbeat)?;
         let device = disk.device.try_clone()?;
         let synthetic = SyntheticHeartbeat::resume([], local_node, Kernel::default());
+        let guard = (disk_heartbeat && self.reboots)
+            .then(|| self.stack.guard(name, &self.monitor.log))
+            .transpose()?;
         let mut state = self.state.lock();
-        let guard = (disk_heartbeat && self.reboots).then(|| self.stack.guard(name)).transpose()?;
         self.stack.create_region(name)?;
         let presence = presence.take();
         let region = Region { disk, synthetic, presence, pin: None, failed: false, _guard: guard };
