@@ -15,6 +15,7 @@ use uo2cb_sys::which;
 use super::Environment;
 use super::isolation::syscall_filter;
 use super::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
+use super::services::NO_REDIRECT_ENV;
 use super::statfs::{self, IoctlHandler, Magic, TypedTree};
 
 /// Makes the kernel kill `command` when this process exits. This matters only if this process has joined an
@@ -51,7 +52,11 @@ pub(super) fn start(
     let (program, arguments) = command_line(argv);
     exec_error::check(&program, &which::path()).map_err(not_started)?;
     let mut command = Command::new(&program);
-    command.args(arguments).envs([RUNTIME_DIR_ENV]).env("UO2CB_MOUNT", CONFIG).env("PATH", which::path());
+    command
+        .args(arguments)
+        .envs([RUNTIME_DIR_ENV, NO_REDIRECT_ENV])
+        .env("UO2CB_MOUNT", CONFIG)
+        .env("PATH", which::path());
     command.envs(environment);
     let failed = |error: io::Error| crate::config::sandbox_error("cannot intercept statfs(2)", error);
     // Look up the device number of each tree before the command starts. The statfs handler recognizes the

@@ -57,6 +57,35 @@ fn service_commands_report_the_actual_state(user: User) {
 }
 for_each_user!(service_commands_report_the_actual_state);
 
+/// Defines `unit NAME SETTINGS`, which writes a oneshot service, and `ran`, which prints and clears the names
+/// that the service's commands have passed to `/etc/note`.
+const UNIT_FUNCTIONS: &str = r#"
+unit() { printf "[Service]\nType=oneshot\n$2\n" >/etc/systemd/system/$1.service; }
+ran() { cat /run/notes; : >/run/notes; }
+"#;
+
+const LIFE_CYCLE: &str = r#"
+sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=true >/etc/default/o2cb; printf '#!/bin/sh\necho $1 >>/run/notes' >/etc/note; chmod +x /etc/note; ls -d /run/systemd/system => /run/systemd/system
+eval "$UNIT_FUNCTIONS"; unit a 'ExecStart=/etc/note start\nExecStop=/etc/note stop\nExecStopPost=/etc/note post'; systemctl start a && ran; systemctl is-active a => start stop post inactive
+eval "$UNIT_FUNCTIONS"; unit b 'ExecStart=false\nExecStop=/etc/note stop\nExecStopPost=/etc/note post'; systemctl start b 2>/dev/null; echo $?; ran; systemctl is-active b => 1 post failed
+eval "$UNIT_FUNCTIONS"; unit c 'TimeoutStartSec=100ms\nExecStart=-/bin/sleep 600'; systemctl start c 2>&1 | grep -o 'timed out'; systemctl is-active c => timed out failed
+eval "$UNIT_FUNCTIONS"; unit d 'RemainAfterExit=True\nExecStart=true\nExecStop=false\nExecStopPost=/etc/note post'; systemctl start d; systemctl is-active d; systemctl stop d 2>/dev/null; echo $?; ran; systemctl is-active d => active 0 post failed
+eval "$UNIT_FUNCTIONS"; unit e 'RemainAfterExit=yes\nExecStart=/etc/note start\nExecStop=/etc/note stop\n[Unit]\nRequires=o2cb.service'; systemctl start e; systemctl restart o2cb; ran; systemctl stop o2cb; ran; systemctl is-active e => start stop start stop inactive
+eval "$UNIT_FUNCTIONS"; unit f 'ExecStartPre=/etc/note pre\nExecStart=bin/true\n[Unit]\nRequires=o2cb.service'; systemctl start f 2>/dev/null; echo $?; ran; systemctl is-active o2cb => 1 inactive
+eval "$UNIT_FUNCTIONS"; unit g 'ExecStart=true\n[Unit]\nWants=a.service'; systemctl start g 2>&1 | grep -o 'Wants=a.service is not supported' => Wants=a.service is not supported
+eval "$UNIT_FUNCTIONS"; unit h@ 'ExecStart=true'; systemctl start h@ 2>/dev/null; echo $? => 1
+printf '[service]\nExecStart=/bin/true\n' >/etc/systemd/system/o2cb.service; systemctl start o2cb 2>/dev/null; echo $? => 1
+"#;
+
+fn oneshot_units_behave_as_under_systemd_or_fail(user: User) {
+    if can_run(user) {
+        let (_env, mut command) = user.command(&["--hostname", "n1"]);
+        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS).env("UNIT_FUNCTIONS", UNIT_FUNCTIONS);
+        check_table(command, LIFE_CYCLE);
+    }
+}
+for_each_user!(oneshot_units_behave_as_under_systemd_or_fail);
+
 /// The state of services and modules must persist from one command to the next, although each command on a
 /// lab node has its own /etc and /run.
 #[test]

@@ -2,12 +2,11 @@
 //!
 //! It runs init scripts and `Type=oneshot` units, and supervises no processes. The init scripts of ocfs2-tools exit
 //! with 0 after most failures, so [`o2cb_state`] checks the actual result of starting or stopping `o2cb` and `ocfs2`.
-//!
-//! The sandbox does not create /run/systemd/system. If it did, init scripts would redirect themselves to `systemctl`,
-//! and daemons would try to reach systemd over D-Bus.
 
+mod definition;
 mod o2cb_state;
 mod service;
+mod spawn;
 mod systemctl;
 mod sysv;
 mod unit;
@@ -25,6 +24,9 @@ pub(super) use systemctl::systemctl;
 pub use systemctl::{SystemctlOptions, SystemctlParser};
 pub(super) use sysv::{invoke_rc_d, service};
 
+/// Keeps init scripts from redirecting themselves to `systemctl`.
+pub(super) const NO_REDIRECT_ENV: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
+
 /// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
 /// been made private.
 pub(super) fn set_up() -> io::Result<()> {
@@ -32,5 +34,8 @@ pub(super) fn set_up() -> io::Result<()> {
     let name = Path::new(INTERNAL_DIR).join("init-name");
     fs::write(&name, "systemd\n")?;
     mount_bind(name, "/proc/1/comm")?;
+    // Without this directory, Salt assumes an image that is being built, and reports success for a service
+    // that it has not started.
+    fs::create_dir_all(unit::RUNTIME_UNITS)?;
     unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))
 }

@@ -1,24 +1,19 @@
 //! Starts and stops a service, and determines its state.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Seek};
-use std::os::unix::process::CommandExt;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
 use uo2cb_sys::error::CommandError;
 
+use super::definition::{CommandLine, Definition, REQUIREMENTS, init_script};
 use super::o2cb_state::{self, O2CB, OCFS2, SERVICES};
-use super::unit::{Unit, split_words};
+use super::spawn::{self, Outcome};
+use super::unit::Unit;
+use crate::config::warn_verbatim;
 use crate::replacement_support::STATE;
 
-/// The search path that systemd gives to services.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The supported keys of `[Service]`. Some have no effect, because the sandbox supervises no processes and
-/// has no journal.
-const SUPPORTED_KEYS: &str = "Type RemainAfterExit Environment ExecStartPre ExecStart ExecStartPost ExecStop \
-    ExecStopPost ExecReload ExecRestart TimeoutSec TimeoutStartSec TimeoutStopSec Restart RestartSec KillMode \
-    StandardOutput StandardError SyslogIdentifier";
 /// The exit status of systemctl for a unit that does not exist.
 const NOT_INSTALLED: u8 = 5;
 
@@ -61,13 +56,12 @@ impl Service {
         SERVICES.contains(&self.unit.name.as_str())
     }
 
-    /// The init script, unless a oneshot unit file takes precedence.
     fn script(&self) -> Option<&Path> {
-        self.unit.script.as_deref().filter(|_| self.unit.file.is_none() || !self.is_oneshot())
+        init_script(&self.unit)
     }
 
-    fn is_oneshot(&self) -> bool {
-        self.unit.value("Type") == Some("oneshot")
+    fn definition(&self, action: &str) -> Result<Definition, CommandError> {
+        Definition::of(&self.unit, &self.script_arguments).map_err(|why| self.error(action, &why))
     }
 
     fn state_file(&self) -> PathBuf {
@@ -97,8 +91,8 @@ impl Service {
             }
             // Require output as well as success, because a script without a `status` action often exits
             // silently with 0.
-            Some(script) if !self.is_stack() => run(Command::new(script).arg("status"), &[])
-                .is_ok_and(|(success, text)| success && !text.is_empty()),
+            Some(script) if !self.is_stack() => spawn::run(Command::new(script).arg("status"), &[], None)
+                .is_ok_and(|(outcome, text)| outcome == Outcome::Succeeded && !text.is_empty()),
             _ => started,
         };
         match recorded {
@@ -113,14 +107,17 @@ impl Service {
         self.unit.name == O2CB || self.script().is_some() && !self.is_stack()
     }
 
+    pub(super) fn can_reload(&self) -> bool {
+        self.unit.value("ExecReload").is_some() && self.script().is_none()
+    }
+
     pub(super) fn reset_failed(&self) -> Result<(), CommandError> {
         if self.recorded_state() == State::Failed { self.record(State::Inactive) } else { Ok(()) }
     }
 
     /// Performs an action of systemctl, such as `start`. Returns `None` if the action is unknown.
     pub(super) fn perform(&mut self, action: &str) -> Option<Result<(), CommandError>> {
-        let can_reload = self.unit.value("ExecReload").is_some() && self.script().is_none();
-        let reload_or_restart: Action = if can_reload { Self::reload } else { Self::restart };
+        let reload_or_restart: Action = if self.can_reload() { Self::reload } else { Self::restart };
         let (if_active, if_inactive): (Action, Action) = match action {
             "start" => (|_| Ok(()), Self::start),
             "stop" => (Self::stop, Self::stop),
@@ -147,7 +144,7 @@ impl Service {
     }
 
     fn requires(&self, other: &str) -> bool {
-        ["Requires", "BindsTo"].iter().any(|key| self.unit.words(key).contains(&other))
+        REQUIREMENTS.iter().any(|key| self.unit.dependencies(key).any(|name| name == other))
     }
 
     /// Performs an action on `other`, and appends its output to this service's output.
@@ -158,35 +155,64 @@ impl Service {
     }
 
     fn start(&mut self) -> Result<(), CommandError> {
-        // Start the dependencies first. Only dependencies on `o2cb` and `ocfs2` are honored. To rule out
-        // cycles, `o2cb` has no dependencies, and `ocfs2` can depend only on `o2cb`.
-        let name = self.unit.name.clone();
-        for other in SERVICES.into_iter().take_while(|other| *other != name) {
-            if self.requires(other) {
-                self.delegate(&mut Self::load(other)?, "start")?;
-            } else if self.unit.words("Wants").contains(&other) {
-                // A failed `Wants=` dependency does not fail this unit.
-                let _ = self.delegate(&mut Self::load(other)?, "start");
-            }
-        }
+        let definition = self.definition("start")?;
+        self.start_dependencies()?;
+
         // Record `Failed` first, so that a user who may not write the state file gets an error before any
         // command runs. A successful start overwrites this state.
         self.record(State::Failed)?;
-        let result = self.run_commands("start", &["ExecStartPre", "ExecStart", "ExecStartPost"]);
-        let result = result.and_then(|()| match name.as_str() {
+        let started = self.run(&definition.start, &definition, definition.start_timeout);
+        let checked = started.and_then(|()| match self.unit.name.as_str() {
             O2CB => o2cb_state::check_online(),
             OCFS2 => o2cb_state::check_mounted(),
             _ => Ok(()),
         });
-        result.map_err(|why| self.error("start", &why))?;
-        let remains = matches!(self.unit.value("RemainAfterExit"), Some("yes" | "true" | "on" | "1"));
-        self.record(if remains || self.script().is_some() { State::Active } else { State::Inactive })
+        if let Err(why) = checked {
+            // The first error is the one to report.
+            let _ = self.run(&definition.after_stop, &definition, definition.stop_timeout);
+            return Err(self.error("start", &why));
+        }
+
+        if definition.remains_active {
+            return self.record(State::Active);
+        }
+        self.run_stop_commands(&definition).map_err(|why| self.error("start", &why))?;
+        self.record(State::Inactive)
     }
 
-    /// The service `ocfs2`, if it is active and has to stop before this one.
-    fn dependent(&self) -> Option<Self> {
-        let ocfs2 = Self::load(OCFS2).ok().filter(|_| self.unit.name == O2CB)?;
-        (ocfs2.requires(O2CB) && ocfs2.state() == State::Active).then_some(ocfs2)
+    /// Starts `o2cb` and `ocfs2` if this service depends on them. To rule out cycles, `o2cb` has no
+    /// dependencies, and `ocfs2` can depend only on `o2cb`.
+    fn start_dependencies(&mut self) -> Result<(), CommandError> {
+        for other in SERVICES {
+            if other == self.unit.name {
+                break;
+            }
+            if self.requires(other) {
+                self.delegate(&mut Self::load(other)?, "start")?;
+            } else if self.unit.dependencies("Wants").any(|name| name == other) {
+                // A failed `Wants=` dependency does not fail this unit.
+                let _ = self.delegate(&mut Self::load(other)?, "start");
+            }
+        }
+        Ok(())
+    }
+
+    /// The active services that have to stop before this one, in start order.
+    fn dependents(&self) -> Vec<Self> {
+        if !self.is_stack() {
+            return Vec::new();
+        }
+        let others = Unit::all().into_iter().filter(|unit| !SERVICES.contains(&unit.name.as_str()));
+        let ocfs2 = Unit::load(OCFS2).ok().filter(|_| self.unit.name == O2CB);
+
+        let mut dependents: Vec<Self> = Vec::new();
+        for service in ocfs2.into_iter().chain(others).map(Self::new) {
+            let through_ocfs2 = dependents.first().is_some_and(Self::is_stack) && service.requires(OCFS2);
+            if (service.requires(&self.unit.name) || through_ocfs2) && service.state() == State::Active {
+                dependents.push(service);
+            }
+        }
+        dependents
     }
 
     fn stop(&mut self) -> Result<(), CommandError> {
@@ -199,11 +225,22 @@ impl Service {
         if !needed {
             return Ok(());
         }
-        if let Some(mut dependent) = self.dependent() {
+
+        let definition = self.definition("stop")?;
+        for mut dependent in self.dependents().into_iter().rev() {
             self.delegate(&mut dependent, "stop")?;
         }
         self.record(self.recorded_state())?;
-        self.run_commands("stop", &["ExecStop", "ExecStopPost"]).map_err(|why| self.error("stop", &why))?;
+        if let Err(why) = self.run_stop_commands(&definition) {
+            let error = self.error("stop", &why);
+            if self.is_stack() {
+                return Err(error);
+            }
+            // systemd's stop job succeeds in this case, and leaves the unit in the failed state.
+            warn_verbatim(&error.message);
+            return self.record(State::Failed);
+        }
+
         if is_o2cb && o2cb_state::cluster().is_some() {
             return Err(
                 self.error("stop", "the cluster is still registered; stop its heartbeat regions first")
@@ -212,92 +249,57 @@ impl Service {
         self.record(State::Inactive)
     }
 
+    fn run_stop_commands(&mut self, definition: &Definition) -> Result<(), String> {
+        let stopped = self.run(&definition.stop, definition, definition.stop_timeout);
+        let cleaned_up = self.run(&definition.after_stop, definition, definition.stop_timeout);
+        stopped.and(cleaned_up)
+    }
+
     fn restart(&mut self) -> Result<(), CommandError> {
-        let dependent = self.dependent();
+        let dependents = self.dependents();
         self.stop()?;
         self.start()?;
-        dependent.map_or(Ok(()), |mut dependent| self.delegate(&mut dependent, "start"))
+        for mut dependent in dependents {
+            self.delegate(&mut dependent, "start")?;
+        }
+        Ok(())
     }
 
     fn reload(&mut self) -> Result<(), CommandError> {
-        if self.script().is_none() && self.unit.value("ExecReload").is_none() {
+        let definition = self.definition("reload")?;
+        if definition.reload.is_empty() {
             return Err(self.error("reload", "it has no ExecReload=; use `restart`"));
         }
-        let result = self.run_commands("reload", &["ExecReload"]);
-        let result =
-            result.and_then(|()| if self.unit.name == OCFS2 { o2cb_state::check_mounted() } else { Ok(()) });
+
+        let mut result = self.run(&definition.reload, &definition, definition.start_timeout);
+        if result.is_ok() && self.unit.name == OCFS2 {
+            result = o2cb_state::check_mounted();
+        }
         result.map_err(|why| self.error("reload", &why))
     }
 
-    /// Runs the commands of the unit settings `keys` in order. If the main setting for `action` (such as
-    /// `ExecStart` for `start`) has no command, the init script runs in its place.
-    fn run_commands(&mut self, action: &str, keys: &[&str]) -> Result<(), String> {
-        let script = self.script().map(|script| script.to_string_lossy().into_owned());
-        if script.is_none() && !self.is_oneshot() {
-            return Err(
-                "systemd does not run in the sandbox, which supports only init scripts and Type=oneshot \
-                        services; run the program directly"
-                    .into(),
-            );
-        }
-        // Ignore the unit file's settings if the init script runs instead of that unit file.
-        let use_settings = script.is_none() || self.unit.file.is_none();
-        let unsupported = |what: &str| format!("{what} is not supported in the sandbox");
-        let values = |key: &str| if use_settings { self.unit.values(key) } else { Vec::new() };
-        let split =
-            |line: &str| split_words(line).ok_or_else(|| unsupported(&format!("the syntax of `{line}`")));
-        let is_unknown = |key: &&str| !SUPPORTED_KEYS.split_whitespace().any(|known| known == *key);
-        let is_condition = |key: &&str| key.starts_with("Condition") || key.starts_with("Assert");
-        let unknown = self.unit.keys("Service").find(is_unknown);
-        if let (true, Some(key)) = (use_settings, unknown.or(self.unit.keys("Unit").find(is_condition))) {
-            return Err(unsupported(&format!("{key}=")));
-        }
-        let environment =
-            values("Environment").into_iter().map(split).collect::<Result<Vec<_>, _>>()?.concat();
-        let mut commands = Vec::new();
-        for key in keys {
-            let lines = values(key);
-            if let Some(script) =
-                script.as_ref().filter(|_| lines.is_empty() && key[4..].eq_ignore_ascii_case(action))
-            {
-                commands.push([&[script.clone(), action.to_owned()], &self.script_arguments[..]].concat());
-            }
-            commands.extend(lines.into_iter().map(split).collect::<Result<Vec<_>, _>>()?);
-        }
-        for argv in commands {
-            let Some((first, arguments)) = argv.split_first() else { continue };
-            // The prefix `-` ignores a failure. `+` and `!` keep root privileges, which the command has anyway.
-            let program = first.trim_start_matches(['-', '+', '!']);
-            let result = run(Command::new(program).args(arguments), &environment);
+    /// Runs `commands` in order, until one fails. As in systemd, the timeout applies to each command.
+    fn run(
+        &mut self,
+        commands: &[CommandLine],
+        definition: &Definition,
+        timeout: Option<Duration>,
+    ) -> Result<(), String> {
+        for CommandLine { program, arguments, ignore_failure } in commands {
+            let result = spawn::run(Command::new(program).args(arguments), &definition.environment, timeout);
             self.output += result.as_ref().map_or("", |(_, output)| output);
+
+            let shown = || [std::slice::from_ref(program), arguments].concat().join(" ");
             match result {
-                _ if first[..first.len() - program.len()].contains('-') => {}
-                Ok((true, _)) => {}
-                Ok((false, _)) => return Err(format!("`{}` failed", argv.join(" "))),
+                Ok((Outcome::TimedOut(timeout), _)) => {
+                    return Err(format!("`{}` timed out after {timeout:?}", shown()));
+                }
+                Ok((Outcome::Succeeded, _)) => {}
+                _ if *ignore_failure => {}
+                Ok((Outcome::Failed, _)) => return Err(format!("`{}` failed", shown())),
                 Err(error) => return Err(format!("cannot run {program}: {error}")),
             }
         }
         Ok(())
     }
-}
-
-/// Runs a command of a service, detached from the caller. Returns whether it succeeded, and its output.
-fn run(command: &mut Command, environment: &[String]) -> io::Result<(bool, String)> {
-    const MAX_OUTPUT: u64 = 1 << 20;
-    // Collect the output in a memfd. Reading a pipe would block until every daemon that the command leaves
-    // running has exited.
-    let mut output = File::from(rustix::fs::memfd_create("output", rustix::fs::MemfdFlags::CLOEXEC)?);
-    let inherited = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"UO2CB_"));
-    command.env_clear().env("PATH", PATH).envs(inherited);
-    command.envs(environment.iter().filter_map(|word| word.split_once('=')));
-    // Without this variable, Debian's init scripts would call back into systemctl if /run/systemd/system
-    // exists.
-    command.env("SYSTEMCTL_SKIP_REDIRECT", "1");
-    command.current_dir("/").process_group(0);
-    let status =
-        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).status()?;
-    let mut text = Vec::new();
-    output.rewind()?;
-    output.take(MAX_OUTPUT).read_to_end(&mut text)?;
-    Ok((status.success(), String::from_utf8_lossy(&text).into_owned()))
 }

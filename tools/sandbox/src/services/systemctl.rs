@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
+use std::process::Command;
 
 use uo2cb_sys::error::CommandError;
 
@@ -57,15 +58,22 @@ fn unsupported(what: &str) -> CommandError {
     ))
 }
 
+/// The host's systemctl, which is told not to contact systemd.
+fn offline_systemctl() -> Result<Command, CommandError> {
+    let mut command = host_program("systemctl")?;
+    command.env("SYSTEMD_OFFLINE", "1");
+    Ok(command)
+}
+
 pub(crate) fn systemctl(arguments: &[String], parse: SystemctlParser) -> Result<u8, CommandError> {
     let is_offline = |word: &String| OFFLINE_OPTIONS.contains(&word.split('=').next().unwrap_or_default());
     if arguments.iter().any(is_offline) {
-        return exec(host_program("systemctl")?.args(arguments));
+        return exec(offline_systemctl()?.args(arguments));
     }
     let options = parse(arguments).ok_or_else(|| unsupported(&format!("`{}`", arguments.join(" "))))?;
     let command = options.command.as_str();
     match command {
-        _ if OFFLINE_COMMANDS.contains(&command) => return exec(host_program("systemctl")?.args(arguments)),
+        _ if OFFLINE_COMMANDS.contains(&command) => return exec(offline_systemctl()?.args(arguments)),
         // There is nothing to reload, because every call of this systemctl reads the unit files again.
         "daemon-reload" | "daemon-reexec" => return Ok(0),
         "is-system-running" => return options.print("running"),
@@ -136,7 +144,7 @@ impl SystemctlOptions {
 
     fn install(&self, service: &Service) -> Result<u8, CommandError> {
         let (unit, command) = (&service.unit, self.command.as_str());
-        match host_program("systemctl") {
+        match offline_systemctl() {
             _ if command.ends_with("mask") => {
                 unit_enablement::set_masked(unit, command == "mask").map(|()| 0)
             }
@@ -165,6 +173,7 @@ impl SystemctlOptions {
             ("UnitFileState", if unit.exists() { unit_enablement::state(unit) } else { "" }),
             ("FragmentPath", &fragment),
             ("SourcePath", if unit.file.is_some() { "" } else { &source }),
+            ("CanReload", if service.can_reload() { "yes" } else { "no" }),
             ("MainPID", "0"),
             ("NeedDaemonReload", "no"),
         ];

@@ -1,10 +1,11 @@
 //! Replacements for service(8) and invoke-rc.d(8). Requests for services other than `o2cb` and `ocfs2` go to
-//! the host's programs.
+//! their init scripts or to the host's programs.
 
 use std::process::Command;
 
 use uo2cb_sys::error::CommandError;
 
+use super::NO_REDIRECT_ENV;
 use super::service::{Service, State};
 use super::systemctl::{NOT_RUNNING, status};
 use super::unit::Unit;
@@ -25,6 +26,12 @@ pub(crate) fn service(arguments: &[String]) -> Result<u8, CommandError> {
     match (service, arguments, host_program("service")) {
         (Some(service), [_, action, rest @ ..], host) if service.is_stack() || host.is_err() => {
             perform(service, if action == "--full-restart" { "restart" } else { action }, rest)
+        }
+        // The host's program would pass the request to systemctl, which has fewer actions.
+        (Some(Service { unit: Unit { script: Some(script), .. }, .. }), [_, action, rest @ ..], _)
+            if !action.starts_with('-') =>
+        {
+            exec(Command::new(script).arg(action).args(rest).envs([NO_REDIRECT_ENV]).current_dir("/"))
         }
         (.., host) => exec(host?.args(arguments)),
     }
@@ -85,11 +92,11 @@ fn perform(mut service: Service, action: &str, arguments: &[String]) -> Result<u
     match (&service.unit.script, action) {
         (Some(script), "status") => {
             // The exit status of o2cb's script is 0 even if the cluster is offline.
-            let ran = Command::new(script).arg(action).args(arguments).status();
+            let ran = Command::new(script).arg(action).args(arguments).envs([NO_REDIRECT_ENV]).status();
             ran.map_err(|error| CommandError::at(script, error))?;
             Ok(if service.state() == State::Active { 0 } else { NOT_RUNNING })
         }
-        (Some(script), _) => exec(Command::new(script).arg(action).args(arguments)),
+        (Some(script), _) => exec(Command::new(script).arg(action).args(arguments).envs([NO_REDIRECT_ENV])),
         (None, "status") => status(&service),
         (None, _) => Err(CommandError::new(format!(
             "{} has no init script to perform `{action}`",

@@ -9,9 +9,15 @@ use uo2cb_sys::error::CommandError;
 use crate::paths::dir_entries;
 
 pub(super) const LOCAL_UNITS: &str = "/etc/systemd/system";
+pub(super) const RUNTIME_UNITS: &str = "/run/systemd/system";
 /// All unit directories, in order of precedence.
-const UNIT_DIRECTORIES: [&str; 4] =
-    [LOCAL_UNITS, "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
+const UNIT_DIRECTORIES: [&str; 5] = [
+    LOCAL_UNITS,
+    RUNTIME_UNITS,
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
 const INIT_SCRIPTS: &str = "/etc/init.d";
 const UNIT_TYPES: [&str; 11] = [
     "service",
@@ -34,8 +40,15 @@ pub(super) struct Unit {
     pub(super) drop_ins: Vec<PathBuf>,
     pub(super) script: Option<PathBuf>,
     pub(super) masked: bool,
-    /// The section, key and value of each assignment, in order.
-    settings: Vec<[String; 3]>,
+    /// All assignments, in order.
+    pub(super) settings: Vec<Setting>,
+}
+
+/// An assignment in a unit file. A line that is not an assignment becomes a key with an empty value.
+pub(super) struct Setting {
+    pub(super) section: String,
+    pub(super) key: String,
+    pub(super) value: String,
 }
 
 pub(super) fn file_names(directory: impl AsRef<Path>) -> impl Iterator<Item = String> {
@@ -75,6 +88,7 @@ impl Unit {
             let text = fs::read(path).map_err(|error| CommandError::at(path, error))?;
             settings.extend(parse(&String::from_utf8_lossy(&text)));
         }
+        settings.extend(linked_dependencies(&name));
         Ok(Self { name, file, drop_ins, script, masked, settings })
     }
 
@@ -99,13 +113,21 @@ impl Unit {
     }
 
     pub(super) fn keys(&self, section: &str) -> impl Iterator<Item = &str> {
-        self.settings.iter().filter(move |[name, ..]| name == section).map(|[_, key, _]| key.as_str())
+        let settings = self.settings.iter().filter(move |setting| setting.section == section);
+        settings.map(|setting| setting.key.as_str())
+    }
+
+    /// Whether an administrator has written or changed the unit, as opposed to a package.
+    pub(super) fn is_customized(&self) -> bool {
+        let mut files = self.file.iter().chain(&self.drop_ins);
+        files.any(|file| file.starts_with(LOCAL_UNITS) || file.starts_with(RUNTIME_UNITS))
     }
 
     /// Returns the values assigned to `key`, in order. As in systemd, an empty assignment discards earlier
     /// values.
     pub(super) fn values(&self, key: &str) -> Vec<&str> {
-        let all = self.settings.iter().filter(|[_, name, _]| name == key).map(|[.., value]| value.as_str());
+        let all =
+            self.settings.iter().filter(|setting| setting.key == key).map(|setting| setting.value.as_str());
         let mut values: Vec<_> = all.rev().take_while(|value| !value.is_empty()).collect();
         values.reverse();
         values
@@ -118,16 +140,60 @@ impl Unit {
     pub(super) fn words(&self, key: &str) -> Vec<&str> {
         self.values(key).into_iter().flat_map(str::split_whitespace).collect()
     }
+
+    /// Returns the units in a dependency such as `Requires`. As in systemd, an empty assignment does not
+    /// discard earlier dependencies.
+    pub(super) fn dependencies(&self, key: &str) -> impl Iterator<Item = &str> {
+        let settings = self.settings.iter().filter(move |setting| setting.key == key);
+        settings.flat_map(|setting| setting.value.split_whitespace())
+    }
+
+    #[cfg(test)]
+    pub(super) fn from_text(text: &str) -> Self {
+        Self {
+            name: "u.service".into(),
+            file: Some(Path::new(LOCAL_UNITS).join("u.service")),
+            drop_ins: Vec::new(),
+            script: None,
+            masked: false,
+            settings: parse(text),
+        }
+    }
 }
 
-fn parse(text: &str) -> Vec<[String; 3]> {
-    let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])).collect();
-    let (mut section, mut settings) = ("", Vec::new());
-    for line in lines.join("\n").replace("\\\n", " ").lines() {
-        if let Some(name) = line.strip_prefix('[') {
-            section = name.trim_end_matches(']');
-        } else if let Some((key, value)) = line.split_once('=') {
-            settings.push([section, key.trim(), value.trim()].map(str::to_owned));
+/// The dependencies that `systemctl enable` has added to the unit `name`, as symlinks in `NAME.wants` and
+/// `NAME.requires`.
+fn linked_dependencies(name: &str) -> Vec<Setting> {
+    let mut settings = Vec::new();
+    for (key, suffix) in [("Wants", "wants"), ("Requires", "requires")] {
+        for directory in [LOCAL_UNITS, RUNTIME_UNITS] {
+            for value in file_names(format!("{directory}/{name}.{suffix}")) {
+                settings.push(Setting { section: "Unit".into(), key: key.into(), value });
+            }
+        }
+    }
+    settings
+}
+
+fn parse(text: &str) -> Vec<Setting> {
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines: Vec<_> = lines.filter(|line| !line.starts_with(['#', ';'])).collect();
+
+    let mut section = "";
+    let mut settings = Vec::new();
+    for line in lines.join("\n").replace("\\\n", " ").lines().filter(|line| !line.is_empty()) {
+        if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            section = name;
+            continue;
+        }
+        let (key, value) = line.split_once('=').unwrap_or((line, ""));
+        // systemd reserves the prefix `X-` for other programs.
+        if !section.starts_with("X-") && !key.starts_with("X-") {
+            settings.push(Setting {
+                section: section.into(),
+                key: key.trim().into(),
+                value: value.trim().into(),
+            });
         }
     }
     settings
@@ -161,9 +227,7 @@ mod tests {
     fn later_assignments_extend_or_reset_a_list() {
         let text = "[Unit]\nRequires=a b\n; Requires=x\nRequires = c\n\n[Service]\nExecStart=/old\nExecStart=\n\
                     ExecStart=/new \\\n# comment\n  argument=1\n";
-        let (file, script, drop_ins) = (None, None, Vec::new());
-        let unit =
-            Unit { name: "u.service".into(), file, drop_ins, script, masked: false, settings: parse(text) };
+        let unit = Unit::from_text(text);
         assert_eq!(unit.words("Requires"), ["a", "b", "c"]);
         assert_eq!(unit.words("ExecStart"), ["/new", "argument=1"]);
         assert_eq!(unit.keys("Unit").count(), 2);
