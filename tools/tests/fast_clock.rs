@@ -127,6 +127,34 @@ fn transient_faults_fence_no_node() {
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
 }
 
+/// A connection stays silent after a partition until TCP retransmits, so a partition that heals before the
+/// quorum decision can still fence a node. The expected states are those that `tests/benches/cut-sweep` finds in
+/// real time. Each length is at least 3 s from a length with another outcome.
+#[test]
+fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
+    for (options, cut, seconds, expected) in [
+        ("", "3", 9, "up up up"),
+        ("", "3", 18, "up up fenced"),
+        ("", "3 --one-way", 18, "up up fenced"),
+        ("--nodes 2", "1 2 --one-way", 9, "up up"),
+        ("--nodes 2", "1 2 --one-way", 18, "up fenced"),
+        (O2CB_TIMEOUTS, "3", 50, "up up up"),
+        (O2CB_TIMEOUTS, "3", 90, "up up fenced"),
+    ] {
+        let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+        labs.ok(&format!("lab up --fast --net namespaces {options}"));
+        for node in 2..=expected.split(' ').count() {
+            labs.ok(&format!("lab wait connected {node}"));
+        }
+
+        labs.ok(&format!("lab cut {cut}"));
+        labs.ok(&format!("lab sleep {seconds}s"));
+        labs.ok("lab heal");
+        labs.ok("lab sleep 40s");
+        assert_eq!(states(&labs).join(" "), expected, "{options}: cut {cut} for {seconds} s");
+    }
+}
+
 /// The commands must see the lab's time, although their sandbox has its own time namespace with a different
 /// time since boot.
 fn commands_on_a_node_also_skip_time(user: User) {

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use uo2cb_blockio::{Blocked, FaultClock};
+use uo2cb_blockio::{Blocked, FaultClock, Waker};
 use uo2cb_core::{Action, ConsumerId, ItemId, RequestId};
-use uo2cb_sys::fast_clock::{FastClock, Flow, Participant};
+use uo2cb_sys::fast_clock::{FastClock, Flow, Participant, since_boot};
 
 /// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
 pub(crate) const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);
@@ -39,6 +39,10 @@ struct State {
     net_jobs: usize,
     /// Whether the network thread is processing events or jobs. `None` before it has started.
     net_busy: Option<bool>,
+    /// The network thread's next retransmission, as time since boot.
+    net_deadline: Option<Duration>,
+    /// Wakes the network thread at `net_deadline`.
+    net_waker: Option<Waker>,
     /// The consumers that have not acknowledged an event.
     consumers: BTreeSet<ConsumerId>,
     /// The calls that wait for the engine. The value is true if `skip_for_blocked_calls` has yet to start
@@ -94,7 +98,8 @@ impl Activity {
             || !state.consumers.is_empty()
             || state.changed
             || state.in_input;
-        let deadline = state.disks.values().filter_map(|disk| disk.blocked_until).chain(state.deadline).min();
+        let delays = state.disks.values().filter_map(|disk| disk.blocked_until);
+        let deadline = delays.chain(state.deadline).chain(state.net_deadline).min();
         if state.published.replace((busy, deadline)) != Some((busy, deadline)) {
             self.participant.publish(busy, deadline);
         }
@@ -174,6 +179,10 @@ impl Activity {
         Box::new(DiskClock { activity: Arc::clone(self), disk, generation })
     }
 
+    pub(crate) fn set_net_waker(&self, waker: Waker) {
+        self.state.lock().net_waker = Some(waker);
+    }
+
     pub(crate) fn net_job_queued(&self) {
         self.update(|state| state.net_jobs += 1);
     }
@@ -182,15 +191,42 @@ impl Activity {
         self.update(|state| state.net_busy = Some(true));
     }
 
-    /// Records that the network thread has finished `jobs` more jobs and is about to sleep.
-    pub(crate) fn net_idle(&self, jobs: usize, address: Option<Ipv4Addr>, flows: &[Flow]) {
+    /// Records that the network thread has finished `jobs` more jobs and is about to sleep. It is woken at
+    /// `deadline`.
+    pub(crate) fn net_idle(
+        &self,
+        jobs: usize,
+        address: Option<Ipv4Addr>,
+        flows: &[Flow],
+        deadline: Option<Duration>,
+    ) {
         let is_complete = self.participant.set_flows(address, flows);
-        self.update(|state| (state.net_jobs, state.net_busy) = (state.net_jobs - jobs, Some(!is_complete)));
+        self.update(|state| {
+            state.net_jobs -= jobs;
+            state.net_busy = Some(!is_complete);
+            state.net_deadline = deadline;
+        });
     }
 
     /// Main function of the timer thread. Calls `on_due` at each deadline of the engine or of an injected delay.
-    pub(crate) fn run_timer(&self, on_due: impl FnMut()) {
-        self.participant.run_timer(on_due);
+    pub(crate) fn run_timer(&self, mut on_due: impl FnMut()) {
+        self.participant.run_timer(|| {
+            self.wake_net_thread_if_due();
+            on_due();
+        });
+    }
+
+    fn wake_net_thread_if_due(&self) {
+        let now = since_boot(Some(self.clock()));
+        self.update(|state| {
+            if state.net_deadline.take_if(|deadline| *deadline <= now).is_none() {
+                return;
+            }
+            state.net_busy = Some(true);
+            if let Some(waker) = &state.net_waker {
+                waker.wake();
+            }
+        });
     }
 
     /// Main function of the thread that skips time while calls through a mount are blocked.

@@ -11,12 +11,6 @@ use crate::range_lock;
 /// How long to wait in real time for data that may never arrive. For example, a host may send a TCP reset
 /// after its node has exited. Data may also cross a one-way partition in the open direction.
 const UNCERTAIN_DATA_TIME: Duration = Duration::from_millis(1);
-/// After data has crossed a one-way partition, the clock must not skip for this long in real time.
-///
-/// TCP keeps sending new data for a while without acknowledgements. It stops only after a tail loss probe and
-/// a retransmission timeout, which take about 200 ms each. If the clock skipped during that period, the
-/// receiver would get keepalives for far too long, as measured on the fast clock.
-const TCP_STALL_TIME: Duration = Duration::from_millis(600);
 
 /// A snapshot of the running participants.
 pub(super) struct Participants<'a> {
@@ -81,10 +75,6 @@ impl<'a> Participants<'a> {
             let other_end = ends.binary_search_by_key(&(*peer, *local), |(addresses, ..)| *addresses);
             let (from, to) = (usize::from((local >> 16) as u8), usize::from((peer >> 16) as u8));
             let is_cut = |from: usize, to: usize| self.memory.partitioned[from][to].load(SeqCst) != 0;
-            if is_cut(from, to) && !is_cut(to, from) {
-                uncertain_until =
-                    uncertain_until.max(end.received_at.load(SeqCst).saturating_add(nanos(TCP_STALL_TIME)));
-            }
             // If the peer has not published its end, the connection is being opened or closed.
             let other_end = other_end.ok().filter(|_| end.connecting.load(SeqCst) == 0).map(|at| ends[at].1);
             let bytes =

@@ -183,6 +183,12 @@ impl FastClock {
         self.memory().notify_skipper();
     }
 
+    /// The latest value that was passed to [`set_partitioned`](Self::set_partitioned).
+    #[doc(hidden)]
+    pub fn is_partitioned(&self, from: u8, to: u8) -> bool {
+        self.memory().partitioned[usize::from(from)][usize::from(to)].load(SeqCst) != 0
+    }
+
     /// Declares that the network is delaying frames from one host to another. `bytes` is their total TCP
     /// payload, or `None` if no frame is being delayed. Call this only while a participant is busy.
     #[doc(hidden)]

@@ -136,9 +136,7 @@ impl Participant {
             record.local.store(pack(flow.local), SeqCst);
             record.peer.store(pack(flow.peer), SeqCst);
             record.sent.store(flow.sent, SeqCst);
-            if record.received.swap(flow.received, SeqCst) != flow.received {
-                record.received_at.store(now, SeqCst);
-            }
+            record.received.store(flow.received, SeqCst);
             record.connecting.store(flow.connecting.into(), SeqCst);
         }
         let slot = self.slot();

@@ -92,8 +92,8 @@ pub(super) struct FlowRecord {
     /// The address in the upper bits, and the port in the lower 16 bits.
     pub(super) local: AtomicU64,
     pub(super) peer: AtomicU64,
-    /// The real time since boot at which `received` last changed.
-    pub(super) received_at: AtomicU64,
+    /// Unused. It keeps the layout of the file.
+    _reserved: AtomicU64,
     pub(super) sent: AtomicU32,
     pub(super) received: AtomicU32,
     pub(super) connecting: AtomicU32,

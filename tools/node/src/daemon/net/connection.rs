@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::event::epoll::EventFlags;
@@ -12,8 +13,9 @@ use rustix::net::sockopt::{set_tcp_nodelay, set_tcp_user_timeout, socket_error};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
 use uo2cb_core::nodeman::Address;
 use uo2cb_core::{ConnectionId, Errno};
-use uo2cb_sys::fast_clock::Flow;
+use uo2cb_sys::fast_clock::{FastClock, Flow};
 
+use super::backoff::{Backoff, Link, Retransmission};
 use crate::daemon::fence_exit;
 use crate::error::errno;
 
@@ -42,6 +44,10 @@ pub(super) struct Connection {
     pub(super) interest: EventFlags,
     /// The addresses and byte counts, which a fast clock compares with the peer's counts.
     flow: Flow,
+    /// Set only on a fast clock, while a partition keeps data from being acknowledged.
+    backoff: Option<Backoff>,
+    /// The data that waits for a retransmission of `backoff`. It is not yet counted in `flow`.
+    held: Vec<u8>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -79,7 +85,17 @@ impl Connection {
             return Err(io::ErrorKind::Unsupported.into());
         };
         let (interest, flow) = (EventFlags::empty(), Flow { local, peer, sent: 0, received: 0, connecting });
-        Ok(Self { id, stream: Arc::new(stream), out: Vec::new(), sent: 0, reset: None, interest, flow })
+        Ok(Self {
+            id,
+            stream: Arc::new(stream),
+            out: Vec::new(),
+            sent: 0,
+            reset: None,
+            interest,
+            flow,
+            backoff: None,
+            held: Vec::new(),
+        })
     }
 
     pub(super) fn connecting(&self) -> bool {
@@ -125,14 +141,49 @@ impl Connection {
 
     /// Sends `bytes`, and buffers what the socket does not accept yet. Returns false if the buffer would
     /// overflow. A broken connection is reported only by the next read.
-    pub(super) fn send(&mut self, bytes: &[u8]) -> bool {
-        if self.unsent_bytes() + bytes.len() > MAX_UNSENT_BYTES {
+    pub(super) fn send(&mut self, bytes: &[u8], clock: Option<&FastClock>) -> bool {
+        if self.unsent_bytes() + self.held.len() + bytes.len() > MAX_UNSENT_BYTES {
             return false;
         }
+
+        if clock.is_some_and(|clock| self.must_hold(Link::of(clock, &self.flow))) {
+            self.held.extend_from_slice(bytes);
+        } else {
+            self.write(bytes);
+        }
+        true
+    }
+
+    /// Whether new data has to wait for a retransmission. Starts the backoff if the link is partitioned.
+    fn must_hold(&mut self, link: Link) -> bool {
+        if self.backoff.is_none() {
+            self.backoff = Backoff::start(link);
+        }
+        self.backoff.as_ref().is_some_and(|backoff| !self.held.is_empty() || !backoff.passes_new_data(link))
+    }
+
+    /// When to call [`retransmit`](Self::retransmit), as time since boot on the fast clock.
+    pub(super) fn next_retransmission(&self) -> Option<Duration> {
+        self.backoff.as_ref().map(Backoff::next_retransmission)
+    }
+
+    /// Writes the held data, if a retransmission is due and reaches the peer.
+    pub(super) fn retransmit(&mut self, clock: &FastClock) {
+        let Some(backoff) = &mut self.backoff else { return };
+        match backoff.retransmit(Link::of(clock, &self.flow)) {
+            Retransmission::NoEffect => return,
+            Retransmission::Delivered => {}
+            Retransmission::Acknowledged => self.backoff = None,
+        }
+
+        let held = std::mem::take(&mut self.held);
+        self.write(&held);
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
         self.flow.sent = self.flow.sent.wrapping_add(bytes.len() as u32);
         self.flush();
-        true
     }
 
     pub(super) fn flush(&mut self) {
@@ -228,7 +279,6 @@ fn silence(socket: RawFd) {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
-    use std::time::Duration;
 
     use rustix::net::sockopt::set_socket_linger;
     use uo2cb_test_support::poll::until;
@@ -247,8 +297,8 @@ mod tests {
                 .unwrap()
         };
         let mut reset = pair(Some(Duration::ZERO));
-        until("sending fails", || !reset.send(b"keepalive") || reset.reset.is_some());
-        assert!(reset.send(b"and once more"));
+        until("sending fails", || !reset.send(b"keepalive", None) || reset.reset.is_some());
+        assert!(reset.send(b"and once more", None));
         assert_eq!(reset.read(&mut [0; 16]), ReadResult::Broken(Errno(libc::ECONNRESET)));
         let mut closed = pair(None);
         until("EOF arrives", || closed.read(&mut [0; 16]) != ReadResult::WouldBlock);

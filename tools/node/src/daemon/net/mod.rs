@@ -2,6 +2,7 @@
 //! ([`thread`]), which waits for all sockets with epoll. The monitor calls some of these functions under its
 //! lock, and those never block.
 
+mod backoff;
 mod connection;
 mod listener;
 mod netns;
@@ -145,6 +146,9 @@ impl Sockets {
     fn start(&self) -> io::Result<JoinHandle<()>> {
         let waker = Waker::new()?;
         self.jobs.attach(waker.clone());
+        if let Some(activity) = &self.activity {
+            activity.set_net_waker(waker.clone());
+        }
         let thread = thread::NetThread::new(self, waker)?;
         let open = Arc::clone(&self.open);
         threads::spawn("sockets", ThreadKind::Monitor, move || {

@@ -93,6 +93,7 @@ impl NetThread {
             }
             events.clear();
             self.resume_accepting_if_due()?;
+            self.retransmit_if_due()?;
             let remaining =
                 self.accept_paused_until.map(|until| until.saturating_duration_since(Instant::now()));
             let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
@@ -123,8 +124,26 @@ impl NetThread {
     fn report_idle(&self, finished_jobs: usize) {
         if let Some(activity) = &self.activity {
             let flows: Vec<_> = self.connections.values().map(Connection::flow).collect();
-            activity.net_idle(finished_jobs, self.listener.as_ref().and(self.address), &flows);
+            let deadline = self.connections.values().filter_map(Connection::next_retransmission).min();
+            activity.net_idle(finished_jobs, self.listener.as_ref().and(self.address), &flows, deadline);
         }
+    }
+
+    /// On a fast clock, performs the retransmissions that are due; see [`backoff`](super::backoff).
+    fn retransmit_if_due(&mut self) -> io::Result<()> {
+        let Some(activity) = &self.activity else { return Ok(()) };
+        let mut tokens = Vec::new();
+        for (token, conn) in &mut self.connections {
+            if conn.next_retransmission().is_some() {
+                conn.retransmit(activity.clock());
+                tokens.push(*token);
+            }
+        }
+
+        for token in tokens {
+            self.update_interest(token)?;
+        }
+        Ok(())
     }
 
     fn deliver(&self, event: NetEvent<'_>) {
@@ -162,7 +181,7 @@ impl NetThread {
             Job::Net(NetRequest::Send { connection, bytes }) => {
                 let Some(token) = self.tokens.get(&connection).copied() else { return Ok(()) };
                 let Some(conn) = self.connections.get_mut(&token) else { return Ok(()) };
-                if conn.send(&bytes) {
+                if conn.send(&bytes, self.activity.as_deref().map(Activity::clock)) {
                     return self.update_interest(token);
                 }
                 self.close(token, Closing::Full);
