@@ -30,10 +30,46 @@ const PEER_MTU: u32 = 65_535;
 /// # Errors
 /// The errors of [`enter_new`] and [`cable`].
 pub fn new(node: u8) -> io::Result<(File, File)> {
+    with_peers(node, 0)
+}
+
+/// Like [`new`], for one of the nodes 1 to `nodes`. The ARP entries for the other nodes and for the gateway
+/// do not count against the host's limit, `gc_thresh3`. All namespaces share that limit, and 33 nodes would
+/// exceed its default.
+///
+/// # Errors
+/// The errors of [`new`].
+pub fn with_peers(node: u8, nodes: u8) -> io::Result<(File, File)> {
     on_temporary_thread(move || {
         enter_new()?;
-        Ok((current()?, cable(node)?))
+        let end = cable(node)?;
+
+        let interface = index(INTERFACE)?;
+        let peers = (1..=nodes).filter(|peer| *peer != node).map(frame::address);
+        for address in peers.chain([frame::GATEWAY]) {
+            add_unresolved_neighbor(interface, address)
+                .map_err(|error| with_context("cannot create an ARP entry", &error))?;
+        }
+        Ok((current()?, end))
     })
+}
+
+/// Creates an empty ARP entry with the flag `extern_learn`, which exempts it from garbage collection and from
+/// the limit. Unlike a permanent entry, it is still resolved by ARP and still expires. A node can therefore
+/// change its MAC address, and an unreachable peer causes `EHOSTUNREACH`.
+fn add_unresolved_neighbor(interface: u32, address: Ipv4Addr) -> io::Result<()> {
+    /// From linux/neighbour.h.
+    const NTF_EXT_LEARNED: u8 = 0x10;
+    // `struct ndmsg`: family, padding, interface index, state, flags and type.
+    let head = [
+        &[libc::AF_INET as u8, 0, 0, 0][..],
+        &interface.to_ne_bytes(),
+        &libc::NUD_NONE.to_ne_bytes(),
+        &[NTF_EXT_LEARNED, 0],
+    ];
+    Request::new(libc::RTM_NEWNEIGH, libc::NLM_F_CREATE, &head.concat())
+        .with(libc::NDA_DST, &address.octets())
+        .send()
 }
 
 /// Runs `work` on a new thread, so that the calling thread stays in its own network namespace.

@@ -73,6 +73,27 @@ fn interface_behaves_like_a_real_one(user: User) {
 }
 for_each_user!(interface_behaves_like_a_real_one, ignore = "host tier: needs iproute2 and python3");
 
+/// All network namespaces share the host's limit of ARP entries, which 33 nodes would exceed by default. The
+/// kernel does not count entries with the flag `extern_learn`.
+#[test]
+#[ignore = "host tier: needs iproute2"]
+fn arp_entries_do_not_count_against_the_limit_of_the_host() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("lab up --fast --net namespaces");
+    labs.ok("lab kill 2");
+    labs.ok("lab wait down n2");
+    labs.ok("lab start 2");
+    labs.ok("lab wait connected 2");
+
+    let entries = labs.ok("lab run 2 --plain -- ip -4 neighbor show dev eth0");
+    assert_eq!(entries.lines().count(), entries.matches("extern_learn").count(), "{entries}");
+    assert_contains_all(
+        &entries,
+        &["10.9.0.1 lladdr 52:54:00:09:00:01", "10.9.0.3 lladdr 52:54:00:09:00:03"],
+    );
+    assert!(!entries.contains("PERMANENT"), "{entries}");
+}
+
 fn has_address(labs: &Labs, node: u8) -> bool {
     labs.ok(&format!("lab run {node} --plain -- ip address show dev eth0")).contains("10.9.0.200")
 }

@@ -28,7 +28,7 @@ pub(super) enum Network {
     /// nodes listen, and the socket that reserves both for the lab.
     Loopback([u8; 3], u16, #[allow(dead_code, reason = "only held")] OwnedFd),
     /// Each node has its own network stack, connected to this switch.
-    Lan(Switch),
+    Lan { switch: Switch, nodes: u8 },
 }
 
 impl Network {
@@ -47,27 +47,27 @@ impl Network {
                     |error: io::Error| CommandError::new(format!("cannot start the virtual switch: {error}"));
                 let switch = Switch::start_with_clock(None, clock).map_err(failed)?;
                 switch.plug(GATEWAY, Box::new(Gateway::new().map_err(failed)?));
-                Ok(Self::Lan(switch))
+                Ok(Self::Lan { switch, nodes })
             }
         }
     }
 
     pub(super) fn address(&self, node: u8) -> SocketAddrV4 {
         match self {
-            Self::Lan(_) => SocketAddrV4::new(frame::address(node), PORT),
+            Self::Lan { .. } => SocketAddrV4::new(frame::address(node), PORT),
             Self::Loopback(net, port, _) => SocketAddrV4::new(subnet_address(*net, node), *port),
         }
     }
 
     pub(super) fn switch(&self) -> Option<&Switch> {
-        if let Self::Lan(switch) = self { Some(switch) } else { None }
+        if let Self::Lan { switch, .. } = self { Some(switch) } else { None }
     }
 
     /// Creates a network namespace for a node and connects it to the switch. Returns `None` if the nodes
     /// share the host's network.
     pub(super) fn create_netns(&self, node: u8) -> io::Result<Option<File>> {
-        let Some(switch) = self.switch() else { return Ok(None) };
-        let (namespace, device) = netns::new(node)?;
+        let Self::Lan { switch, nodes } = self else { return Ok(None) };
+        let (namespace, device) = netns::with_peers(node, *nodes)?;
         switch.plug(node, Box::new(Cable::new(device)?));
         Ok(Some(namespace))
     }
