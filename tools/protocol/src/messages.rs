@@ -255,6 +255,7 @@ tables! {
     /// A clock that skips idle time.
     Clock {
         file: Option<String>,
+        id: String,
         skipped_ms: u64,
     }
 

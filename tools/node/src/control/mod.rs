@@ -20,7 +20,7 @@ pub use discovery::mounted_by;
 pub(crate) use discovery::serving_pid;
 pub use discovery::{Found, LazyStatus, choose, running, states, statuses};
 #[doc(hidden)]
-pub use fast_clock_status::{describe_clock, open_clock};
+pub use fast_clock_status::{describe_clock, open_clock, try_open_clock};
 pub use fence_record::Fenced;
 #[doc(hidden)]
 pub use lab_discovery::{lab_command, running_labs, supervisors};

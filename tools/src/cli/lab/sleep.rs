@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use uo2cb::control::open_clock;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::Waiter;
 
 use crate::cli::common_args;
+use crate::cli::wait::open_clock_for_waiting;
 
 /// Let time pass on the lab's clock
 ///
@@ -30,7 +30,7 @@ pub(crate) struct Sleep {
 impl Sleep {
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
         let lab = query_status(&LabDir::open(dir)?)?;
-        Waiter::new(open_clock(&lab.clock).as_ref()).sleep(self.time);
+        Waiter::new(open_clock_for_waiting(lab.clock.as_ref()).as_ref()).sleep(self.time);
         Ok(())
     }
 }

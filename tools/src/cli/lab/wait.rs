@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
 use parking_lot::Mutex;
-use uo2cb::control::{Client, Failure, open_clock};
+use uo2cb::control::{Client, Failure};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{Lab, LabNode, LabNodeState};
@@ -24,7 +24,9 @@ use uo2cb_sys::fast_clock::Waiter;
 
 use super::node_args::{NodeList, parse_node, parse_nodes};
 use crate::cli::common_args;
-use crate::cli::wait::{self, Satisfied, Wait, WaitOptions, json_result, matches_node, progress_message};
+use crate::cli::wait::{
+    self, Satisfied, Wait, WaitOptions, json_result, matches_node, open_clock_for_waiting, progress_message,
+};
 
 /// The interval, in real time, for polling a condition about the whole lab.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -149,7 +151,7 @@ fn wait_on_each(
     let (start, progress) = (Instant::now(), Arc::new(Mutex::new(Progress::on_terminal())));
     // Create all waiters before any of them waits. Otherwise a fast clock could skip time before every node
     // is being watched.
-    let clock = open_clock(&lab.clock);
+    let clock = open_clock_for_waiting(lab.clock.as_ref());
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
     let results = parallel_map(nodes, move |(node, waiter)| {
         let report_progress = &mut |current_state: &str| {
@@ -200,7 +202,11 @@ fn poll(
     evaluate: impl Fn() -> Result<Evaluation, CommandError>,
 ) -> Result<(), CommandError> {
     let (start, mut progress) = (Instant::now(), Progress::on_terminal());
-    let mut waiter = Waiter::new(open_clock(&lab.clock).as_ref());
+    let mut waiter = Waiter::new(open_clock_for_waiting(lab.clock.as_ref()).as_ref());
+    let mut options = options.clone();
+    if lab.clock.is_some() {
+        options.set_fast_default();
+    }
     let deadline = options.deadline(&waiter);
     let result = loop {
         match evaluate() {

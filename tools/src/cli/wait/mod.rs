@@ -1,17 +1,19 @@
 //! `uo2cb wait`: blocks until a node's state or one of its events satisfies a condition.
 
+mod clock;
 mod condition;
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use uo2cb::control::{open_clock, running};
+use uo2cb::control::running;
 use uo2cb::protocol::{Event, Waited, make};
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;
 
+pub(super) use self::clock::open_clock_for_waiting;
 pub(super) use self::condition::{Condition, matches_node};
 use super::watch::stream_error;
 use crate::cli::common_args::{self, NodeSelector};
@@ -72,6 +74,11 @@ pub(super) fn progress_message(current: &str, condition: impl fmt::Display, star
 }
 
 impl WaitOptions {
+    /// Applies the default timeout of a fast clock, which is also needed if this command cannot open the clock.
+    pub(super) fn set_fast_default(&mut self) {
+        self.timeout.get_or_insert(FAST_DEFAULT_TIMEOUT);
+    }
+
     fn timeout_or_default(&self, waiter: &Waiter) -> Duration {
         self.timeout.unwrap_or(if waiter.clock().is_some() { FAST_DEFAULT_TIMEOUT } else { DEFAULT_TIMEOUT })
     }
@@ -154,6 +161,7 @@ impl Wait {
         on_progress: &mut dyn FnMut(&str),
     ) -> Result<Satisfied, CommandError> {
         let (mut watcher, mut next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
+        let mut options = self.options.clone();
         loop {
             let line = watcher.next(next_poll).map_err(|failure| stream_error(failure, &watcher.client))?;
             if let Some(why) = &line.ended {
@@ -174,18 +182,21 @@ impl Wait {
                 }
                 next_poll = Instant::now();
             } else if let Some(status) = line.status {
-                if let Some(clock) = waiter.clock().is_none().then(|| open_clock(&status.clock)).flatten() {
-                    // The state may have changed before this waiter joined the clock, so query it again.
-                    waiter.switch_to(&clock);
-                    continue;
+                if status.clock.is_some() && waiter.clock().is_none() {
+                    options.set_fast_default();
+                    if let Some(clock) = open_clock_for_waiting(status.clock.as_ref()) {
+                        // The state may have changed before this waiter joined the clock, so query it again.
+                        waiter.switch_to(&clock);
+                        continue;
+                    }
                 }
-                let deadline = self.options.deadline(waiter);
+                let deadline = options.deadline(waiter);
                 match self.condition.evaluate(&status) {
                     Ok(text) => {
                         return Ok(Satisfied { text, event: None, warning: self.condition.warning(&status) });
                     }
                     Err(current) if waiter.now() >= deadline => {
-                        return Err(self.options.timeout_error(&current, &self.condition, waiter));
+                        return Err(options.timeout_error(&current, &self.condition, waiter));
                     }
                     Err(current) => {
                         on_progress(&current);

@@ -13,12 +13,14 @@ mod participant;
 mod shared_memory;
 #[cfg(test)]
 mod tests;
+mod truncation;
 mod waiter;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
@@ -26,8 +28,10 @@ use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 pub use self::participant::{Flow, Participant};
-use self::shared_memory::{Mapping, Memory};
+use self::shared_memory::{Mapping, Memory, OpenMode};
+pub use self::truncation::detach_clock_at;
 pub use self::waiter::Waiter;
+use crate::escape::escape_path;
 
 /// A clock that skips idle time, so that a test does not have to wait for timeouts.
 ///
@@ -47,6 +51,13 @@ struct Shared {
     boot_offset: i64,
     /// The slots that this value has locked. `F_OFD_GETLK` does not report an open file's own locks.
     own_slots: Mutex<BTreeSet<usize>>,
+    /// The ID and the largest offset that this value has seen. If the file no longer agrees with them, it was
+    /// truncated or overwritten.
+    id: AtomicU64,
+    skipped: AtomicU64,
+    /// Set once the file has disagreed. From then on, `mapping` is private and `skipped` stays constant.
+    is_detached: AtomicBool,
+    warning_handler: OnceLock<fn(&str)>,
 }
 
 // A panic cannot leave the set of slots half updated.
@@ -64,22 +75,39 @@ impl FastClock {
     /// Opens a clock that is stored in a file. Other processes can share it, as with `uo2cb mount
     /// --fast=FILE`. Creates the clock if the file does not exist or is empty.
     ///
+    /// If the file is truncated or overwritten while it is in use, the clock continues in real time. The first
+    /// call installs a handler for SIGBUS for that purpose, which leaves other causes to the previous handler.
+    ///
     /// # Errors
     /// The file cannot be opened, or it is not a clock file. Such a file is not modified.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
-        Ok(Self::with(Mapping::open(&path, true)?, Some(path)))
+        Ok(Self::with(Mapping::open(&path, OpenMode::Create)?, Some(path)))
     }
 
     /// Like [`open`](Self::open), but fails unless the file already contains a clock.
     #[doc(hidden)]
     pub fn open_existing(path: &Path) -> io::Result<Self> {
-        Ok(Self::with(Mapping::open(path, false)?, Some(path.to_owned())))
+        Ok(Self::with(Mapping::open(path, OpenMode::Existing)?, Some(path.to_owned())))
+    }
+
+    /// Like [`open`](Self::open), but fails unless another process is using the clock.
+    #[doc(hidden)]
+    pub fn open_in_use(path: &Path) -> io::Result<Self> {
+        Ok(Self::with(Mapping::open(path, OpenMode::InUse)?, Some(path.to_owned())))
     }
 
     fn with(mapping: Mapping, path: Option<PathBuf>) -> Self {
-        let boot_offset = boot_offset().unwrap_or(0);
-        Self(Arc::new(Shared { mapping, path, boot_offset, own_slots: Mutex::default() }))
+        Self(Arc::new(Shared {
+            id: mapping.memory().id.load(SeqCst).into(),
+            skipped: mapping.memory().skipped.load(SeqCst).into(),
+            mapping,
+            path,
+            boot_offset: boot_offset().unwrap_or(0),
+            own_slots: Mutex::default(),
+            is_detached: AtomicBool::new(false),
+            warning_handler: OnceLock::new(),
+        }))
     }
 
     /// The file of a clock that was created by [`open`](Self::open).
@@ -89,7 +117,46 @@ impl FastClock {
 
     /// The total time that was skipped, which is how far this clock is ahead of real time.
     pub fn skipped(&self) -> Duration {
-        Duration::from_nanos(self.memory().skipped.load(SeqCst))
+        let known = self.0.skipped.load(SeqCst);
+        if self.0.is_detached.load(SeqCst) {
+            return Duration::from_nanos(known);
+        }
+
+        let shared = self.memory().skipped.load(SeqCst);
+        if shared < known || self.memory().id.load(SeqCst) != self.id() {
+            if !self.0.is_detached.swap(true, SeqCst) {
+                self.0.mapping.detach();
+            }
+            return Duration::from_nanos(self.0.skipped.load(SeqCst));
+        }
+        self.0.skipped.fetch_max(shared, SeqCst);
+        Duration::from_nanos(shared)
+    }
+
+    /// If the clock's file was truncated or overwritten while in use, returns a message that says so. Such a
+    /// clock no longer skips time.
+    #[doc(hidden)]
+    pub fn damage(&self) -> Option<String> {
+        let path = self.path()?;
+        // Reading the offset detects the damage.
+        self.skipped();
+        if !self.0.is_detached.load(SeqCst) && !self.0.mapping.is_detached_elsewhere() {
+            return None;
+        }
+        let path = escape_path(path);
+        Some(format!("{path}: the clock file was truncated or overwritten; the clock now runs in real time"))
+    }
+
+    /// Sets the function that a waiter calls, repeatedly, when it finds a reason why the clock does not skip.
+    #[doc(hidden)]
+    pub fn set_warning_handler(&self, handler: fn(&str)) {
+        let _ = self.0.warning_handler.set(handler);
+    }
+
+    fn warn(&self, message: &str) {
+        if let Some(handler) = self.0.warning_handler.get() {
+            handler(message);
+        }
     }
 
     /// The current time on this clock. Compare it only with other results of this method.
@@ -115,13 +182,14 @@ impl FastClock {
     /// A random number that identifies this clock.
     #[doc(hidden)]
     pub fn id(&self) -> u64 {
-        self.memory().id.load(SeqCst)
+        self.0.id.load(SeqCst)
     }
 
     /// Gives this newly created clock the ID of another clock. The nodes on this clock can then use the disks
     /// that the other clock has claimed.
     #[doc(hidden)]
     pub fn set_id(&self, id: u64) {
+        self.0.id.store(id, SeqCst);
         self.memory().id.store(id, SeqCst);
     }
 

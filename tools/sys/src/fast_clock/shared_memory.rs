@@ -2,10 +2,13 @@
 //!
 //! Every field is atomic, and no value that is read from the file is trusted as an index. The file contains
 //! no mutex, because a killed process could leave it locked. To show that it is alive, the participant in
-//! slot N holds a file lock on byte N. The kernel releases that lock when the process exits.
+//! slot N holds a file lock on byte N. The kernel releases that lock when the process exits. Two more
+//! bytes are locked for the file as a whole: [`IN_USE_BYTE`] and [`DAMAGED_BYTE`].
 
 use std::fs::File;
 use std::io;
+use std::mem::offset_of;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::ptr::null_mut;
@@ -18,6 +21,9 @@ use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::thread::futex;
 
+use super::truncation::{Registration, detach_clock_at};
+use crate::range_lock;
+
 /// The first bytes of a clock file. The `1` is the version of the layout.
 const MAGIC: [u8; 16] = *b"uo2cb clock 1\n\0\0";
 /// The number of slots that are reserved for nodes. They come first in `Memory::slots`.
@@ -29,6 +35,12 @@ pub(super) const MAX_FLOWS: usize = 256;
 pub(super) const NEVER: u64 = u64::MAX;
 /// The flag for a paused node in [`Memory::supervised`]. No PID has this bit.
 pub(super) const PAUSED: u32 = 1 << 31;
+
+/// Every process that uses the clock holds a shared lock on this byte.
+const IN_USE_BYTE: u64 = SLOTS as u64;
+/// A process that has found the file truncated or overwritten holds a shared lock on this byte. That process no
+/// longer follows the clock, so no other process may skip time.
+const DAMAGED_BYTE: u64 = IN_USE_BYTE + 1;
 
 /// The values of [`Slot::role`].
 pub(super) const FREE: u32 = 0;
@@ -121,9 +133,22 @@ pub(super) fn sleep(word: &AtomicU32, seen: u32, timeout: Duration) {
     let _ = futex::wait(word, futex::Flags::empty(), seen, timeout.try_into().ok().as_ref());
 }
 
+/// Which files [`Mapping::open`] accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OpenMode {
+    /// A clock file, or a missing or empty file, which becomes one.
+    Create,
+    /// Any clock file.
+    Existing,
+    /// A clock file that another process is using.
+    InUse,
+}
+
 pub(super) struct Mapping {
     pub(super) file: File,
     memory: *mut Memory,
+    /// `None` for an anonymous file, which has no name by which it could be truncated.
+    registration: Option<&'static Registration>,
 }
 
 // SAFETY: the mapping belongs to this value, and is accessed only through atomics.
@@ -138,12 +163,11 @@ impl Mapping {
         Self::map(file)
     }
 
-    /// If `create` is true, a missing or empty file becomes a new clock.
-    pub(super) fn open(path: &Path, create: bool) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, mode: OpenMode) -> io::Result<Self> {
         let mut options = File::options();
         // Opening a FIFO or a terminal must neither block nor have side effects.
         options.read(true).write(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
-        let file = options.create(create).truncate(false).mode(0o600).open(path)?;
+        let file = options.create(mode == OpenMode::Create).truncate(false).mode(0o600).open(path)?;
         let invalid = || {
             let why = "not a clock file of this uo2cb version; use the name of a new file";
             io::Error::new(io::ErrorKind::InvalidData, why)
@@ -160,22 +184,52 @@ impl Mapping {
         if file.metadata()?.len() > 0 && !has_magic() {
             return Err(invalid());
         }
+
+        // Closing the file releases this lock after an error.
         flock(&file, FlockOperation::LockExclusive)?;
-        if create && file.metadata()?.len() == 0 {
-            initialize(&file).inspect_err(|_| drop(file.set_len(0)))?;
+        let is_in_use = is_locked(&file, 0..IN_USE_BYTE + 1);
+        let length = file.metadata()?.len();
+        let is_complete = has_magic() && length == size_of::<Memory>() as u64;
+        if is_in_use && !is_complete || is_locked(&file, DAMAGED_BYTE..DAMAGED_BYTE + 1) {
+            let why =
+                "the clock file was truncated or overwritten while in use; restart the nodes that use it";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        match mode {
+            OpenMode::Create if length == 0 => initialize(&file).inspect_err(|_| drop(file.set_len(0)))?,
+            _ if !is_complete => return Err(invalid()),
+            OpenMode::Create if !is_in_use => renew(&file)?,
+            OpenMode::InUse if !is_in_use => return Err(io::Error::other("the clock file was replaced")),
+            _ => {}
+        }
+        if mode != OpenMode::Existing {
+            range_lock::try_lock_shared(&file, IN_USE_BYTE)?;
         }
         flock(&file, FlockOperation::Unlock)?;
-        if !has_magic() || file.metadata()?.len() != size_of::<Memory>() as u64 {
-            return Err(invalid());
-        }
-        Self::map(file)
+
+        let mut mapping = Self::map(file)?;
+        // SAFETY: `map` has created the mapping, and `drop` removes the registration before it unmaps it.
+        mapping.registration = Some(unsafe { Registration::add(mapping.memory) });
+        Ok(mapping)
     }
 
     fn map(file: File) -> io::Result<Self> {
         let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses the address, so no existing mapping is replaced.
         let memory = unsafe { mmap(null_mut(), size_of::<Memory>(), access, MapFlags::SHARED, &file, 0) }?;
-        Ok(Self { file, memory: memory.cast() })
+        Ok(Self { file, memory: memory.cast(), registration: None })
+    }
+
+    /// Replaces the mapping with private zeros, and keeps other processes from skipping time.
+    pub(super) fn detach(&self) {
+        // This fails only without support for locks, in which case no process can join the clock.
+        let _ = range_lock::try_lock_shared(&self.file, DAMAGED_BYTE);
+        detach_clock_at(self.memory as usize);
+    }
+
+    /// Whether another process has called [`detach`](Self::detach).
+    pub(super) fn is_detached_elsewhere(&self) -> bool {
+        is_locked(&self.file, DAMAGED_BYTE..DAMAGED_BYTE + 1)
     }
 
     pub(super) fn memory(&self) -> &Memory {
@@ -187,15 +241,39 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
+        if let Some(registration) = self.registration {
+            registration.remove();
+        }
         // SAFETY: `map` created this mapping, and no reference to it outlives `self`.
         let _ = unsafe { munmap(self.memory.cast(), size_of::<Memory>()) };
     }
 }
 
-fn initialize(file: &File) -> io::Result<()> {
+fn is_locked(file: &File, bytes: Range<u64>) -> bool {
+    matches!(range_lock::find(file, bytes), Ok(Some(_)))
+}
+
+fn random_id() -> io::Result<[u8; 8]> {
     let mut id = [0; 8];
     getrandom(&mut id, GetRandomFlags::empty())?;
-    file.write_all_at(&[&MAGIC[..], &id].concat(), 0)?;
+    Ok(id)
+}
+
+/// Turns a clock file that no process uses into a new clock with the same offset. The file may be a copy of a
+/// running clock, and must not pass for that clock or inherit its nodes and network faults.
+fn renew(file: &File) -> io::Result<()> {
+    file.write_all_at(&random_id()?, offset_of!(Memory, id) as u64)?;
+    for bytes in [
+        offset_of!(Memory, supervised)..offset_of!(Memory, slots),
+        offset_of!(Memory, partitioned)..offset_of!(Memory, flows),
+    ] {
+        file.write_all_at(&vec![0; bytes.len()], bytes.start as u64)?;
+    }
+    Ok(())
+}
+
+fn initialize(file: &File) -> io::Result<()> {
+    file.write_all_at(&[&MAGIC[..], &random_id()?].concat(), 0)?;
     // Allocate the blocks now, because on a full file system a write to a hole in the mapping raises SIGBUS.
     let length = size_of::<Memory>() as u64;
     match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length) {

@@ -131,7 +131,12 @@ fn skip(waiter: &Participant, until: Instant) {
             shared_memory::sleep(&own.wakeups, wakeups, MAX_SLEEP.min(end - now));
             continue;
         }
-        let (mut is_idle, mut next) = (!all.is_node_missing, NEVER);
+        let mut is_idle = !all.is_node_missing;
+        if let Some(damage) = clock.damage() {
+            clock.warn(&damage);
+            is_idle = false;
+        }
+        let mut next = NEVER;
         for (_, slot) in &all.slots {
             // Read `busy` first, because a participant sets its deadline before it becomes idle.
             let (is_busy, deadline) = (slot.busy.load(SeqCst) != 0, slot.deadline.load(SeqCst));

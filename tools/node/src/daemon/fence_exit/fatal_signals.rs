@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use rustix::thread::futex;
+use uo2cb_sys::fast_clock::detach_clock_at;
 
 use super::worker::SpawnFn;
 use crate::daemon::fence_exit;
@@ -68,11 +69,16 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
 }
 
 extern "C" fn on_fatal_signal(signal: libc::c_int, info: *const libc::siginfo_t, _: *const libc::c_void) {
+    // SAFETY: the system passes a valid pointer, as SA_SIGINFO is set.
+    let (code, address) = unsafe { ((*info).si_code, (*info).si_addr() as usize) };
+    if signal == libc::SIGBUS && code == libc::BUS_ADRERR && detach_clock_at(address) {
+        return;
+    }
+
     fence_exit::arm_deadline();
     RECEIVED_SIGNAL.store(signal.unsigned_abs(), Ordering::SeqCst);
     let _ = futex::wake(&RECEIVED_SIGNAL, futex::Flags::PRIVATE, 1);
-    // SAFETY: the system passes a valid pointer, as SA_SIGINFO is set.
-    if unsafe { (*info).si_code } == libc::SI_USER {
+    if code == libc::SI_USER {
         // The signal was sent with kill(2), so this thread is intact. Let it continue, because it may hold a
         // lock that the fence needs.
         return;

@@ -277,7 +277,12 @@ impl Monitor {
             self.enter(|state, now| state.engine.handle_timeout(now));
         };
         let Some(activity) = &self.activity else { return self.timer.run(handle_timeout) };
+        let mut has_warned = false;
         activity.run_timer(|| {
+            if let Some(damage) = activity.clock().damage().filter(|_| !has_warned) {
+                self.log.warn(&damage);
+                has_warned = true;
+            }
             self.disks.clock_jumped();
             handle_timeout();
         });
