@@ -41,6 +41,9 @@ impl LabClock {
         for node in nodes {
             self.clock().supervise(node.num, node.pid(), node.state == LabNodeState::Paused);
         }
+        if nodes.iter().any(|node| node.state == LabNodeState::Paused) {
+            self.clock().ignore_stopped_waiters();
+        }
         self.0.publish(false, due.map(|due| self.clock().deadline(due)));
     }
 

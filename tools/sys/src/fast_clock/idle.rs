@@ -17,6 +17,8 @@ pub(super) struct Participants<'a> {
     memory: &'a Memory,
     /// Each slot with its index, in ascending order.
     pub(super) slots: Vec<(usize, &'a Slot)>,
+    /// The slots that are not in `slots` because they are marked as stopped.
+    pub(super) stopped: Vec<(usize, &'a Slot)>,
     /// True while a supervised node has no slot, because it is still starting or has just exited.
     pub(super) is_node_missing: bool,
 }
@@ -54,7 +56,8 @@ impl<'a> Participants<'a> {
                 is_node_missing = true;
             }
         }
-        Self { memory, slots, is_node_missing }
+        let (stopped, slots) = slots.into_iter().partition(|(_, slot)| slot.stopped.load(SeqCst) != 0);
+        Self { memory, slots, stopped, is_node_missing }
     }
 
     /// Determines whether data is in flight, by comparing the byte counts at the two ends of each connection.

@@ -11,6 +11,7 @@
 mod idle;
 mod participant;
 mod shared_memory;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod truncation;
@@ -27,8 +28,10 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
+use self::idle::Participants;
 pub use self::participant::{Flow, Participant};
 use self::shared_memory::{Mapping, Memory, OpenMode};
+use self::stalls::StallMonitor;
 pub use self::truncation::detach_clock_at;
 pub use self::waiter::Waiter;
 use crate::escape::escape_path;
@@ -58,6 +61,7 @@ struct Shared {
     /// Set once the file has disagreed. From then on, `mapping` is private and `skipped` stays constant.
     is_detached: AtomicBool,
     warning_handler: OnceLock<fn(&str)>,
+    stalls: Mutex<StallMonitor>,
 }
 
 // A panic cannot leave the set of slots half updated.
@@ -107,6 +111,7 @@ impl FastClock {
             own_slots: Mutex::default(),
             is_detached: AtomicBool::new(false),
             warning_handler: OnceLock::new(),
+            stalls: Mutex::new(StallMonitor::new()),
         }))
     }
 
@@ -234,6 +239,17 @@ impl FastClock {
         let entry = pid.map_or(0, |pid| pid | if paused { shared_memory::PAUSED } else { 0 });
         if self.memory().supervised[usize::from(index)].swap(entry, SeqCst) != entry {
             self.announce_change();
+        }
+    }
+
+    /// Makes the clock ignore the waiters that are stopped by a signal. Other waiters do the same, but they
+    /// cannot see a waiter in an unrelated PID namespace.
+    #[doc(hidden)]
+    pub fn ignore_stopped_waiters(&self) {
+        for (index, slot) in Participants::of(self).slots {
+            if slot.is_waiter() {
+                self.0.stalls.lock().mark_if_stopped(index, slot);
+            }
         }
     }
 

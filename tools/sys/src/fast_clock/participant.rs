@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::shared_memory::{self, ACTIVE, FREE, MAX_FLOWS, NEVER, NODE_SLOTS, SLOTS, Slot, WAITER};
+use super::stalls::pid_namespace;
 use super::{FastClock, nanos, since_boot};
 use crate::range_lock;
 
@@ -76,6 +77,8 @@ impl Participant {
             slot.address.store(0, SeqCst);
             slot.flow_count.store(0, SeqCst);
             slot.pid.store(std::process::id(), SeqCst);
+            slot.pid_namespace.store(pid_namespace("/proc/self".as_ref()).unwrap_or(0), SeqCst);
+            slot.stopped.store(0, SeqCst);
             slot.role.store(role, SeqCst);
             memory.used_slots[usize::from(!is_node)].fetch_max((index - range.start + 1) as u32, SeqCst);
             memory.activity.fetch_add(1, SeqCst);
@@ -101,6 +104,7 @@ impl Participant {
     /// Keeps the clock from skipping until the next [`publish`](Self::publish).
     pub fn set_busy(&self) {
         self.slot().busy.store(1, SeqCst);
+        self.slot().stopped.store(0, SeqCst);
     }
 
     /// Publishes whether this participant has work in progress, and its next deadline. `deadline` is a time

@@ -96,6 +96,22 @@ pub(super) struct Slot {
     pub(super) address: AtomicU32,
     /// For a node, the number of its entries in [`Memory::flows`].
     pub(super) flow_count: AtomicU32,
+    /// The inode number of the PID namespace in which `pid` is valid, or 0 if it is unknown.
+    pub(super) pid_namespace: AtomicU32,
+    /// Whether the process was found stopped by a signal; see [`stalls`](super::stalls).
+    pub(super) stopped: AtomicU32,
+}
+
+impl Slot {
+    pub(super) fn is_waiter(&self) -> bool {
+        self.role.load(SeqCst) == WAITER
+    }
+
+    /// Whether the participant has to run before time may be skipped, given its `deadline` and the current
+    /// value of [`Memory::changes`].
+    pub(super) fn is_due(&self, deadline: u64, now: u64, changes: u32) -> bool {
+        deadline <= now || self.is_waiter() && self.seen_changes.load(SeqCst) != changes
+    }
 }
 
 /// One end of a TCP connection; see [`Flow`](super::Flow).

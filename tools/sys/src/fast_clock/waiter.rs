@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::idle::{Participants, Traffic};
-use super::shared_memory::{self, NEVER, Slot, WAITER};
+use super::shared_memory::{self, NEVER};
 use super::{FastClock, Participant, nanos, since_boot};
 
 /// The longest time on a fast clock between two evaluations of a waiter's condition. The limit is needed
@@ -35,6 +35,9 @@ impl Waiter {
     /// Creates a waiter. Evaluate the condition only after this call, so that no change is missed.
     pub fn new(clock: Option<&FastClock>) -> Self {
         let participant = clock.and_then(|clock| Participant::join_as_waiter(clock).ok());
+        if let Some(clock) = clock {
+            clock.0.stalls.lock().restart(clock);
+        }
         let waiter = Self { clock: clock.cloned(), participant, started: super::now(clock) };
         waiter.mark_changes_as_seen();
         waiter
@@ -125,9 +128,17 @@ fn skip(waiter: &Participant, until: Instant) {
         if now >= end || changes != own.seen_changes.load(SeqCst) {
             return waiter.set_busy();
         }
+
+        own.stopped.store(0, SeqCst);
         let all = Participants::of(clock);
-        let is_waiter = |slot: &Slot| slot.role.load(SeqCst) == WAITER;
-        if all.slots.iter().any(|(index, slot)| *index < waiter.index() && is_waiter(slot)) {
+        let mut stalls = clock.0.stalls.lock();
+        if stalls.find_resumed(&all) {
+            continue;
+        }
+        stalls.check(clock, &all);
+        drop(stalls);
+
+        if all.slots.iter().any(|(index, slot)| *index < waiter.index() && slot.is_waiter()) {
             shared_memory::sleep(&own.wakeups, wakeups, MAX_SLEEP.min(end - now));
             continue;
         }
@@ -140,8 +151,7 @@ fn skip(waiter: &Participant, until: Instant) {
         for (_, slot) in &all.slots {
             // Read `busy` first, because a participant sets its deadline before it becomes idle.
             let (is_busy, deadline) = (slot.busy.load(SeqCst) != 0, slot.deadline.load(SeqCst));
-            let is_due =
-                deadline <= nanos(now) || is_waiter(slot) && slot.seen_changes.load(SeqCst) != changes;
+            let is_due = slot.is_due(deadline, nanos(now), changes);
             if !is_due {
                 next = next.min(deadline);
             } else if slot.woken_for.swap(deadline, SeqCst) != deadline {
