@@ -13,6 +13,7 @@ mod lab;
 mod manual;
 mod metrics;
 mod mount;
+mod node_clock;
 mod node_subscription;
 mod run;
 mod start_region;

@@ -20,10 +20,11 @@ use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::{escaped_names, fast_clock};
+use uo2cb_sys::escaped_names;
 
 use super::status_text;
 use crate::cli::common_args::{self, NodeSelector, SlotArgs};
+use crate::cli::node_clock::NodeClock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time between progress lines if there is no terminal.
@@ -62,8 +63,9 @@ pub(crate) struct Start {
 impl Start {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let start = Instant::now();
-        let result = self.start().map_err(|error| error.in_region(&self.region));
-        let elapsed = start.elapsed();
+        let mut clock = NodeClock::default();
+        let result = self.start(&mut clock).map_err(|error| error.in_region(&self.region));
+        let elapsed = clock.elapsed(start);
         let message = result.as_ref().err().map_or("steady", |error| &error.message);
         if self.json {
             print_text(&json_line(&make!(Started {
@@ -80,13 +82,15 @@ impl Start {
         result
     }
 
-    fn start(&self) -> Result<(), CommandError> {
+    /// Sets `clock` to the clock of the node, once the node has answered.
+    fn start(&self, clock: &mut NodeClock) -> Result<(), CommandError> {
         let found = choose(self.selector.mount_point())?;
         let mounts: Vec<PathBuf> = found.mounts().map(Path::to_owned).collect();
         let mut client = found.client();
         let status = client.state()?;
+        *clock = NodeClock::of(&status);
         let dir = self.region_dir(&status, &mounts)?;
-        let since = fast_clock::unix_now(None).into();
+        let since = clock.now();
         // Validate the device before creating the region.
         let (area, _starting) = self.area(&dir, &status)?;
         let mut node = NodeConnection { client, since };

@@ -11,11 +11,12 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde::Deserialize;
 use serde_json::json;
 use uo2cb::control::{Client, Failure};
-use uo2cb::protocol::{Cause, Event, Line, NodeRef, Request, Up, Word, make};
+use uo2cb::protocol::{Cause, Event, Line, NodeRef, Request, Time, Up, Word, make};
 use uo2cb_process::{json_line, print_text, signals, spawn};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::{escaped_names, fast_clock};
+use uo2cb_sys::escaped_names;
 
+use super::node_clock::NodeClock;
 use super::status_text::{join_or_none, name_and_number};
 use crate::cli::common_args::{self, NodeSelector};
 
@@ -99,6 +100,16 @@ impl Hold {
     }
 }
 
+/// What the last line of `--json` needs to know about the stream.
+#[derive(Default)]
+struct StreamEnd {
+    /// The keyword with which the node has ended the stream.
+    reason_code: Option<String>,
+    clock: NodeClock,
+    /// The latest timestamp in the stream. It can be ahead of `clock` if a fast clock cannot be opened.
+    latest: Option<Time>,
+}
+
 /// Prints a stream until it ends. With `json`, the last line always gives the reason why it ended.
 fn stream(
     selector: &NodeSelector,
@@ -107,17 +118,16 @@ fn stream(
     label: &str,
 ) -> Result<(), CommandError> {
     exit_when_stdout_closes()?;
-    let mut reason_code = None;
-    let result =
-        selector.connect().and_then(|client| print_events(client, request, json, label, &mut reason_code));
+    let mut end = StreamEnd::default();
+    let result = selector.connect().and_then(|client| print_events(client, request, json, label, &mut end));
     if json {
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |error| &error.message).to_owned()),
             // Programs may wait for the key `released`. The node's reply with that key is not printed, so add
             // the key here.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
-            time: Some(fast_clock::unix_now(None).into()),
-            what: reason_code,
+            time: Some(end.clock.now()).max(end.latest),
+            what: end.reason_code,
         })));
     }
     result
@@ -140,14 +150,13 @@ pub(super) fn exit_when_stdout_closes() -> Result<(), CommandError> {
     spawn("stdout-hangup", watch)
 }
 
-/// Prints and acknowledges the node's lines. If the node ends the stream with a reason keyword, stores it in
-/// `reason_code`.
+/// Prints and acknowledges the node's lines, and fills in `end`.
 fn print_events(
     mut client: Client,
     request: &Request<'_>,
     json: bool,
     label: &str,
-    reason_code: &mut Option<String>,
+    end: &mut StreamEnd,
 ) -> Result<(), CommandError> {
     let mut sender = client.sender()?;
     let (release, mut signaled) = (json_line(&Request::Release), false);
@@ -157,6 +166,9 @@ fn print_events(
             std::process::exit(1);
         }
     })?;
+    if json {
+        end.clock = NodeClock::of(&client.state()?);
+    }
     client.request(request)?;
     loop {
         // Keep the raw JSON, so that the output includes fields that only a newer node sends.
@@ -164,8 +176,10 @@ fn print_events(
         let line = Line::deserialize(&raw).map_err(|error| CommandError::new(error.to_string()))?;
         // Only the node's first line has a timeout.
         client.disable_timeout()?;
+        end.latest = end.latest.max(line.event.as_ref().map(|event| event.time));
+        end.latest = end.latest.max(line.note.as_ref().map(|note| note.time));
         if let Some(why) = line.ended {
-            *reason_code = line.what;
+            end.reason_code = line.what;
             return Err(CommandError::new(why));
         }
         let released = line.released.is_some();

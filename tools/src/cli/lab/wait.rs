@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
@@ -148,16 +148,19 @@ fn wait_on_each(
         return Err(CommandError::new("there is no running node on which to check the condition"));
     }
     let (waiting, sockets) = (wait.clone(), lab_dir.clone());
-    let (start, progress) = (Instant::now(), Arc::new(Mutex::new(Progress::on_terminal())));
+    let progress = Arc::new(Mutex::new(Progress::on_terminal()));
     // Create all waiters before any of them waits. Otherwise a fast clock could skip time before every node
     // is being watched.
     let clock = open_clock_for_waiting(lab.clock.as_ref());
     let nodes: Vec<_> = nodes.into_iter().map(|node| (node, Waiter::new(clock.as_ref()))).collect();
     let results = parallel_map(nodes, move |(node, waiter)| {
-        let report_progress = &mut |current_state: &str| {
+        let report_progress = &mut |current_state: &str, elapsed| {
             if !waiting.options.json {
-                let text =
-                    format!("{}: {}", node.name, progress_message(current_state, &waiting.condition, start));
+                let text = format!(
+                    "{}: {}",
+                    node.name,
+                    progress_message(current_state, &waiting.condition, elapsed)
+                );
                 progress.lock().update(&text);
             }
         };
@@ -201,7 +204,7 @@ fn poll(
     options: &WaitOptions,
     evaluate: impl Fn() -> Result<Evaluation, CommandError>,
 ) -> Result<(), CommandError> {
-    let (start, mut progress) = (Instant::now(), Progress::on_terminal());
+    let mut progress = Progress::on_terminal();
     let mut waiter = Waiter::new(open_clock_for_waiting(lab.clock.as_ref()).as_ref());
     let mut options = options.clone();
     if lab.clock.is_some() {
@@ -215,7 +218,7 @@ fn poll(
                 break Err(options.timeout_error(&current, condition, &waiter));
             }
             Ok(Err(current)) if !options.json => {
-                progress.update(&progress_message(&current, condition, start))
+                progress.update(&progress_message(&current, condition, waiter.elapsed()))
             }
             Ok(Err(_)) => {}
             Err(error) => break Err(error),

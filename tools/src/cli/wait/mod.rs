@@ -69,8 +69,8 @@ pub(super) struct WaitOptions {
     pub(super) selector: NodeSelector,
 }
 
-pub(super) fn progress_message(current: &str, condition: impl fmt::Display, start: Instant) -> String {
-    format!("{current} (waiting for `{condition}`, {} s elapsed)", start.elapsed().as_secs())
+pub(super) fn progress_message(current: &str, condition: impl fmt::Display, elapsed: Duration) -> String {
+    format!("{current} (waiting for `{condition}`, {} s elapsed)", elapsed.as_secs())
 }
 
 impl WaitOptions {
@@ -120,7 +120,7 @@ pub(super) fn json_result(
         Err(error) => (error.message.clone(), None),
     };
     make!(Waited {
-        after_ms: (waiter.now() - waiter.started()).as_millis() as u64,
+        after_ms: waiter.elapsed().as_millis() as u64,
         condition: condition.to_string(),
         event,
         holds: result.is_ok(),
@@ -130,10 +130,10 @@ pub(super) fn json_result(
 
 impl Wait {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let (start, mut progress) = (Instant::now(), Progress::on_terminal());
-        let (waited, result) = self.wait_for_result(Waiter::new(None), &mut |current| {
+        let mut progress = Progress::on_terminal();
+        let (waited, result) = self.wait_for_result(Waiter::new(None), &mut |current, elapsed| {
             if !self.options.json {
-                progress.update(&progress_message(current, &self.condition, start));
+                progress.update(&progress_message(current, &self.condition, elapsed));
             }
         });
         drop(progress);
@@ -145,11 +145,11 @@ impl Wait {
 
     /// Waits for the condition. Returns the outcome in two forms: as the object that `--json` prints, and as
     /// a `Result` whose `Ok` value is an optional warning. Meanwhile, calls `on_progress` repeatedly with a
-    /// description of the current state.
+    /// description of the current state, and with the time waited on the waiter's clock.
     pub(super) fn wait_for_result(
         &self,
         mut waiter: Waiter,
-        on_progress: &mut dyn FnMut(&str),
+        on_progress: &mut dyn FnMut(&str, Duration),
     ) -> (Waited, Result<Option<String>, CommandError>) {
         let result = self.wait(&mut waiter, on_progress);
         (json_result(&waiter, &self.condition, &result), result.map(|satisfied| satisfied.warning))
@@ -158,7 +158,7 @@ impl Wait {
     fn wait(
         &self,
         waiter: &mut Waiter,
-        on_progress: &mut dyn FnMut(&str),
+        on_progress: &mut dyn FnMut(&str, Duration),
     ) -> Result<Satisfied, CommandError> {
         let (mut watcher, mut next_poll) = (self.connect(waiter, on_progress)?, Instant::now());
         let mut options = self.options.clone();
@@ -199,7 +199,7 @@ impl Wait {
                         return Err(options.timeout_error(&current, &self.condition, waiter));
                     }
                     Err(current) => {
-                        on_progress(&current);
+                        on_progress(&current, waiter.elapsed());
                         // On a fast clock, pause so that time can be skipped. In real time, block on the
                         // socket instead, so that events are acknowledged immediately.
                         match waiter.clock() {
@@ -212,7 +212,11 @@ impl Wait {
         }
     }
 
-    fn connect(&self, waiter: &Waiter, on_progress: &mut dyn FnMut(&str)) -> Result<Watcher, CommandError> {
+    fn connect(
+        &self,
+        waiter: &Waiter,
+        on_progress: &mut dyn FnMut(&str, Duration),
+    ) -> Result<Watcher, CommandError> {
         let selector = &self.options.selector;
         loop {
             let error = match selector.connect() {
@@ -229,7 +233,7 @@ impl Wait {
             if remaining.is_zero() {
                 return Err(self.options.timeout_error(&error.message, &self.condition, waiter));
             }
-            on_progress(&error.message);
+            on_progress(&error.message, waiter.elapsed());
             std::thread::sleep(remaining.min(POLL_INTERVAL));
         }
     }

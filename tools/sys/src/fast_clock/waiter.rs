@@ -45,7 +45,7 @@ impl Waiter {
 
     /// Moves a waiter from real time to a fast clock. The time that it has already waited still counts.
     pub fn switch_to(&mut self, clock: &FastClock) {
-        let waited = self.now() - self.started;
+        let waited = self.elapsed();
         *self = Self::new(Some(clock));
         self.started -= waited;
     }
@@ -53,6 +53,11 @@ impl Waiter {
     /// When this waiter was created, on its clock.
     pub fn started(&self) -> Instant {
         self.started
+    }
+
+    /// The time since [`started`](Self::started), on this waiter's clock.
+    pub fn elapsed(&self) -> Duration {
+        self.now() - self.started
     }
 
     /// The fast clock, if there is one.
