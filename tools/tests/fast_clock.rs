@@ -1,6 +1,8 @@
 //! Tests of `--fast` and of the library's fast clock. The scenarios would take minutes in real time, so each
 //! test checks that time was skipped. No test has a limit on its real duration.
 
+mod interference;
+
 use std::error::Error;
 use std::fs;
 use std::io::Read;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::lab::Lab;
-use uo2cb::protocol::{LabNodeState, Waited};
+use uo2cb::protocol::{LabNodeState, Started, Waited};
 use uo2cb::{FastClock, FenceAction, Node};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::port::reserve;
@@ -94,6 +96,21 @@ fn a_delayed_kill_skips_only_while_its_client_waits() {
 }
 
 #[test]
+fn watch_and_hold_end_on_the_lab_clock() {
+    let Some(labs) = start_lab(User::Current) else { return };
+    for command in ["watch", "hold R"] {
+        let mut subscriber = labs.subscribe(&format!("{command} --json --mount lab/n1"));
+        labs.ok("lab sleep 100s");
+        let before = lab_time(&labs);
+
+        subscriber.signal(libc::SIGTERM);
+        assert_eq!(subscriber.wait_for_exit(), Some(0));
+        let end = subscriber.messages().pop().unwrap().time.unwrap();
+        assert!(end >= Duration::from_secs_f64(before - 0.01).into(), "{command}: {end}");
+    }
+}
+
+#[test]
 fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
     let Some(env) = env_with_disk().filter(|_| can_unshare(User::Current)) else { return };
     let mut sandbox = env.command("run --device disk -- sh -c");
@@ -129,7 +146,7 @@ fn transient_faults_fence_no_node() {
 
 /// A connection stays silent after a partition until TCP retransmits, so a partition that heals before the
 /// quorum decision can still fence a node. The expected states are those that `tests/benches/cut-sweep` finds in
-/// real time. Each length is at least 3 s from a length with another outcome.
+/// real time.
 #[test]
 fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
     for (options, cut, seconds, expected) in [
@@ -297,7 +314,8 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
 fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
     let Some(env) = env_with_disk() else { return };
     env.ok(&format!("mount config --fast --nodes n1=127.0.0.1:{} --local n1", reserve()));
-    env.ok("start R disk");
+    let started: Started = env.json("start R disk --json");
+    assert!(started.after_ms >= env.status().clock.unwrap().skipped_ms.min(2000), "{started:?}");
     let clock = env.status().clock.unwrap();
     assert!(clock.skipped_ms > 0, "{clock:?}");
     env.ok("umount config");

@@ -146,6 +146,49 @@ fn a_file_is_shared_and_the_slot_of_a_killed_process_is_ignored() {
     assert_skips(&one);
 }
 
+/// Version 0.4.0 writes these bytes, and accepts only a file of this length.
+#[test]
+fn the_file_format_is_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("clock");
+    let mut content =
+        [&b"uo2cb clock 1\n\0\0"[..], &7_u64.to_ne_bytes(), &nanos(HOUR).to_ne_bytes()].concat();
+    content.resize(3_146_880, 0);
+    std::fs::write(&path, content).unwrap();
+    assert_eq!(FastClock::open(&path).unwrap().skipped(), HOUR);
+}
+
+#[test]
+fn a_copy_inherits_only_the_offset() {
+    let dir = tempfile::tempdir().unwrap();
+    let original = FastClock::open(dir.path().join("clock")).unwrap();
+    original.sleep(Duration::from_secs(100));
+    original.supervise(1, Some(1), false);
+    original.set_partitioned(1, 2, true);
+
+    std::fs::copy(dir.path().join("clock"), dir.path().join("copy")).unwrap();
+    let copy = FastClock::open(dir.path().join("copy")).unwrap();
+    assert_ne!(copy.id(), original.id());
+    assert_eq!(copy.skipped(), original.skipped());
+    assert!(!copy.is_supervised(1) && !copy.is_partitioned(1, 2));
+}
+
+#[test]
+fn restoring_an_earlier_copy_does_not_turn_the_clock_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("clock");
+    let clock = FastClock::open(&path).unwrap();
+    let earlier = std::fs::read(&path).unwrap();
+    clock.sleep(Duration::from_secs(100));
+    let skipped = clock.skipped();
+
+    std::fs::write(&path, earlier).unwrap();
+    let late_user = FastClock::open(&path).unwrap();
+    assert_eq!(clock.skipped(), skipped);
+    assert!(clock.damage().is_some() && late_user.damage().is_some());
+    assert!(!skips(&clock) && !skips(&late_user));
+}
+
 #[test]
 fn other_files_are_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
