@@ -163,7 +163,7 @@ impl Invalidator {
         }
     }
 
-    pub(crate) fn invalidate_inode(&self, ino: u64) {
+    fn invalidate_inode(&self, ino: u64) {
         // This fails if the kernel has forgotten the inode or the mount is gone. In both cases nothing is
         // cached.
         let _ = self.notifier.inval_inode(INodeNo(ino), -1, 0);

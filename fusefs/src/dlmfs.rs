@@ -23,6 +23,7 @@ use rustix::fs::{CWD, OFlags};
 use uo2cb_sys::statx;
 
 use crate::mount::{MountSpec, syscall};
+use crate::read_reply::ReadReply;
 use crate::type_conversion::{default_attr, read_slice};
 
 const MOUNT_SPEC: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
@@ -321,15 +322,16 @@ impl Filesystem for Dlmfs {
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: FileHandle,
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let Some(reply) = ReadReply::accept(request, MOUNT_SPEC.subtype, ino, owner, reply) else { return };
         match self.0.lock().get(ino) {
             Ok(lock) => reply.data(read_slice(&lock.lvb, offset, size)),
             Err(errno) => reply.error(errno),

@@ -5,17 +5,18 @@ mod ops;
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use fuser::{Errno, Generation, INodeNo, ReplyEmpty, ReplyEntry, Request};
 use uo2cb_core::tree::{Answer, Attr, Forbidden, Object, Op, Tree};
 use uo2cb_core::{Refusal, View};
 
-use crate::cache_invalidation::{Invalidator, KnownInodes, time_to_live};
+use crate::cache_invalidation::{KnownInodes, time_to_live};
 use crate::inode;
 use crate::open_handles::Handles;
+use crate::read_reply::NOMINAL_SIZE;
 use crate::service_trait::{Respond, Responder, Service};
 use crate::symlink_target::TargetResolver;
 use crate::type_conversion::{self, caller, errno};
@@ -118,9 +119,9 @@ impl<F: FnOnce(&MountState, Result<Answer, Refusal>) + Send + 'static> Responder
 /// The state of a mount that is needed to send replies. It is shared, because some replies are sent after the
 /// request handler has returned.
 pub(crate) struct MountState {
+    view: View,
     pub(crate) handles: Handles,
     pub(crate) known: Arc<KnownInodes>,
-    pub(crate) invalidator: OnceLock<Arc<Invalidator>>,
     pub(crate) ttl: Duration,
     /// The number of FUSE requests so far.
     pub(crate) requests: AtomicU64,
@@ -129,9 +130,9 @@ pub(crate) struct MountState {
 impl MountState {
     pub(crate) fn new(view: View) -> Self {
         Self {
+            view,
             handles: Handles::default(),
             known: Arc::default(),
-            invalidator: OnceLock::new(),
             ttl: time_to_live(view),
             requests: AtomicU64::new(0),
         }
@@ -141,18 +142,12 @@ impl MountState {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns how long the kernel may cache a file's attributes. The time is zero while a size set by
-    /// ftruncate(2) overrides the file's normal size.
-    pub(crate) fn ttl_of(&self, ino: u64) -> Duration {
-        if self.handles.size(ino).is_some() { Duration::ZERO } else { self.ttl }
-    }
-
-    /// Converts attributes for the kernel. While the file is open, a size set by ftruncate(2) overrides the
-    /// normal size.
+    /// Converts attributes for the kernel. A debugfs file can exceed a page, so while it is open, its size is
+    /// the length of its text.
     pub(crate) fn file_attr(&self, attr: &Attr) -> fuser::FileAttr {
         let mut file = type_conversion::attr(attr);
-        if file.kind == fuser::FileType::RegularFile {
-            file.size = self.handles.size(file.ino.0).unwrap_or(file.size);
+        if self.view == View::Debugfs && file.kind == fuser::FileType::RegularFile {
+            file.size = self.handles.size(file.ino.0).unwrap_or(NOMINAL_SIZE);
         }
         file
     }

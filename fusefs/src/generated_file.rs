@@ -8,16 +8,17 @@ use std::time::Duration;
 use std::{io, thread};
 
 use fuser::{
-    Errno, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, LockOwner, OpenFlags, ReplyAttr, ReplyData,
-    ReplyEmpty, ReplyOpen, Request, Session, SessionACL,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, LockOwner, OpenFlags, ReplyAttr,
+    ReplyData, ReplyEmpty, ReplyOpen, Request, Session, SessionACL,
 };
 use parking_lot::Mutex;
 
 use crate::mount::{MountSpec, syscall};
+use crate::read_reply::{NOMINAL_SIZE, ReadReply, size_of_text};
 use crate::type_conversion::{default_attr, read_slice};
 
-/// The attributes never change.
-const TTL: Duration = Duration::from_secs(3600);
+/// The size changes with each open, so the kernel must not cache it.
+const TTL: Duration = Duration::ZERO;
 
 /// The names in the mount table. They differ from those of the configfs, sysfs and debugfs mounts, so that
 /// this mount is not mistaken for one of those.
@@ -50,12 +51,15 @@ struct GeneratedFile {
 
 impl Filesystem for GeneratedFile {
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        reply.attr(&TTL, &default_attr(ino, FileType::RegularFile, 0o444));
+        // Programs such as tail(1) seek relative to the size, so it must cover the text that they have open.
+        let size = self.open.lock().values().map(|text| size_of_text(text)).max().unwrap_or(NOMINAL_SIZE);
+        reply.attr(&TTL, &FileAttr { size, ..default_attr(ino, FileType::RegularFile, 0o444) });
     }
 
     fn open(&self, request: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         let handle = self.next.fetch_add(1, Ordering::Relaxed);
-        self.open.lock().insert(handle, (self.generate)(request.pid()).into());
+        let text = (self.generate)(request.pid());
+        self.open.lock().insert(handle, text.into());
         // The file size is not known in advance. With direct I/O, the kernel ignores the size and trusts the
         // length that each read returns.
         reply.opened(FileHandle(handle), FopenFlags::FOPEN_DIRECT_IO);
@@ -63,15 +67,16 @@ impl Filesystem for GeneratedFile {
 
     fn read(
         &self,
-        _: &Request,
-        _: INodeNo,
+        request: &Request,
+        ino: INodeNo,
         handle: FileHandle,
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let Some(reply) = ReadReply::accept(request, MOUNT_SPEC.subtype, ino, owner, reply) else { return };
         let text = self.open.lock().get(&handle.0).cloned();
         match text {
             Some(text) => reply.data(read_slice(&text, offset, size)),

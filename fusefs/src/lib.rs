@@ -18,6 +18,7 @@ mod id_hash_map;
 mod inode;
 mod mount;
 mod open_handles;
+mod read_reply;
 mod readdir;
 #[doc(hidden)]
 pub mod resolve;

@@ -43,7 +43,7 @@ pub struct Mounted {
     id: Id,
     device: Device,
     view: View,
-    invalidator: Arc<Invalidator>,
+    invalidator: Invalidator,
     state: Arc<MountState>,
     /// Set once the FUSE connection has closed. From then on, the mount ID and device number may be reused.
     disconnected: Arc<AtomicBool>,
@@ -192,16 +192,14 @@ pub fn mount_and_notify(
         let (state, targets) = (filesystem.state.clone(), filesystem.targets.clone());
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let session = Session::from_fd(filesystem, fuse, acl, fuser::Config::default())?;
-        let invalidator = Arc::new(Invalidator::start(state.known.clone(), session.notifier(), &*service)?);
+        let invalidator = Invalidator::start(state.known.clone(), session.notifier(), &*service)?;
         // Until the serving thread starts, no step below may send a request to the mount.
-        //
-        // Both `set` calls succeed, because their cells are new.
-        let _ = state.invalidator.set(invalidator.clone());
         let mount_id = MountId::of(&mount.point)?;
         if mount_id.dev() != (mount.device.major, mount.device.minor) {
             let point = mount.point.display();
             return Err(io::Error::other(format!("{point} no longer resolves to the new mount")));
         }
+        // This succeeds, because the cell is new.
         let _ = targets.resolver.set(Resolver::new(mount_id)?);
         let disconnected = Arc::new(AtomicBool::new(false));
         let done = disconnected.clone();

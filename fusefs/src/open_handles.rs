@@ -1,10 +1,11 @@
 //! The per-handle state of open files and directories.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
 use crate::id_hash_map::IdMap;
+use crate::read_reply::size_of_text;
 use crate::readdir::DirCursor;
 use crate::type_conversion::read_slice;
 
@@ -20,22 +21,15 @@ struct OpenFile {
 #[derive(Default)]
 struct Table {
     next: u64,
-    /// Keyed by inode number and handle, so that a range query shows whether an inode is open.
+    /// Keyed by inode number and handle, so that a range query finds the handles of an inode.
     files: BTreeMap<(u64, u64), OpenFile>,
     /// The most recently opened file, which is not in `files`. Nearly every file is closed before the next
     /// one is opened, so this usually saves an insertion into the map.
     latest: Option<((u64, u64), OpenFile)>,
     directories: IdMap<u64, DirCursor>,
-    /// Sizes set by ftruncate(2). As in configfs, stat(2) reports them as long as the inode is open.
-    sizes: HashMap<u64, u64>,
 }
 
 impl Table {
-    fn is_open(&self, ino: u64) -> bool {
-        self.latest.as_ref().is_some_and(|((latest, _), _)| *latest == ino)
-            || self.files.range((ino, 0)..=(ino, u64::MAX)).next().is_some()
-    }
-
     fn file(&mut self, ino: u64, handle: u64) -> Option<&mut OpenFile> {
         match &mut self.latest {
             Some((latest, open)) if *latest == (ino, handle) => Some(open),
@@ -83,26 +77,19 @@ impl Handles {
         }
     }
 
-    /// Closes a file handle. Returns true if the caller must invalidate the size that the kernel has cached.
-    /// That is the case if ftruncate(2) set the size and this was the inode's last handle.
-    pub(crate) fn close_file(&self, ino: u64, handle: u64) -> bool {
+    pub(crate) fn close_file(&self, ino: u64, handle: u64) {
         let mut table = self.0.lock();
         if table.latest.take_if(|(latest, _)| *latest == (ino, handle)).is_none() {
             table.files.remove(&(ino, handle));
         }
-        !table.sizes.is_empty() && !table.is_open(ino) && table.sizes.remove(&ino).is_some()
     }
 
-    pub(crate) fn set_size(&self, ino: u64, size: u64) {
-        let mut table = self.0.lock();
-        if table.is_open(ino) {
-            table.sizes.insert(ino, size);
-        }
-    }
-
+    /// Returns the size of the longest text that a handle of this inode has cached.
     pub(crate) fn size(&self, ino: u64) -> Option<u64> {
         let table = self.0.lock();
-        if table.sizes.is_empty() { None } else { table.sizes.get(&ino).copied() }
+        let latest = table.latest.iter().filter(|(key, _)| key.0 == ino).map(|(_, file)| file);
+        let earlier = table.files.range((ino, 0)..=(ino, u64::MAX)).map(|(_, file)| file);
+        latest.chain(earlier).filter_map(|file| file.page.as_deref()).map(size_of_text).max()
     }
 
     pub(crate) fn open_directory(&self, noatime: bool) -> u64 {
@@ -130,19 +117,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_size_lasts_until_the_last_close() {
+    fn size_covers_every_open_text_and_is_never_zero() {
         let handles = Handles::default();
-        handles.set_size(1, 7);
-        assert_eq!(handles.size(1), None, "no handle is open");
-        let (first, second, other) =
-            (handles.open_file(1, None), handles.open_file(1, None), handles.open_file(2, None));
-        handles.set_size(1, 7);
-        assert!(!handles.close_file(1, first));
-        assert!(!handles.close_file(2, other));
+        let long = handles.open_file(1, Some(vec![b'x'; 7]));
+        handles.open_file(2, Some(vec![b'x'; 9]));
+        let empty = handles.open_file(1, Some(Vec::new()));
         assert_eq!(handles.size(1), Some(7));
-        assert!(handles.close_file(1, second), "the last close discards the size");
+        handles.close_file(1, long);
+        assert_eq!(handles.size(1), Some(1));
+        handles.close_file(1, empty);
         assert_eq!(handles.size(1), None);
-        assert!(!handles.close_file(1, second), "the size is discarded only once");
     }
 
     #[test]

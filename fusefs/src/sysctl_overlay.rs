@@ -24,6 +24,7 @@ use rustix::thread::{UnshareFlags, unshare_unsafe};
 use uo2cb_sys::statx;
 
 use crate::mount::{MountSpec, syscall};
+use crate::read_reply::{NOMINAL_SIZE, ReadReply};
 use crate::type_conversion::{default_attr, read_slice};
 
 const TTL: Duration = Duration::from_secs(1);
@@ -224,7 +225,10 @@ impl OverlayFilesystem {
         match found {
             Some(Ok(found)) => {
                 let kind = kind(rustix::fs::FileType::from_raw_mode(found.st_mode)).ok_or(Errno::ENOENT)?;
-                let size = found.st_size.unsigned_abs();
+                let size = match found.st_size {
+                    0 if kind == FileType::RegularFile => NOMINAL_SIZE,
+                    size => size.unsigned_abs(),
+                };
                 Ok(FileAttr { size, ..default_attr(ino, kind, (found.st_mode & 0o7777) as u16) })
             }
             Some(Err(other)) if other != rustix::io::Errno::NOENT => Err(errno(other)),
@@ -233,7 +237,9 @@ impl OverlayFilesystem {
                 Ok(default_attr(ino, FileType::Directory, 0o755))
             }
             _ => match self.overlay.texts.lock().keys().find(|known| known.starts_with(path)) {
-                Some(known) if known == path => Ok(default_attr(ino, FileType::RegularFile, 0o644)),
+                Some(known) if known == path => {
+                    Ok(FileAttr { size: NOMINAL_SIZE, ..default_attr(ino, FileType::RegularFile, 0o644) })
+                }
                 Some(_) => Ok(default_attr(ino, FileType::Directory, 0o755)),
                 None => Err(Errno::ENOENT),
             },
@@ -530,15 +536,16 @@ impl Filesystem for OverlayFilesystem {
 
     fn read(
         &self,
-        _: &Request,
-        _: INodeNo,
+        request: &Request,
+        ino: INodeNo,
         handle: FileHandle,
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let Some(reply) = ReadReply::accept(request, MOUNT_SPEC.subtype, ino, owner, reply) else { return };
         match self.get_handle(handle).as_deref() {
             Ok(OpenFile::Text(text)) => reply.data(read_slice(text, offset, size)),
             Ok(OpenFile::Kernel(file) | OpenFile::Passthrough(file)) => {
@@ -561,10 +568,12 @@ impl Filesystem for OverlayFilesystem {
         offset: u64,
         data: &[u8],
         _: WriteFlags,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        // FUSE passes the nominal size as the offset of an appending write. The kernel's files ignore `O_APPEND`.
+        let offset = if flags.0 & libc::O_APPEND == 0 { offset } else { 0 };
         match self.get_handle(handle).and_then(|open| self.write_file(ino, &open, offset, data)) {
             Ok(length) => reply.written(length as u32),
             Err(errno) => reply.error(errno),

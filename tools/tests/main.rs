@@ -26,6 +26,7 @@ mod node_api;
 mod ocf;
 mod ocf_pacemaker;
 mod package;
+mod read_calls;
 mod region_start;
 mod run;
 mod self_fencing;

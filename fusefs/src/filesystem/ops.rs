@@ -15,15 +15,17 @@ use uo2cb_core::tree::{Answer, Forbidden, NoTarget, Object, Op, Tree};
 use uo2cb_core::{Refusal, View};
 
 use super::{MountState, TreeFilesystem, errno_or_eio, is_access_due, reply_entry};
-use crate::inode;
+use crate::read_reply::ReadReply;
 use crate::symlink_target::Resolved;
 use crate::type_conversion::{self, caller, errno, read_slice};
+use crate::{SUBTYPE, inode};
 
 impl Filesystem for TreeFilesystem {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         // `FUSE_ATOMIC_O_TRUNC` is left off on purpose. It makes the kernel treat a file opened with
-        // `O_TRUNC` as empty, so every write would extend the file. An extending write blocks all other
-        // writes to the file.
+        // `O_TRUNC` as empty, so splice(2) would read nothing and every write would extend the file. An
+        // extending write blocks all other writes to the file. For the same reasons, truncation never changes
+        // a file's size.
         //
         // Enabling `FUSE_PARALLEL_DIROPS` fails on old kernels. Ignore that error, because those kernels
         // merely serialize the operations on one directory.
@@ -61,7 +63,7 @@ impl Filesystem for TreeFilesystem {
                 _ => Err(refusal),
             });
             match attr {
-                Ok(attr) => reply.attr(&state.ttl_of(ino.0), &state.file_attr(&attr)),
+                Ok(attr) => reply.attr(&state.ttl, &state.file_attr(&attr)),
                 Err(refusal) => reply.error(errno(refusal)),
             }
         });
@@ -86,39 +88,26 @@ impl Filesystem for TreeFilesystem {
         reply: ReplyAttr,
     ) {
         let change = type_conversion::set_attr(mode, uid, gid, size, atime, mtime);
-        // Truncating a sysfs file does not change its size.
-        let size = size.filter(|_| self.view != View::Sysfs);
         // Handles an object that has been removed but is still open. The tree does not change, and no further
         // checks apply.
-        let removed = move |state: &MountState| {
-            let attr = state.known.change_removed(ino.0, change)?;
-            if let Some(size) = size {
-                state.handles.set_size(ino.0, size);
-            }
-            Some(attr)
-        };
+        let removed = move |state: &MountState| state.known.change_removed(ino.0, change);
         let size_is_valid = size.is_none_or(|size| size <= Tree::SIZE_MAX);
         if size_is_valid && !self.read_tree(|tree| tree.attr(inode::object(ino.0)).is_ok()) {
             if let Some(attr) = removed(&self.state) {
                 self.state.count_request();
-                return reply.attr(&self.state.ttl_of(ino.0), &self.state.file_attr(&attr));
+                return reply.attr(&self.state.ttl, &self.state.file_attr(&attr));
             }
         }
         self.call(request, Op::SetAttr(inode::object(ino.0), change), move |state, result| {
             match result {
                 Ok(Answer::Attr(attr)) => {
                     state.known.changed(&attr);
-                    // The kernel blocks all other writes to a file while one write extends the file. So if
-                    // writes to this attribute can wait, hide the truncated size from the kernel.
-                    if let Some(size) = size.filter(|_| !attr.waits) {
-                        state.handles.set_size(ino.0, size);
-                    }
-                    reply.attr(&state.ttl_of(ino.0), &state.file_attr(&attr));
+                    reply.attr(&state.ttl, &state.file_attr(&attr));
                 }
                 Ok(_) => reply.error(Errno::EIO),
                 // The object may have been removed since the check above.
                 Err(refusal) => match (refusal == Refusal::Gone).then(|| removed(state)).flatten() {
-                    Some(attr) => reply.attr(&state.ttl_of(ino.0), &state.file_attr(&attr)),
+                    Some(attr) => reply.attr(&state.ttl, &state.file_attr(&attr)),
                     None => reply.error(errno(refusal)),
                 },
             }
@@ -273,9 +262,10 @@ impl Filesystem for TreeFilesystem {
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let Some(reply) = ReadReply::accept(request, SUBTYPE, ino, owner, reply) else { return };
         // sysfs regenerates the text for every read that does not continue where the previous read ended.
         if let Some(part) = self.state.handles.read(ino.0, handle.0, offset, size, self.view == View::Sysfs) {
             self.state.count_request();
@@ -291,7 +281,7 @@ impl Filesystem for TreeFilesystem {
         let Object::Attribute(item, attribute) = inode::object(ino.0) else {
             return reply.error(Errno::EISDIR);
         };
-        let reply_with_text = move |state: &MountState, text: Vec<u8>, reply: ReplyData| {
+        let reply_with_text = move |state: &MountState, text: Vec<u8>, reply: ReadReply| {
             let part = read_slice(&text, offset, size);
             let end = offset + part.len() as u64;
             reply.data(part);
@@ -365,11 +355,7 @@ impl Filesystem for TreeFilesystem {
         reply: ReplyEmpty,
     ) {
         self.state.count_request();
-        if self.state.handles.close_file(ino.0, handle.0) {
-            if let Some(invalidator) = self.state.invalidator.get() {
-                invalidator.invalidate_inode(ino.0);
-            }
-        }
+        self.state.handles.close_file(ino.0, handle.0);
         reply.ok();
     }
 
