@@ -16,7 +16,7 @@ use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
     KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr,
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyPoll, ReplyWrite,
-    Request, Session, SessionACL, TimeOrNow, WriteFlags,
+    ReplyXattr, Request, Session, SessionACL, TimeOrNow, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
@@ -131,6 +131,7 @@ impl Inodes {
         parent.attr.nlink += u32::from(is_domain);
         let inherits_group = u32::from(parent.attr.perm) & libc::S_ISGID != 0;
         let gid = if inherits_group { parent.attr.gid } else { caller.gid() };
+        let mode = if inherits_group && is_domain { mode | libc::S_ISGID } else { mode };
         let inode = Inode::new(ino, kind, mode, caller.uid(), gid);
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
@@ -145,7 +146,8 @@ impl Inodes {
             return Err(Errno::ENOTEMPTY);
         }
         let FileAttr { ino, kind, .. } = inode.attr;
-        self.all.remove(&ino);
+        // The inode stays until the kernel forgets it, because a removed domain may still be open.
+        inode.attr.nlink = 0;
         let parent = self.get(dir)?;
         parent.by_name.remove(name);
         parent.by_number.remove(&ino.0);
@@ -198,6 +200,13 @@ impl Filesystem for Dlmfs {
 
     fn lookup(&self, _: &Request, dir: INodeNo, name: &OsStr, reply: ReplyEntry) {
         reply_entry(reply, self.0.lock().find(dir, name).map(|inode| inode.attr));
+    }
+
+    fn forget(&self, _: &Request, ino: INodeNo, _: u64) {
+        let mut inodes = self.0.lock();
+        if inodes.get(ino).is_ok_and(|inode| inode.attr.nlink == 0) {
+            inodes.all.remove(&ino);
+        }
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -361,6 +370,10 @@ impl Filesystem for Dlmfs {
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         reply.error(Errno::EINVAL);
+    }
+
+    fn listxattr(&self, _: &Request, _: INodeNo, size: u32, reply: ReplyXattr) {
+        if size == 0 { reply.size(0) } else { reply.data(&[]) }
     }
 
     /// Never reports an event. A lock becomes readable only when another node requests it, and this dlmfs has

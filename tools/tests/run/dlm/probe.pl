@@ -132,7 +132,14 @@ case 'unlink after the holder was killed', result(unlink 'e/a');
 {
     opendir my $dir, 'e' or die;
     case 'rmdir while the domain is open', result(rmdir 'e'), attributes('e');
+    case 'fstat of the removed domain', attributes($dir);
 }
+chmod 02755, '.';
+case 'domain in a setgid root', result(mkdir 'g'), attributes('g');
+case 'lock in a setgid domain', probe('g/a', O_RDWR | O_CREAT), attributes('g/a');
+unlink 'g/a';
+rmdir 'g';
+chmod 0755, '.';
 
 must_lock("d/many-$_", O_RDWR | O_CREAT) for 1 .. 300;
 opendir my $dir, 'd' or die;
