@@ -146,7 +146,12 @@ pub(crate) fn error_context(
         Refusal::LinkNotToNode => Some(format!("it is a {}", items.kind(target?)?.name)),
         Refusal::NodeLinked => {
             let existing = items.children(item).find(|link| items.target(*link) == target)?;
-            Some(format!("the existing symlink is {}", items.name(existing)?))
+            let mut description = format!("the existing symlink is {}", items.name(existing)?);
+            if is_ln_temporary_name(value) {
+                description += "; `ln -sf` retries this with thousands of temporary names, \
+                                so use `[ -L LINK ] || ln -s TARGET LINK`";
+            }
+            Some(description)
         }
         Refusal::System(errno) if node.is_some() => {
             let Node { address, port, .. } = node?;
@@ -157,6 +162,12 @@ pub(crate) fn error_context(
         Refusal::System(_) if region(item).is_some() => Some("cannot open the device".into()),
         _ => None,
     }
+}
+
+/// Whether this is a name under which GNU ln creates a symlink that is to replace another one. ln takes EEXIST
+/// for a collision of names, and tries 238,328 of them.
+pub(crate) fn is_ln_temporary_name(name: &[u8]) -> bool {
+    name.len() == 8 && name.starts_with(b"Cu") && name.iter().all(u8::is_ascii_alphanumeric)
 }
 
 fn path(items: &Items, item: ItemId) -> String {

@@ -113,7 +113,8 @@ pub mod net;
 pub mod nodeman;
 pub mod ocfs2;
 pub mod quorum;
-mod ratelimit;
+#[doc(hidden)]
+pub mod ratelimit;
 mod state_machines;
 mod status;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::address::Address;
 use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::escape::escape_bytes;
+use crate::failure_details::is_ln_temporary_name;
 use crate::fence::{FenceMethod, FenceReason};
 use crate::ids::{Caller, ConsumerId, RequestId, View};
 use crate::logmask::Subject;
@@ -153,6 +154,12 @@ impl Note {
     /// that can lead to a fence.
     pub fn topic(&self) -> Option<Topic> {
         self.classify().2
+    }
+
+    /// Whether this is one of the many attempts of `ln -sf` to link a node that is already linked.
+    pub fn is_ln_retry(&self) -> bool {
+        let Self::Refused { refusal: Refusal::NodeLinked, path, .. } = self else { return false };
+        path.rsplit(|byte| *byte == b'/').next().is_some_and(is_ln_temporary_name)
     }
 
     fn classify(&self) -> (Subject, Level, Option<Topic>) {

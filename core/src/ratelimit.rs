@@ -1,6 +1,8 @@
-//! Rate limiting for log lines that other nodes can trigger at will, by connecting or by sending o2net
-//! messages. Without a limit, a node could fill the disk or bury the important lines. Each kind of line has
-//! its own limit, and lines beyond the limit are only counted.
+//! Rate limiting for log lines. Without a limit, a peer or a caller could fill the disk or bury the important
+//! lines. Each kind of line has its own limit, and lines beyond the limit are only counted.
+//!
+//! The engine limits the records that other nodes can trigger at will, by connecting or by sending o2net
+//! messages. A driver uses the same [`Limiter`] for the remaining lines of its log.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -19,7 +21,7 @@ use crate::time::Instant;
 /// reconnects at the normal rate stays below this limit.
 const MAX_LINES_PER_WINDOW: u32 = 20;
 /// The length of a counting window. The number of suppressed messages is logged at its end.
-const WINDOW: Duration = Duration::from_secs(10);
+pub const WINDOW: Duration = Duration::from_secs(10);
 
 /// The key by which messages are counted: (cause, node, region name).
 type LineKind = (&'static str, Option<NodeNum>, Option<Name>);
@@ -64,34 +66,38 @@ fn kind(note: &Note) -> Option<LineKind> {
 
 /// The message counts of one kind in the current window.
 #[derive(Debug)]
-struct Count {
+struct Count<T> {
     until: Instant,
     logged: u32,
     suppressed: u64,
-    last: Option<Note>,
+    last: Option<T>,
     /// Whether the previous window had too many messages. If so, all messages in the current window are
     /// suppressed.
     flooding: bool,
 }
 
-impl Count {
+impl<T> Count<T> {
     fn new(now: Instant, flooding: bool) -> Self {
         Self { until: now.after(WINDOW), logged: 0, suppressed: 0, last: None, flooding }
     }
 }
 
-/// Counts and suppresses log lines by kind. Memory use stays small, because each node can trigger only a few
-/// kinds of line.
-#[derive(Debug, Default)]
-pub(crate) struct RateLimiter {
-    counts: BTreeMap<LineKind, Count>,
+/// Counts and suppresses log lines of type `T` by their kind `K`. The number of kinds must be bounded.
+#[derive(Debug)]
+pub struct Limiter<K, T> {
+    counts: BTreeMap<K, Count<T>>,
     next: Option<Instant>,
 }
 
-impl RateLimiter {
-    /// Returns `None` if the record is suppressed. Call [`take_due`](Self::take_due) first.
-    pub(crate) fn filter(&mut self, now: Instant, note: Note) -> Option<Note> {
-        let Some(kind) = kind(&note) else { return Some(note) };
+impl<K, T> Default for Limiter<K, T> {
+    fn default() -> Self {
+        Self { counts: BTreeMap::new(), next: None }
+    }
+}
+
+impl<K: Ord, T> Limiter<K, T> {
+    /// Returns `None` if the line is suppressed. Call [`take_expired`](Self::take_expired) first.
+    pub fn admit(&mut self, now: Instant, kind: K, line: T) -> Option<T> {
         if !self.counts.contains_key(&kind) {
             self.counts.retain(|_, count| count.until > now || count.suppressed > 0);
         }
@@ -101,20 +107,28 @@ impl RateLimiter {
         }
         if !count.flooding && count.logged < MAX_LINES_PER_WINDOW {
             count.logged += 1;
-            return Some(note);
+            return Some(line);
         }
         count.suppressed += 1;
-        count.last = Some(note);
+        count.last = Some(line);
         self.next = Some(self.next.map_or(count.until, |next| next.min(count.until)));
         None
     }
 
-    pub(crate) fn next_timeout(&self) -> Option<Instant> {
+    /// Counts repetitions of the line of this kind that was just suppressed.
+    pub fn add_repeats(&mut self, kind: &K, repeats: u64) {
+        if let Some(count) = self.counts.get_mut(kind) {
+            count.suppressed += repeats;
+        }
+    }
+
+    /// The end of the earliest window in which lines were suppressed.
+    pub fn next_timeout(&self) -> Option<Instant> {
         self.next
     }
 
-    /// Returns a summary of the suppressed messages for each kind whose window has expired.
-    pub(crate) fn take_due(&mut self, now: Instant) -> Vec<Note> {
+    /// For each kind whose window has expired, returns the number of suppressed lines and the last of them.
+    pub fn take_expired(&mut self, now: Instant) -> Vec<(u64, T)> {
         let mut due = Vec::new();
         if self.next.is_none_or(|next| next > now) {
             return due;
@@ -123,10 +137,33 @@ impl RateLimiter {
             let Some(last) = count.last.take() else { continue };
             let suppressed = count.suppressed;
             *count = Count::new(now, suppressed > u64::from(MAX_LINES_PER_WINDOW));
-            due.push(Note::LeftOut { count: suppressed, within: WINDOW, last: Box::new(last) });
+            due.push((suppressed, last));
         }
         self.next = self.counts.values().filter(|count| count.suppressed > 0).map(|count| count.until).min();
         due
+    }
+
+    /// Like [`take_expired`](Self::take_expired), but ends all windows.
+    pub fn take_all(&mut self) -> Vec<(u64, T)> {
+        let counts = core::mem::take(self).counts;
+        counts.into_values().filter_map(|count| Some((count.suppressed, count.last?))).collect()
+    }
+}
+
+/// The engine's limiter. Each node can trigger only a few kinds of line.
+pub(crate) type RateLimiter = Limiter<LineKind, Note>;
+
+impl RateLimiter {
+    /// Returns `None` if the record is suppressed. Call [`take_due`](Self::take_due) first.
+    pub(crate) fn filter(&mut self, now: Instant, note: Note) -> Option<Note> {
+        let Some(kind) = kind(&note) else { return Some(note) };
+        self.admit(now, kind, note)
+    }
+
+    /// Returns a summary of the suppressed messages for each kind whose window has expired.
+    pub(crate) fn take_due(&mut self, now: Instant) -> Vec<Note> {
+        let summary = |(count, last)| Note::LeftOut { count, within: WINDOW, last: Box::new(last) };
+        self.take_expired(now).into_iter().map(summary).collect()
     }
 }
 

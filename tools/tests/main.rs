@@ -20,6 +20,7 @@ mod example_stacks;
 mod fast_clock;
 mod json_reference;
 mod lab;
+mod log_limits;
 mod memory_limits;
 mod mount_points;
 mod node_api;

@@ -60,10 +60,10 @@ fn run_does_not_kill_a_daemon_that_waits_for_the_reader() {
 fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
     let Some(env) = TestEnv::mountable() else { return };
     let (reader, writer) = small_pipe();
-    let mut daemon = Daemon::spawn(env, "", |command| _ = command.stderr(writer));
+    let mut daemon = Daemon::spawn(env, "--trace", |command| _ = command.stderr(writer));
     daemon.wait_until_ready();
     for call in 0..CALLS {
-        fs::create_dir(daemon.env.at(&format!("refused-{call}"))).unwrap_err();
+        fs::metadata(daemon.env.at(&format!("missing-{call}"))).unwrap_err();
     }
     daemon.env.ok("umount config");
     assert!(daemon.wait_for_exit().success());
@@ -72,7 +72,7 @@ fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
         |line: &str| line.split_once(" messages were dropped")?.0.rsplit(' ').next()?.parse::<usize>().ok();
     let dropped: usize = log.lines().filter_map(count).sum();
     // The `+ 1` is the log message `stopping`, which is also dropped.
-    assert_eq!(log.matches("mkdir refused-").count() + dropped, CALLS + 1, "{log}");
+    assert_eq!(log.matches("lookup missing-").count() + dropped, CALLS + 1, "{log}");
     assert!(log.ends_with(" stopped\n"), "{log}");
 }
 

@@ -2,12 +2,13 @@
 //!
 //! Lines are queued for a writer thread, so that a slow disk or terminal never blocks the monitor. If the
 //! queue overflows, lines are dropped and their number is logged. Consecutive identical lines are collapsed
-//! into a repeat count. Each logger of the embedding program has its own queue and thread, so that the
+//! into a repeat count, and similar lines are rate-limited. Each logger of the embedding program has its own queue and thread, so that the
 //! outputs do not delay each other.
 
 mod embedder_sink;
 mod fields;
 mod file;
+mod rate_limit;
 mod recent_errors;
 mod writer;
 
@@ -33,6 +34,7 @@ use uo2cb_sys::fast_clock::{FastClock, unix_now};
 pub(crate) use self::embedder_sink::LogCallback;
 pub(crate) use self::fields::{cause, edge, fields};
 use self::fields::{daemon_event_details, details};
+use self::rate_limit::Limit;
 use self::recent_errors::{RecentErrors, with_caller};
 pub use self::writer::LogFormat;
 use self::writer::{Job, Line, Output, WriterState, format_line, write_lines};
@@ -166,19 +168,18 @@ impl Log {
     pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
-        // Lines that differ only in the caller's PID count as repetitions. A shell loop that retries a call
-        // has a new PID each time.
-        let tag = with_caller(note, |caller| caller.pid = 0).map(|note| note.to_string()).unwrap_or_default();
+        let tag = repetition_tag(note);
         for queue in &queues.all {
             if queue.format == LogFormat::Json {
                 queue.identity.update(own);
             }
-            queue.line(note.level(), &tag, note.to_string(), || details(note));
+            queue.line(note.level(), Limit::of_record(note), &tag, note.to_string(), || details(note));
         }
     }
 
+    /// A trace is not rate-limited, because the user has asked for every call.
     pub(crate) fn traced_call(&self, record: &Note) {
-        self.line(record.level(), &record.to_string(), || details(record));
+        self.line(record.level(), Limit::Exempt, &record.to_string(), || details(record));
     }
 
     /// A human-readable description of the log's destination. For a file, this is its current path.
@@ -203,32 +204,36 @@ impl Log {
         self.recent_errors.all()
     }
 
+    #[track_caller]
     pub(crate) fn info(&self, line: &str) {
-        self.line(Level::Info, line, Details::default);
+        self.line(Level::Info, Limit::by_call_site(), line, Details::default);
     }
 
     /// Logs a daemon event. `about` and `what` become structured fields of the same names.
+    #[track_caller]
     pub(crate) fn event(&self, about: &str, what: &str, line: &str) {
-        self.line(Level::Info, line, || daemon_event_details(about, what));
+        let limit = if about == "daemon" { Limit::Last } else { Limit::by_call_site() };
+        self.line(Level::Info, limit, line, || daemon_event_details(about, what));
     }
 
     /// Logs the reason for a fence that leaves the process running.
     pub(crate) fn fenced(&self, why: &str) {
-        self.line(Level::Warning, why, || daemon_event_details("daemon", "ended"));
+        self.line(Level::Warning, Limit::Last, why, || daemon_event_details("daemon", "ended"));
     }
 
     pub(crate) fn daemon_record(&self, record: &protocol::Note) {
         let details = || make!(Details { about: Some(record.about.clone()), facts: record.facts.clone() });
-        self.line(Level::Info, &record.text, details);
+        self.line(Level::Info, Limit::Exempt, &record.text, details);
     }
 
+    #[track_caller]
     pub(crate) fn warn(&self, line: &str) {
-        self.line(Level::Warning, line, Details::default);
+        self.line(Level::Warning, Limit::by_call_site(), line, Details::default);
     }
 
-    fn line(&self, level: Level, line: &str, details: impl Fn() -> Details) {
+    fn line(&self, level: Level, limit: Limit, line: &str, details: impl Fn() -> Details) {
         if let Some(queues) = &self.queues {
-            queues.all.iter().for_each(|queue| queue.line(level, "", line.to_owned(), &details));
+            queues.all.iter().for_each(|queue| queue.line(level, limit, "", line.to_owned(), &details));
         }
     }
 
@@ -257,6 +262,17 @@ impl Log {
         let why = error.map_or_else(|| "blocked".into(), |error| format!("not writable: {error}"));
         Some(format!("{} log messages were dropped because {} is {why}", unwritten()?, self.location()?))
     }
+}
+
+/// Returns the text by which repetitions of a record are recognized, or an empty string to use the message.
+fn repetition_tag(record: &Note) -> String {
+    if let (Note::Refused { value: Some(target), .. }, true) = (record, record.is_ln_retry()) {
+        return format!("ln -sf {}", escape_bytes(target));
+    }
+
+    // Lines that differ only in the caller's PID count as repetitions. A shell loop that retries a call has a
+    // new PID each time.
+    with_caller(record, |caller| caller.pid = 0).map(|record| record.to_string()).unwrap_or_default()
 }
 
 /// A handle to the log of a node that may have stopped.
@@ -294,7 +310,14 @@ impl Queue {
     /// Queues a line without blocking. If the queue is full, the line is dropped and counted.
     ///
     /// Lines with the same `tag` count as repetitions. If `tag` is empty, the message is compared instead.
-    fn line(&self, level: Level, tag: &str, message: String, details: impl FnOnce() -> Details) {
+    fn line(
+        &self,
+        level: Level,
+        limit: Limit,
+        tag: &str,
+        message: String,
+        details: impl FnOnce() -> Details,
+    ) {
         // If the fast clock has jumped between two identical lines, both are written, so that each keeps its
         // timestamp.
         let skipped = self.state.clock.as_ref().map(FastClock::skipped);
@@ -306,9 +329,10 @@ impl Queue {
             (line.cluster, line.node, line.node_num) = (name(cluster), name(node), num);
             line.details = details();
         }
-        let text = format_line(self.format, self.state.clock.as_ref(), level, line);
+        let text = format_line(self.format, self.state.clock.as_ref(), level, &mut line);
+        let line = Line { key, level, limit, at: self.state.now(), text, fields: Box::new(line) };
         self.state.unwritten.fetch_add(1, Ordering::Relaxed);
-        if self.jobs.try_send(Job::Line(Line { key, level, text })).is_err() {
+        if self.jobs.try_send(Job::Line(line)).is_err() {
             self.state.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -373,13 +397,15 @@ impl fence_exit::FenceHook for Queues {
             if writer != 0 {
                 uo2cb_sys::sched::make_thread_realtime(writer);
             }
-            queue.line(Level::Warning, "", why.to_owned(), || daemon_event_details("daemon", "ended"));
+            queue.line(Level::Warning, Limit::Last, "", why.to_owned(), || {
+                daemon_event_details("daemon", "ended")
+            });
         }
     }
 
     fn report_failure(&self, why: &str) {
         for queue in &self.all {
-            queue.line(Level::Warning, "", why.to_owned(), Details::default);
+            queue.line(Level::Warning, Limit::Last, "", why.to_owned(), Details::default);
         }
     }
 

@@ -84,6 +84,25 @@ fn repeated_lines_are_collapsed_regardless_of_pid() {
     }
 }
 
+/// Each call site has its own limit, and the repetitions of a suppressed line are counted with it.
+#[test]
+fn daemon_warnings_are_limited_by_call_site() {
+    let text = logged(LogFormat::Text, |log| {
+        for number in 0..200 {
+            log.warn(&format!("flood {}", number / 2));
+        }
+        log.warn("another cause");
+        log.event("daemon", "stopped", "stopped");
+    });
+    let count = |marker| {
+        let counts = text.lines().filter_map(|line| line.split_once(marker)?.1.split(' ').next());
+        counts.map(|count| count.parse::<usize>().unwrap()).sum::<usize>()
+    };
+    assert_eq!(text.matches("WARN  flood").count() + count(" repeated ") + count(" suppressed "), 200);
+    assert!(text.lines().count() < 50 && text.contains("WARN  another cause\n"), "{text}");
+    assert!(text.contains("the last was: flood 99\n") && text.ends_with(" stopped\n"), "{text}");
+}
+
 #[test]
 fn json_lines_name_item_value_and_errno() {
     let text = written(LogFormat::Json);
@@ -135,7 +154,9 @@ fn overflowing_log() -> (Log, File, usize) {
     while rustix::io::write(&writer, &[b'\n'; 4096]).is_ok() {}
     let log = Log::open(LogTarget::File(writer.into()), LogFormat::Text, Vec::new(), None).unwrap();
     let lines = QUEUE_CAPACITY + 100;
-    (0..lines).for_each(|number| log.info(&format!("line {number}")));
+    for number in 0..lines {
+        log.line(Level::Info, Limit::Exempt, &format!("line {number}"), Details::default);
+    }
     (log, reader.into(), lines)
 }
 

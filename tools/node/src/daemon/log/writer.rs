@@ -1,26 +1,28 @@
 //! The log writer thread. It starts each message on a new line, even after a partial write, such as on a full
 //! disk.
 //!
-//! Identical lines in quick succession are collapsed into a repeat count. A program that retries a failing
-//! call can therefore neither fill the disk nor bury other lines.
+//! Identical lines in quick succession are collapsed into a repeat count. Lines that differ are
+//! rate-limited by kind. A program that retries a failing call can therefore neither fill the disk nor bury other lines.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use parking_lot::Mutex;
 use serde_json::json;
+use uo2cb_core::ratelimit::{Limiter, WINDOW};
 use uo2cb_core::{Level, escape_control_chars, escape_control_chars_json};
 use uo2cb_protocol::{LogLine, make, utc};
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::file;
+use super::rate_limit::Limit;
 use crate::daemon::failpoint;
 
 /// The format of log lines.
@@ -48,6 +50,8 @@ pub(super) enum Job {
     Line(Line),
     /// The previous line was repeated this many times.
     Count(Level, u64),
+    /// The summary of some suppressed lines is due.
+    Summarize,
     Flush(Sender<()>),
     Reopen(PathBuf),
 }
@@ -83,18 +87,31 @@ pub(super) struct WriterState {
     pub(super) tid: AtomicI32,
 }
 
+impl WriterState {
+    /// The time by which lines are rate-limited. It includes the time that the fast clock has skipped.
+    pub(super) fn now(&self) -> uo2cb_core::Instant {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        let skipped = self.clock.as_ref().map(FastClock::skipped).unwrap_or_default();
+        uo2cb_core::Instant::at(START.elapsed()).after(skipped)
+    }
+}
+
 pub(super) struct Line {
     /// A hash that is the same for repeated lines, regardless of their timestamps.
     pub(super) key: u64,
     pub(super) level: Level,
+    pub(super) limit: Limit,
+    pub(super) at: uo2cb_core::Instant,
     pub(super) text: String,
+    /// What `text` was formatted from. A summary of suppressed lines has the fields of the last one.
+    pub(super) fields: Box<LogLine>,
 }
 
 pub(super) fn format_line(
     format: LogFormat,
     clock: Option<&FastClock>,
     level: Level,
-    mut line: LogLine,
+    line: &mut LogLine,
 ) -> String {
     let now = unix_now(clock);
     let level = match level {
@@ -122,11 +139,12 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             (LineWriter::new(Box::new(current)), Some(file))
         }
     };
-    let mut writer = Writer { out, file, format, state };
+    let mut writer = Writer { out, file, format, state, limiter: Limiter::default(), suppressing: None };
     // The newest line that arrived while `skip_backlog` was set. This line is not dropped, because it says
     // why the process exits.
     let mut newest: Option<String> = None;
-    for job in Deduplicator::new(jobs) {
+    let mut jobs = Deduplicator::new(jobs);
+    while let Some(job) = jobs.next() {
         state.progress.fetch_add(1, Ordering::Relaxed);
         let skips = state.skip_backlog.load(Ordering::Relaxed);
         match job {
@@ -135,14 +153,12 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             Job::Line(line) => {
                 failpoint::hit("log");
                 writer.report_dropped();
-                writer.write(&line.text, 1);
+                writer.write_line(line);
             }
-            Job::Count(level, repeats) => {
-                let message = format!("last message repeated {repeats} times");
-                let line = make!(LogLine { message, repeated: Some(repeats) });
-                writer.write(&format_line(format, state.clock.as_ref(), level, line), repeats);
-            }
+            Job::Count(level, repeats) => writer.write_repeats(level, repeats),
+            Job::Summarize => writer.summarize_expired(state.now()),
             Job::Flush(done) => {
+                writer.summarize_all();
                 writer.report_dropped();
                 newest.take().inspect(|text| writer.write(text, 1));
                 writer.out.flush();
@@ -152,7 +168,9 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
         }
         let deferred_reopen = state.reopen.lock().take();
         deferred_reopen.inspect(|path| writer.reopen(path));
+        jobs.summary_due = writer.limiter.next_timeout().map(|due| Instant::now() + due.since(state.now()));
     }
+    writer.summarize_all();
 }
 
 struct Writer<'a> {
@@ -160,15 +178,76 @@ struct Writer<'a> {
     file: Option<Arc<Mutex<Arc<File>>>>,
     format: LogFormat,
     state: &'a WriterState,
+    limiter: Limiter<u64, Line>,
+    /// The kind of the previous line, if that line was suppressed and its summary is still pending.
+    suppressing: Option<u64>,
 }
 
 impl Writer<'_> {
+    /// Writes a line, unless the rate limit suppresses it.
+    fn write_line(&mut self, line: Line) {
+        self.summarize_expired(line.at);
+        let admitted = match line.limit {
+            Limit::Kind(kind) => {
+                let admitted = self.limiter.admit(line.at, kind, line);
+                self.suppressing = admitted.is_none().then_some(kind);
+                admitted
+            }
+            Limit::Exempt => Some(line),
+            Limit::Last => {
+                self.summarize_all();
+                Some(line)
+            }
+        };
+
+        if let Some(line) = admitted {
+            self.write(&line.text, 1);
+        }
+    }
+
+    fn write_repeats(&mut self, level: Level, repeats: u64) {
+        if let Some(kind) = self.suppressing {
+            return self.limiter.add_repeats(&kind, repeats);
+        }
+
+        let message = format!("last message repeated {repeats} times");
+        let mut line = make!(LogLine { message, repeated: Some(repeats) });
+        self.write(&format_line(self.format, self.state.clock.as_ref(), level, &mut line), repeats);
+    }
+
+    fn summarize_expired(&mut self, now: uo2cb_core::Instant) {
+        let suppressed = self.limiter.take_expired(now);
+        self.write_summaries(suppressed);
+    }
+
+    fn summarize_all(&mut self) {
+        let suppressed = self.limiter.take_all();
+        self.write_summaries(suppressed);
+    }
+
+    fn write_summaries(&mut self, suppressed: Vec<(u64, Line)>) {
+        self.suppressing = None;
+        for (count, Line { level, mut fields, .. }) in suppressed {
+            if self.state.skip_backlog.load(Ordering::Relaxed) {
+                self.count_dropped(count);
+                continue;
+            }
+
+            let within = WINDOW.as_secs();
+            fields.message = format!(
+                "suppressed {count} similar messages in {within} s; the last was: {}",
+                fields.message
+            );
+            self.write(&format_line(self.format, self.state.clock.as_ref(), level, &mut fields), count);
+        }
+    }
+
     fn count_dropped(&self, messages: u64) {
         self.state.dropped.fetch_add(messages, Ordering::Relaxed);
     }
 
     /// Writes a line. `messages` is the number of log messages that the line stands for, which can exceed 1
-    /// for a repeat count.
+    /// for a repeat count or a summary.
     fn write(&mut self, text: &str, messages: u64) {
         if self.out.write(text) {
             self.state.unwritten.fetch_sub(messages, Ordering::Relaxed);
@@ -179,7 +258,7 @@ impl Writer<'_> {
     }
 
     fn warning(&self, message: String) -> String {
-        format_line(self.format, self.state.clock.as_ref(), Level::Warning, make!(LogLine { message }))
+        format_line(self.format, self.state.clock.as_ref(), Level::Warning, &mut make!(LogLine { message }))
     }
 
     fn report_dropped(&mut self) {
@@ -241,12 +320,28 @@ struct Deduplicator<'a> {
     /// The job that ended a run of repetitions. The iterator yields the repeat count first, and then this
     /// job.
     held: Option<Job>,
+    /// When to yield [`Job::Summarize`], if no other job arrives before.
+    summary_due: Option<Instant>,
 }
 
 impl<'a> Deduplicator<'a> {
     fn new(jobs: &'a Receiver<Job>) -> Self {
         let now = Instant::now();
-        Self { jobs, last: None, last_arrival: now, repeats: 0, since: now, held: None }
+        Self { jobs, last: None, last_arrival: now, repeats: 0, since: now, held: None, summary_due: None }
+    }
+
+    /// Waits for the next job. Returns `None` when the channel is closed.
+    fn receive(&mut self) -> Option<Job> {
+        let Some(due) = self.summary_due else { return self.jobs.recv().ok() };
+        match self.jobs.recv_deadline(due) {
+            Ok(job) => Some(job),
+            Err(RecvTimeoutError::Timeout) => {
+                // A repeat count must not follow the summary, because it would seem to refer to it.
+                self.last = None;
+                Some(Job::Summarize)
+            }
+            Err(RecvTimeoutError::Disconnected) => None,
+        }
     }
 
     fn count(&mut self) -> Option<Job> {
@@ -264,7 +359,7 @@ impl Iterator for Deduplicator<'_> {
         }
         loop {
             let job = if self.repeats == 0 {
-                self.jobs.recv().ok()?
+                self.receive()?
             } else {
                 let remaining = MAX_COUNT_DELAY.saturating_sub(self.since.elapsed());
                 match self.jobs.recv_timeout(REPEAT_WINDOW.min(remaining)) {
@@ -287,7 +382,7 @@ impl Iterator for Deduplicator<'_> {
                     }
                     continue;
                 }
-                Job::Line(_) | Job::Flush(_) | Job::Count(..) | Job::Reopen(_) => {}
+                Job::Line(_) | Job::Flush(_) | Job::Count(..) | Job::Summarize | Job::Reopen(_) => {}
             }
             let count = self.count();
             if let Job::Line(line) = &job {
@@ -361,13 +456,16 @@ mod tests {
     use crossbeam_channel::unbounded;
 
     fn line(key: u64) -> Job {
-        Job::Line(Line { key, level: Level::Warning, text: key.to_string() })
+        let at = uo2cb_core::Instant::default();
+        let text = key.to_string();
+        Job::Line(Line { key, level: Level::Warning, limit: Limit::Exempt, at, text, fields: Box::default() })
     }
 
     fn describe(job: Job) -> String {
         match job {
             Job::Line(line) => line.text,
             Job::Count(_, more) => format!("+{more}"),
+            Job::Summarize => "summarize".into(),
             Job::Flush(_) => "flush".into(),
             Job::Reopen(path) => path.display().to_string(),
         }
@@ -402,6 +500,18 @@ mod tests {
         drop(send);
         assert_eq!(counted.next().map(describe).as_deref(), Some("1"));
         assert!(counted.next().is_none());
+    }
+
+    #[test]
+    fn summary_is_requested_while_no_line_arrives() {
+        let (send, jobs) = unbounded();
+        let mut counted = Deduplicator::new(&jobs);
+        send.send(line(1)).unwrap();
+        assert_eq!(counted.next().map(describe).as_deref(), Some("1"));
+        counted.summary_due = Some(Instant::now());
+        assert_eq!(counted.next().map(describe).as_deref(), Some("summarize"));
+        send.send(line(1)).unwrap();
+        assert_eq!(counted.next().map(describe).as_deref(), Some("1"));
     }
 
     /// A fake disk with its free space in bytes and the text written so far.

@@ -1,0 +1,63 @@
+//! A caller that repeats a call cannot fill the log, and does not displace membership events.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
+
+use crate::common::TestEnv;
+
+const CALLS: usize = 300;
+
+/// Returns the JSON log of a node on which `calls` has run.
+fn log_of(calls: impl FnOnce(&TestEnv)) -> Option<String> {
+    let env = TestEnv::mountable()?;
+    env.ok("mount config --heartbeat-mode user --log log --log-format json");
+    env.create_cluster();
+    calls(&env);
+    env.ok("umount config");
+    Some(env.read("log"))
+}
+
+#[test]
+fn retries_of_ln_are_explained_once() {
+    let log = log_of(|env| {
+        env.link("n2");
+        for attempt in 0..CALLS {
+            let temporary = env.at(&format!("cluster/c/heartbeat/R/Cu{attempt:06}"));
+            let error = symlink(env.at("cluster/c/node/n2"), temporary).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::AlreadyExists);
+        }
+    });
+    let Some(log) = log else { return };
+
+    // The line is written again only if this test was stalled between two attempts.
+    let explained = log.lines().filter(|line| line.contains("`ln -sf` retries")).count();
+    assert!((1..5).contains(&explained) && log.lines().count() < 20, "{log}");
+}
+
+#[test]
+fn varying_calls_are_limited_and_no_event_is_lost() {
+    let log = log_of(|env| {
+        for call in 0..CALLS {
+            fs::create_dir(env.at(&format!("refused-{call}"))).unwrap_err();
+            fs::write(env.at("cluster/c/fence_method"), ["panic\n", "reset\n"][call % 2]).unwrap();
+            env.link("n2");
+            env.unlink("n2");
+        }
+        fs::write(env.at("cluster/c/idle_timeout_ms"), "another-cause").unwrap_err();
+        assert!(env.ok("status").contains(&format!("refused-{}", CALLS - 1)));
+    });
+    let Some(log) = log else { return };
+
+    let count = |part: &str| log.lines().filter(|line| line.contains(part)).count();
+    assert_eq!(count(r#""about":"node""#), 2 * CALLS, "{log}");
+    assert!(log.contains("another-cause"), "{log}");
+    for part in ["mkdir refused-", "Changing fence method"] {
+        let mut total = 0;
+        for line in log.lines().filter(|line| line.contains(part)) {
+            let summary = line.split_once("suppressed ").and_then(|(_, rest)| rest.split(' ').next());
+            total += summary.map_or(1, |count| count.parse::<usize>().unwrap());
+        }
+        assert!(count(part) < CALLS / 3 && total == CALLS, "{part}: {total} in {log}");
+    }
+}
