@@ -1,5 +1,6 @@
 //! The fast path for symlink targets that begin with the path of the mount point.
 
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
@@ -27,6 +28,13 @@ const SYSFS: &str = "sysfs";
 const LOCAL_FS_TYPES: [&str; 10] =
     ["ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "tmpfs", "ramfs", "rootfs", "overlay"];
 
+/// The epoll data of the two descriptors.
+const MOUNT_TABLE: u64 = 0;
+const INOTIFY: u64 = 1;
+
+/// Limits the time spent on inotify events while another process keeps causing them.
+const MAX_EVENTS: usize = 1024;
+
 /// Remembers where the mount point's path leads, as seen from the root directory of this process.
 ///
 /// Only two kinds of event can change the result:
@@ -50,9 +58,11 @@ struct Watch {
     epoll_fd: Option<OwnedFd>,
     /// The mount table.
     _table: Option<OwnedFd>,
-    /// The inotify descriptor that watches the components of the mount point's path, or `None` if there is
-    /// nothing to watch.
+    /// The inotify descriptor that watches the components of the mount point's path, or `None` if there has
+    /// been nothing to watch. It is never replaced, because closing it takes milliseconds.
     renames: Option<OwnedFd>,
+    /// The watch descriptors of the last walk.
+    watches: Vec<i32>,
     state: PathState,
 }
 
@@ -77,12 +87,12 @@ impl MountPathCache {
         let table = rustix::fs::openat(proc, "self/mountinfo", flags, Mode::empty()).ok();
         let epoll_fd = table.as_ref().and_then(|table| {
             let epoll_fd = epoll::create(epoll::CreateFlags::CLOEXEC).ok()?;
-            epoll::add(&epoll_fd, table, EventData::new_u64(0), EventFlags::PRI).ok()?;
+            epoll::add(&epoll_fd, table, EventData::new_u64(MOUNT_TABLE), EventFlags::PRI).ok()?;
             Some(epoll_fd)
         });
         // Without the mount table the path is never cached, which only makes resolution slower.
         let state = if epoll_fd.is_some() { PathState::Unknown } else { PathState::Uncacheable };
-        Self(Mutex::new(Watch { epoll_fd, _table: table, renames: None, state }))
+        Self(Mutex::new(Watch { epoll_fd, _table: table, renames: None, watches: Vec::new(), state }))
     }
 }
 
@@ -92,27 +102,63 @@ impl Watch {
         let Some(epoll_fd) = &self.epoll_fd else {
             return true;
         };
-        let mut events = [epoll::Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }];
+        let mut events = [epoll::Event { flags: EventFlags::empty(), data: EventData::new_u64(0) }; 2];
         let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-        epoll::wait(epoll_fd, &mut events, Some(&now)) != Ok(0)
+        let Ok(ready) = epoll::wait(epoll_fd, &mut events, Some(&now)) else { return true };
+
+        let mut changed = false;
+        for event in &events[..ready] {
+            changed |= event.data.u64() == MOUNT_TABLE || self.has_component_changed();
+        }
+        changed
+    }
+
+    /// Consumes the pending inotify events, and returns whether any may concern a component of the path. A
+    /// watch for attribute changes also reports the entries of the directory, such as a file that was touched.
+    fn has_component_changed(&self) -> bool {
+        let Some(renames) = &self.renames else { return false };
+        let mut buffer = [MaybeUninit::uninit(); 4096];
+        let mut reader = inotify::Reader::new(renames, &mut buffer);
+        let mut changed = false;
+        for _ in 0..MAX_EVENTS {
+            match reader.next() {
+                // Only the events for a directory's entries have a name. An overflow of the queue has none.
+                Ok(event) => changed |= event.file_name().is_none(),
+                Err(errno) => return changed || errno != io::Errno::AGAIN,
+            }
+        }
+        true
     }
 
     /// Resolves the mount point's path again. The result reflects all changes that the kernel has reported so
     /// far.
     fn refresh(&mut self, resolver: &Resolver) {
-        self.renames = None;
-        let mut renames = None;
-        self.state = resolver.walk_and_watch(&mut renames).unwrap_or(PathState::Unknown);
-        let registered = match (&self.epoll_fd, &renames) {
-            (Some(epoll_fd), Some(renames)) => {
-                epoll::add(epoll_fd, renames, EventData::new_u64(0), EventFlags::IN)
-            }
-            _ => Ok(()),
-        };
-        if registered.is_err() {
-            self.state = PathState::Uncacheable;
+        let previous = std::mem::take(&mut self.watches);
+        self.state = resolver.walk_and_watch(self).unwrap_or(PathState::Unknown);
+
+        let Some(renames) = &self.renames else { return };
+        for stale in previous.into_iter().filter(|watch| !self.watches.contains(watch)) {
+            // This fails if the directory has been removed, which also removes the watch.
+            let _ = inotify::remove_watch(renames, stale);
         }
-        self.renames = renames;
+    }
+
+    /// Adds an inotify watch for `events` on `dir`.
+    fn add(&mut self, dir: &OwnedFd, events: WatchFlags) -> io::Result<()> {
+        let renames = match &self.renames {
+            Some(renames) => renames,
+            None => {
+                let epoll_fd = self.epoll_fd.as_ref().ok_or(io::Errno::BADF)?;
+                let renames = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+                epoll::add(epoll_fd, &renames, EventData::new_u64(INOTIFY), EventFlags::IN)?;
+                self.renames.insert(renames)
+            }
+        };
+
+        let path = format!("/proc/thread-self/fd/{}", dir.as_raw_fd());
+        // `MASK_ADD` keeps the events for which the directory is already watched.
+        self.watches.push(inotify::add_watch(renames, path, events | WatchFlags::MASK_ADD)?);
+        Ok(())
     }
 }
 
@@ -190,9 +236,15 @@ impl Resolver {
         self.cached_mount().is_some()
     }
 
+    /// Returns whether the next symlink must walk the mount point's path again.
+    #[cfg(test)]
+    pub(super) fn has_path_changed(&self) -> bool {
+        self.path_cache.0.lock().has_component_changed()
+    }
+
     /// Walks the mount point's path and watches its components. The path is uncacheable if a lookup along it
     /// might send a request to a server. The walk stops before such a lookup.
-    fn walk_and_watch(&self, renames: &mut Option<OwnedFd>) -> io::Result<PathState> {
+    fn walk_and_watch(&self, watch: &mut Watch) -> io::Result<PathState> {
         let table = Mounts::parse(&procfs::read(&self.proc, "self/mountinfo")?);
         let kind = |of: &FileId| table.find(of.mount).map(|mount| mount.kind.as_str()).unwrap_or_default();
         let mut names =
@@ -206,7 +258,7 @@ impl Resolver {
                 return Ok(PathState::Uncacheable);
             }
             searchable =
-                searchable && watch(renames, &dir, WatchFlags::ATTRIB).is_ok() && is_world_searchable(&dir);
+                searchable && watch.add(&dir, WatchFlags::ATTRIB).is_ok() && is_world_searchable(&dir);
             let next = statx::open(&dir, name, OFlags::NOFOLLOW)?;
             let ident = FileId::of(&next)?;
             if ident.kind != Kind::Directory {
@@ -214,7 +266,7 @@ impl Resolver {
             }
             if !ident.mount_root && !sysfs {
                 let renamed = WatchFlags::MOVE_SELF | WatchFlags::DELETE_SELF;
-                if watch(renames, &next, renamed).is_err() {
+                if watch.add(&next, renamed).is_err() {
                     return Ok(PathState::Uncacheable);
                 }
                 // Look up the component again, because it may have been renamed before the watch was added.
@@ -234,18 +286,6 @@ impl Resolver {
         }
         Ok(PathState::Elsewhere)
     }
-}
-
-/// Adds an inotify watch for `events` on `dir`.
-fn watch(renames: &mut Option<OwnedFd>, dir: &OwnedFd, events: WatchFlags) -> io::Result<()> {
-    let flags = CreateFlags::CLOEXEC | CreateFlags::NONBLOCK;
-    let renames = match renames {
-        Some(renames) => renames,
-        None => renames.insert(inotify::init(flags)?),
-    };
-    let path = format!("/proc/thread-self/fd/{}", dir.as_raw_fd());
-    // `MASK_ADD` keeps the events for which the directory is already watched.
-    inotify::add_watch(renames, path, events | WatchFlags::MASK_ADD).map(drop)
 }
 
 /// Caches the ID and the open /proc directory of the thread that called last.

@@ -175,3 +175,18 @@ fn fast_path_notices_a_renamed_ancestor() {
         assert_eq!(covered, Err(Failure::OutsideDirectory));
     }
 }
+
+#[test]
+fn fast_path_ignores_other_entries_of_an_ancestor() {
+    let Some(served) = MountedTree::in_own_namespace() else { return };
+    let resolver = served.resolver();
+    let above = served.mount.parent().unwrap();
+    let other = above.join("other");
+    std::fs::write(&other, "").unwrap();
+    assert!(resolver.is_path_cached());
+
+    std::fs::set_permissions(&other, other.metadata().unwrap().permissions()).unwrap();
+    assert!(!resolver.has_path_changed());
+    std::fs::set_permissions(above, above.metadata().unwrap().permissions()).unwrap();
+    assert!(resolver.has_path_changed());
+}
