@@ -428,6 +428,19 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
     fails(&mut command, 1, "add an entry for uid 3999999 to /etc/passwd");
 }
 
+/// A mock fails as fusermount3 does outside the directories that its AppArmor profile allows.
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn mount_that_apparmor_denies_suggests_another_directory() {
+    let Some(env) = TestEnv::for_nobody("mounts that AppArmor denies") else { return };
+    let mock = env.path("mock");
+    let script = "#!/bin/sh\necho 'fusermount3: mount failed: Permission denied' >&2; exit 1\n";
+    create_executable::script(&mock, script);
+    for args in ["mount config", "lab up --nodes 1 --mode user"] {
+        fails(env.command(args).env("FUSERMOUNT_PATH", &mock), 1, "AppArmor may restrict");
+    }
+}
+
 /// A wrapper makes `fusermount3 -u` fail as it does on a host without /etc/mtab.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]

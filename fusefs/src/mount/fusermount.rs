@@ -148,6 +148,8 @@ fn with_hint(message: &str) -> String {
         "choose a directory on a disk file system or under /tmp"
     } else if message.contains("mount failed: Operation not permitted") {
         "start the container with CAP_SYS_ADMIN to allow mounting, or use `uo2cb run`"
+    } else if message.contains("mount failed: Permission denied") {
+        "AppArmor may restrict where fusermount3 mounts, so choose a directory below your home directory or /tmp"
     } else {
         return format!("fusermount3: {message}");
     };
