@@ -607,3 +607,30 @@ fn sandboxes_can_share_a_network(user: User) {
     first.wait().unwrap();
 }
 for_each_user!(sandboxes_can_share_a_network);
+
+/// `Sandbox::run` forks, which is unsafe while another thread may hold a lock.
+#[test]
+fn library_refuses_to_start_a_sandbox_beside_other_threads() {
+    use uo2cb_sandbox::{BootIdentity, Log, Net, Sandbox, TreeSource};
+
+    if !can_unshare(User::Current) {
+        return;
+    }
+    let sandbox = Sandbox {
+        trees: TreeSource::Joined,
+        hostname: None,
+        net: Net::Entered,
+        boot: BootIdentity::of(std::process::id(), None),
+        devices: Vec::new(),
+        nodes: Vec::new(),
+        local_address: None,
+        shared_paths: Vec::new(),
+        log: Log::new(None, false),
+        persistent_etc: None,
+        environment: Vec::new(),
+    };
+
+    let thread = std::thread::spawn(|| sandbox.run(&["false".into()]));
+    let error = thread.join().unwrap().unwrap_err();
+    assert!(error.message.contains("this process has several threads"), "{}", error.message);
+}

@@ -4,7 +4,11 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
 
+use rustix::io::Errno;
+use rustix::thread::UnshareFlags;
 use uo2cb_sys::error::CommandError;
 
 use super::config::{Sandbox, TreeSource};
@@ -14,15 +18,17 @@ use super::{disk_images, init, namespaces, parent_process};
 /// If this sysctl is 3, no process may write to the memory of another process.
 const PTRACE_SCOPE: &str = "/proc/sys/kernel/yama/ptrace_scope";
 
+/// How long to wait for other threads to disappear. A thread still exists briefly after it has been joined.
+const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+
 impl Sandbox {
     /// Runs a command in this sandbox. On success, this process exits with the command's status. If a signal
-    /// killed the command, this process dies of that signal too. Must be called while the process is
-    /// single-threaded.
+    /// killed the command, this process dies of that signal too.
     ///
     /// # Errors
     /// The error's status is 126 if the command cannot be executed, 127 if it was not found, and 86 if the
     /// node self-fenced. Any other status means that the sandbox could not be created or failed while
-    /// running.
+    /// running. In particular, the call fails if this process has more than one thread.
     pub fn run(self, command: &[OsString]) -> Result<(), CommandError> {
         let failed = |error: std::io::Error| CommandError::new(format!("run: {error}"));
         disk_images::check(&self.devices)?;
@@ -41,11 +47,13 @@ impl Sandbox {
                  configfs in the sandbox; lowering this setting requires a reboot"
             );
         }
+        check_single_threaded()?;
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let parent = parent_process::Parent::new(ours).map_err(failed)?;
         let joined = matches!(self.trees, TreeSource::Joined);
         let net = if joined { None } else { namespaces::prepare(&self.net, &self.boot)? };
-        // SAFETY: the process is single-threaded, so no other thread can hold a lock that the child needs.
+        // SAFETY: the process has only one thread, as checked above. No other thread can hold a lock that
+        // the child needs.
         match unsafe { libc::fork() } {
             -1 => Err(failed(std::io::Error::last_os_error())),
             0 => {
@@ -56,6 +64,25 @@ impl Sandbox {
                 drop((theirs, net));
                 parent.wait_and_exit(init, joined)
             }
+        }
+    }
+}
+
+/// Fails if this process has other threads, which would make fork(2) unsafe.
+fn check_single_threaded() -> Result<(), CommandError> {
+    let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
+    loop {
+        // With `CLONE_THREAD`, unshare(2) changes nothing, but fails if the process has other threads. /proc
+        // cannot be used, because it does not list a process that has joined a sandbox.
+        match namespaces::unshare(UnshareFlags::from_bits_retain(libc::CLONE_THREAD as u32)) {
+            Ok(()) => return Ok(()),
+            Err(Errno::INVAL) if Instant::now() < deadline => thread::sleep(Duration::from_millis(1)),
+            Err(Errno::INVAL) => {
+                return Err(CommandError::new(
+                    "run: this process has several threads; start the sandbox before any other thread",
+                ));
+            }
+            Err(errno) => return Err(namespaces::creation_error(&errno.into())),
         }
     }
 }
