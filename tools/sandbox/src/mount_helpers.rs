@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use rustix::fs::{Access, CWD, OFlags, access, statvfs};
 use rustix::io::Errno;
 use rustix::mount::{
-    MountAttrFlags, MountFlags, MountPropagationFlags, mount, mount_bind_recursive, mount_change,
-    mount_remount,
+    MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags, mount, mount_bind_recursive,
+    mount_change, mount_remount, move_mount,
 };
 use rustix::process::{chdir, chroot};
 use uo2cb_sys::escape::escape_path;
@@ -31,6 +31,11 @@ pub(super) fn bind(from: &Path, to: &Path, directory: bool) -> io::Result<()> {
 pub(super) fn bind_read_only(from: &Path, to: &Path, directory: bool) -> io::Result<()> {
     bind(from, to, directory)?;
     restrict(to, MountAttrFlags::MOUNT_ATTR_RDONLY)
+}
+
+/// Attaches a detached mount at `point`.
+pub(super) fn attach(tree: &OwnedFd, point: &Path) -> io::Result<()> {
+    move_mount(tree, c"", CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH).map_err(with_path(point))
 }
 
 pub(super) fn create_mount_point(path: &Path, directory: bool) -> io::Result<()> {

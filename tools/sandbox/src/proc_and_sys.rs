@@ -1,16 +1,24 @@
 //! Sets up the sandbox's /proc and /sys. Writes to them are visible only in the sandbox and do not affect the
 //! host's kernel.
 
+use std::ffi::CString;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::mount::{MountFlags, mount, mount_bind, mount_bind_recursive, mount_remount};
+use rustix::fs::CWD;
+use rustix::mount::{
+    MountFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_remount, open_tree, unmount,
+};
 use uo2cb_fusefs::sysctl_overlay::{self, SysctlOverlay};
 use uo2cb_sys::mountinfo::Mounts;
 
 use super::disk_images::Disk;
-use super::mount_helpers::{bind, bind_entries, ignore_missing, mount_tmpfs, with_path};
+use super::isolation::locked_mounts;
+use super::isolation::shared_paths::CLONE_TREE;
+use super::mount_helpers::{attach, bind_entries, ignore_missing, mount_tmpfs, with_path};
 use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, in_root};
 use super::{Net, Sandbox, kernel_modules};
 
@@ -114,19 +122,38 @@ fn remount_read_only(path: &Path) -> io::Result<()> {
     mount_remount(path, MountFlags::BIND | MountFlags::RDONLY | flags, c"").map_err(with_path(path))
 }
 
-/// Makes the settings in /proc/sys private to the sandbox. All other entries of /proc through which root
-/// controls the kernel, such as sysrq-trigger, become read-only.
-pub(super) fn set_up_proc(sandbox: &Sandbox) -> io::Result<()> {
-    for entry in fs::read_dir("/proc")?.flatten() {
-        let (path, name) = (entry.path(), entry.file_name());
-        let is_pid = name.as_encoded_bytes().iter().all(u8::is_ascii_digit);
+/// The inode number of the initial user namespace, `PROC_USER_INIT_INO`.
+const INITIAL_USER_NAMESPACE: u64 = 0xefff_fffd;
+
+/// Makes all entries of the proc mount at `proc` read-only through which root controls the kernel, such as
+/// sys and sysrq-trigger. Returns a detached, writable mount of sys for [`emulate_sysctls`].
+pub(super) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
+    let sysctls = open_tree(CWD, proc.join("sys"), CLONE_TREE)?;
+
+    for entry in fs::read_dir(proc)? {
+        let entry = entry?;
+        let path = entry.path();
+        let is_pid = entry.file_name().as_bytes().iter().all(u8::is_ascii_digit);
         let may_be_writable =
             |found: fs::Metadata| found.is_dir() || found.mode() & 0o222 != 0 && found.is_file();
-        if !is_pid && name != "sys" && path.symlink_metadata().is_ok_and(may_be_writable) {
+        if !is_pid && path.symlink_metadata().is_ok_and(may_be_writable) {
             mount_bind(&path, &path).map_err(with_path(&path))?;
             remount_read_only(&path)?;
         }
     }
+
+    // Lock the read-only mounts only for real root. In any other user namespace, locked submounts would make
+    // the kernel refuse all new mounts of proc.
+    if fs::metadata(proc.join("self/ns/user")).map_or(true, |found| found.ino() == INITIAL_USER_NAMESPACE) {
+        let locked = locked_mounts::copy(&CString::new(proc.as_os_str().as_bytes())?)?;
+        unmount(proc, UnmountFlags::DETACH)?;
+        attach(&locked, proc)?;
+    }
+    Ok(sysctls)
+}
+
+/// Makes the settings in /proc/sys private to the sandbox. `sysctls` comes from [`protect_proc`].
+pub(super) fn emulate_sysctls(sandbox: &Sandbox, sysctls: &OwnedFd) -> io::Result<()> {
     let mut own: Vec<PathBuf> = NAMESPACED_SYSCTLS.map(Into::into).into();
     own.extend((sandbox.net != Net::Host).then(|| "net".into()));
     let mut overlay =
@@ -136,12 +163,10 @@ pub(super) fn set_up_proc(sandbox: &Sandbox) -> io::Result<()> {
         ("kernel/random/boot_id", format!("{}\n", sandbox.boot.boot_id())),
     ];
     overlay.texts.get_mut().extend(texts.map(|(path, text)| (path.into(), text.into())));
-    // Make the real /proc/sys read-only, and mount the emulated one on top. The real one then stays protected
-    // even if `umount -a` removes the emulated one.
+    // The real /proc/sys is read-only, so it stays protected even if `umount -a` removes the emulated one.
     let (proc_sys, emulated) = (Path::new("/proc/sys"), Path::new(INTERNAL_DIR).join("sysctl"));
-    bind(proc_sys, &emulated, true)?;
+    fs::create_dir(&emulated)?;
+    attach(sysctls, &emulated)?;
     sysctl_overlay::mount(&emulated, overlay).map_err(with_path(proc_sys))?;
-    mount_bind(proc_sys, proc_sys).map_err(with_path(proc_sys))?;
-    remount_read_only(proc_sys)?;
     mount_bind(&emulated, proc_sys).map_err(with_path(proc_sys))
 }

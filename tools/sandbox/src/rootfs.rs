@@ -14,8 +14,9 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
 use super::disk_images::Disk;
+use super::isolation::host_mount_table::HostMountTable;
 use super::isolation::shared_paths::{self, HostMounts};
-use super::isolation::{dev, mount_syscall_filter, session_socket_masking, system_dir_overlay};
+use super::isolation::{dev, session_socket_masking, system_dir_overlay};
 use super::mount_helpers::{
     bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, with_path,
 };
@@ -47,11 +48,13 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
     });
     let host_mounts = HostMounts::open(&shared)?;
+    let host_mount_table = HostMountTable::open()?;
     // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
     // the new root does not need.
     let root = Path::new("/proc");
     mount_tmpfs(root, "0755")?;
     mount_proc(&root.join("proc"))?;
+    let sysctls = proc_and_sys::protect_proc(&root.join("proc")).map_err(with_path(Path::new("/proc")))?;
     create_run_dir(root)
         .and_then(|()| session_socket_masking::share_run_user(root, &mounts, &shared))
         .map_err(with_path(Path::new("/run")))?;
@@ -95,7 +98,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     super::replacement_programs::install(program, sandbox).map_err(with_path(Path::new("/sbin")))?;
     // Attach the shared paths last, so that none of the writes above can reach the host.
     host_mounts.attach()?;
-    mount_syscall_filter::record_host(&mounts)?;
+    host_mount_table.install()?;
     if !cwd.is_ok_and(|cwd| env::set_current_dir(cwd).is_ok()) {
         // The working directory has no path in the sandbox, or was deleted. Enter it through its descriptor,
         // so that relative paths still resolve to the same files.
@@ -110,9 +113,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    // Run `set_up_proc` first, because it stats the entries of /proc. After `proc_files::install`, some
-    // entries are FUSE files, and a stat would send a request to this very process.
-    proc_and_sys::set_up_proc(sandbox)
+    proc_and_sys::emulate_sysctls(sandbox, &sysctls)
         .and_then(|()| proc_files::install(disks))
         .map_err(with_path(Path::new("/proc")))?;
     // The root directory itself is read-only, since new files in it would be lost.

@@ -5,6 +5,7 @@
 
 mod disks;
 mod files;
+mod guest;
 mod kernel;
 mod nodes;
 

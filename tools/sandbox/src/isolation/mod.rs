@@ -5,10 +5,13 @@
 //! what is isolated and what is shared. /proc and /sys are isolated in `proc_and_sys.rs`, and /etc in
 //! `etc_overlay.rs`.
 
+mod calling_thread;
 pub(super) mod capabilities;
 pub(super) mod dev;
+pub(super) mod host_mount_table;
+pub(super) mod locked_mounts;
 mod loop_devices;
-pub(super) mod mount_syscall_filter;
+mod mount_syscall_filter;
 pub(super) mod run_in_child;
 pub(super) mod session_socket_masking;
 pub mod shared_paths;

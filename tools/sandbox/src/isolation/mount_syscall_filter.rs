@@ -2,26 +2,23 @@
 //!
 //! The sandbox's mounts share their superblocks with the host's mounts, so a remount or a freeze would also
 //! affect the host. A new mount of sysfs, cgroup or debugfs would give write access to the host's kernel.
+//!
+//! The checks fail closed: if the target of a call cannot be identified, the call fails.
 
-use std::collections::BTreeSet;
 use std::ffi::CString;
-use std::fs::{self, File};
-use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, mount};
-use rustix::process::{chroot, fchdir};
-use rustix::thread::move_into_link_name_space;
-use uo2cb_sys::mountinfo::{Id, Mount, Mounts};
-use uo2cb_sys::{procfs, statx};
+use rustix::mount::MountFlags;
+use uo2cb_sys::mountinfo::{Mount, Mounts};
+use uo2cb_sys::statx::FileId;
 
-use super::run_in_child;
-use super::syscall_errno::errno;
-use crate::paths::INTERNAL_DIR;
-use crate::statfs::{Call, Outcome};
+use super::calling_thread::{CallingThread, NewMount};
+use super::host_mount_table;
+use crate::statfs::{Call, Location, Outcome, Resolver};
 
 /// The ioctl requests that affect a whole file system.
 pub(super) const SUPERBLOCK_REQUESTS: [u32; 7] = [
@@ -39,78 +36,187 @@ const MOUNTABLE_TYPES: &str = "tmpfs ramfs overlay devpts mqueue hugetlbfs fuse 
     ext2 ext3 ext4 xfs btrfs f2fs vfat msdos exfat ntfs ntfs3 iso9660 udf squashfs erofs \
     nfs nfs4 cifs smb3 ceph 9p virtiofs";
 
-/// The file in [`INTERNAL_DIR`] that lists the sandbox's mounts of host file systems. The list is stored in a
-/// file so that processes that join the sandbox later can read it.
-const HOST_MOUNTS: &str = "host-mounts";
-
-const CAP_SYS_ADMIN: u32 = 21;
-
-/// Records which of the sandbox's mounts share their file system with a mount on the host. `host` is the
-/// host's mount table.
-pub(crate) fn record_host(host: &Mounts) -> io::Result<()> {
-    let devices: BTreeSet<_> = host.iter().filter(|mount| !mount.ours).map(|mount| mount.device).collect();
-    let mounts = Mounts::read()?;
-    let lines =
-        mounts.iter().filter(|mount| devices.contains(&mount.device)).map(|mount| describe(mount) + "\n");
-    fs::write(Path::new(INTERNAL_DIR).join(HOST_MOUNTS), lines.collect::<String>())
-}
-
-/// Identifies a mount by its device number and mount point. The device number alone is not enough. After the
-/// host unmounts a file system, the kernel can give its number to another file system.
-fn describe(mount: &Mount) -> String {
-    format!("{} {:?}", mount.device, mount.point)
-}
-
-pub(super) struct MountGuard {
-    host_mounts: BTreeSet<String>,
-}
-
-impl MountGuard {
-    pub(super) fn new() -> Self {
-        // The file is missing if this process has joined a sandbox that an older uo2cb created.
-        let list = fs::read_to_string(Path::new(INTERNAL_DIR).join(HOST_MOUNTS)).unwrap_or_default();
-        Self { host_mounts: list.lines().map(str::to_owned).collect() }
-    }
-
-    pub(super) fn examine(&self, call: &Call) -> Result<Outcome, Errno> {
-        let descriptor = call.arguments[0] as i32;
-        let target = match i64::from(call.number) {
-            libc::SYS_mount => {
-                let flags = mount_flags(call);
-                let propagation = libc::MS_SHARED | libc::MS_PRIVATE | libc::MS_SLAVE | libc::MS_UNBINDABLE;
-                if flags & (libc::MS_BIND | libc::MS_REMOUNT) == libc::MS_REMOUNT {
-                    resolve(call, libc::AT_FDCWD, 1)
-                } else if flags & (libc::MS_BIND | libc::MS_MOVE | propagation) != 0 {
-                    return Ok(Outcome::Continue);
-                } else {
-                    return new_mount(call);
-                }
+pub(super) fn examine(resolver: &Resolver, call: &Call) -> Result<Outcome, Errno> {
+    let thread = CallingThread { resolver, id: call.thread };
+    let descriptor = call.arguments[0] as i32;
+    match i64::from(call.number) {
+        libc::SYS_mount => mount(&thread, call),
+        libc::SYS_umount2 => unmount(&thread, call),
+        libc::SYS_fspick => refuse_on_host(&thread, &thread.locate(descriptor, &call.path(1)?)?),
+        // ENOSYS makes libmount fall back to mount(2).
+        libc::SYS_fsopen if !is_mountable(&call.path(0)?) => Err(Errno::NOSYS),
+        libc::SYS_open_tree => {
+            let is_recursive = call.arguments[2] as i32 & libc::AT_RECURSIVE != 0;
+            if !is_recursive && exposes_proc(&thread, descriptor, &call.path(1)?)? {
+                return Err(Errno::NOSYS);
             }
-            // For any other file system type, ENOSYS makes libmount fall back to mount(2), which is checked
-            // above.
-            libc::SYS_fsopen if is_mountable(&call.path(0)?) => return Ok(Outcome::Continue),
-            libc::SYS_fsopen => return Err(Errno::NOSYS),
-            libc::SYS_fspick => resolve(call, descriptor, 1),
-            // Only calls with `MNT_FORCE` get here. On NFS or FUSE, that flag aborts the requests of all
-            // users of the file system, including those on the host.
-            libc::SYS_umount2 => resolve(call, libc::AT_FDCWD, 0),
-            _ => open_proc(call, &format!("fd/{descriptor}")),
-        };
-        match target {
-            Ok(target) if self.belongs_to_host(call, &target).map_err(errno)? => Err(Errno::PERM),
-            // If the target does not exist, the kernel reports that.
-            _ => Ok(Outcome::Continue),
+            Ok(Outcome::Continue)
         }
+        libc::SYS_fsopen => Ok(Outcome::Continue),
+        // One of the `SUPERBLOCK_REQUESTS`.
+        _ => refuse_on_host(&thread, &thread.locate(descriptor, b"")?),
+    }
+}
+
+fn mount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
+    let flags = mount_flags(call);
+    let has = |bits| flags & bits != 0;
+    let propagation = libc::MS_SHARED | libc::MS_PRIVATE | libc::MS_SLAVE | libc::MS_UNBINDABLE;
+
+    // The kernel tests the flags in this order.
+    if has(libc::MS_REMOUNT) {
+        if has(libc::MS_BIND) {
+            return Ok(Outcome::Continue);
+        }
+        return refuse_on_host(thread, &thread.locate(libc::AT_FDCWD, &call.path(1)?)?);
+    }
+    if has(libc::MS_BIND) {
+        return if has(libc::MS_REC) { Ok(Outcome::Continue) } else { bind(thread, call) };
+    }
+    if has(propagation | libc::MS_MOVE) {
+        return Ok(Outcome::Continue);
+    }
+    new_mount(thread, call)
+}
+
+/// Handles a non-recursive bind mount. The kernel refuses that for /proc, because the submounts are locked.
+/// chroot scripts depend on it, so they get a read-only proc instead.
+fn bind(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
+    let source = string(call, 0)?.ok_or(Errno::INVAL)?;
+    if !exposes_proc(thread, libc::AT_FDCWD, source.as_bytes())? {
+        return Ok(Outcome::Continue);
     }
 
-    fn belongs_to_host(&self, call: &Call, target: &OwnedFd) -> io::Result<bool> {
-        // Take the device number from the mount table, because stat(2) reports a different one for each Btrfs
-        // subvolume.
-        let (id, mounts) = (Id::of(target)?, Mounts::of_process(call.thread)?);
-        let Some(target) = mounts.get(id) else { return Ok(true) };
-        let is_host =
-            |mount: &Mount| mount.device == target.device && self.host_mounts.contains(&describe(mount));
-        Ok(Mounts::read()?.iter().any(is_host))
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    let new = NewMount { source: c"proc", kind: c"proc", flags, data: None };
+    mount_read_only(thread, call, &new, &[])
+}
+
+/// Whether a non-recursive bind mount of `path` would omit the submounts that protect /proc.
+fn exposes_proc(thread: &CallingThread<'_>, dir: i32, path: &[u8]) -> Result<bool, Errno> {
+    let Location::Outside(source) = thread.locate(dir, path)? else { return Ok(false) };
+    let source = FileId::of(source)?;
+    if !source.mount_root {
+        return Ok(false);
+    }
+
+    let mounts = thread.mounts()?;
+    Ok(mounts.iter().any(|mount| protected_proc(&mounts, mount).is_some_and(|proc| proc.id == source.mount)))
+}
+
+/// If `mount` is one of the read-only submounts that protect a proc mount, returns that proc mount.
+fn protected_proc<'a>(mounts: &'a Mounts, mount: &Mount) -> Option<&'a Mount> {
+    if mount.kind != "proc" {
+        return None;
+    }
+    mounts.find(mount.parent).filter(|parent| parent.device == mount.device && parent.point != mount.point)
+}
+
+fn new_mount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
+    let kind = string(call, 2)?.ok_or(Errno::INVAL)?;
+    match kind.as_bytes() {
+        name if is_mountable(name) => Ok(Outcome::Continue),
+        // chroot scripts, `unshare --mount-proc` and `ip netns exec` need to mount proc and sysfs.
+        b"proc" | b"sysfs" => {
+            let source = string(call, 0)?.unwrap_or_default();
+            let data = string(call, 4)?;
+            let flags = MountFlags::from_bits_retain(mount_flags(call) as u32);
+            let new = NewMount { source: &source, kind: &kind, flags, data: data.as_deref() };
+            mount_read_only(thread, call, &new, &["net", "pid"])
+        }
+        // Refuse the OCFS2 types, because mounting them would make the kernel load the real o2cb modules.
+        name if name.starts_with(b"ocfs2") => Err(Errno::NODEV),
+        _ => Err(Errno::PERM),
+    }
+}
+
+/// Mounts `new` on the target of a mount(2) call.
+fn mount_read_only(
+    thread: &CallingThread<'_>,
+    call: &Call,
+    new: &NewMount<'_>,
+    namespaces: &[&str],
+) -> Result<Outcome, Errno> {
+    if !thread.may_mount()? {
+        return Err(Errno::PERM);
+    }
+
+    let target = open(thread, &call.path(1)?)?;
+    thread.mount_read_only(new, namespaces, &target).map(|()| Outcome::Done)
+}
+
+fn unmount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
+    let flags = call.arguments[1] as i32;
+    let target = call.path(0).and_then(|path| thread.locate(libc::AT_FDCWD, &path));
+
+    // On NFS or FUSE, `MNT_FORCE` aborts the requests of all users of the file system.
+    if flags & libc::MNT_FORCE != 0 {
+        refuse_on_host(thread, &target.clone()?)?;
+    }
+
+    let mounts = thread.mounts()?;
+    let root = thread.identify("root")?;
+    // Instead of unmounting the caller's root, the kernel makes the whole file system read-only.
+    let protect_root = || flags & libc::MNT_DETACH == 0 && is_host(&mounts, &root);
+    let target = match target {
+        Ok(Location::Outside(target)) => FileId::of(target)?,
+        Err(errno) if protect_root() => return Err(errno),
+        // A broken FUSE mount cannot be identified, but it must be possible to unmount it.
+        _ => return Ok(Outcome::Continue),
+    };
+    if !target.mount_root {
+        // The call fails, unless the path is a link to a directory that has since become a mount point.
+        let is_dangerous = flags & libc::MNT_FORCE != 0 || protect_root();
+        return if is_dangerous { Err(Errno::INVAL) } else { Ok(Outcome::Continue) };
+    }
+    if target.mount == root.mount && protect_root() {
+        return Err(Errno::PERM);
+    }
+
+    match mounts.find(target.mount).and_then(|mount| protected_proc(&mounts, mount)) {
+        Some(proc) => unmount_copy_of_proc(thread, proc),
+        None => Ok(Outcome::Continue),
+    }
+}
+
+/// Unmounts a recursive bind mount of /proc as a whole. `umount -R` starts with the submounts, which the
+/// kernel does not unmount separately because they are locked.
+fn unmount_copy_of_proc(thread: &CallingThread<'_>, proc: &Mount) -> Result<Outcome, Errno> {
+    if proc.point == Path::new("/proc") || !thread.may_mount()? {
+        return Err(Errno::PERM);
+    }
+
+    let root = open(thread, proc.point.as_os_str().as_bytes())?;
+    if FileId::of(&root)?.mount != proc.id {
+        return Err(Errno::BUSY);
+    }
+    thread.detach(&root).map(|()| Outcome::Done)
+}
+
+/// Refuses a call that acts on the whole file system of `target`, unless only the sandbox has mounted it.
+fn refuse_on_host(thread: &CallingThread<'_>, target: &Location) -> Result<Outcome, Errno> {
+    let refused = match target {
+        Location::Outside(target) => is_host(&thread.mounts()?, &FileId::of(target)?),
+        Location::Tree => false,
+        // The host's configfs subsystems are mounted inside a tree.
+        Location::BelowTree => true,
+    };
+    if refused { Err(Errno::PERM) } else { Ok(Outcome::Continue) }
+}
+
+/// Whether `file` may be on a file system of the host. `mounts` is the mount table of the calling thread.
+fn is_host(mounts: &Mounts, file: &FileId) -> bool {
+    // Take the device number from the mount table, because stat(2) reports a different one for each Btrfs
+    // subvolume.
+    mounts.find(file.mount).is_none_or(|mount| host_mount_table::has_file_system(mount.device))
+}
+
+/// Opens a mount point with `O_PATH`. It must not be in an emulated tree.
+fn open(thread: &CallingThread<'_>, path: &[u8]) -> Result<Arc<OwnedFd>, Errno> {
+    match thread.locate(libc::AT_FDCWD, path)? {
+        _ if path.is_empty() => Err(Errno::NOENT),
+        Location::Outside(object) => Ok(object),
+        Location::Tree | Location::BelowTree => Err(Errno::PERM),
     }
 }
 
@@ -125,66 +231,8 @@ fn is_mountable(kind: &[u8]) -> bool {
     MOUNTABLE_TYPES.split(' ').any(|known| Some(known.as_bytes()) == without_subtype)
 }
 
-fn new_mount(call: &Call) -> Result<Outcome, Errno> {
-    match &string(call, 2)?.ok_or(Errno::INVAL)? {
-        kind if is_mountable(kind.as_bytes()) => Ok(Outcome::Continue),
-        // chroot scripts, `unshare --mount-proc` and `ip netns exec` need to mount proc and sysfs.
-        kind if matches!(kind.as_bytes(), b"proc" | b"sysfs") => mount_read_only(call, kind),
-        // Refuse the OCFS2 types, because mounting them would make the kernel load the real o2cb modules.
-        kind if kind.as_bytes().starts_with(b"ocfs2") => Err(Errno::NODEV),
-        _ => Err(Errno::PERM),
-    }
-}
-
-/// Performs a mount(2) call in the caller's namespaces, but read-only.
-fn mount_read_only(call: &Call, kind: &CString) -> Result<Outcome, Errno> {
-    let link = |process: &str, name: &str| fs::read_link(format!("/proc/{process}/ns/{name}")).ok();
-    let differs = |name: &&str| link("self", name) != link(&call.thread.to_string(), name);
-    if differs(&"user") || !procfs::is_capable(call.thread, CAP_SYS_ADMIN) {
-        // The calling thread is in another user namespace or lacks `CAP_SYS_ADMIN`. Leave the call to the
-        // kernel, so that the thread does not gain this process's privileges.
-        return Ok(Outcome::Continue);
-    }
-    let open = |name| File::open(format!("/proc/{}/ns/{name}", call.thread)).map_err(errno);
-    let namespaces: Vec<_> =
-        ["net", "pid", "mnt"].into_iter().filter(differs).map(open).collect::<Result<_, _>>()?;
-    let (root, cwd) = (open_proc(call, "root")?, open_proc(call, "cwd")?);
-    let (source, data) = (string(call, 0)?.unwrap_or_default(), string(call, 4)?);
-    let target = string(call, 1)?.ok_or(Errno::FAULT)?;
-    let flags = MountFlags::from_bits_retain(mount_flags(call) as u32) | MountFlags::RDONLY;
-    let job = || {
-        namespaces.iter().try_for_each(|namespace| move_into_link_name_space(namespace.as_fd(), None))?;
-        fchdir(&root)?;
-        chroot(c".")?;
-        fchdir(&cwd)?;
-        // Mount in a further child process. After setns(2), the caller stays in its old PID namespace, and
-        // only its new children enter the joined namespace.
-        // SAFETY: the closure only makes a system call.
-        unsafe { run_in_child::run(|| mount(&*source, &*target, &**kind, flags, data.as_deref())) }
-    };
-    // SAFETY: the job only makes system calls.
-    unsafe { run_in_child::run(job) }.map(|()| Outcome::Done)
-}
-
 /// Reads a string argument of the system call. Returns `None` for a null pointer.
 fn string(call: &Call, argument: usize) -> Result<Option<CString>, Errno> {
     let read = || CString::new(call.path(argument)?).map_err(|_| Errno::INVAL);
     (call.arguments[argument] != 0).then(read).transpose()
-}
-
-/// Opens a path argument of the system call with `O_PATH`. `argument` is the index of that argument. The path
-/// is resolved as in the calling process. A relative path starts at `dir`, which is a descriptor of the
-/// calling process.
-fn resolve(call: &Call, dir: i32, argument: usize) -> Result<OwnedFd, Errno> {
-    let path = call.path(argument)?;
-    if path.starts_with(b"/") {
-        let flags = OFlags::PATH | OFlags::CLOEXEC;
-        return openat2(open_proc(call, "root")?, path, flags, Mode::empty(), ResolveFlags::IN_ROOT);
-    }
-    let start = open_proc(call, &if dir == libc::AT_FDCWD { "cwd".into() } else { format!("fd/{dir}") })?;
-    if path.is_empty() { Ok(start) } else { statx::open(start, path, OFlags::empty()) }
-}
-
-fn open_proc(call: &Call, entry: &str) -> Result<OwnedFd, Errno> {
-    statx::open(CWD, format!("/proc/{}/{entry}", call.thread), OFlags::empty())
 }

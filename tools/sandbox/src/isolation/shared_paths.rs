@@ -100,7 +100,7 @@ fn can_be_data(path: &Path) -> bool {
 /// Detached copies of the host's mounts at some paths.
 pub struct HostMounts(Vec<(PathBuf, OwnedFd)>);
 
-const CLONE_TREE: OpenTreeFlags =
+pub(crate) const CLONE_TREE: OpenTreeFlags =
     OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::AT_RECURSIVE).union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 
 impl HostMounts {

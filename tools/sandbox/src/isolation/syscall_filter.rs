@@ -9,11 +9,12 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use rustix::io::Errno;
+use rustix::mount::OpenTreeFlags;
 
 use super::loop_devices::{self, LoopDevices};
-use super::mount_syscall_filter::{MountGuard, SUPERBLOCK_REQUESTS};
+use super::mount_syscall_filter::{self, SUPERBLOCK_REQUESTS};
 use crate::partition_devices::PARTITION_REQUESTS;
-use crate::statfs::{self, Action, Call, IoctlHandler, Outcome, Rule, TypedTree};
+use crate::statfs::{self, Action, Call, IoctlHandler, Outcome, Resolver, Rule, TypedTree};
 
 /// These calls affect global state: swap, kexec, process accounting, quotas, the kernel log, keyrings and BPF
 /// objects.
@@ -39,10 +40,11 @@ pub(crate) fn rules() -> Vec<Rule> {
     rules.extend(loop_devices::REFUSED_REQUESTS.iter().map(|request| ioctl(request, refuse)));
     let examined = loop_devices::REQUESTS.iter().chain(&SUPERBLOCK_REQUESTS).chain(&PARTITION_REQUESTS);
     rules.extend(examined.map(|request| ioctl(request, Action::Notify)));
-    rules.extend(
-        [libc::SYS_mount, libc::SYS_fsopen, libc::SYS_fspick].map(|call| Rule::new(call, Action::Notify)),
+    let mount_calls = [libc::SYS_mount, libc::SYS_umount2, libc::SYS_fsopen, libc::SYS_fspick];
+    rules.extend(mount_calls.map(|call| Rule::new(call, Action::Notify)));
+    rules.push(
+        Rule::new(libc::SYS_open_tree, Action::Notify).when_set(2, OpenTreeFlags::OPEN_TREE_CLONE.bits()),
     );
-    rules.push(Rule::new(libc::SYS_umount2, Action::Notify).when_set(1, libc::MNT_FORCE as u32));
     // Refuse audit sockets with EPROTONOSUPPORT, like a kernel without audit support. PAM, sudo and useradd
     // tolerate that error.
     let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
@@ -53,7 +55,8 @@ pub(crate) fn rules() -> Vec<Rule> {
 /// Handles the intercepted calls. Returns once all filtered processes have exited and their loop devices are
 /// detached.
 pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlHandler) -> io::Result<()> {
-    let (guard, loop_devices) = (MountGuard::new(), Arc::new(LoopDevices::default()));
+    let resolver = Resolver::new(trees.clone())?;
+    let loop_devices = Arc::new(LoopDevices::default());
     let attached = Arc::clone(&loop_devices);
     let handler = move |call: &Call| {
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
@@ -62,7 +65,7 @@ pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlH
             Some(request) if PARTITION_REQUESTS.contains(&request) => {
                 partitions(call).map_or(Ok(Outcome::Continue), |result| result.map(|()| Outcome::Done))
             }
-            _ => guard.examine(call),
+            _ => mount_syscall_filter::examine(&resolver, call),
         };
         outcome.unwrap_or_else(Outcome::Fails)
     };

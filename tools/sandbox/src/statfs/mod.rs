@@ -36,6 +36,7 @@ use uo2cb_fusefs::resolve::MountId;
 pub(crate) use self::filter::{Action, explain_error};
 pub use self::filter::{ListenerReceiver, Rule, on_spawn};
 pub use self::handler_pool::serve;
+pub(crate) use self::resolve::{Location, Resolver};
 pub use self::seccomp_notify::{Call, Outcome};
 
 /// Answers a call that a [`Rule`] has passed to the supervisor.

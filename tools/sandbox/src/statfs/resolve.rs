@@ -28,8 +28,19 @@ pub(super) enum Target {
     ThroughTree(Arc<OwnedFd>),
 }
 
+/// Where a path leads.
+#[derive(Clone, Debug)]
+pub(crate) enum Location {
+    /// To this object, which is not in a tree.
+    Outside(Arc<OwnedFd>),
+    /// To an object that is known to belong to a tree, such as the tree's root.
+    Tree,
+    /// To a name inside a tree. The name was not looked up, so another file system may be mounted there.
+    BelowTree,
+}
+
 #[derive(Debug)]
-pub(super) struct Resolver {
+pub(crate) struct Resolver {
     trees: Vec<TypedTree>,
     proc: OwnedFd,
     /// The root directory of this process, which may differ from the caller's.
@@ -39,30 +50,35 @@ pub(super) struct Resolver {
 }
 
 impl Resolver {
-    pub(super) fn new(trees: Vec<TypedTree>) -> io::Result<Self> {
+    pub(crate) fn new(trees: Vec<TypedTree>) -> io::Result<Self> {
         let open = |path| statx::open(CWD, path, OFlags::DIRECTORY);
         let (proc, root) = (open(c"/proc")?, Arc::new(open(c"/")?));
         Ok(Self { trees, proc, root, uid: geteuid().as_raw(), dumpable: is_dumpable() })
     }
 
-    /// Resolves `path` as `thread` would. An error is the errno that the kernel would return.
+    /// The sandbox's /proc. It stays usable if the command unmounts or covers /proc.
+    pub(crate) fn proc(&self) -> &OwnedFd {
+        &self.proc
+    }
+
+    /// Resolves `path` for statfs(2), as `thread` would. An error is the errno that the kernel would return.
     pub(super) fn path(&self, thread: u32, path: &[u8]) -> io::Result<Target> {
-        let prepared = statat(&self.proc, thread.to_string(), AtFlags::empty())
-            .and_then(|user| Ok((user, self.start(thread, path.first() == Some(&b'/'))?)));
-        let Ok((user, walk)) = prepared else { return Ok(Target::Elsewhere) };
-        if user.st_uid == self.uid {
-            return walk.follow(path);
+        let Ok(mut walk) = self.start(thread, libc::AT_FDCWD, path) else { return Ok(Target::Elsewhere) };
+        match walk.follow_as_caller(path) {
+            Ok(Position::Inside(tree, ..)) => Ok(Target::Tree(tree)),
+            Ok(Position::Outside(fd)) if walk.crossed_tree => Ok(Target::ThroughTree(fd)),
+            Err(errno) if walk.crossed_tree => Err(errno),
+            Ok(Position::Outside(_)) | Err(_) => Ok(Target::Elsewhere),
         }
-        // Resolve another user's path with that user's credentials. Use a temporary thread, because the
-        // change of credentials is never undone.
-        let caller = Caller { pid: thread, uid: user.st_uid, gid: user.st_gid };
-        let follow = || {
-            take_on_rights(&self.proc, caller, self.dumpable);
-            walk.follow(path)
-        };
-        thread::scope(|scope| {
-            let walked = thread::Builder::new().name("statfs".into()).spawn_scoped(scope, follow);
-            walked.map_or(Ok(Target::Elsewhere), |walked| walked.join().unwrap_or(Ok(Target::Elsewhere)))
+    }
+
+    /// Resolves `path` as `thread` would. A relative or empty path starts at `dir`, which is a descriptor of
+    /// that thread or `AT_FDCWD`.
+    pub(crate) fn locate(&self, thread: u32, dir: i32, path: &[u8]) -> io::Result<Location> {
+        Ok(match self.start(thread, dir, path)?.follow_as_caller(path)? {
+            Position::Outside(object) => Location::Outside(object),
+            Position::Inside(_, _, 0) => Location::Tree,
+            Position::Inside(..) => Location::BelowTree,
         })
     }
 
@@ -71,11 +87,15 @@ impl Resolver {
         Ok(self.tree(&id).map_or(Target::Elsewhere, Target::Tree))
     }
 
-    /// Prepares a walk from the root or the working directory of `thread`.
-    fn start(&self, thread: u32, absolute: bool) -> io::Result<Walk<'_>> {
-        let of_thread = |what| statx::open(&self.proc, format!("{thread}/{what}"), OFlags::empty());
+    /// Prepares a walk from the directory at which `path` starts.
+    fn start(&self, thread: u32, dir: i32, path: &[u8]) -> io::Result<Walk<'_>> {
+        let of_thread = |what: &str| statx::open(&self.proc, format!("{thread}/{what}"), OFlags::empty());
         let root = Arc::new(of_thread("root")?);
-        let start = if absolute { Arc::clone(&root) } else { Arc::new(of_thread("cwd")?) };
+        let start = match dir {
+            _ if path.starts_with(b"/") => Arc::clone(&root),
+            libc::AT_FDCWD => Arc::new(of_thread("cwd")?),
+            _ => Arc::new(of_thread(&format!("fd/{dir}"))?),
+        };
         Ok(Walk { resolver: self, thread, root: (FileId::of(&root)?, root), start, crossed_tree: false })
     }
 
@@ -111,14 +131,30 @@ enum Entrance {
 }
 
 impl Walk<'_> {
-    fn follow(mut self, path: &[u8]) -> io::Result<Target> {
-        let start = self.position_of(Arc::clone(&self.start));
-        match start.and_then(|start| follow(&mut self, start, path)) {
-            Ok(Position::Inside(tree, ..)) => Ok(Target::Tree(tree)),
-            Ok(Position::Outside(fd)) if self.crossed_tree => Ok(Target::ThroughTree(fd)),
-            Err(errno) if self.crossed_tree => Err(errno),
-            Ok(Position::Outside(_)) | Err(_) => Ok(Target::Elsewhere),
+    /// Follows `path` with the permissions of the calling thread.
+    fn follow_as_caller(&mut self, path: &[u8]) -> io::Result<Position> {
+        let resolver = self.resolver;
+        let user = statat(&resolver.proc, self.thread.to_string(), AtFlags::empty())?;
+        if user.st_uid == resolver.uid {
+            return self.follow(path);
         }
+
+        // Resolve another user's path with that user's credentials. Use a temporary thread, because the
+        // change of credentials is never undone.
+        let caller = Caller { pid: self.thread, uid: user.st_uid, gid: user.st_gid };
+        let follow = || {
+            take_on_rights(&resolver.proc, caller, resolver.dumpable);
+            self.follow(path)
+        };
+        thread::scope(|scope| {
+            let walked = thread::Builder::new().name("statfs".into()).spawn_scoped(scope, follow);
+            walked.map_err(|_| Errno::AGAIN)?.join().unwrap_or(Err(Errno::IO))
+        })
+    }
+
+    fn follow(&mut self, path: &[u8]) -> io::Result<Position> {
+        let start = self.position_of(Arc::clone(&self.start))?;
+        follow(self, start, path)
     }
 
     fn enter(&mut self, dir: Arc<OwnedFd>, name: &[u8]) -> io::Result<Met<Position>> {

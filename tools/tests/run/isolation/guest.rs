@@ -1,0 +1,116 @@
+//! Tries to change the kernel and the disks from a sandbox of real root. A virtual machine acts as the host,
+//! because these steps would do harm if the isolation failed.
+
+use std::process::Command;
+
+use super::super::check_table;
+use crate::common::{TestEnv, kernel};
+
+/// Runs in the guest before each test's own script. `./call NAME ARGUMENT...` makes a system call and prints
+/// its error. It passes arguments that consist of digits as numbers, and all others as strings.
+const PROLOGUE: &str = r#"
+unset UO2CB_RUNTIME_DIR; PATH=/usr/bin:/bin:/usr/sbin:/sbin
+modprobe -a fuse veth loop ext4 crc32c_generic
+mkdir /work; mount -t tmpfs none /work; cp uo2cb call /work; cd /work; chmod +x call; mkdir m
+"#;
+
+/// Returns a command that boots a guest and runs `script` there. In the script, `./uo2cb run "$@"` runs the
+/// rows of the table. The test fails if any other command of the script fails.
+fn guest(script: &str) -> Option<(TestEnv, Command)> {
+    let kernel = kernel()?;
+    let env = TestEnv::owned_by_nobody();
+    let calls = [
+        ("mount", libc::SYS_mount),
+        ("umount2", libc::SYS_umount2),
+        ("open_tree", libc::SYS_open_tree),
+        ("fspick", libc::SYS_fspick),
+    ];
+    let numbers = calls.map(|(name, number)| format!("{name} => {number}")).join(", ");
+    let call = r#"
+        ($name, @arguments) = map { /^-?\d+$/ ? $_ + 0 : $_ } @ARGV;
+        chroot $ENV{ROOT} or die $! if $ENV{ROOT};
+        print syscall($numbers{$name}, @arguments) < 0 ? "$!\n" : "done\n";"#;
+    env.write("call", format!("#!/usr/bin/perl\n%numbers = ({numbers});{call}"));
+
+    let mut command = env.command("run --vm --append norandmaps --kernel-from");
+    command.arg(kernel).args(["--", "sh", "-exc", &format!("{PROLOGUE}{script}"), "sh"]);
+    Some((env, command))
+}
+
+/// `./set DIR` tries to change the kernel through the proc mount at DIR.
+const PROC_HOST: &str = r#"
+cat >set <<'END'
+#!/bin/sh
+test -d $1/1 || exit
+{ echo 17 >$1/sys/vm/swappiness || echo h >$1/sysrq-trigger || echo refused; } 2>/dev/null
+END
+chmod +x set
+./uo2cb run "$@"
+test $(cat /proc/sys/vm/swappiness) = 60
+dmesg | grep 'sysrq: HELP' && exit 1
+true"#;
+
+const PROC_STEPS: &str = r#"
+mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
+cd /proc; /work/call mount /proc/self/cwd /proc/self/fd/3 0 4096 0 3</work/m; cd /work; ./set m; umount m => done refused
+./call open_tree -100 /proc 1; ./call open_tree 3 '' 4097 3</proc; ./call open_tree -100 m 1 => Function not implemented Function not implemented done
+mount --bind /proc m; unshare -Urpf --mount-proc ./set /proc 2>/dev/null || echo failed; umount m => failed
+unshare -Urnm mount -t sysfs sysfs m 2>/dev/null || echo failed => failed
+mount -t proc proc m; mount -o remount,rw m 2>/dev/null; mount -o remount,bind,rw m 2>/dev/null; ./set m; umount m => refused
+unshare -nm sh -c 'mount -t sysfs sysfs m; mount -o remount,rw m 2>/dev/null; test -d m/kernel -a ! -w m/kernel/profiling && echo read-only' => read-only
+mount --rbind /proc m; umount -R m && ls m && echo unmounted => unmounted
+unshare -m sh -c 'umount /proc/sys; umount /proc/sys; umount -l /proc/sysrq-trigger; umount -R /proc; ./set /proc' 2>/dev/null => refused
+unshare -m sh -c 'umount /proc/sys; mount -o remount,rw /proc/sys; mount -o remount,bind,rw /proc/sysrq-trigger; mount --move /proc/sys m; ./set /proc' 2>/dev/null => refused
+unshare -m sh -c 'umount /proc/sys; mount --make-rshared /; mount --rbind /proc m; umount -l m; ./set /proc' => refused
+echo 5 >/proc/self/oom_score_adj && echo writable => writable
+umount -l /proc; mount -t proc proc /proc; ./set /proc => refused
+"#;
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn no_mount_of_proc_changes_the_kernel() {
+    let Some((_env, command)) = guest(PROC_HOST) else { return };
+    check_table(command, PROC_STEPS);
+}
+
+/// Without user namespaces, the sandbox cannot lock its mounts.
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn chroot_recipes_are_safe_without_user_namespaces() {
+    let host = format!("echo 0 >/proc/sys/user/max_user_namespaces{PROC_HOST}");
+    let steps = "
+        mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
+        mount -t proc proc m && ./set m && umount m && echo unmounted => refused unmounted
+        umount /proc/sys; umount /proc/sys 2>/dev/null; ./set /proc => refused";
+    let Some((_env, command)) = guest(&host) else { return };
+    check_table(command, steps);
+}
+
+/// The host mounts `data` before the sandbox starts, and `late` when the sandbox asks for it.
+const FILE_SYSTEM_HOST: &str = r#"
+truncate -s 4M image; mkfs.ext4 -q image; mkdir data late; mount -o loop image data
+mount --make-shared /work; mkfifo request reply
+(read line <request; mount -t tmpfs none late; echo >reply) &
+./uo2cb run "$@"
+touch data/file late/file"#;
+
+/// The flags 33 of mount(2) are `MS_REMOUNT | MS_RDONLY`. For umount2(2), 1 is `MNT_FORCE` and 2 is
+/// `MNT_DETACH`.
+const FILE_SYSTEM_STEPS: &str = r#"
+for path in data /proc/self/fd/3 /dev/fd/3 /proc/thread-self/cwd/data; do ./call mount 0 $path 0 33 0 3<data; done | uniq => Operation not permitted
+cd data; ../call mount 0 /proc/self/cwd 0 33 0; ../call umount2 /proc/self/cwd 1; ../call fspick -100 /proc/self/cwd 0 => Operation not permitted Operation not permitted Operation not permitted
+./call mount 0 missing 0 33 0; ./call umount2 missing 0 => No such file or directory No such file or directory
+ROOT=data ./call umount2 / 0; ROOT=data ./call umount2 /lost+found/.. 0 => Operation not permitted Operation not permitted
+mount --bind data m; ROOT=m ./call umount2 / 0; ROOT=m ./call umount2 / 2 => Operation not permitted done
+cd m; mount --bind ../data /work/m; ROOT=/work/m /work/call umount2 . 0; umount /work/m => Invalid argument
+mount -t tmpfs none m; ./call mount 0 /proc/self/fd/3 0 33 0 3<m; ROOT=m ./call umount2 / 0; umount m => done done
+echo >request; read line <reply; ./call mount 0 late 0 33 0 => Operation not permitted
+mount --bind data m; umount data; ./call mount 0 m 0 33 0 => Operation not permitted
+"#;
+
+#[test]
+#[ignore = "vm tier: needs QEMU and e2fsprogs"]
+fn host_file_systems_stay_writable() {
+    let Some((_env, command)) = guest(FILE_SYSTEM_HOST) else { return };
+    check_table(command, FILE_SYSTEM_STEPS);
+}
