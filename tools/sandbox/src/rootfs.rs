@@ -14,6 +14,7 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
 use super::disk_images::Disk;
+use super::isolation::disks_in_use::DisksInUse;
 use super::isolation::host_mount_table::HostMountTable;
 use super::isolation::shared_paths::{self, HostMounts};
 use super::isolation::{dev, session_socket_masking, system_dir_overlay};
@@ -69,7 +70,8 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     proc_and_sys::set_up_sys(root, has_legacy_link, disks, sandbox, &mounts)
         .map_err(with_path(Path::new("/sys")))?;
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
-    dev::populate(root, disks, shm, &mounts).map_err(with_path(Path::new("/dev")))?;
+    let in_use = DisksInUse::find(Path::new("/"), &mounts);
+    dev::populate(root, disks, shm, &mounts, &in_use.devices).map_err(with_path(Path::new("/dev")))?;
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
     }
@@ -109,6 +111,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         })?;
         fchdir(cwd_fd)?;
     }
+    in_use.protect_images(&named, &shared)?;
     if let TreeSource::Mounted { config, sysfs, debugfs, .. } = &sandbox.trees {
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }

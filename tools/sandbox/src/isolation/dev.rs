@@ -12,7 +12,6 @@ use rustix::mount::{MountAttrFlags, MountFlags, MoveMountFlags, UnmountFlags, mo
 use rustix::stdio::{stderr, stdin, stdout};
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
-use super::disks_in_use::disks_in_use;
 use crate::disk_images::Disk;
 use crate::mount_helpers::{self, ignore_missing, with_path};
 use crate::paths::{KERNEL_SYSFS, dir_entries, in_root};
@@ -45,6 +44,7 @@ pub(crate) fn populate(
     disks: &[Disk],
     shm: Option<&OwnedFd>,
     mounts: &Mounts,
+    disks_in_use: &BTreeSet<u64>,
 ) -> io::Result<()> {
     let dev = root.join("dev");
     fs::create_dir(&dev)?;
@@ -58,7 +58,7 @@ pub(crate) fn populate(
         mounts,
         omitted: omitted.collect(),
         terminals: terminals.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
-        disks_in_use: disks_in_use(Path::new("/"), mounts),
+        disks_in_use,
     };
     builder.copy_directory(Path::new("/dev"))?;
     for disk in disks {
@@ -93,7 +93,7 @@ struct Builder<'a> {
     mounts: &'a Mounts,
     omitted: Vec<PathBuf>,
     terminals: Vec<u64>,
-    disks_in_use: BTreeSet<u64>,
+    disks_in_use: &'a BTreeSet<u64>,
 }
 
 impl Builder<'_> {

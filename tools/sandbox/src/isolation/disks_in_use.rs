@@ -1,22 +1,101 @@
-//! Finds the disks that the host is using.
+//! Finds the disks and disk images that the host is using.
+//!
+//! The disks are not probed by opening them with `O_EXCL`. That would make a concurrent mkfs or mount on the
+//! host fail.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use rustix::fs::{major, makedev, minor};
+use rustix::fs::makedev;
 use uo2cb_sys::mountinfo::Mounts;
 
 use super::dev::device_number;
+use super::system_dir_overlay::is_system;
+use crate::mount_helpers::{bind_read_only, ignore_missing};
 use crate::paths::dir_entries;
 
-/// The device numbers of the disks that the host is using. A disk or partition is in use if it is mounted, is
-/// used for swap, or has another device built on it. A disk is also in use if one of its partitions is.
-/// `host` is the directory that contains /sys and /proc.
-///
-/// Do not probe the disks by opening them with `O_EXCL`. That would make a concurrent mkfs or mount on the
-/// host fail.
-pub(super) fn disks_in_use(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
+/// The block devices and files through which a write could damage data that the host is using.
+#[derive(Debug, Default)]
+pub(crate) struct DisksInUse {
+    /// Device numbers.
+    pub(crate) devices: BTreeSet<u64>,
+    /// The backing files of loop devices.
+    images: BTreeSet<PathBuf>,
+}
+
+/// A block device or a file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Storage {
+    Device(u64),
+    Image(PathBuf),
+}
+
+/// A partition and its disk, or a loop device and its backing store.
+struct Layer {
+    upper: Storage,
+    lower: Storage,
+}
+
+impl DisksInUse {
+    /// `host` is the directory that contains /sys and /proc, and `mounts` is the host's mount table.
+    pub(crate) fn find(host: &Path, mounts: &Mounts) -> Self {
+        let claimed = claimed_devices(host, mounts);
+        let (partitions, loops) = layers(host);
+
+        // Everything below a claimed device holds its data.
+        let mut used: BTreeSet<_> = claimed.iter().copied().map(Storage::Device).collect();
+        extend(&mut used, partitions.iter().chain(&loops).map(|layer| (&layer.upper, &layer.lower)));
+
+        // So does everything above those devices, with one exception: if a disk is in use only through some
+        // of its partitions, its other partitions are free.
+        let mut whole: BTreeSet<_> = claimed.into_iter().map(Storage::Device).collect();
+        for layer in &loops {
+            if used.contains(&layer.upper) {
+                whole.insert(layer.lower.clone());
+            } else if used.contains(&layer.lower) {
+                whole.insert(layer.upper.clone());
+            }
+        }
+        let is_other = |layer: &&Layer| !used.contains(&layer.upper);
+        let above = partitions.iter().chain(&loops).filter(is_other);
+        extend(&mut whole, above.map(|layer| (&layer.lower, &layer.upper)));
+
+        let mut found = Self::default();
+        for storage in used.into_iter().chain(whole) {
+            match storage {
+                Storage::Device(number) => found.devices.insert(number),
+                Storage::Image(path) => found.images.insert(path),
+            };
+        }
+        found
+    }
+
+    /// Makes the images read-only, except for those that options have `named`. `shared` lists the shared paths
+    /// in the sandbox's private directories. Must be called after those paths have been attached.
+    pub(crate) fn protect_images(&self, named: &[PathBuf], shared: &[PathBuf]) -> io::Result<()> {
+        for image in &self.images {
+            let is_shared = !is_system(image) || shared.iter().any(|path| image.starts_with(path));
+            if is_shared && !named.contains(image) && image.is_file() {
+                ignore_missing(bind_read_only(image, image, false))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds to `set` everything that can be reached from it through `edges`.
+fn extend<'a>(set: &mut BTreeSet<Storage>, edges: impl Iterator<Item = (&'a Storage, &'a Storage)> + Clone) {
+    while let Some((_, next)) = edges.clone().find(|(from, to)| set.contains(from) && !set.contains(to)) {
+        set.insert(next.clone());
+    }
+}
+
+/// The devices that are mounted, are used for swap, or have a device mapper or RAID device built on them.
+fn claimed_devices(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
     let list = |dir: PathBuf| dir_entries(&dir).map(|entry| entry.path());
     let block = host.join("sys/class/block");
     // Unlike the mount table, /sys/fs also lists disks that are mounted in other mount namespaces.
@@ -32,13 +111,36 @@ pub(super) fn disks_in_use(host: &Path, mounts: &Mounts) -> BTreeSet<u64> {
         named.filter_map(|path| device_number(&block.join(path.file_name().unwrap_or_default()))).collect();
     let mounted = mounts.iter().map(|mount| mount.device).filter(|device| device.major != 0);
     used.extend(mounted.map(|device| makedev(device.major, device.minor)));
-    let parent = |number: &u64| {
-        let dir = host.join(format!("sys/dev/block/{}:{}", major(*number), minor(*number)));
-        dir.join("partition").exists().then(|| device_number(&dir.join("..")))?
-    };
-    let parents: Vec<_> = used.iter().filter_map(parent).collect();
-    used.extend(parents);
     used
+}
+
+/// Lists the partitions and the attached loop devices.
+fn layers(host: &Path) -> (Vec<Layer>, Vec<Layer>) {
+    let mut partitions = Vec::new();
+    let mut loops = Vec::new();
+    for entry in dir_entries(&host.join("sys/class/block")) {
+        let dir = entry.path();
+        let upper = || device_number(&dir).map(Storage::Device);
+        if dir.join("partition").exists() {
+            if let (Some(upper), Some(disk)) = (upper(), device_number(&dir.join(".."))) {
+                partitions.push(Layer { upper, lower: Storage::Device(disk) });
+            }
+        } else if let Ok(line) = fs::read(dir.join("loop/backing_file")) {
+            let path = Path::new(OsStr::from_bytes(line.strip_suffix(b"\n").unwrap_or(&line)));
+            loops.extend(upper().map(|upper| Layer { upper, lower: backing_store(path) }));
+        }
+    }
+    (partitions, loops)
+}
+
+fn backing_store(path: &Path) -> Storage {
+    // Examine only paths in /dev. Any other path may be on a file system that hangs.
+    if path.starts_with("/dev") {
+        if let Some(device) = fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()) {
+            return Storage::Device(device.rdev());
+        }
+    }
+    Storage::Image(path.to_owned())
 }
 
 #[cfg(test)]
@@ -69,6 +171,6 @@ mod tests {
         create("sys/fs/btrfs/1234/devices/sdc", "");
         create("proc/swaps", "Filename Type\n/dev/sdd   partition\n/var/spare  file\n");
         let expected = [0, 1, 3, 4, 5].map(|minor| makedev(8, minor));
-        assert_eq!(disks_in_use(host.path(), &Mounts::default()), expected.into());
+        assert_eq!(DisksInUse::find(host.path(), &Mounts::default()).devices, expected.into());
     }
 }

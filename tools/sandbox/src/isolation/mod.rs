@@ -8,7 +8,7 @@
 mod calling_thread;
 pub(super) mod capabilities;
 pub(super) mod dev;
-mod disks_in_use;
+pub(super) mod disks_in_use;
 pub(super) mod host_mount_table;
 pub(super) mod locked_mounts;
 mod loop_devices;

@@ -11,7 +11,7 @@ use crate::common::{TestEnv, kernel};
 const PROLOGUE: &str = r#"
 unset UO2CB_RUNTIME_DIR; PATH=/usr/bin:/bin:/usr/sbin:/sbin
 modprobe -a fuse veth loop ext4 crc32c_generic
-mkdir /work; mount -t tmpfs none /work; cp uo2cb call /work; cd /work; chmod +x call; mkdir m
+export W=/uo2cb-test; mkdir $W; mount -t tmpfs none $W; cp call $W; ln -s $PWD/uo2cb $W; cd $W; chmod +x call; mkdir m
 "#;
 
 /// Returns a command that boots a guest and runs `script` there. In the script, `./uo2cb run "$@"` runs the
@@ -52,7 +52,7 @@ true"#;
 
 const PROC_STEPS: &str = r#"
 mount --bind /proc m && ./set m && umount m && echo unmounted => refused unmounted
-cd /proc; /work/call mount /proc/self/cwd /proc/self/fd/3 0 4096 0 3</work/m; cd /work; ./set m; umount m => done refused
+cd /proc; $W/call mount /proc/self/cwd /proc/self/fd/3 0 4096 0 3<$W/m; cd $W; ./set m; umount m => done refused
 ./call open_tree -100 /proc 1; ./call open_tree 3 '' 4097 3</proc; ./call open_tree -100 m 1 => Function not implemented Function not implemented done
 mount --bind /proc m; unshare -Urpf --mount-proc ./set /proc 2>/dev/null || echo failed; umount m => failed
 unshare -Urnm mount -t sysfs sysfs m 2>/dev/null || echo failed => failed
@@ -63,6 +63,7 @@ unshare -m sh -c 'umount /proc/sys; umount /proc/sys; umount -l /proc/sysrq-trig
 unshare -m sh -c 'umount /proc/sys; mount -o remount,rw /proc/sys; mount -o remount,bind,rw /proc/sysrq-trigger; mount --move /proc/sys m; ./set /proc' 2>/dev/null => refused
 unshare -m sh -c 'umount /proc/sys; mount --make-rshared /; mount --rbind /proc m; umount -l m; ./set /proc' => refused
 echo 5 >/proc/self/oom_score_adj && echo writable => writable
+echo 17 >/proc/sys/vm/swappiness; cat /proc/sys/vm/swappiness => 17
 umount -l /proc; mount -t proc proc /proc; ./set /proc => refused
 "#;
 
@@ -89,7 +90,7 @@ fn chroot_recipes_are_safe_without_user_namespaces() {
 /// The host mounts `data` before the sandbox starts, and `late` when the sandbox asks for it.
 const FILE_SYSTEM_HOST: &str = r#"
 truncate -s 4M image; mkfs.ext4 -q image; mkdir data late; mount -o loop image data
-mount --make-shared /work; mkfifo request reply
+mount --make-shared $W; mkfifo request reply
 (read line <request; mount -t tmpfs none late; echo >reply) &
 ./uo2cb run "$@"
 touch data/file late/file"#;
@@ -102,7 +103,7 @@ cd data; ../call mount 0 /proc/self/cwd 0 33 0; ../call umount2 /proc/self/cwd 1
 ./call mount 0 missing 0 33 0; ./call umount2 missing 0 => No such file or directory No such file or directory
 ROOT=data ./call umount2 / 0; ROOT=data ./call umount2 /lost+found/.. 0 => Operation not permitted Operation not permitted
 mount --bind data m; ROOT=m ./call umount2 / 0; ROOT=m ./call umount2 / 2 => Operation not permitted done
-cd m; mount --bind ../data /work/m; ROOT=/work/m /work/call umount2 . 0; umount /work/m => Invalid argument
+cd m; mount --bind ../data $W/m; ROOT=$W/m $W/call umount2 . 0; umount $W/m => Invalid argument
 mount -t tmpfs none m; ./call mount 0 /proc/self/fd/3 0 33 0 3<m; ROOT=m ./call umount2 / 0; umount m => done done
 echo >request; read line <reply; ./call mount 0 late 0 33 0 => Operation not permitted
 mount --bind data m; umount data; ./call mount 0 m 0 33 0 => Operation not permitted
@@ -113,4 +114,34 @@ mount --bind data m; umount data; ./call mount 0 m 0 33 0 => Operation not permi
 fn host_file_systems_stay_writable() {
     let Some((_env, command)) = guest(FILE_SYSTEM_HOST) else { return };
     check_table(command, FILE_SYSTEM_STEPS);
+}
+
+/// Builds a stack of devices for each kind of layer, and mounts the top of each stack. Each device gets a
+/// symlink whose name describes it.
+const DISK_HOST: &str = r#"
+modprobe -a dm_mod brd
+attach() { name=$1; shift; ln -s $(losetup -f --show "$@") $name; }
+use() { mkfs.ext4 -q $1; mkdir $1.mount; mount $1 $1.mount; }
+truncate -s 4M stacked.img mapped.img parted.img spare.img named.img
+ln -s /dev/ram0 disk; attach on-disk /dev/ram0; use on-disk
+attach lower stacked.img; attach upper lower; use upper; attach alias stacked.img; attach on-alias alias
+attach mapped mapped.img; dmsetup create --noudevsync map --table "0 8192 linear $(readlink mapped) 0"
+ln -s /dev/dm-0 map; use map
+attach parted -P parted.img; addpart parted 1 8 6000; addpart parted 2 7000 1000
+ln -s $(readlink parted)p1 first; ln -s $(readlink parted)p2 second; use first
+attach spare spare.img; attach on-spare spare
+attach named named.img; use named
+./uo2cb run --share named.img "$@""#;
+
+const DISK_STEPS: &str = r#"
+for name in disk on-disk lower upper alias on-alias mapped map parted first; do test -b $name && ! (: >>$name) 2>/dev/null || echo $name; done; echo refused => refused
+for name in stacked.img mapped.img parted.img; do test -f $name && ! (: >>$name) 2>/dev/null || echo $name; done; echo refused => refused
+for name in second spare on-spare spare.img named.img /dev/ram1; do : >>$name; done; echo writable => writable
+"#;
+
+#[test]
+#[ignore = "vm tier: needs QEMU, e2fsprogs and dmsetup"]
+fn no_layer_of_a_mounted_disk_is_writable() {
+    let Some((_env, command)) = guest(DISK_HOST) else { return };
+    check_table(command, DISK_STEPS);
 }
