@@ -85,9 +85,9 @@ WHEN, the fault is always active.
   2s..5s       all requests between 2 and 5 seconds
   2s..         all requests after 2 seconds
 
-TIME is an integer with the unit us, ms, s (the default) or m. For a
-fault that needs no value, =WHEN is the same as @WHEN, so lost=30
-means lost@30.
+TIME is a number with the unit us, ms, s (the default), m or h, such
+as 1.5s. For a fault that needs no value, =WHEN is the same as @WHEN,
+so lost=30 means lost@30.
 
 Example: delay=3s@10,eio=write@20..25,lost=30,torn=9@3,hang@4,stale@5
 ";
@@ -193,7 +193,7 @@ enum Trigger {
 
 fn parse_when(text: &str) -> Result<When, ScriptError> {
     let invalid = |why| Err(ScriptError::new(text, why));
-    let Some((from, to)) = text.split_once("..") else {
+    let Some((from, to)) = text.rsplit_once("..") else {
         return Ok(match parse_trigger(text)? {
             Trigger::Request(first) => When::Requests { first, last: first },
             Trigger::Time(time) => When::Once(time),
@@ -222,24 +222,50 @@ fn parse_trigger(text: &str) -> Result<Trigger, ScriptError> {
             Err(_) => Err(ScriptError::new(text, "the request number is too large")),
         };
     }
-    duration(text)
-        .map(Trigger::Time)
-        .map_err(|error| ScriptError { reason: "expected a request number or a time such as 2s", ..error })
+
+    // A time needs its unit here. Otherwise `2` would be a request and `2.0` a time.
+    match duration(text) {
+        Ok(time) if text.ends_with(char::is_alphabetic) => Ok(Trigger::Time(time)),
+        _ => Err(ScriptError::new(text, "expected a request number or a time such as 2s")),
+    }
 }
 
-/// Parses a duration such as `500ms`, `30s` or `2m`. A number without a unit is in seconds.
+/// Parses a duration such as `500ms`, `1.5s`, `2m` or `1h`. A number without a unit is in seconds.
 pub fn duration(text: &str) -> Result<Duration, ScriptError> {
-    let unit = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit);
-    let number: Option<u64> = number.parse().ok();
-    let time = match (number, unit) {
-        (Some(number), "us") => Some(Duration::from_micros(number)),
-        (Some(number), "ms") => Some(Duration::from_millis(number)),
-        (Some(number), "s" | "") => Some(Duration::from_secs(number)),
-        (Some(number), "m") => number.checked_mul(60).map(Duration::from_secs),
-        _ => None,
-    };
-    time.ok_or_else(|| {
-        ScriptError::new(text, "expected a duration (an integer with the unit us, ms, s or m)")
+    parse_duration(text).ok_or_else(|| {
+        ScriptError::new(text, "expected a duration (a number with the unit us, ms, s, m or h)")
     })
+}
+
+fn parse_duration(text: &str) -> Option<Duration> {
+    const NANOS_PER_SECOND: u128 = 1_000_000_000;
+
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let nanos_per_unit = match &text[number.len()..] {
+        "us" => 1_000,
+        "ms" => 1_000_000,
+        "s" | "" => NANOS_PER_SECOND,
+        "m" => 60 * NANOS_PER_SECOND,
+        "h" => 3600 * NANOS_PER_SECOND,
+        _ => return None,
+    };
+
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    if fraction.is_empty() || number.is_empty() {
+        return None;
+    }
+    let whole = if whole.is_empty() { "0" } else { whole };
+    if !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+
+    // Integer arithmetic keeps values such as 0.3s exact.
+    let mut nanos = 0;
+    for digit in fraction.bytes().rev() {
+        nanos = (nanos + u128::from(digit - b'0') * nanos_per_unit) / 10;
+    }
+    nanos += u128::from(whole.parse::<u64>().ok()?) * nanos_per_unit;
+
+    let seconds = u64::try_from(nanos / NANOS_PER_SECOND).ok()?;
+    Some(Duration::new(seconds, (nanos % NANOS_PER_SECOND) as u32))
 }

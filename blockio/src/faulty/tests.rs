@@ -77,7 +77,7 @@ fn several_faults_on_one_request() {
 
 #[test]
 fn parse_errors_name_the_invalid_part() {
-    const BAD_DURATION: &str = "expected a duration (an integer with the unit us, ms, s or m)";
+    const BAD_DURATION: &str = "expected a duration (a number with the unit us, ms, s, m or h)";
     const BAD_TRIGGER: &str = "expected a request number or a time such as 2s";
     for (spec, part, why) in [
         ("", "", "missing fault name"),
@@ -86,7 +86,7 @@ fn parse_errors_name_the_invalid_part() {
         ("eio,slow@3", "slow", "unknown fault; expected delay, eio, hang, lost, torn or stale"),
         ("EIO", "EIO", "unknown fault; expected delay, eio, hang, lost, torn or stale"),
         ("delay@3", "delay@3", "a duration is required, such as delay=3s"),
-        ("delay=3h", "3h", BAD_DURATION),
+        ("delay=3d", "3d", BAD_DURATION),
         ("delay=s", "s", BAD_DURATION),
         ("delay=99999999999999999999s", "99999999999999999999s", BAD_DURATION),
         ("delay=18446744073709551615m", "18446744073709551615m", BAD_DURATION),
@@ -102,6 +102,8 @@ fn parse_errors_name_the_invalid_part() {
         ("eio@", "", BAD_TRIGGER),
         ("eio=wrote", "wrote", BAD_TRIGGER),
         ("eio@3..x", "x", BAD_TRIGGER),
+        ("eio@1.5", "1.5", BAD_TRIGGER),
+        ("eio@1s...5s", "1s.", BAD_TRIGGER),
         ("eio@..3", "", BAD_TRIGGER),
         ("eio@9..7", "9..7", "the range ends before it begins"),
         ("eio@9s..7s", "9s..7s", "the range ends before it begins"),
@@ -112,6 +114,32 @@ fn parse_errors_name_the_invalid_part() {
         assert_eq!(error.to_string(), format!("'{part}': {why}"), "{spec}");
         assert_eq!(error.part(), part);
     }
+}
+
+#[test]
+fn durations_accept_fractions_and_hours() {
+    for (text, micros) in [
+        ("7us", 7),
+        ("500ms", 500_000),
+        ("30", 30_000_000),
+        ("2m", 120_000_000),
+        ("1h", 3_600_000_000),
+        ("1.5s", 1_500_000),
+        ("0.3", 300_000),
+        (".25ms", 250),
+        ("0.1h", 360_000_000),
+        ("1.5000000000000000000000000000000000000000001s", 1_500_000),
+    ] {
+        assert_eq!(crate::duration(text), Ok(Duration::from_micros(micros)), "{text}");
+    }
+    assert_eq!(crate::duration("18446744073709551615s"), Ok(Duration::from_secs(u64::MAX)));
+    for text in ["", ".", ".s", "1.s", "1.2.3s", "-1s", "+1s", "1.+5s", "1e3", "inf", "1 s", "1h30m", "1µs"]
+    {
+        crate::duration(text).unwrap_err();
+    }
+
+    assert_eq!(affected_requests("eio@0.5s..1.5s", &[(R, 0), (R, 1), (R, 2)]), [2]);
+    assert_eq!(affected_requests("delay=1.5s@1h..", &[(R, 3599), (R, 3600)]), [2]);
 }
 
 #[test]

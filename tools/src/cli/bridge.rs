@@ -112,7 +112,7 @@ struct RegionRequest {
     /// Name of the region (a directory in cluster/NAME/heartbeat/)
     #[arg(value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(common_args::regions))]
     region: String,
-    /// How long to wait, with a unit (ms, s, m). A timeout does not cancel the request
+    /// How long to wait, with a unit (ms, s, m, h). A timeout does not cancel the request
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = common_args::time)]
     timeout: Duration,
 }

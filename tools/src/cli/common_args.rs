@@ -106,7 +106,7 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
     // Clamp the value, so that adding it to the current time cannot overflow.
     uo2cb::duration(text)
         .map(|time| time.min(MAX_DURATION))
-        .map_err(|_| "expected a duration such as 30s, 500ms or 2m".into())
+        .map_err(|_| "expected a duration such as 30s, 500ms, 1.5m or 1h".into())
 }
 
 /// Parses a size with its unit: 512M, 2G.

@@ -132,8 +132,10 @@ pub(super) fn parse_ppm(text: &str) -> Result<u32, String> {
     Ok((percent * 10_000.0).round() as u32)
 }
 
+/// Parses a duration into whole milliseconds. A shorter duration becomes 1 ms, because 0 means no delay.
 pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
-    common_args::time(text).map(|time| time.as_millis() as u64)
+    let time = common_args::time(text)?;
+    Ok(if time.is_zero() { 0 } else { time.as_millis().max(1) as u64 })
 }
 
 #[cfg(test)]
@@ -154,6 +156,11 @@ mod tests {
         for invalid in ["", "n", "0", "n0", "255x", "256", "nn1", "-1"] {
             parse_node(invalid).unwrap_err();
         }
+    }
+
+    #[test]
+    fn a_short_delay_does_not_become_zero() {
+        assert_eq!(["0s", "0.4ms", "1.5s"].map(parse_millis), [Ok(0), Ok(1), Ok(1500)]);
     }
 
     #[test]

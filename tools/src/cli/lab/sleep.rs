@@ -22,7 +22,7 @@ Examples:
   # Isolate n2 for 9 s
   uo2cb lab cut 2; uo2cb lab sleep 9s; uo2cb lab heal")]
 pub(crate) struct Sleep {
-    /// How long to sleep, with a unit (ms, s, m)
+    /// How long to sleep, with a unit (ms, s, m, h)
     #[arg(value_parser = common_args::time)]
     time: Duration,
 }

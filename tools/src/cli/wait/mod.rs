@@ -58,7 +58,7 @@ pub(crate) struct Wait {
 
 #[derive(Args, Clone)]
 pub(super) struct WaitOptions {
-    /// Maximum time to wait, with a unit (ms, s, m) [default: 60s; 180s in a VM lab with disk heartbeat; 300s on a
+    /// Maximum time to wait, with a unit (ms, s, m, h) [default: 60s; 180s in a VM lab with disk heartbeat; 300s on a
     /// fast clock, on which the time counts]
     #[arg(long, value_name = "TIME", value_parser = common_args::time, global = true)]
     pub(super) timeout: Option<Duration>,
