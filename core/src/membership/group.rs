@@ -102,6 +102,8 @@ impl Group {
     /// Starts joining the group as process `own`. `number` identifies this incarnation, and must never have
     /// been used on this node before.
     pub fn new(own: Member, number: u64, fence: Fence, now: Instant) -> Self {
+        // Members compare their policies, so use the value that the other members will receive.
+        let fence = Fence::from_millis(fence.to_millis());
         let lease = match fence {
             Fence::Confirm => None,
             Fence::Wait(time) => Some(Lease::new(time, now)),

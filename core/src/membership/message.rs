@@ -1,7 +1,6 @@
 //! The messages that group members exchange, and their wire format.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use super::{Fence, Incarnation, Ring};
 
@@ -69,11 +68,7 @@ impl Message {
                 out.extend(view.ring.node.to_le_bytes());
                 out.extend(view.ring.seq.to_le_bytes());
                 out.extend(view.number.to_le_bytes());
-                let time = match view.fence {
-                    Fence::Confirm => 0,
-                    Fence::Wait(time) => time.as_millis() as u64,
-                };
-                out.extend(time.to_le_bytes());
+                out.extend(view.fence.to_millis().to_le_bytes());
                 out.extend((view.links.len() as u32).to_le_bytes());
                 for (one, seen) in &view.links {
                     incarnation(&mut out, one);
@@ -102,10 +97,7 @@ impl Message {
             0 => Self::View(View {
                 ring: Ring { node: u32::from_le_bytes(take(&mut rest)?), seq: read_u64(&mut rest)? },
                 number: read_u64(&mut rest)?,
-                fence: match read_u64(&mut rest)? {
-                    0 => Fence::Confirm,
-                    time => Fence::Wait(Duration::from_millis(time)),
-                },
+                fence: Fence::from_millis(read_u64(&mut rest)?),
                 links: read_list(&mut rest, |rest| Some((read_incarnation(rest)?, read_link_state(rest)?)))?,
                 dead: read_list(&mut rest, read_incarnation)?,
             }),

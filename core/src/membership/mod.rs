@@ -79,8 +79,23 @@ pub enum Fence {
     Confirm,
     /// Remove the link after this time. This is safe because a member gives up the region by itself after
     /// receiving no messages for this long. All members must therefore use the same value. The value must
-    /// exceed the time that the cluster engine takes to form a new ring.
+    /// exceed the time that the cluster engine takes to form a new ring. It is rounded up to whole
+    /// milliseconds, and to at least 1 ms.
     Wait(Duration),
+}
+
+impl Fence {
+    /// The policy as messages carry it: the time in milliseconds, or 0 for [`Confirm`](Self::Confirm).
+    fn to_millis(self) -> u64 {
+        match self {
+            Self::Confirm => 0,
+            Self::Wait(time) => u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).max(1),
+        }
+    }
+
+    fn from_millis(millis: u64) -> Self {
+        if millis == 0 { Self::Confirm } else { Self::Wait(Duration::from_millis(millis)) }
+    }
 }
 
 impl fmt::Display for Fence {

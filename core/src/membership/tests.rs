@@ -178,6 +178,22 @@ fn a_second_process_of_the_node_is_refused() {
 }
 
 #[test]
+fn a_wait_time_is_rounded_up_in_messages() {
+    let millis = Duration::from_millis;
+    for (time, received) in [
+        (Duration::ZERO, millis(1)),
+        (Duration::from_micros(500), millis(1)),
+        (Duration::from_micros(6_000_001), millis(6001)),
+        (Duration::from_secs(1 << 61), millis(u64::MAX)),
+    ] {
+        let message = |time| {
+            Message::View(View { ring: R1, number: 7, fence: Fence::Wait(time), links: vec![], dead: vec![] })
+        };
+        assert_eq!(Message::decode(&message(time).encode()), Some(message(received)), "{time:?}");
+    }
+}
+
+#[test]
 fn messages_round_trip() {
     let view = View {
         ring: R1,
