@@ -29,28 +29,38 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
         let why = "the lab supervisor has exited and all nodes are down; clean up with: uo2cb lab down --dir";
         return Err(CommandError::at(lab_dir.path(), format!("{why} {dir}")));
     };
-    let target_node = if let LabRequest::Node { node, .. } = request { Some(node) } else { None };
-    let answer = supervisor.send(&to_json(&request)).and_then(|()| match target_node {
-        Some(_) => supervisor.receive_within(NODE_ACTION_TIMEOUT),
+    let action = action_timeout(&request);
+    let answer = supervisor.send(&to_json(&request)).and_then(|()| match action {
+        Some((_, timeout)) => supervisor.receive_within(timeout),
         None => supervisor.receive().map(Some),
     });
     Err(match answer {
         Ok(Some(answer)) => return from_value(answer).map_err(invalid_reply),
-        Ok(None) => CommandError::new(format!(
-            "n{} did not finish starting or stopping within {} s",
-            target_node.unwrap_or_default(),
-            NODE_ACTION_TIMEOUT.as_secs()
-        )),
+        Ok(None) => {
+            let (node, timeout) = action.unwrap_or_default();
+            CommandError::new(format!(
+                "n{node} did not finish starting or stopping within {} s; the request may still take effect, \
+                 so check with `uo2cb lab status`",
+                timeout.as_secs()
+            ))
+        }
         Err(Failure::Closed) => CommandError::new("the lab shut down during the request"),
         Err(Failure::Refused(why, None)) if why == "unknown request" => CommandError::new(
             "this lab was started by an older uo2cb that does not support this request; restart the lab",
         ),
         Err(Failure::Silent { pid, .. }) => CommandError::new(format!(
-            "{dir}: the lab supervisor (pid {}) is not responding; stop the lab with: uo2cb lab down --dir {dir}",
+            "{dir}: the lab supervisor (pid {}) is not responding, and will carry out the request if it \
+             recovers; stop the lab with: uo2cb lab down --dir {dir}",
             pid.unwrap_or_default()
         )),
         Err(other) => other.into(),
     })
+}
+
+/// If `request` is a node action, returns the node and how long to wait for the reply.
+fn action_timeout(request: &LabRequest) -> Option<(u8, Duration)> {
+    let LabRequest::Node { node, after_ms, .. } = request else { return None };
+    Some((*node, Duration::from_millis(after_ms.unwrap_or(0)) + NODE_ACTION_TIMEOUT))
 }
 
 fn invalid_reply(error: serde_json::Error) -> CommandError {
@@ -171,4 +181,18 @@ impl From<Output> for CommandFailure {
 
 fn strip_error_prefix(text: &str) -> &str {
     text.trim().trim_start_matches(ERROR_PREFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rpc::NodeAction;
+
+    #[test]
+    fn the_delay_of_a_kill_extends_its_timeout() {
+        let timeout =
+            |after_ms| action_timeout(&LabRequest::Node { request: NodeAction::Kill, node: 2, after_ms });
+        assert_eq!(timeout(None), Some((2, NODE_ACTION_TIMEOUT)));
+        assert_eq!(timeout(Some(100_000)), Some((2, NODE_ACTION_TIMEOUT + Duration::from_secs(100))));
+    }
 }
