@@ -26,6 +26,7 @@ mod mount_points;
 mod node_api;
 mod ocf;
 mod ocf_pacemaker;
+mod output_files;
 mod package;
 mod read_calls;
 mod region_start;

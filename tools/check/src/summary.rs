@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Access, access};
 use uo2cb_process::{check_stdout, json_line, print_text, set_progress_line};
 use uo2cb_protocol::Checked;
+use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 
 use crate::junit::{TestCase, format_junit};
@@ -33,10 +33,10 @@ impl Summary {
     }
 }
 
-/// Whether `path` is a pipe or a device. Such a file cannot be rewritten, so it receives only the final
+/// Whether `path` is a descriptor, a pipe or a device. Such a file cannot be rewritten, so it receives only the final
 /// report.
 fn is_stream(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
+    matches!(Destination::of(path), Ok(Destination::Descriptor(_) | Destination::Stream(_)))
 }
 
 /// Writes the results of a check to the console and the JUnit file.
@@ -69,7 +69,7 @@ impl Reporter {
     pub(crate) fn start_junit(&self) -> Result<(), CommandError> {
         match &self.junit {
             Some(path) if is_stream(path) => {
-                access(path, Access::WRITE_OK).map_err(|errno| CommandError::at(path, io::Error::from(errno)))
+                check_output(path).map_err(|error| CommandError::at(path, error))
             }
             _ => self.update_junit(&Summary::default(), false),
         }
@@ -86,7 +86,10 @@ impl Reporter {
 
     fn write_junit(&self, summary: &Summary, error: Option<&str>) -> Result<(), CommandError> {
         let Some(path) = &self.junit else { return Ok(()) };
-        fs::write(path, summary.junit(error)).map_err(|error| CommandError::at(path, error))
+        let text = summary.junit(error);
+        let written =
+            if is_stream(path) { write_atomically(path, &text, None) } else { fs::write(path, text) };
+        written.map_err(|error| CommandError::at(path, error))
     }
 
     /// Reports the result in all formats. `error` is the reason why the check stopped early.

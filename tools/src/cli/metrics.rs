@@ -12,7 +12,7 @@ use uo2cb_sys::error::CommandError;
 
 use crate::cli::common_args::NodeSelector;
 
-/// The output file is world-readable, because the exporter runs as another user.
+/// A new output file is world-readable, because the exporter runs as another user.
 const OUTPUT_MODE: u32 = 0o644;
 
 /// Print a node's metrics in Prometheus text format
@@ -30,7 +30,7 @@ Examples:
   uo2cb metrics --mount /srv/o2cb \\
     --output /var/lib/prometheus/node-exporter/uo2cb.prom")]
 pub(crate) struct Metrics {
-    /// Write the metrics to FILE, replacing it atomically
+    /// Write the metrics to FILE. An existing file is replaced atomically and keeps its permissions
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     output: Option<PathBuf>,
     #[command(flatten)]

@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Write;
+use std::ops::RangeInclusive;
+use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use uo2cb_process::log_file::{STDERR, open_log};
 use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
+use uo2cb_sys::atomic_file::Destination;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::hang_detection::run_with_timeout;
@@ -262,7 +265,7 @@ impl Mount {
             ));
         }
         if !self.foreground && self.report.is_none() {
-            check_log(self.log.as_deref())?;
+            check_log(self.log.as_deref(), 0..=RawFd::MAX)?;
         }
         self.setup.resolve(self.report.is_some())
     }
@@ -436,16 +439,19 @@ fn parse_consumer_timeout(text: &str) -> Result<Duration, String> {
     if time.is_zero() { Err("must be greater than 0".into()) } else { Ok(time) }
 }
 
-/// Rejects a `--log` that names standard output or standard error, which a background daemon does not have.
-pub(super) fn check_log(log: Option<&Path>) -> Result<(), CommandError> {
-    let streams = ["-", "/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2"];
-    match log.and_then(Path::to_str).filter(|log| streams.contains(log)) {
-        Some(log) => Err(CommandError::usage(format!(
-            "--log {log} requires `uo2cb mount --foreground`, because a background daemon has no \
-             standard output or standard error"
-        ))),
-        None => Ok(()),
+/// Rejects a `--log` that names one of the descriptors in `unavailable`, which the daemon does not inherit.
+pub(super) fn check_log(log: Option<&Path>, unavailable: RangeInclusive<RawFd>) -> Result<(), CommandError> {
+    let Some(log) = log else { return Ok(()) };
+    let is_unavailable =
+        matches!(Destination::of(log), Ok(Destination::Descriptor(fd)) if unavailable.contains(&fd));
+    if log != Path::new("-") && !is_unavailable {
+        return Ok(());
     }
+    Err(CommandError::usage(format!(
+        "--log {} requires `uo2cb mount --foreground`, because a background daemon does not inherit the \
+         caller's output streams",
+        escape_path(log)
+    )))
 }
 
 /// How long a stopping node waits for a blocked log.

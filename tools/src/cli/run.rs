@@ -126,7 +126,7 @@ impl Run {
     }
 
     fn run_in_sandbox(mut self) -> Result<(), CommandError> {
-        check_log(self.log.as_deref())?;
+        check_log(self.log.as_deref(), 1..=2)?;
         self.node_options.check()?;
         self.setup.local = self.setup.local.take().or_else(|| self.hostname.clone());
         let mut setup = self.setup.resolve(false)?;

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use uo2cb_core::escape_control_chars;
-use uo2cb_sys::atomic_file::{check_output, write_atomically};
+use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -62,11 +62,12 @@ impl Timeline {
     /// Deletes an earlier timeline at the output path, so that it is not mistaken for the timeline of these
     /// logs.
     fn remove_stale_output(&self) {
-        if self.output != Path::new("-")
-            && is_timeline(&self.output)
-            && !self.logs.iter().any(|log| self.is_output(log))
-        {
-            let _ = fs::remove_file(&self.output);
+        if self.output == Path::new("-") || self.logs.iter().any(|log| self.is_output(log)) {
+            return;
+        }
+        let Ok(Destination::File(path)) = Destination::of(&self.output) else { return };
+        if is_timeline(&path) {
+            let _ = fs::remove_file(path);
         }
     }
 
