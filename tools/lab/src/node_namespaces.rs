@@ -15,6 +15,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{PidfdFlags, pidfd_open, setsid};
 use rustix::thread::{ThreadNameSpaceType, move_into_link_name_space, move_into_thread_name_spaces};
 use uo2cb_node::control::Client;
+use uo2cb_process::daemonize::close_inherited;
 use uo2cb_sandbox::isolation::shm;
 use uo2cb_sys::process_tree;
 
@@ -85,7 +86,7 @@ pub fn join(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
 fn start_holder(lab_dir: &LabDir, node: u8, name: &str) -> io::Result<()> {
     let mut command = command(lab_dir.path())?;
     command.args(["run", &node.to_string(), "--", "/proc/self/exe", "lab", "hold", name]).current_dir("/");
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    close_inherited(&mut command).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Make the holder a session leader, so that it outlives the process that started it.
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };

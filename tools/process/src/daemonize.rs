@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -22,6 +22,8 @@ use super::{Progress, json_line, parent_death, print_text};
 
 /// How long to wait for a daemon to become ready. The individual startup steps have shorter timeouts.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Without close_range(2), [`close_inherited`] handles the descriptors below this number.
+const FALLBACK_DESCRIPTOR_LIMIT: libc::c_int = 4096;
 
 /// A daemon that has started, with the message that it reports.
 pub struct Ready<T> {
@@ -119,7 +121,8 @@ fn launch_with(
     input: Stdio,
     command: &mut Command,
 ) -> Result<(Child, String), CommandError> {
-    let mut child = command.stdin(input).stdout(Stdio::piped()).spawn().map_err(start_error)?;
+    let mut child =
+        close_inherited(command).stdin(input).stdout(Stdio::piped()).spawn().map_err(start_error)?;
     let pid = child.id();
     let Some(line) = child.stdout.take().and_then(|out| first_line(out, pid, timeout)) else {
         return Err(CommandError::new(format!(
@@ -175,7 +178,6 @@ pub fn run_daemon<T>(
     start: impl FnOnce() -> Result<Ready<T>, CommandError>,
     run: impl FnOnce(Ready<T>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    close_inherited();
     // Fails only if this process leads a process group already.
     let _ = rustix::process::setsid();
     // Duplicate standard output and open /dev/null before calling `start`, which may use up all descriptors.
@@ -220,8 +222,22 @@ pub fn is_peer_closed(other: impl AsFd) -> bool {
     polled.is_ok() && other[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Closes all inherited descriptors above 2, which would keep the caller's pipes open.
-fn close_inherited() {
-    // SAFETY: this process has not opened any descriptor yet, so all descriptors above 2 are inherited.
-    unsafe { libc::syscall(libc::SYS_close_range, 3 as libc::c_uint, libc::c_uint::MAX, 0 as libc::c_uint) };
+/// Makes `command` inherit no descriptor above 2. A process that outlives its caller would otherwise keep the
+/// caller's pipes open and its locks taken.
+pub fn close_inherited(command: &mut Command) -> &mut Command {
+    let set_close_on_exec = || {
+        // SAFETY: close_range(2) takes no pointers. With this flag, it closes nothing before exec.
+        let result =
+            unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+        if result != 0 {
+            // The flag needs Linux 5.11, and seccomp filters may deny the call.
+            for fd in 3..FALLBACK_DESCRIPTOR_LIMIT {
+                // SAFETY: fcntl(2) takes no pointers here, and fails harmlessly if `fd` is not open.
+                unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
+            }
+        }
+        Ok(())
+    };
+    // SAFETY: between fork and exec, the closure only makes system calls.
+    unsafe { command.pre_exec(set_close_on_exec) }
 }

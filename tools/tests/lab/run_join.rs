@@ -62,3 +62,14 @@ fn node_names_resolve_to_their_addresses() {
     assert_eq!(found.split_whitespace().collect::<Vec<_>>(), [address.split(':').next().unwrap(), "n2"]);
     assert!(labs.ok("lab run 1 -- getent hosts localhost").contains("localhost"));
 }
+
+/// The first `--join` command starts a process that lives as long as the node.
+#[test]
+fn background_processes_release_the_descriptors_of_the_caller() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    for command in ["lab up --mode user --nodes 2", "lab run 1 --join -- true", "lab run all --join -- true"]
+    {
+        ok(&mut labs.shell(&format!("flock lock \"$0\" {command}")));
+        until(command, || labs.shell("flock -n lock true").status().unwrap().success());
+    }
+}
