@@ -2,8 +2,8 @@
 //! on that node. This works even if the lab supervisor has been killed.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
-use std::{fs, io};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
@@ -14,7 +14,9 @@ use rustix::process::{
 };
 use rustix::stdio::{dup2_stdin, dup2_stdout, stdin, stdout};
 
-use crate::procfs::state_and_parent;
+use crate::procfs::{field, read_text, state_and_parent};
+
+const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Converts a number to a `Pid`, if it is in the valid range.
 pub fn to_pid(number: u32) -> Option<Pid> {
@@ -102,7 +104,7 @@ pub fn signal(processes: HashSet<Pid>, signal: Signal) {
 }
 
 /// Starts a helper that kills this process and its descendants when the node's process exits, as a power loss
-/// would. The helper stays in effect across exec. The calling process must be single-threaded.
+/// would. The helper stays in effect across exec. Fails unless the calling process is single-threaded.
 ///
 /// After an error there is no helper, so the caller must not start the command. `NotFound` means that the
 /// node has already exited.
@@ -112,6 +114,7 @@ pub fn die_with_node(node: Option<Pid>) -> io::Result<()> {
         Errno::SRCH => io::ErrorKind::NotFound.into(),
         other => io::Error::from(other),
     })?;
+    check_single_threaded()?;
     let pid = getpid();
     let own = pidfd_open(pid, PidfdFlags::empty())?;
     // Fork twice, so that the helper is not a child of the command, which may wait for all its children.
@@ -132,6 +135,21 @@ pub fn die_with_node(node: Option<Pid>) -> io::Result<()> {
     };
     // SAFETY: `_exit` terminates the process without running the parent's exit handlers.
     unsafe { libc::_exit(status) }
+}
+
+/// Fails if this process has another thread. A thread stays in /proc briefly after it has been joined.
+fn check_single_threaded() -> io::Result<()> {
+    let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
+    loop {
+        let status = read_text("/proc/self/status").map_err(io::Error::other)?;
+        if field(&status, "Threads") == Some("1") {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(io::Error::other("cannot fork, because this process has several threads"));
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// Reaps the intermediate child, whose exit status is the errno of the second fork, or 0.
@@ -174,6 +192,12 @@ mod tests {
     use uo2cb_test_support::poll::until;
 
     use super::*;
+
+    #[test]
+    fn a_process_with_several_threads_does_not_fork() {
+        let result = thread::spawn(|| die_with_node(Some(getpid()))).join().unwrap();
+        assert!(result.unwrap_err().to_string().contains("several threads"));
+    }
 
     #[test]
     fn process_that_leaves_the_tree_is_resumed() {
