@@ -20,15 +20,29 @@ pub fn strip_errno(error: &io::Error) -> String {
 
 /// Joins arguments into a shell command line, quoting them where necessary.
 pub fn shell_quote<T: AsRef<OsStr>>(args: impl IntoIterator<Item = T>) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./=:,@%+".contains(letter);
-    let quote = |arg: T| {
-        let arg = arg.as_ref().to_string_lossy();
-        if !arg.is_empty() && arg.chars().all(is_plain) {
-            return arg.into_owned();
+    args.into_iter().map(|arg| quote_word(arg.as_ref().as_bytes())).collect::<Vec<_>>().join(" ")
+}
+
+/// Quotes one argument. The result is text, so bytes that are not UTF-8 become calls of printf(1).
+fn quote_word(word: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./=:,@%+".contains(byte);
+    if word.is_empty() {
+        return "''".into();
+    }
+    if word.iter().all(is_plain) {
+        return String::from_utf8_lossy(word).into_owned();
+    }
+
+    let mut quoted = String::new();
+    for chunk in word.utf8_chunks() {
+        if !chunk.valid().is_empty() {
+            quoted += &format!("'{}'", chunk.valid().replace('\'', r"'\''"));
         }
-        format!("'{}'", arg.replace('\'', r"'\''"))
-    };
-    args.into_iter().map(quote).collect::<Vec<_>>().join(" ")
+        for byte in chunk.invalid() {
+            quoted += &format!(r#""$(printf '\{byte:o}')""#);
+        }
+    }
+    quoted
 }
 
 /// Prefixes `./` to a path that a command would take for an option.
@@ -54,4 +68,20 @@ pub fn escape_xml(text: &str) -> String {
         }
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn the_shell_reads_back_every_quoted_argument() {
+        for word in [&b""[..], b"plain", b"it's $a\n", b"\xff", b"gr\xc3 '\xc3\xa4\xe2\x821\n"] {
+            let line = format!("printf '[%s]' {}", shell_quote([OsStr::from_bytes(word)]));
+            let output = Command::new("sh").args(["-c", &line]).output().unwrap();
+            assert_eq!(output.stdout, [b"[", word, b"]"].concat(), "{line}");
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use uo2cb_core::judge::Rule;
-use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_lab::rpc::Goal;
 use uo2cb_process::{json_line, set_progress_line};
 use uo2cb_protocol::{Broken, BrokenRule, Enough};
 use uo2cb_sys::error::CommandError;
@@ -17,7 +17,7 @@ use super::generator::{FaultType, schedule, shift_to_start};
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::{Report, headline, pass_line, startup_failure};
-use super::repro_script::script;
+use super::repro_script::{FinalKill, script};
 use super::shrink::shrink;
 use super::shrink_report::{rerun_line, write_timelines};
 use crate::artifact_paths::{
@@ -154,14 +154,20 @@ impl Campaign<'_> {
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
         };
-        let saved = self.save_violation(run, &violation, page);
+        let saved = self.save_violation(run, outcome, &violation, page);
         self.reporter.print(&text);
         saved.and(self.reporter.update_junit(&report.summary(), false))
     }
 
     /// Saves a violation in the run's directory. For process nodes, also writes a script that reproduces the
     /// violation. `page` is the file name of the run's timeline.
-    fn save_violation(&self, run: &Run, violation: &BrokenRule, page: &str) -> Result<(), CommandError> {
+    fn save_violation(
+        &self,
+        run: &Run,
+        outcome: &RunOutcome,
+        violation: &BrokenRule,
+        page: &str,
+    ) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
             fs::copy(run.dir.join(TIMELINE_FILE), &copy).map_err(|error| CommandError::at(&copy, error))?;
@@ -172,7 +178,7 @@ impl Campaign<'_> {
             return Ok(());
         }
         let title = format!("seed {}: {}", run.seed, headline(&violation.rule, &violation.text));
-        self.write_script(run, &title, &run.faults)
+        self.write_script(&Run { trial: !outcome.killed_permanently, ..run.clone() }, &title)
     }
 
     /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be
@@ -219,9 +225,14 @@ impl Campaign<'_> {
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
     }
 
-    fn write_script(&self, run: &Run, title: &str, faults: &[ScheduledFault]) -> Result<(), CommandError> {
+    /// Writes the script that replays `run`. Unless `run` is a trial, the script ends with the permanent kill.
+    fn write_script(&self, run: &Run, title: &str) -> Result<(), CommandError> {
         let (path, config) = (run.dir.join(REPRO_SCRIPT_FILE), &self.check.config);
-        let text = script(title, config.nodes, self.check.boot_time(), &config.command, faults);
+        let node = run.final_kill_target(config.nodes);
+        let final_kill =
+            (!run.trial).then(|| FinalKill { node, timeout: self.check.timeout_for(Goal::Dead(node)) });
+        let text =
+            script(title, config.nodes, self.check.boot_time(), &config.command, &run.faults, final_kill);
         let written = text.and_then(|text| {
             fs::write(&path, text)?;
             fs::set_permissions(&path, Permissions::from_mode(0o755))
@@ -241,7 +252,7 @@ impl Campaign<'_> {
             return Ok(None);
         };
         let title = headline(&reproducer.record.rule, &reproducer.title(run));
-        self.write_script(run, &title, &reproducer.faults)?;
+        self.write_script(&Run { faults: reproducer.faults.clone(), ..run.clone() }, &title)?;
         write_timelines(&self.check, run)?;
         self.reporter.print(&reproducer.text(run, self.check.config.detection_time));
         Ok(Some(reproducer.record))

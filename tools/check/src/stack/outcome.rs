@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
+use uo2cb_lan::Random;
 use uo2cb_protocol::Broken;
 use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::RecordedFault;
@@ -22,6 +23,13 @@ pub(super) struct Run {
     /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
+}
+
+impl Run {
+    /// The node that the last phase of a full run kills permanently, in a lab of `nodes` nodes.
+    pub(super) fn final_kill_target(&self, nodes: u8) -> u8 {
+        1 + Random(self.seed).below(nodes.into()) as u8
+    }
 }
 
 #[derive(Default)]

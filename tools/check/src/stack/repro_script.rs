@@ -15,6 +15,14 @@ use uo2cb_sys::escape::shell_quote;
 use super::config::REGION;
 use super::runner::RESTART_DELAY;
 
+/// The last phase of a full run, which kills one node permanently.
+pub(super) struct FinalKill {
+    pub(super) node: u8,
+    /// How long the stack may take to recover before the kill, and to remove the node afterwards. The
+    /// survivors are then observed for the same time.
+    pub(super) timeout: Duration,
+}
+
 /// Returns a shell script that replays `faults`. `boot` is how long a fenced node takes to reboot.
 pub(super) fn script(
     title: &str,
@@ -22,6 +30,7 @@ pub(super) fn script(
     boot: Duration,
     command: &[OsString],
     faults: &[ScheduledFault],
+    final_kill: Option<FinalKill>,
 ) -> io::Result<String> {
     let names: Vec<_> = (1..=nodes).map(|node| format!("n{node}")).collect();
     let (names, command) = (names.join(" "), shell_quote(command));
@@ -58,6 +67,17 @@ for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
         // Writing to a String cannot fail.
         let _ = writeln!(text, "sleep {:.2}; {step}", (at - last).as_secs_f64());
         last = at;
+    }
+
+    if let Some(FinalKill { node, timeout }) = final_kill {
+        let timeout = timeout.as_secs_f64();
+        text += &format!(
+            "# Once the cluster has recovered, n{node} dies permanently.
+uo2cb lab wait agreed {REGION} --timeout {timeout}s
+kill -STOP $n{node}; uo2cb lab kill n{node}; kill -KILL $n{node}
+uo2cb lab wait down n{node} {REGION} --timeout {timeout}s && sleep {timeout}
+"
+        );
     }
     Ok(text + "sleep 2; uo2cb lab status; uo2cb lab down --timeline by-hand.html\n")
 }
@@ -158,7 +178,8 @@ mod tests {
     fn script_is_valid_shell_syntax() {
         let faults = schedule(1, 3, &FaultType::ALL, usize::MAX, Duration::from_secs(2));
         let command = ["./it's".into(), "a b".into(), "--c=1".into()];
-        let text = script("title", 3, Duration::from_secs(4), &command, &faults).unwrap();
+        let final_kill = Some(FinalKill { node: 2, timeout: Duration::from_secs(3) });
+        let text = script("title", 3, Duration::from_secs(4), &command, &faults, final_kill).unwrap();
         assert!(text.contains(r"-- './it'\''s' 'a b' --c=1"), "{text}");
         let checked = std::process::Command::new("sh").args(["-nc", &text]).status();
         assert!(checked.unwrap().success(), "{text}");

@@ -23,7 +23,6 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Fence, Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
-use uo2cb_lan::Random;
 use uo2cb_protocol::{Broken, Cables, Fault, FaultKind, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -212,7 +211,7 @@ impl<'a> Runner<'a> {
 
     /// Returns `Err(None)` if a violation ended the run early.
     fn run(&mut self) -> Result<(), Option<CommandError>> {
-        let Run { seed, faults, trial, .. } = self.run;
+        let Run { faults, trial, .. } = self.run;
         self.create_sandboxes()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
@@ -227,7 +226,7 @@ impl<'a> Runner<'a> {
             return self.run_until(|runner| runner.start_time.elapsed() >= deadline);
         }
         self.await_goal(Goal::Recovery)?;
-        let target = 1 + Random(*seed).below(self.check.config.nodes.into()) as u8;
+        let target = self.run.final_kill_target(self.check.config.nodes);
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT_DOWNTIME };
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
