@@ -150,7 +150,7 @@ impl LabLayout {
             // Pass name and value as one argument, because a cluster or node name may start with a dash.
             options.push(format!("{name}={value}").into());
         }
-        options.push("--own-disks".into());
+        options.extend(["--own-disks".into(), "--report-log-errors".into()]);
         options.extend(self.trace.then(|| "--trace".into()));
         if let Some(file) = &self.clock_file {
             let mut option = OsString::from("--fast=");

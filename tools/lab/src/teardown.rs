@@ -25,7 +25,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The failures that the supervisor reports to `lab down`.
 #[derive(Default)]
 pub struct ShutdownErrors {
-    /// The error message, if a write to `lab.log` or `faults.log` failed while the lab ran.
+    /// The error message, if a write to one of the logs failed while the lab ran.
     pub log: Option<String>,
     /// The error message, if a guest kernel crashed during the shutdown.
     pub crash: Option<String>,
@@ -87,11 +87,15 @@ fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
         }
     };
     // The supervisor has exited, so everything that it sent is in the socket buffer.
-    let crash = match supervisor.map(|mut supervisor| supervisor.receive_within(Duration::from_millis(100))) {
-        Some(Err(Failure::Refused(why, _))) => Some(why),
-        _ => None,
-    };
-    Ok((lock, ShutdownErrors { log, crash }))
+    let mut errors = ShutdownErrors { log, crash: None };
+    while let Some(supervisor) = &mut supervisor {
+        match supervisor.receive_within(Duration::from_millis(100)) {
+            Ok(Some(answer)) => errors.log = answer["log_error"].as_str().map(String::from),
+            Err(Failure::Refused(why, _)) => errors.crash = errors.crash.or(Some(why)),
+            _ => break,
+        }
+    }
+    Ok((lock, errors))
 }
 
 fn kill(lab_dir: &LabDir) -> Result<File, CommandError> {

@@ -24,6 +24,7 @@ pub use daemon::fence::FenceAction;
 pub use daemon::fence_exit::STATUS as CRASH_STATUS;
 pub use daemon::in_process_consumers::Subscription;
 pub use daemon::in_process_tree::{Entry, Tree};
+pub use daemon::log::error_hook::on_log_error;
 pub use daemon::log::{LogFormat, LogTarget};
 pub use daemon::monitor::UpIn;
 #[doc(hidden)]

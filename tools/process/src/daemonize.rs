@@ -54,6 +54,11 @@ pub enum Report {
         /// The error message.
         error: String,
     },
+    /// A write to the daemon's log has failed. Sent only after [`report_log_errors`], at any time.
+    LogFailed {
+        /// The error message.
+        log_error: String,
+    },
 }
 
 /// Runs this program again with `--report MOUNT_IDS` and waits for its report.
@@ -136,7 +141,7 @@ fn launch_with(
         // unresponsive daemon serves.
         Ok(Report::Failed { code, error: message }) => return Err(CommandError { code, message }),
         // The daemon exited without a report.
-        Err(_) => {}
+        Ok(Report::LogFailed { .. }) | Err(_) => {}
     }
     let status = child.wait().map_err(start_error)?;
     let how = match status.signal() {
@@ -208,6 +213,17 @@ pub fn run_daemon<T>(
     }
     drop(null);
     run(ready)
+}
+
+/// Makes this daemon report its first failed log write to the starting process, which must keep reading the
+/// reports. Call this from the first closure of [`run_daemon`].
+pub fn report_log_errors() -> Result<(), CommandError> {
+    let mut reports = File::from(std::io::stdout().as_fd().try_clone_to_owned().map_err(start_error)?);
+    uo2cb_node::on_log_error(move |why| {
+        // This fails only if the starting process has exited.
+        let _ = reports.write_all(json_line(&Report::LogFailed { log_error: why.into() }).as_bytes());
+    });
+    Ok(())
 }
 
 /// Returns whether the starting process is still waiting for this daemon's report.

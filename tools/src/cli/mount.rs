@@ -97,6 +97,9 @@ pub(crate) struct Mount {
     /// Internal: report readiness on standard output, then detach from the terminal
     #[arg(long, hide = true, value_name = "SEEN")]
     report: Option<String>,
+    /// Internal: also report the first failed log write on the original standard output
+    #[arg(long, hide = true, requires = "report")]
+    report_log_errors: bool,
     /// Internal: create empty directories next to `cluster` for other configfs subsystems
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     others: Vec<String>,
@@ -199,6 +202,9 @@ impl Mount {
         }
         if self.report.is_some() {
             let start = || {
+                if self.report_log_errors {
+                    daemonize::report_log_errors()?;
+                }
                 // Duplicate standard error now, because it is redirected once the daemon is ready.
                 let stderr = self.attached.then(|| open_log(Path::new(STDERR))).transpose()?;
                 let daemonize::Ready { node, text, log } = self.start(self.validate()?.as_ref())?;

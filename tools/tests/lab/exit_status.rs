@@ -72,6 +72,28 @@ fn incomplete_logs_are_reported() {
 }
 
 #[test]
+fn an_incomplete_node_log_is_reported() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    let start_with_full_log = || {
+        labs.ok("lab up --mode user --nodes 2");
+        let node = labs.status("lab").nodes[1].lab.pid.unwrap();
+        let limit = Rlimit { current: Some(0), maximum: Some(0) };
+        prlimit(Pid::from_raw(node as i32), Resource::Fsize, limit).unwrap();
+    };
+    let why = "logs are incomplete: cannot write n2.log: File too large";
+
+    // The error must outlast the node.
+    start_with_full_log();
+    labs.ok("lab stop 2");
+    assert_contains_all(&labs.ok("lab status"), &[why]);
+    labs.fails("lab down --timeline page", why);
+
+    // The node loses only the lines about its shutdown.
+    start_with_full_log();
+    labs.fails("lab down --keep", why);
+}
+
+#[test]
 fn output_to_a_full_disk_is_a_failure() {
     let env = TestEnv::new();
     for args in ["--help", "--version", "help lab", "help labs", "examples stack.py", "completions bash"] {

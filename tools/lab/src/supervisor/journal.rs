@@ -26,7 +26,7 @@ pub(super) struct Journal {
     open: Vec<(Fault, Incarnation)>,
     /// The active faults of a check's schedule, each with its start time.
     scheduled: Vec<(ScheduledFault, Time)>,
-    /// The first write error.
+    /// The first write error in any log of the lab, including the nodes' logs.
     error: Option<String>,
     /// The source of the timestamps, if it is not real time.
     pub(super) clock: Option<FastClock>,
@@ -60,8 +60,13 @@ impl Journal {
 
     fn record_result(&mut self, file: &str, result: io::Result<()>) {
         if let Err(error) = result {
-            self.error.get_or_insert_with(|| format!("cannot write {file}: {error}"));
+            self.record_error(file, &error.to_string());
         }
+    }
+
+    /// Records that a write to the log named `file` has failed.
+    pub(super) fn record_error(&mut self, file: &str, why: &str) {
+        self.error.get_or_insert_with(|| format!("cannot write {file}: {why}"));
     }
 
     pub(super) fn log_line(&mut self, line: &str) {

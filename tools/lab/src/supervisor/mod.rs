@@ -56,6 +56,8 @@ enum Event {
     Node(Incarnation, LabNodeState, String),
     /// A node's guest kernel has crashed. The string gives the reason.
     KernelCrashed(Incarnation, String),
+    /// A write to the log of this node has failed. The string gives the reason.
+    LogFailed(u8, String),
     Violation(Broken),
     /// The observer's state has changed, so each [`Subscriber`] may need a new snapshot.
     Observed,
@@ -122,6 +124,11 @@ impl Supervisor {
             }
         }
         self.journal.log_line("lab stopped");
+        // Reply again, because a log write may have failed during the shutdown.
+        for client in &self.shutdown_clients {
+            self.reply_to_shutdown(client);
+        }
+
         if !self.lab_dir.is_locked_by(std::io::stdin()) {
             // The directory was moved, and another lab may now be using its path. Skip the cleanup.
             return Ok(());
@@ -159,6 +166,7 @@ impl Supervisor {
                     self.shutdown_clients.iter().for_each(|client| reply(client, &message));
                 }
             }
+            Ok(Event::LogFailed(num, why)) => self.journal.record_error(&format!("n{num}.log"), &why),
             Ok(Event::Violation(violation)) => {
                 if self.observer.is_none() && self.crashes.len() < MAX_RECORDS {
                     self.crashes.push(violation.clone());
@@ -228,6 +236,7 @@ impl Supervisor {
                         (LabNodeState::Up, String::new())
                     }
                     StateChange::Down(state, why) => (state, why),
+                    StateChange::LogFailed(why) => return drop(events.send(Event::LogFailed(num, why))),
                     StateChange::Crashed(why) => {
                         let violation = kernel_crash_violation(num, &why);
                         match &observer {

@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 use std::fs::DirBuilder;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead};
 use std::net::SocketAddrV4;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
@@ -45,7 +45,7 @@ pub(super) trait NodeBackend {
 }
 
 /// A callback that reports a node's state changes from another thread.
-pub(super) type StateCallback = Box<dyn Fn(StateChange) + Send>;
+pub(super) type StateCallback = Box<dyn Fn(StateChange) + Send + Sync>;
 
 /// A function that forwards a client connection into a VM.
 pub(super) type Forwarder = Box<dyn FnOnce(UnixStream) -> io::Result<()> + Send>;
@@ -57,6 +57,8 @@ pub(super) enum StateChange {
     Down(LabNodeState, String),
     /// The guest kernel has crashed.
     Crashed(String),
+    /// A write to the node's log has failed. The node keeps running.
+    LogFailed(String),
 }
 
 pub(super) struct Node {
@@ -81,11 +83,17 @@ pub(super) fn create_mount_point(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o755).create(path)
 }
 
-/// Reads the daemon's startup report. Returns `None` if the daemon exited without one.
-pub(super) fn read_report(output: impl Read) -> Option<Report> {
-    let mut line = String::new();
-    let _ = BufReader::new(output).read_line(&mut line);
-    serde_json::from_str(&line).ok()
+/// Reads the daemon's reports until its startup report arrives, and returns that report. Returns `None` when
+/// the daemon has exited. Failed log writes are passed to `on_change`.
+pub(super) fn read_report(output: &mut impl BufRead, on_change: &StateCallback) -> Option<Report> {
+    loop {
+        let mut line = String::new();
+        output.read_line(&mut line).ok()?;
+        match serde_json::from_str(&line).ok()? {
+            Report::LogFailed { log_error } => on_change(StateChange::LogFailed(log_error)),
+            report => return Some(report),
+        }
+    }
 }
 
 impl Node {

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, BufReader};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -16,7 +16,7 @@ use rustix::process::{
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use uo2cb_node::control::Fenced;
 use uo2cb_node::{CRASH_STATUS, Error, mountpoint};
-use uo2cb_process::daemonize::{Report, runnable_exe};
+use uo2cb_process::daemonize::{Report, close_inherited, runnable_exe};
 use uo2cb_process::parent_death;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sandbox::{isolation, namespaces};
@@ -75,6 +75,7 @@ impl ProcessNode {
         // The node inherits standard input, which is the descriptor that locks the lab directory. The
         // directory thus stays locked while any node runs.
         parent_death::own_daemons(&mut command).stdout(Stdio::piped()).stderr(errors);
+        close_inherited(&mut command);
         let netns = network.as_ref().map(File::try_clone).transpose().map_err(failed)?;
         let setup_child = move || {
             if let Some(network) = &netns {
@@ -94,7 +95,7 @@ impl ProcessNode {
         let (pid, ipc, sockets) = (child.id(), namespaces::create_ipc().ok(), lab_dir.runtime_dir());
         let daemon = Self { pid, pidfd, network, ipc, shm: None, processes: NodeProcesses::default() };
         let monitor = move || {
-            let (state, why) = wait_for_exit(child, &sockets, || on_change(StateChange::Up(pid)));
+            let (state, why) = wait_for_exit(child, &sockets, &on_change);
             for tree in &trees {
                 // If this fails, the unmount is retried when the node restarts and when the lab is removed.
                 let _ = mountpoint::recover(tree);
@@ -159,14 +160,19 @@ fn remove_stale_mount(tree: &Path) -> Result<(), Error> {
     }
 }
 
-/// Waits for a daemon to exit, and returns the node's final state and the reason. Calls `on_up` when the
-/// daemon reports readiness. `sockets` is the directory of its control socket, where the daemon also records
+/// Waits for a daemon to exit, and returns the node's final state and the reason. Passes the daemon's
+/// reports to `on_change`. `sockets` is the directory of its control socket, where the daemon also records
 /// the reason for a self-fence.
-fn wait_for_exit(mut child: Child, sockets: &Path, on_up: impl FnOnce()) -> (LabNodeState, String) {
-    let report = child.stdout.take().and_then(read_report);
+fn wait_for_exit(mut child: Child, sockets: &Path, on_change: &StateCallback) -> (LabNodeState, String) {
+    let mut output = child.stdout.take().map(BufReader::new);
+    let mut next_report = || read_report(output.as_mut()?, on_change);
+    let report = next_report();
     if let Some(Report::Ready { .. }) = report {
-        on_up();
+        on_change(StateChange::Up(child.id()));
+        // Only failed log writes follow, so this returns when the daemon exits.
+        next_report();
     }
+
     let status = match child.wait() {
         Ok(status) => status,
         Err(error) => return (LabNodeState::Failed, format!("cannot get the daemon's exit status: {error}")),

@@ -62,7 +62,7 @@ impl Supervisor {
             LabRequest::Down => {
                 self.begin_shutdown("shutdown was requested");
                 self.shutdown_clients.extend(client.try_clone());
-                return reply(&client, &json!({"done": "down", "log_error": self.journal.error()}));
+                return self.reply_to_shutdown(&client);
             }
             LabRequest::Cut(cables) => self.impair(make!(Fault { kind: FaultKind::Cut, cables })),
             LabRequest::Lose { ppm, cables } => {
@@ -104,6 +104,10 @@ impl Supervisor {
             }
         };
         reply(&client, &to_response(answer));
+    }
+
+    pub(super) fn reply_to_shutdown(&self, client: &UnixStream) {
+        reply(client, &json!({"done": "down", "log_error": self.journal.error()}));
     }
 
     fn require_observer(&self) -> Result<&Arc<Observer>, String> {

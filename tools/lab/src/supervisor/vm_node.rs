@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -120,7 +120,7 @@ impl VmNode {
             // List the existing fence records, to recognize a new record after the daemon exits. Timestamps
             // cannot be used for that, because the guest's clock may be wrong.
             let before = Fenced::all(&records);
-            let exit = session.run_daemon(&identity, &task, journal, || on_change(StateChange::Up(pid)));
+            let exit = session.run_daemon(&identity, &task, journal, &on_change);
             let mut records = Fenced::all(&records).into_iter();
             let fenced = records.find(|record| record.place == mount_path && !before.contains(record));
             on_change(session.exit_state(exit, fenced, &console_name));
@@ -221,8 +221,8 @@ impl VmSession {
         final_state(self.kill_reason.lock().take(), fence_reason, crash, exit)
     }
 
-    /// Runs the daemon in the guest until it exits, with its standard error going to `journal`. Calls `on_up`
-    /// when the daemon is ready.
+    /// Runs the daemon in the guest until it exits, with its standard error going to `journal`. Passes
+    /// the daemon's reports to `on_change`.
     ///
     /// Returns `Ok(None)` if the VM exited before the daemon's exit status arrived, and an error if the node
     /// failed to start.
@@ -231,7 +231,7 @@ impl VmSession {
         identity: &Identity,
         daemon: &Task,
         journal: File,
-        on_up: impl FnOnce(),
+        on_change: &StateCallback,
     ) -> Result<Option<Exit>, String> {
         self.vm.begin(identity).map_err(|error| error.to_string())?;
         let (data, mount_point) = &self.data;
@@ -242,10 +242,11 @@ impl VmSession {
         let null = File::open("/dev/null").map_err(failed)?;
         let daemon = self.vm.agent().run(daemon, [null.into(), daemon_stdout.into(), journal.into()]);
         let daemon = daemon.map_err(failed)?;
-        let pid = match read_report(output) {
+        let mut reports = BufReader::new(&output);
+        let pid = match read_report(&mut reports, on_change) {
             Some(Report::Ready { pid, .. }) => pid,
             Some(Report::Failed { error, .. }) => return Err(error),
-            None => return Ok(daemon.wait()),
+            _ => return Ok(daemon.wait()),
         };
         let _ = self.daemon.set(daemon.control());
         let session = self.clone();
@@ -256,8 +257,16 @@ impl VmSession {
         let session = self.clone();
         let commands = SocketProxy::open(&self.agent_socket, move |client| session.vm.agent().relay(client));
         let _proxies = (control.map_err(failed)?, commands.map_err(failed)?);
-        on_up();
-        Ok(daemon.wait())
+        std::thread::scope(|scope| {
+            let read_log_errors = || read_report(&mut reports, on_change);
+            std::thread::Builder::new().spawn_scoped(scope, read_log_errors).map_err(failed)?;
+            on_change(StateChange::Up(self.vm.pid()));
+
+            let exit = daemon.wait();
+            // Wakes the thread. A VM that was killed does not close its streams.
+            let _ = rustix::net::shutdown(&output, Shutdown::Read);
+            Ok(exit)
+        })
     }
 }
 

@@ -6,6 +6,7 @@
 //! outputs do not delay each other.
 
 mod embedder_sink;
+pub(crate) mod error_hook;
 mod fields;
 mod file;
 mod rate_limit;

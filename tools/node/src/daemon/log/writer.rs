@@ -252,7 +252,9 @@ impl Writer<'_> {
         if self.out.write(text) {
             self.state.unwritten.fetch_sub(messages, Ordering::Relaxed);
         } else {
-            *self.state.error.lock() = self.out.error.take().as_ref().map(strip_errno);
+            let error = self.out.error.take().as_ref().map(strip_errno);
+            super::error_hook::report(error.as_deref().unwrap_or("short write"));
+            *self.state.error.lock() = error;
             self.count_dropped(messages);
         }
     }
