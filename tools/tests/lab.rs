@@ -10,6 +10,7 @@ mod node_processes;
 mod observation_gap;
 mod resource_limits;
 mod run_join;
+mod several_nodes;
 mod user_disks;
 
 use std::fs::{self, Permissions};

@@ -6,17 +6,16 @@ use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
 use rustix::fs::{CWD, Mode, OFlags, openat, statfs};
-use rustix::process::{Signal, set_parent_process_death_signal};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
-use uo2cb_lab::prefixed_output::wait_for_all;
+use uo2cb_lab::parallel_commands::run_all;
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
 use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
 use uo2cb_sandbox::isolation::shared_paths::{self, HostMounts};
@@ -252,7 +251,7 @@ impl Run {
                 "a command is required to run on several nodes: uo2cb lab run all -- COMMAND",
             ));
         }
-        let start = |node: u8| {
+        let command_for = |node: u8| {
             let mut run = client::command(dir)?;
             run.args(["run", &node.to_string()]);
             run.args(self.plain.then_some("--plain")).args(self.join.then_some("--join"));
@@ -260,13 +259,11 @@ impl Run {
             let option = |name: &str, value: OsString| OsString::from_iter([name.into(), value]);
             run.args(self.device.iter().map(|device| option("--device=", device.to_arg())));
             run.args(self.shared.share.iter().map(|path| option("--share=", path.into())));
-            run.arg("--").args(&self.command).stdout(Stdio::piped()).stderr(Stdio::piped());
-            // SAFETY: between fork and exec, the closure only makes one system call.
-            unsafe { run.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
-            run.spawn()
+            run.arg("--").args(&self.command);
+            Ok((node, run))
         };
-        let children = nodes.into_iter().map(|node| Ok((node, start(node)?))).collect::<io::Result<_>>();
-        std::process::exit(wait_for_all(children.map_err(|error| CommandError::new(error.to_string()))?))
+        let commands = nodes.into_iter().map(command_for).collect::<io::Result<_>>();
+        std::process::exit(run_all(commands.map_err(|error| CommandError::new(error.to_string()))?)?)
     }
 
     fn run_in_sandbox(
