@@ -74,6 +74,19 @@ fn assert_example_passes(user: User, options: &str) {
 }
 
 #[test]
+#[ignore = "host tier: slow"]
+fn replay_script_ends_with_the_permanent_kill() {
+    let stack =
+        "c=/sys/kernel/config/cluster/c; for n in $UO2CB_NODES; do ln -s $c/node/$n $c/heartbeat/R/$n; done";
+    let Some(labs) = labs_with_shell_stack(&format!("{stack}; sleep 999")) else { return };
+    labs.expect_exit("lab check --nodes 2 --seed 1 --only none --within 10s --no-shrink -- ./stack.sh", 1);
+
+    let killed = ["kill n1", "kill n2"].map(|kill| labs.read("check/1/lab/faults.log").contains(kill));
+    let replayed = ["lab kill n1", "lab kill n2"].map(|kill| labs.read("check/1/faults.sh").contains(kill));
+    assert!(killed.contains(&true) && replayed == killed, "{killed:?}, {replayed:?}");
+}
+
+#[test]
 #[ignore = "host tier: needs python3"]
 fn example_stack_passes() {
     assert_example_passes(User::Current, "");

@@ -178,11 +178,19 @@ fn labs_run_in_parallel() {
 #[test]
 fn a_lab_dies_with_its_parent() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    let mut shell = labs.shell("\"$0\" lab up --mode user --die-with-parent && kill -9 $$");
-    assert!(!shell.output().unwrap().status.success());
-    until("the lab has exited", || labs.processes("lab").is_empty());
-    assert!(labs.mounts().is_empty());
-    labs.ok("lab down");
+    for start in ["UP --die-with-parent", "out=$(UP --die-with-parent 2>&1; :)", "UP --owner $$"] {
+        let start = start.replace("UP", "\"$1\" lab up --mode user");
+        labs.write("job", format!("{start} && \"$1\" lab run 1 -- true && kill -9 $$"));
+        let mut job = labs.shell("exec sh job \"$0\"").spawn().unwrap();
+        assert_eq!(job.wait().unwrap().code(), None, "{start}");
+
+        until("the lab has exited", || labs.processes("lab").is_empty());
+        assert!(labs.mounts().is_empty());
+        let reason = format!("its owner, sh (pid {}), has exited", job.id());
+        labs.fails("lab status", &reason);
+        assert_contains_all(&labs.read("lab/lab.log"), &[&reason]);
+        labs.ok("lab down");
+    }
 }
 
 /// Without its directory, a lab can no longer be reached.

@@ -26,8 +26,11 @@ const ERROR_PREFIX: &str = "uo2cb: ";
 pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, CommandError> {
     let dir = escape_path(lab_dir.path());
     let Some(mut supervisor) = lab_dir.connect_supervisor() else {
-        let why = "the lab supervisor has exited and all nodes are down; clean up with: uo2cb lab down --dir";
-        return Err(CommandError::at(lab_dir.path(), format!("{why} {dir}")));
+        let reason = stop_reason_suffix(lab_dir);
+        let why = format!(
+            "the lab supervisor has exited and all nodes are down{reason}; clean up with: uo2cb lab down --dir {dir}"
+        );
+        return Err(CommandError::at(lab_dir.path(), why));
     };
     let action = action_timeout(&request);
     let answer = supervisor.send(&to_json(&request)).and_then(|()| match action {
@@ -44,7 +47,9 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
                 timeout.as_secs()
             ))
         }
-        Err(Failure::Closed) => CommandError::new("the lab shut down during the request"),
+        Err(Failure::Closed) => {
+            CommandError::new(format!("the lab shut down during the request{}", stop_reason_suffix(lab_dir)))
+        }
         Err(Failure::Refused(why, None)) if why == "unknown request" => CommandError::new(
             "this lab was started by an older uo2cb that does not support this request; restart the lab",
         ),
@@ -55,6 +60,10 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
         )),
         Err(other) => other.into(),
     })
+}
+
+fn stop_reason_suffix(lab_dir: &LabDir) -> String {
+    lab_dir.stop_reason().map(|why| format!("; reason: {why}")).unwrap_or_default()
 }
 
 /// If `request` is a node action, returns the node and how long to wait for the reply.

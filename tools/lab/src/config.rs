@@ -44,6 +44,8 @@ pub struct LabConfig {
     pub trace: bool,
     /// Whether the lab runs on a clock that skips idle time.
     pub fast: bool,
+    /// Whether the owner was found by `--die-with-parent`, and may be a shell that ran only `lab up`.
+    pub implicit_owner: bool,
 }
 
 /// The network between the nodes of a lab.

@@ -26,6 +26,7 @@ const TEMP_DESCRIPTION_PREFIX: &str = "lab.json.new";
 /// The key in `lab.json` that holds the directory's original permissions.
 const MODE_KEY: &str = "mode";
 const FILES_KEY: &str = "files";
+const STOP_REASON_KEY: &str = "stop_reason";
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Names of entries in the lab directory.
@@ -275,8 +276,22 @@ impl LabDir {
     }
 
     pub(crate) fn set_files(&self, files: &FileNames) -> Result<(), CommandError> {
+        self.set(FILES_KEY, json!(files))
+    }
+
+    /// Records why the lab stops, for commands that run after the supervisor has exited.
+    pub(crate) fn set_stop_reason(&self, why: &str) -> Result<(), CommandError> {
+        self.set(STOP_REASON_KEY, why.into())
+    }
+
+    /// Why the lab has stopped. Returns `None` if its supervisor was killed or is still running.
+    pub(crate) fn stop_reason(&self) -> Option<String> {
+        Some(self.read::<Value>().ok()?.ok()?.get(STOP_REASON_KEY)?.as_str()?.to_owned())
+    }
+
+    fn set(&self, key: &str, value: Value) -> Result<(), CommandError> {
         let Ok(Ok(Value::Object(mut description))) = self.read() else { return Ok(()) };
-        description.insert(FILES_KEY.into(), json!(files));
+        description.insert(key.into(), value);
         self.write(&description.into())
     }
 

@@ -91,7 +91,7 @@ pub fn start_with_timeout(
     let (_, ready) = started?;
     if let Some(owner) = owner.filter(|owner| test_kill_process(*owner) == Err(Errno::SRCH)) {
         return Err(CommandError::new(format!(
-            "the daemon is stopping because its parent process (pid {owner}) has exited"
+            "the daemon is stopping because its owner (pid {owner}) has exited"
         )));
     }
     print_text(&ready);

@@ -3,6 +3,7 @@
 //! The `uo2cb` command and the crates that implement it (sandbox, bridge, lab and checks) use this crate. The
 //! library API does not use it, because these functions change the state of the whole process.
 
+mod ancestor;
 pub mod daemonize;
 pub mod json_server;
 pub mod log_file;

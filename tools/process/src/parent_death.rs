@@ -1,23 +1,39 @@
 //! Makes a daemon exit together with its owner process, even if the owner is killed.
+//!
+//! With `--owner`, the user names the owner. With `--die-with-parent`, the owner is the nearest ancestor that
+//! goes on working after the command has returned:
+//!
+//! - A wrapper such as timeout(1) exits with the command. It is recognized at once, and skipped.
+//! - A `sh -c` shell or a subshell may run only this command, or a whole job. The daemon finds out by observing it
+//!   after the command has returned. If the shell starts or waits for anything else, fails, or is killed, it
+//!   is the owner. If it just exits, its parent takes its place.
+//! - Any other ancestor is the owner.
 
-use std::borrow::Cow;
-use std::ffi::{OsStr, OsString};
-use std::fs;
-use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::os::fd::OwnedFd;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, getpid, getppid, pidfd_open};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::procfs::{read_text, state_and_parent};
+use uo2cb_sys::process_tree::{has_exited, wait_status};
+use uo2cb_sys::procfs::{self, read_text, state_and_parent};
 
+use super::ancestor::{Ancestor, DIE_WITH_PARENT};
 use super::spawn;
 
 /// Tells a daemon the PID of its owner.
 const OWNER_ENV_VAR: &str = "UO2CB_BELONGS_TO";
+/// How often a shell is examined while it runs the command.
+const COMMAND_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a shell is examined after the command has returned.
+const SHELL_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// A shell that outlives the command by this long is the owner, whatever it does.
+const SHELL_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes this process the owner of all daemons that `command` starts, directly or indirectly.
 pub fn own_daemons(command: &mut Command) -> &mut Command {
@@ -35,66 +51,31 @@ pub fn parent() -> Result<Pid, CommandError> {
     })
 }
 
-const DIE_WITH_PARENT: &str = "--die-with-parent";
-
-/// Returns the process that should own a background daemon. This is normally the parent of this command. If
-/// the parent is a wrapper, the nearest ancestor that is not a wrapper is returned. Wrappers such as
-/// timeout(1), sudo(8) and the recipe shell of make(1) exit as soon as the daemon is ready.
+/// Returns the nearest ancestor of this command that is not a wrapper. The daemon passes it to
+/// [`watch_job`].
 pub fn find_owner() -> Result<Pid, CommandError> {
-    let mut candidate = parent()?;
-    while let Some(process) = Ancestor::of(candidate).filter(Ancestor::is_wrapper) {
-        candidate = Pid::from_raw(process.parent).ok_or_else(|| {
-            let name = process.argv.first().map_or(Cow::Borrowed("?"), |name| name.to_string_lossy());
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    skip_wrappers(parent()?, &arguments)
+}
+
+fn skip_wrappers(mut candidate: Pid, arguments: &[OsString]) -> Result<Pid, CommandError> {
+    while let Some(process) = Ancestor::of(candidate).filter(|process| process.is_wrapper(arguments)) {
+        candidate = process.parent.ok_or_else(|| {
             CommandError::new(format!(
-                "{DIE_WITH_PARENT}: {name} (pid {candidate}) exits together with this command, and there is no \
-                 longer-lived parent process; use --foreground, or run this command and its users \
-                 from one script"
+                "{DIE_WITH_PARENT}: {} exits together with this command, and there is no longer-lived parent \
+                 process; use --foreground or --owner, or run this command and its users from one script",
+                describe(candidate)
             ))
         })?;
     }
     Ok(candidate)
 }
 
-struct Ancestor {
-    argv: Vec<OsString>,
-    /// The parent PID, or 0 if the parent is in another PID namespace.
-    parent: i32,
-}
-
-impl Ancestor {
-    /// Reads a process's arguments and parent from /proc. Returns `None` if the process is not visible there.
-    fn of(pid: Pid) -> Option<Self> {
-        let dir = PathBuf::from(format!("/proc/{pid}"));
-        let argv = fs::read(dir.join("cmdline")).ok()?;
-        let argv = argv.strip_suffix(&[0])?.split(|byte| *byte == 0);
-        let argv = argv.map(|arg| OsStr::from_bytes(arg).to_owned()).collect();
-        Some(Self { argv, parent: state_and_parent(dir)?.1 })
-    }
-
-    /// Returns whether this ancestor exits as soon as this command does.
-    fn is_wrapper(&self) -> bool {
-        let own: Vec<_> = std::env::args_os().skip(1).collect();
-        let runs_this = self.argv.len() > own.len() + 1 && self.argv.ends_with(&own);
-        // A shell (`sh -c LINE`) also counts as a wrapper if this uo2cb command is the last command in
-        // `LINE`.
-        let line = self.argv.iter().skip(1).filter_map(|arg| arg.to_str()).find_map(rest_of_line);
-        runs_this || line.is_some_and(|rest| rest.is_empty() || self.is_make_recipe())
-    }
-
-    /// Whether this ancestor is a child of make(1), which runs each recipe line in a new shell.
-    fn is_make_recipe(&self) -> bool {
-        let name = read_text(format!("/proc/{}/comm", self.parent)).unwrap_or_default();
-        name.trim_end().ends_with("make")
-    }
-}
-
-/// Returns the part of a shell command line that follows this uo2cb command. Returns `None` if the line does
-/// not contain the command.
-fn rest_of_line(line: &str) -> Option<&str> {
-    let (before, after) = line.rsplit_once(DIE_WITH_PARENT)?;
-    before.contains(char::is_whitespace).then_some(())?;
-    let rest = after.find([';', '&', '|', '\n']).map_or("", |at| &after[at..]);
-    Some(rest.trim_matches([';', '\n', ' ', '\t']))
+/// Returns the process that `--owner` names. Fails unless it is running.
+pub fn check_owner(pid: i32) -> Result<Pid, CommandError> {
+    let not_running = || CommandError::new(format!("--owner {pid}: no such process is running"));
+    let pid = Pid::from_raw(pid.max(0)).ok_or_else(not_running)?;
+    if Watched::open(pid)?.has_exited(Duration::ZERO) { Err(not_running()) } else { Ok(pid) }
 }
 
 pub(crate) fn set_owner(command: &mut Command, pid: Pid) -> &mut Command {
@@ -108,37 +89,118 @@ pub fn owner() -> Option<Pid> {
 
 /// Calls `on_exit` with a message, from another thread, when the process `pid` exits.
 pub fn watch(pid: Pid, on_exit: impl FnOnce(String) + Send + 'static) -> Result<(), CommandError> {
-    let process = match pidfd_open(pid, PidfdFlags::empty()) {
-        Ok(process) => Some(process),
-        // The process has already exited.
-        Err(Errno::SRCH) => None,
-        Err(errno) => {
-            return Err(CommandError::new(format!("cannot monitor pid {pid}: pidfd_open failed: {errno}")));
-        }
-    };
+    let owner = Watched::open(pid)?;
+    spawn("parent-death", move || on_exit(owner.wait()))
+}
+
+/// Like [`watch`], but if `pid` turns out to be a shell that ran only the command, watches the shell's caller
+/// instead. Call this in the daemon, while the command that started it is still waiting for its report.
+pub fn watch_job(pid: Pid, on_exit: impl FnOnce(String) + Send + 'static) -> Result<(), CommandError> {
+    let command = Watched::open(parent()?)?;
+    let argv = Ancestor::of(command.pid).map(|command| command.argv).unwrap_or_default();
+    let arguments = argv.get(1..).unwrap_or_default();
+
+    // Open all candidates now. An ancestor can no longer be found once its child has exited.
+    let mut shells = Vec::new();
+    let mut outermost = Watched::open(pid)?;
+    while let Some(shell) = Ancestor::of(outermost.pid).filter(Ancestor::may_run_only_the_command) {
+        let Some(Ok(caller)) = shell.parent.map(|parent| skip_wrappers(parent, arguments)) else { break };
+        shells.push(std::mem::replace(&mut outermost, Watched::open(caller)?));
+    }
+
     spawn("parent-death", move || {
-        if let Some(process) = process {
-            while poll(&mut [PollFd::new(&process, PollFlags::IN)], None).is_err() {}
-        }
-        on_exit(format!("parent process (pid {pid}) has exited"));
+        let owner = find_working_shell(&shells, &command).unwrap_or(&outermost);
+        on_exit(owner.wait());
     })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Returns the first of `shells` that does more than run `command`.
+fn find_working_shell<'a>(shells: &'a [Watched], command: &Watched) -> Option<&'a Watched> {
+    let innermost = shells.first()?;
 
-    #[test]
-    fn finds_the_commands_that_follow_in_a_shell_line() {
-        for (line, rest) in [
-            ("uo2cb mount o2cb --die-with-parent", Some("")),
-            ("cd x && uo2cb mount \"$PWD/o2cb\" --die-with-parent --local n1;\n", Some("")),
-            ("uo2cb mount o2cb --die-with-parent && ./test", Some("&& ./test")),
-            ("uo2cb lab up --die-with-parent\n./test", Some("./test")),
-            ("--die-with-parent", None),
-            ("./test", None),
-        ] {
-            assert_eq!(rest_of_line(line), rest, "{line}");
+    // A shell also waits for the other commands of a pipeline. These are not further work, so record them.
+    let mut earlier_children = BTreeSet::new();
+    loop {
+        let has_shell_exited = innermost.has_exited(Duration::ZERO);
+        let children: Vec<_> = shells.iter().filter_map(Watched::children).flatten().collect();
+        // The observations count only if the command was still running after they were made.
+        if command.has_exited(Duration::ZERO) {
+            break;
         }
+        if has_shell_exited {
+            return Some(innermost);
+        }
+        earlier_children.extend(children);
+        command.has_exited(COMMAND_POLL_INTERVAL);
+    }
+
+    shells.iter().find(|shell| shell.has_more_to_do(&earlier_children))
+}
+
+/// A label for messages, such as `bash (pid 7)`.
+fn describe(pid: Pid) -> String {
+    match procfs::name(pid.as_raw_nonzero().get().unsigned_abs()) {
+        Some(name) => format!("{} (pid {pid})", uo2cb_core::escape_bytes(&name)),
+        None => format!("pid {pid}"),
+    }
+}
+
+struct Watched {
+    pid: Pid,
+    label: String,
+    /// `None` if the process had already exited.
+    pidfd: Option<OwnedFd>,
+}
+
+impl Watched {
+    fn open(pid: Pid) -> Result<Self, CommandError> {
+        let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
+            Ok(pidfd) => Some(pidfd),
+            Err(Errno::SRCH) => None,
+            Err(errno) => {
+                return Err(CommandError::new(format!(
+                    "cannot monitor pid {pid}: pidfd_open failed: {errno}"
+                )));
+            }
+        };
+        Ok(Self { pid, label: describe(pid), pidfd })
+    }
+
+    fn has_exited(&self, timeout: Duration) -> bool {
+        self.pidfd.as_ref().is_none_or(|pidfd| has_exited(pidfd, timeout))
+    }
+
+    /// Waits until the process exits, and returns the reason for the daemon's shutdown.
+    fn wait(&self) -> String {
+        if let Some(pidfd) = &self.pidfd {
+            while poll(&mut [PollFd::new(pidfd, PollFlags::IN)], None).is_err() {}
+        }
+        format!("its owner, {}, has exited", self.label)
+    }
+
+    /// Observes this shell after the command has returned. Returns false if it just exits.
+    fn has_more_to_do(&self, earlier_children: &BTreeSet<u32>) -> bool {
+        let deadline = Instant::now() + SHELL_EXIT_TIMEOUT;
+        loop {
+            let is_working = self.children().is_some_and(|children| {
+                !children.is_subset(earlier_children) || children.is_empty() && self.is_sleeping()
+            });
+            if is_working || Instant::now() >= deadline && !self.has_exited(Duration::ZERO) {
+                return true;
+            }
+            if self.has_exited(SHELL_POLL_INTERVAL) {
+                let status = self.pidfd.as_ref().and_then(|pidfd| wait_status(self.pid, pidfd));
+                return status.is_some_and(|status| status != 0);
+            }
+        }
+    }
+
+    fn children(&self) -> Option<BTreeSet<u32>> {
+        let list = read_text(format!("/proc/{0}/task/{0}/children", self.pid)).ok()?;
+        Some(list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect())
+    }
+
+    fn is_sleeping(&self) -> bool {
+        matches!(state_and_parent(format!("/proc/{}", self.pid)), Some(('S', _)))
     }
 }

@@ -8,10 +8,12 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueHint};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
+use rustix::process::Pid;
 use uo2cb::control::{Client, choose, running, states};
 use uo2cb::core::ocfs2::Uuid;
 use uo2cb::core::{escape_bytes, unescape_bytes};
 use uo2cb_node::device::slot_layout::SlotHints;
+use uo2cb_process::parent_death;
 use uo2cb_sandbox::Device;
 use uo2cb_sandbox::isolation::shared_paths;
 use uo2cb_sys::error::CommandError;
@@ -62,6 +64,39 @@ impl SlotArgs {
     pub(crate) fn hints(&self) -> SlotHints {
         let Self { start_block, block_bytes, blocks } = *self;
         SlotHints { start_block, block_bytes, blocks }
+    }
+}
+
+/// The options that tie a node or a lab to the lifetime of another process, its owner.
+#[derive(Args)]
+pub(crate) struct OwnerOptions {
+    /// Stop when the script or program that ran this command exits or is killed
+    ///
+    /// Wrappers such as timeout and sudo are skipped, and so is a subshell or `sh -c` that runs only this
+    /// command. See `uo2cb help ci`.
+    #[arg(long)]
+    die_with_parent: bool,
+    /// Stop when the process PID exits or is killed, such as $$ in a shell. Overrides --die-with-parent
+    #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
+    owner: Option<i32>,
+}
+
+impl OwnerOptions {
+    pub(crate) fn is_set(&self) -> bool {
+        self.die_with_parent || self.owner.is_some()
+    }
+
+    /// Whether the owner must be found among the ancestors of this command.
+    pub(crate) fn is_implicit(&self) -> bool {
+        self.die_with_parent && self.owner.is_none()
+    }
+
+    /// Returns the owner to pass to a background daemon.
+    pub(crate) fn find(&self) -> Result<Option<Pid>, CommandError> {
+        match self.owner {
+            Some(pid) => parent_death::check_owner(pid).map(Some),
+            None => self.die_with_parent.then(parent_death::find_owner).transpose(),
+        }
     }
 }
 

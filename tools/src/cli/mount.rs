@@ -24,7 +24,7 @@ use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::hang_detection::run_with_timeout;
 
 use super::cluster_args::{ClusterArgs, ClusterSetup};
-use crate::cli::common_args;
+use crate::cli::common_args::{self, OwnerOptions};
 
 /// Start a node and mount its configfs tree
 ///
@@ -64,10 +64,8 @@ pub(crate) struct Mount {
     /// Stay in the foreground
     #[arg(long)]
     foreground: bool,
-    /// Stop the node when the parent process exits or is killed. Wrappers such as timeout and sudo are
-    /// skipped, and the node is tied to their parent
-    #[arg(long)]
-    die_with_parent: bool,
+    #[command(flatten)]
+    owner: OwnerOptions,
     /// Allow other users to access the tree. Users other than root need user_allow_other in /etc/fuse.conf
     #[arg(long)]
     allow_other: bool,
@@ -222,7 +220,7 @@ impl Mount {
             let dirs = [Some(&self.dir), self.sysfs.as_ref(), self.debugfs.as_ref()].into_iter().flatten();
             let identities = dirs.map(|dir| mountpoint::identity(dir)).collect::<Result<Vec<_>, _>>()?;
             mountpoint::may_mount(self.allow_other)?;
-            let owner = self.die_with_parent.then(parent_death::find_owner).transpose()?;
+            let owner = self.owner.find()?;
             let input = setup.as_ref().map_or_else(|| Ok(Stdio::null()), ClusterSetup::to_stdin);
             let input =
                 input.map_err(|error| CommandError::new(format!("cannot start the daemon: {error}")))?;
@@ -309,7 +307,8 @@ impl Mount {
         // it.
         let check_responsive = || Ok(control::Client::connect(&socket)?.status().map(drop)?);
         let node = self
-            .start_node(builder, setup, clock.as_ref())
+            .stop_with_owner(builder.stopper(), socket.clone(), dir.clone())
+            .and_then(|()| self.start_node(builder, setup, clock.as_ref()))
             .and_then(|node| check_responsive().map(|()| node));
         let node = node.inspect_err(|_| {
             // Remove the default log file, because the node never ran.
@@ -357,7 +356,6 @@ impl Mount {
         clock: Option<&FastClock>,
     ) -> Result<Node, CommandError> {
         let shutdown = builder.stopper();
-        self.stop_with_owner(&shutdown)?;
         let waiter = Waiter::new(clock);
         let node = builder.start()?;
         let is_cancelled = || shutdown.is_asked() || self.report.is_some() && !daemonize::is_awaited();
@@ -368,17 +366,37 @@ impl Mount {
     }
 
     /// Makes the node stop when its owner exits. The owner is the process that the node must not outlive.
-    fn stop_with_owner(&self, shutdown: &ShutdownHandle) -> Result<(), CommandError> {
-        // With `--foreground --die-with-parent`, the owner is the parent process. A background daemon gets
-        // the owner's PID from an environment variable.
-        let parent = self.die_with_parent && self.report.is_none();
-        let owner = if parent { Some(parent_death::parent()?) } else { parent_death::owner() };
-        let shutdown = shutdown.clone();
-        match owner.map(|owner| parent_death::watch(owner, move |why| shutdown.stop(why))) {
-            Some(Err(error)) if self.die_with_parent => Err(error),
-            // Without `--die-with-parent`, it is harmless if the owner process cannot be watched. A lab, for
-            // example, stops its nodes itself.
-            _ => Ok(()),
+    fn stop_with_owner(
+        &self,
+        shutdown: ShutdownHandle,
+        socket: PathBuf,
+        dir: PathBuf,
+    ) -> Result<(), CommandError> {
+        control::clear_stop_records(&dir);
+
+        if !self.owner.is_set() {
+            // It is harmless if an inherited owner cannot be watched. A lab, for example, stops its nodes itself.
+            if let Some(owner) = parent_death::owner() {
+                let _ = parent_death::watch(owner, move |why| shutdown.stop(why));
+            }
+            return Ok(());
+        }
+
+        let stop = move |why: String| {
+            control::record_stop(&socket, &dir, &why);
+            shutdown.stop(why);
+        };
+        // A background daemon gets the owner's PID from an environment variable.
+        let is_background = self.report.is_some();
+        let owner = match (is_background, self.owner.is_implicit()) {
+            (true, _) => parent_death::owner(),
+            (false, true) => Some(parent_death::parent()?),
+            (false, false) => self.owner.find()?,
+        };
+        match owner {
+            Some(owner) if is_background && self.owner.is_implicit() => parent_death::watch_job(owner, stop),
+            Some(owner) => parent_death::watch(owner, stop),
+            None => Ok(()),
         }
     }
 

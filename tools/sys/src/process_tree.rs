@@ -8,13 +8,14 @@ use std::{fs, io, thread};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::io::{Errno, retry_on_intr};
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitOptions, getpid, kill_process, pidfd_open, pidfd_send_signal, setsid,
     waitpid,
 };
 use rustix::stdio::{dup2_stdin, dup2_stdout, stdin, stdout};
 
-use crate::procfs::{field, read_text, state_and_parent};
+use crate::procfs::{field, read_text, stat_field, state_and_parent};
 
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,6 +28,31 @@ pub fn to_pid(number: u32) -> Option<Pid> {
 pub fn has_exited(process: &OwnedFd, timeout: Duration) -> bool {
     let mut fds = [PollFd::new(process, PollFlags::IN)];
     poll(&mut fds, Timespec::try_from(timeout).ok().as_ref()).is_ok_and(|ready| ready > 0)
+}
+
+/// Returns the wait status of a process that has exited and is not a child of this one. Before Linux 6.15, the
+/// status is available only until the process has been reaped.
+pub fn wait_status(pid: Pid, process: &OwnedFd) -> Option<i32> {
+    /// The first version of the kernel's `struct pidfd_info`.
+    #[repr(C)]
+    #[derive(Default)]
+    struct PidfdInfo {
+        mask: u64,
+        cgroup: u64,
+        ids: [u32; 11],
+        exit_code: i32,
+    }
+    const PIDFD_GET_INFO: Opcode = opcode::read_write::<PidfdInfo>(0xff, 11);
+    const PIDFD_INFO_EXIT: u64 = 1 << 3;
+    const STAT_EXIT_CODE: usize = 52;
+
+    // The pidfd has the status only after the process has been reaped, so read /proc first.
+    let zombie_status = stat_field(pid, STAT_EXIT_CODE).and_then(|status| status.try_into().ok());
+
+    let mut info = PidfdInfo { mask: PIDFD_INFO_EXIT, ..PidfdInfo::default() };
+    // SAFETY: the opcode contains the size of `PidfdInfo`, and all bit patterns are valid for that type.
+    let result = unsafe { ioctl(process, Updater::<PIDFD_GET_INFO, _>::new(&mut info)) };
+    if result.is_ok() && info.mask & PIDFD_INFO_EXIT != 0 { Some(info.exit_code) } else { zombie_status }
 }
 
 /// Returns all descendants of `parents`.

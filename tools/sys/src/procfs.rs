@@ -43,6 +43,13 @@ pub fn state_and_parent(dir: impl AsRef<Path>) -> Option<(char, i32)> {
     Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
 }
 
+/// Returns a numeric field of /proc/PID/stat. The fields are numbered as in proc(5).
+#[must_use]
+pub fn stat_field(pid: Pid, number: usize) -> Option<i64> {
+    let stat = read_text(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit(')').next()?.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
+}
+
 /// Returns the name (`comm`) of a process or thread. It is the program's name unless the thread has changed
 /// it.
 #[must_use]

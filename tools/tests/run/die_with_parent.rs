@@ -1,12 +1,12 @@
-//! With `--die-with-parent`, a node exits when the job that uses it exits. That job counts as the node's
-//! parent. A wrapper such as timeout(1) does not count, because it only starts the node.
+//! With `--die-with-parent`, a node exits when the job that uses it exits. That job is the node's owner. A wrapper
+//! such as timeout(1) or a subshell does not count, because it only starts the node.
 
 use std::fs;
 use std::process::Stdio;
 
 use super::can_run;
 use crate::common::{
-    TestEnv, User, expect_error, for_each_user, has_file, has_terminated, processes, stdout_lines, until,
+    TestEnv, User, expect_error, for_each_user, has_file, has_terminated, ok, stderr_of, stdout_lines, until,
 };
 
 /// Starts a node with the shell command `line`. Checks that the shell counts as the node's parent, and that
@@ -16,10 +16,15 @@ fn exits_with_the_shell(env: &TestEnv, line: &str) {
     let mut lines = stdout_lines(&mut shell);
     assert!(lines.any(|printed| printed == "ready"), "{line}");
     let node = env.pid();
-    assert!(processes::has_variable(node, &format!("UO2CB_BELONGS_TO={}", shell.id())), "{line}");
     shell.kill().unwrap();
     shell.wait().unwrap();
     until("the node has exited with the shell", || has_terminated(node) && env.mounts().is_empty());
+
+    let reason = format!("(pid {}), has exited", shell.id());
+    for status in ["status", "status --mount config"] {
+        env.expect_error(status, 1, &reason);
+    }
+    assert!(env.log(node).contains(&reason), "{line}");
 }
 
 #[test]
@@ -32,6 +37,51 @@ fn a_node_outlives_wrapper_commands() {
         "sh -c 'true; \"$0\" mount config --die-with-parent;' \"$0\"\necho ready; cat",
     ] {
         exits_with_the_shell(&env, line);
+    }
+}
+
+#[test]
+fn a_node_outlives_a_shell_that_only_starts_it() {
+    let Some(env) = TestEnv::mountable() else { return };
+    for line in [
+        r#"sh -c 'MOUNT >out 2>&1' "$0""#,
+        r#"sh -c 'MOUNT 2>&1 | cat; echo done' "$0""#,
+        r#"timeout 100 bash -c 'MOUNT &>out' "$0""#,
+        r#"timeout 100 sh -c 'out=$(MOUNT 2>&1); :' "$0""#,
+        "out=$(MOUNT 2>&1; :)",
+        "(MOUNT || exit 1) | cat",
+    ] {
+        let line = line.replace("MOUNT", r#""$0" mount config --die-with-parent"#);
+        exits_with_the_shell(&env, &format!("{line}\necho ready; cat"));
+    }
+}
+
+#[test]
+fn a_node_exits_with_a_job_that_finishes() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.write("job", r#""$1" mount config --die-with-parent"#);
+    for line in [r#"exec sh job "$0""#, r#""$0" mount config --die-with-parent && sleep 1; true"#] {
+        ok(&mut env.shell(line));
+        until(line, || env.mounts().is_empty() && env.socket().is_none());
+        env.expect_error("status", 1, "its owner, sh (pid ");
+    }
+
+    // The reason does not apply to a later node.
+    env.ok("mount config");
+    env.ok("umount config");
+    assert!(!stderr_of(&mut env.command("status")).contains("owner"));
+}
+
+#[test]
+fn a_node_exits_with_an_explicit_owner() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.write("job", r#""$1" mount config --die-with-parent --owner "$2""#);
+    exits_with_the_shell(&env, "sh job \"$0\" $$\necho ready; cat");
+
+    let exited = ok(&mut env.shell("echo $$"));
+    for command in ["mount config", "mount config --foreground", "lab up"] {
+        env.fails(&format!("{command} --owner {exited}"), 1, "no such process is running");
+        env.expect_error(&format!("{command} --owner 0"), 2, "--owner");
     }
 }
 

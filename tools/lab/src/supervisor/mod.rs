@@ -201,6 +201,10 @@ impl Supervisor {
     fn begin_shutdown(&mut self, why: &str) {
         if self.shutdown_started.is_none() {
             self.journal.log_line(&format!("stopping the lab: {why}"));
+            // If the directory was moved, another lab may now be using its path.
+            if self.lab_dir.is_locked_by(std::io::stdin()) {
+                let _ = self.lab_dir.set_stop_reason(why);
+            }
             self.shutdown_started = Some(Instant::now());
             self.observer.iter().for_each(|observer| observer.close());
             self.nodes.iter_mut().for_each(Node::stop);

@@ -115,7 +115,12 @@ impl Supervisor {
         })?;
         if let Some(owner) = parent_death::owner() {
             let events = sender.clone();
-            parent_death::watch(owner, move |why| drop(events.send(Event::Shutdown(why))))?;
+            let stop = move |why| drop(events.send(Event::Shutdown(why)));
+            if config.implicit_owner {
+                parent_death::watch_job(owner, stop)?;
+            } else {
+                parent_death::watch(owner, stop)?;
+            }
         }
         let timer_sender = sender.clone();
         let wake = move || drop(timer_sender.send(Event::Due));

@@ -18,6 +18,7 @@ use super::fence_record::Fenced;
 use super::lab_discovery::{lab_command, running_labs};
 use super::node_info;
 use super::runtime_dir::{LAB, is_private_dir, remove_stale_socket, runtime_dirs, sockets, sockets_in};
+use super::stop_record::describe_recent_stop;
 use crate::mountpoint::{Tree, canonical, parallel_map};
 
 /// How long after a fence the "no such node" errors still mention it.
@@ -175,6 +176,9 @@ fn no_node_error(path: &Path) -> Failure {
         let command = lab_command(lab);
         text += &format!("; for the lab's nodes, use `{command} status` or `{command} run NODE -- COMMAND`");
     }
+    if let Some(point) = &point {
+        text += &describe_recent_stop(Some(point));
+    }
     Failure::Choice(text + &point.map(|point| describe_recent_fence(&point)).unwrap_or_default())
 }
 
@@ -262,7 +266,7 @@ pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
             let stale_mounts: String =
                 Tree::all_dead().iter().map(|point| format!("; {}", stale_mount_error(point))).collect();
             let fence = canonical(here).map(|here| describe_recent_fence(&here)).unwrap_or_default();
-            Err(Failure::Choice(format!("{text}{stale_mounts}{fence}")))
+            Err(Failure::Choice(format!("{text}{stale_mounts}{fence}{}", describe_recent_stop(None))))
         }
         (Some(last), false) => {
             let names: Vec<_> = running.iter().chain([&last]).map(Found::name).collect();

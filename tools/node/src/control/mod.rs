@@ -11,6 +11,7 @@ mod lab_discovery;
 mod node_info;
 mod runtime_dir;
 pub(crate) mod socket_file;
+mod stop_record;
 
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ pub use lab_discovery::{lab_command, running_labs, supervisors};
 pub(crate) use node_info::{MountedTree, NodeInfo};
 pub use runtime_dir::{LAB, new_socket, sockets, sockets_in};
 pub use socket_file::{listen, peer_pid};
+#[doc(hidden)]
+pub use stop_record::{clear_stop_records, record_stop};
 pub use uo2cb_sys::escape::escape_path;
 
 /// Version of the control protocol and of all JSON output; see `docs/control-socket-and-json.md`. It is

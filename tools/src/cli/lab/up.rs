@@ -9,10 +9,10 @@ use uo2cb::control::escape_path;
 use uo2cb::core::Release;
 use uo2cb::setup::Settings;
 use uo2cb_lab::{LabConfig, NetworkMode, Supervisor, teardown, volume};
-use uo2cb_process::{daemonize, exit_on_panic, parent_death, plural};
+use uo2cb_process::{daemonize, exit_on_panic, plural};
 use uo2cb_sys::error::CommandError;
 
-use crate::cli::common_args;
+use crate::cli::common_args::{self, OwnerOptions};
 use crate::cli::mount::{self, LogFormatArg};
 use crate::cli::vm::{BootNotices, MODULES, VmOptions};
 
@@ -24,7 +24,7 @@ const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 ///
 /// Creates a cluster named `c` with the nodes n1, n2, ... and the heartbeat region R. The command returns
 /// when all nodes are up. With the disk heartbeat, it also waits until the regions are steady, which takes at
-/// least 8 s without --fast. The lab runs until `uo2cb lab down`, unless you pass --die-with-parent.
+/// least 8 s without --fast. The lab runs until `uo2cb lab down`, unless you pass --die-with-parent or --owner.
 ///
 /// A lab does not use o2cb's default timeouts. It uses shorter ones, so that failures are detected within
 /// seconds; see the table below. Use --set to change them.
@@ -129,9 +129,8 @@ pub(crate) struct Up {
     /// Log every operation on the nodes' trees, like `uo2cb mount --trace`
     #[arg(long)]
     trace: bool,
-    /// Stop the lab when the process that ran this command exits or is killed
-    #[arg(long)]
-    die_with_parent: bool,
+    #[command(flatten)]
+    owner: OwnerOptions,
 }
 
 /// The values of `--net`.
@@ -171,7 +170,7 @@ impl Up {
                        move it out of the lab directory first";
             return Err(CommandError::at(disk, why));
         }
-        let owner = self.die_with_parent.then(parent_death::find_owner).transpose()?;
+        let owner = self.owner.find()?;
         let input = std::process::Stdio::null();
         if !self.vm {
             let label = format!("starting {}", plural(self.nodes.into(), "node"));
@@ -222,6 +221,7 @@ impl Up {
             release: self.like,
             trace: self.trace,
             fast: self.fast,
+            implicit_owner: self.owner.is_implicit(),
         }
     }
 }
