@@ -81,7 +81,8 @@ fn replay_script_ends_with_the_permanent_kill() {
     let Some(labs) = labs_with_shell_stack(&format!("{stack}; sleep 999")) else { return };
     labs.expect_exit("lab check --nodes 2 --seed 1 --only none --within 10s --no-shrink -- ./stack.sh", 1);
 
-    let killed = ["kill n1", "kill n2"].map(|kill| labs.read("check/1/lab/faults.log").contains(kill));
+    let killed = ["n1 is down", "n2 is down"]
+        .map(|line| labs.read("check/1/lab/lab.log").contains(&format!("{line}: killed")));
     let replayed = ["lab kill n1", "lab kill n2"].map(|kill| labs.read("check/1/faults.sh").contains(kill));
     assert!(killed.contains(&true) && replayed == killed, "{killed:?}, {replayed:?}");
 }

@@ -48,6 +48,7 @@ fn a_node_outlives_a_shell_that_only_starts_it() {
         r#"sh -c 'MOUNT 2>&1 | cat; echo done' "$0""#,
         r#"timeout 100 bash -c 'MOUNT &>out' "$0""#,
         r#"timeout 100 sh -c 'out=$(MOUNT 2>&1); :' "$0""#,
+        r#"sh -c '(MOUNT; :) | { cat; sleep 0.2; }' "$0""#,
         "out=$(MOUNT 2>&1; :)",
         "(MOUNT || exit 1) | cat",
     ] {
