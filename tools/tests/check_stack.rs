@@ -76,9 +76,12 @@ fn assert_example_passes(user: User, options: &str) {
 #[test]
 #[ignore = "host tier: slow"]
 fn replay_script_ends_with_the_permanent_kill() {
-    let stack =
-        "c=/sys/kernel/config/cluster/c; for n in $UO2CB_NODES; do ln -s $c/node/$n $c/heartbeat/R/$n; done";
-    let Some(labs) = labs_with_shell_stack(&format!("{stack}; sleep 999")) else { return };
+    // This stack links its peer and then itself, and never removes a symlink.
+    let stack = r#"c=/sys/kernel/config/cluster/c
+for n in $UO2CB_NODES; do [ $n = $UO2CB_NODE ] || ln -s $c/node/$n $c/heartbeat/R/$n; done
+ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
+sleep 999"#;
+    let Some(labs) = labs_with_shell_stack(stack) else { return };
     labs.expect_exit("lab check --nodes 2 --seed 1 --only none --within 10s --no-shrink -- ./stack.sh", 1);
 
     let killed = ["n1 is down", "n2 is down"]

@@ -130,12 +130,12 @@ fn durations_accept_fractions_and_hours() {
         ("0.1h", 360_000_000),
         ("1.5000000000000000000000000000000000000000001s", 1_500_000),
     ] {
-        assert_eq!(crate::duration(text), Ok(Duration::from_micros(micros)), "{text}");
+        assert_eq!(duration(text), Ok(Duration::from_micros(micros)), "{text}");
     }
-    assert_eq!(crate::duration("18446744073709551615s"), Ok(Duration::from_secs(u64::MAX)));
+    assert_eq!(duration("18446744073709551615s"), Ok(Duration::from_secs(u64::MAX)));
     for text in ["", ".", ".s", "1.s", "1.2.3s", "-1s", "+1s", "1.+5s", "1e3", "inf", "1 s", "1h30m", "1µs"]
     {
-        crate::duration(text).unwrap_err();
+        duration(text).unwrap_err();
     }
 
     assert_eq!(affected_requests("eio@0.5s..1.5s", &[(R, 0), (R, 1), (R, 2)]), [2]);
