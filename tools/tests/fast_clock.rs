@@ -189,7 +189,7 @@ fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
     let port = reserve();
     env.ok(&mount("n1", port, "--fast=clock"));
     let node = mount("n2", port, "--fast=clock --net host").replace("mount n2", "run");
-    env.ok(&format!("{node} -- {} wait connected n1", env.program().display()));
+    ok(env.command(&node).arg("--").arg(env.program()).args(["wait", "connected", "n1"]));
     env.ok("wait down n2 --mount n1");
     assert_eq!(env.status_at("n1").regions[0].up.len(), 1);
     env.ok("umount n1");

@@ -135,7 +135,7 @@ fn collect_partition() -> Printed {
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=5,idle_timeout_ms=2500");
     labs.ok("lab wait connected n2 --on 1");
     let mut watch = labs.command("lab run 1 --plain -- sh -c");
-    watch.arg(format!("{} watch --json", crate::common::program().display())).stdout(Stdio::piped());
+    watch.arg(format!("{} watch --json", labs.quoted_program())).stdout(Stdio::piped());
     let watch = watch.spawn().unwrap();
     labs.ok("lab cut 1 2");
     let mut collect_status = |nodes: &[u8]| {

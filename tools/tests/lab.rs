@@ -360,7 +360,7 @@ fn the_directory_of_another_user_is_refused() {
 fn slow_commands_show_progress_on_a_terminal() {
     let Some(labs) = Labs::requiring("/usr/bin/script", "commands on a terminal") else { return };
     labs.ok("format shared");
-    let program = labs.program().display().to_string();
+    let program = labs.quoted_program();
     let node = format!("mount config --nodes n=127.0.0.1:{} --local n --region R=shared", reserve());
     let commands = [("lab up --nodes 1", "starting 1 node ... "), (&node, "waiting until R is steady ... ")];
     let terminals = commands.map(|(args, what)| (Terminal::new(&labs, &format!("{program} {args}")), what));

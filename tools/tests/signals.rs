@@ -125,7 +125,7 @@ fn log_on_a_descriptor_is_not_reopened() {
 #[test]
 fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
     let Some(env) = TestEnv::mountable() else { return };
-    let line = format!("{} mount config --foreground --log log", env.program().display());
+    let line = format!("{} mount config --foreground --log log", env.quoted_program());
     let mut terminal = Terminal::new(&env, &line);
     until("mounted", || env.socket().is_some() && env.run("status").status.success());
     let pid = env.pid();

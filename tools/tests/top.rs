@@ -2,11 +2,11 @@
 
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, assert_contains_all, can_mount, has_file, kill, program, text, until};
+use crate::common::{TestEnv, assert_contains_all, can_mount, has_file, kill, text, until};
 
 /// Starts `uo2cb top`, and records the terminal settings before and after it runs.
 fn top(env: &TestEnv, arguments: &str) -> Terminal {
-    let top = format!("sh -c 'echo $$ >pid; exec {} top {arguments}'", program().display());
+    let top = format!("sh -c 'echo $$ >pid; exec \"$0\" top {arguments}' {}", env.quoted_program());
     let line = format!("stty rows 24 cols 80; stty -a >before; {top}; echo $? >code; stty -a >after");
     Terminal::new(env, &line)
 }

@@ -160,7 +160,7 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
         return;
     };
     fs::create_dir(labs.path("check")).unwrap();
-    let check = format!("{} lab check --nodes 2 --seed 1 --only none", labs.program().display());
+    let check = format!("{} lab check --nodes 2 --seed 1 --only none", labs.quoted_program());
     for (script, message) in [
         (format!("{check} --junit /dev/full -- ./stack.sh"), "/dev/full: No space left"),
         (

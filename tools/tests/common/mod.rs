@@ -34,6 +34,7 @@ use serde_json::{Value, json};
 use uo2cb::control::{Client, Failure};
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::protocol::{Event, Line, Status};
+use uo2cb_sys::escape::shell_quote;
 use uo2cb_test_support::port::reserve;
 
 pub const AS_NOBODY: [&str; 4] = ["/usr/bin/setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
@@ -250,6 +251,11 @@ impl TestEnv {
     /// The path of a `uo2cb` binary that the environment's user can execute.
     pub fn program(&self) -> PathBuf {
         if self.user_prefix.is_empty() { program() } else { self.path("uo2cb") }
+    }
+
+    /// [`program`](Self::program) as one word of a shell command.
+    pub fn quoted_program(&self) -> String {
+        shell_quote([self.program()])
     }
 
     /// A value for `PATH` in which the environment's user finds `uo2cb`.

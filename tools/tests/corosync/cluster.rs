@@ -78,7 +78,7 @@ uo2cb() {{ {} "$@"; }}
 for dir in /dev/shm /etc/corosync /var/lib/corosync; do mount -t tmpfs none $dir || exit; done
 mkdir /etc/corosync/uidgid.d
 cat corosync.conf >/etc/corosync/corosync.conf"#,
-            self.labs.program().display()
+            self.labs.quoted_program()
         );
         self.on(node, &setup);
         self.start_corosync(node);
@@ -106,7 +106,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
     pub(crate) fn start_bridge(&mut self, node: usize) {
         let command = format!(
             "{} bridge corosync --region R --fence {} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!",
-            self.labs.program().display(),
+            self.labs.quoted_program(),
             self.fence
         );
         self.on(node, &command);

@@ -31,7 +31,8 @@ fn on_host(script: &str, command: &Command) -> Command {
 fn check_on_host(setup: &str, command: &Command, table: &str) {
     let rows = parse_table(table);
     let steps: String = rows.iter().map(|(step, _)| format!("( {step}\n) 2>&1; printf '\\036'\n")).collect();
-    let script = format!("UO=$*; uo() {{ $UO \"$@\"; }}\n{setup}\nset +e\n{steps}");
+    let uo = uo2cb_sys::escape::shell_quote([command.get_program()].into_iter().chain(command.get_args()));
+    let script = format!("uo() {{ {uo} \"$@\"; }}\n{setup}\nset +e\n{steps}");
     let output = on_host(&script, command).output().unwrap();
     let stdout = text(&output.stdout);
     let outputs: Vec<_> = stdout.split_terminator(super::SEPARATOR).collect();

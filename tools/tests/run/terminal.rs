@@ -9,8 +9,7 @@ fn job_control_keys_reach_the_command(user: User) {
         return;
     }
     let (env, run) = user.command(&["--"]);
-    let args: Vec<_> = [run.get_program()].into_iter().chain(run.get_args()).collect();
-    let run = args.iter().map(|word| word.to_str().unwrap()).collect::<Vec<_>>().join(" ");
+    let run = uo2cb_sys::escape::shell_quote([run.get_program()].into_iter().chain(run.get_args()));
     let mut terminal = Terminal::new(&env, "PS1='prompt ' exec bash --norc -i");
     // The terminal echoes input. Each expected word is therefore typed with quotes in the middle, so that
     // only the command's output matches it. Commands start with spaces because bash may lose the first
