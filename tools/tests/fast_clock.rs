@@ -97,7 +97,9 @@ fn a_delayed_kill_skips_only_while_its_client_waits() {
 
 #[test]
 fn watch_and_hold_end_on_the_lab_clock() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    // With `--net namespaces`, an ordinary user could not reach the node from outside the lab.
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("lab up --fast");
     for command in ["watch", "hold R"] {
         let mut subscriber = labs.subscribe(&format!("{command} --json --mount lab/n1"));
         labs.ok("lab sleep 100s");
