@@ -74,6 +74,7 @@ eval "$UNIT_FUNCTIONS"; unit e 'RemainAfterExit=yes\nExecStart=/etc/note start\n
 eval "$UNIT_FUNCTIONS"; unit f 'ExecStartPre=/etc/note pre\nExecStart=bin/true\n[Unit]\nRequires=o2cb.service'; systemctl start f 2>/dev/null; echo $?; ran; systemctl is-active o2cb => 1 inactive
 eval "$UNIT_FUNCTIONS"; unit g 'ExecStart=true\n[Unit]\nWants=a.service'; systemctl start g 2>&1 | grep -o 'Wants=a.service is not supported' => Wants=a.service is not supported
 eval "$UNIT_FUNCTIONS"; unit h@ 'ExecStart=true'; systemctl start h@ 2>/dev/null; echo $? => 1
+printf '#!/bin/sh\nsystemctl show i >/dev/null; exec systemctl $1 i' >/etc/init.d/i; chmod +x /etc/init.d/i; systemctl is-active i; systemctl start i 2>&1 | grep -o 'one of its own commands' => inactive one of its own commands
 printf '[service]\nExecStart=/bin/true\n' >/etc/systemd/system/o2cb.service; systemctl start o2cb 2>/dev/null; echo $? => 1
 "#;
 

@@ -91,8 +91,10 @@ impl Service {
             }
             // Require output as well as success, because a script without a `status` action often exits
             // silently with 0.
-            Some(script) if !self.is_stack() => spawn::run(Command::new(script).arg("status"), &[], None)
-                .is_ok_and(|(outcome, text)| outcome == Outcome::Succeeded && !text.is_empty()),
+            Some(script) if !self.is_stack() && !spawn::is_called_by(&self.unit.name) => {
+                spawn::run(&self.unit.name, Command::new(script).arg("status"), &[], None)
+                    .is_ok_and(|(outcome, text)| outcome == Outcome::Succeeded && !text.is_empty())
+            }
             _ => started,
         };
         match recorded {
@@ -132,6 +134,8 @@ impl Service {
             Err(self.unit.not_found(NOT_INSTALLED))
         } else if self.unit.masked && action != "stop" {
             Err(self.error(action, "it is masked; run `systemctl unmask` first"))
+        } else if spawn::is_called_by(&self.unit.name) {
+            Err(self.error(action, "the request comes from one of its own commands"))
         } else if self.state() == State::Active {
             if_active(self)
         } else {
@@ -286,7 +290,12 @@ impl Service {
         timeout: Option<Duration>,
     ) -> Result<(), String> {
         for CommandLine { program, arguments, ignore_failure } in commands {
-            let result = spawn::run(Command::new(program).args(arguments), &definition.environment, timeout);
+            let result = spawn::run(
+                &self.unit.name,
+                Command::new(program).args(arguments),
+                &definition.environment,
+                timeout,
+            );
             self.output += result.as_ref().map_or("", |(_, output)| output);
 
             let shown = || [std::slice::from_ref(program), arguments].concat().join(" ");

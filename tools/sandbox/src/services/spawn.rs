@@ -14,6 +14,8 @@ use super::NO_REDIRECT_ENV;
 
 /// The search path that systemd gives to services.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Lists the units whose commands are ancestors of a process, separated by spaces.
+const CALLING_UNITS_ENV: &str = "UO2CB_CALLING_UNITS";
 const MAX_OUTPUT: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -24,9 +26,20 @@ pub(super) enum Outcome {
     TimedOut(Duration),
 }
 
-/// Returns the outcome and the output of `command`. `environment` contains assignments of the form
+fn calling_units() -> String {
+    std::env::var(CALLING_UNITS_ENV).unwrap_or_default()
+}
+
+/// Whether a command of `unit` has started this process. Init scripts call systemctl, so running another of the
+/// unit's commands could recurse forever.
+pub(super) fn is_called_by(unit: &str) -> bool {
+    calling_units().split(' ').any(|caller| caller == unit)
+}
+
+/// Runs a command of `unit`, and returns its outcome and output. `environment` contains assignments of the form
 /// `NAME=VALUE`.
 pub(super) fn run(
+    unit: &str,
     command: &mut Command,
     environment: &[String],
     timeout: Option<Duration>,
@@ -34,6 +47,7 @@ pub(super) fn run(
     let inherited = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"UO2CB_"));
     command.env_clear().env("PATH", PATH).envs(inherited);
     command.envs(environment.iter().filter_map(|word| word.split_once('=')));
+    command.env(CALLING_UNITS_ENV, format!("{} {unit}", calling_units()));
     command.envs([NO_REDIRECT_ENV]).current_dir("/").process_group(0);
 
     // Collect the output in a memfd. Reading a pipe would block until every daemon that the command leaves

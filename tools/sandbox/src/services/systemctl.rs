@@ -159,7 +159,11 @@ impl SystemctlOptions {
     }
 
     fn show(&self, service: &Service) -> Result<u8, CommandError> {
-        let (unit, state) = (&service.unit, service.state());
+        let unit = &service.unit;
+        let wanted: Vec<_> = self.property.iter().chain(&self.value_of).map(String::as_str).collect();
+        // Every Debian init script asks for `LoadState`. Do not run the script again just for that.
+        let state = if wanted == ["LoadState"] { State::Inactive } else { service.state() };
+
         let path = |path: Option<&Path>| path.map(|path| path.display().to_string()).unwrap_or_default();
         let (fragment, source) = (path(unit.file.as_deref()), path(unit.script.as_deref()));
         let properties = [
@@ -177,7 +181,6 @@ impl SystemctlOptions {
             ("MainPID", "0"),
             ("NeedDaemonReload", "no"),
         ];
-        let wanted: Vec<_> = self.property.iter().chain(&self.value_of).map(String::as_str).collect();
         if let Some(unknown) = wanted.iter().find(|name| !properties.iter().any(|(known, _)| known == *name))
         {
             return Err(unsupported(&format!("the property {unknown}")));
