@@ -151,7 +151,7 @@ fn costs() {
         );
     }
     println!(
-        "\nwanted of a node: 200 disks: at most 1.5 x bare, 0.25 x thread per disk; 32 slots at most 0.7 x 255; 1000 \
+        "\nwanted of a node: 200 disks: at most 1.1 x bare, 0.25 x thread per disk; 32 slots at most 0.7 x 255; 1000 \
          disks: at most 2 % of a core; mean period: off by at most 0.1 %"
     );
 }
