@@ -259,11 +259,11 @@ fn faults_target_every_node_that_runs_a_resource() {
         <rsc_location id='b' rsc='scratch' node='sued' score='-INFINITY' resource-discovery='never'/>
         <rsc_location id='cli-ban-ledger' rsc='ledger' node='nord' score='-INFINITY'/>";
     let cib = cib_with(&cib_with(CIB, "resources", &resources.concat()), "constraints", constraints);
-    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults power");
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults power --may-stop scratch");
     assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
     assert_eq!(
         runs[0],
-        "pass power nord: sued fenced nord with power-nord; shop moved to sued; scratch stopped because it is local to its node"
+        "pass power nord: sued fenced nord with power-nord; shop moved to sued; scratch stopped because --may-stop allows it"
     );
     assert!(runs[1].starts_with("fail power sued: nord fenced sued with power-sued"), "{runs:?}");
     assert!(

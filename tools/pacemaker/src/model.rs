@@ -73,6 +73,8 @@ pub struct Resource {
     pub(crate) weak_requires: Option<String>,
     /// The effective `on-fail` of the stop operation, if it is not `fence`.
     pub(crate) stop_on_fail: Option<String>,
+    /// Whether the user has stated that the resource may stop during a fault.
+    pub(crate) may_stop: bool,
     /// The bundle or remote node that the resource depends on, if any.
     pub(crate) missing_dependency: Option<String>,
 }

@@ -142,27 +142,40 @@ impl ClusterModel {
     }
 
     /// Explains why roles do not run, in one sentence per reason. If `intended` is true, covers the roles
-    /// that are stopped on purpose. If it is false, covers the roles with `Exemption::Untestable`.
+    /// that are stopped on purpose. If it is false, covers the others.
     pub(crate) fn describe_exemptions(
         &self,
         exemptions: &BTreeMap<Role, Exemption>,
         intended: bool,
         predicate: &str,
     ) -> Vec<String> {
-        let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-        let is_selected = |exemption: &Exemption| matches!(exemption, Exemption::Untestable(_)) != intended;
-        for (role, exemption) in exemptions.iter().filter(|(_, exemption)| is_selected(exemption)) {
-            let reason = match exemption {
-                Exemption::Intended(reason) | Exemption::Untestable(reason) => reason,
-                Exemption::NodeLocal => "it is local to its node",
-            };
-            by_reason.entry(reason).or_default().push(*role);
+        let mut by_exemption = BTreeMap::<_, Vec<_>>::new();
+        for (role, exemption) in exemptions {
+            if matches!(exemption, Exemption::Intended(_)) == intended {
+                by_exemption.entry(exemption).or_default().push(*role);
+            }
         }
+
         let promoted = format!("in the promoted role {predicate}");
-        let sentence = |(reason, roles): (&str, Vec<Role>)| {
-            format!("{} because {reason}", self.describe_roles(&roles, [predicate, &promoted]))
+        let sentence = |(exemption, roles): (&Exemption, Vec<Role>)| {
+            let what = self.describe_roles(&roles, [predicate, &promoted]);
+            match exemption {
+                Exemption::Intended(reason) | Exemption::Untestable(reason) => {
+                    format!("{what} because {reason}")
+                }
+                Exemption::Unconfirmed(reason) => {
+                    format!("{what} because {reason}; {}", self.may_stop_hint(&roles))
+                }
+            }
         };
-        by_reason.into_iter().map(sentence).collect()
+        by_exemption.into_iter().map(sentence).collect()
+    }
+
+    /// Names the option that allows these roles to stop.
+    pub(crate) fn may_stop_hint(&self, roles: &[Role]) -> String {
+        let mut ids: Vec<_> = roles.iter().map(|role| &*self.resources[role.resource].name).collect();
+        ids.dedup();
+        format!("if that is intended, pass --may-stop {}", ids.join(","))
     }
 
     pub(crate) fn describe_fencing(&self, fencing: &Fencing) -> String {

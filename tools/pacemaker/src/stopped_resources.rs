@@ -20,10 +20,11 @@ use super::xml_edit::Edits;
 /// The reason why it is not a violation if a role runs nowhere.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Exemption {
-    /// The configuration stops the role on purpose.
+    /// The configuration disables the role, or the user has stated that it may stop.
     Intended(String),
-    /// The resource is pinned to a node on purpose, and that node is down.
-    NodeLocal,
+    /// A setting stops the role, and only the user knows whether that is intended. A run with such a role is
+    /// inconclusive at best.
+    Unconfirmed(String),
     /// The role might run in the real cluster, but the lab cannot tell. A run with such a role is
     /// inconclusive at best.
     Untestable(String),
@@ -39,8 +40,9 @@ pub(crate) enum ObstacleKind {
     /// Settings that prevent a failover and are usually a mistake. These are constraints left by `pcs
     /// resource move`, nodes in standby, and rules on node attributes that the lab can reproduce.
     LikelyMistake,
-    /// Colocations that keep a resource away from another resource, or tie it to an unpromoted instance.
-    Colocation,
+    /// Settings that make a resource give way to another one. These are utilization limits, and colocations
+    /// that keep a resource away from another resource or tie it to an unpromoted instance.
+    GivesWay,
     /// Conditions that the lab cannot reproduce: tickets, dates, and attributes that only real agents set.
     External,
     /// Location constraints that name nodes, and `symmetric-cluster=false`.
@@ -123,7 +125,10 @@ impl<'a> ObstacleFinder<'a> {
             ObstacleKind::Pinned => {
                 vec![settings("symmetric-cluster", "true", &|symmetric| symmetric.is_false())]
             }
-            ObstacleKind::Colocation | ObstacleKind::External => Vec::new(),
+            ObstacleKind::GivesWay => {
+                vec![settings("placement-strategy", "default", &|strategy| !strategy.is("default"))]
+            }
+            ObstacleKind::External => Vec::new(),
         };
         let constraint = |node| {
             let (_, condition) = self.classify(node).filter(|(found, _)| *found == kind)?;
@@ -143,7 +148,7 @@ impl<'a> ObstacleFinder<'a> {
             "rsc_colocation" => {
                 let follows_replica =
                     matches!(constraint.attribute("with-rsc-role"), Some("Slave" | "Unpromoted"));
-                (score == -INFINITY || follows_replica).then_some(ObstacleKind::Colocation)?
+                (score == -INFINITY || follows_replica).then_some(ObstacleKind::GivesWay)?
             }
             "rsc_location" => {
                 let rules = constraint.descendants().flat_map(|one| self.cib.resolve_ref(one).descendants());
@@ -247,13 +252,13 @@ impl ClusterModel {
         &self,
         stopped: BTreeSet<Role>,
     ) -> Result<BTreeMap<Role, Exemption>, CommandError> {
-        use ObstacleKind::{Colocation, Disabled, External, Unmanaged};
+        use ObstacleKind::{Disabled, External, GivesWay, Unmanaged};
         let findings =
-            self.relax(stopped.clone(), &BTreeSet::new(), &[Disabled, Unmanaged, External, Colocation])?;
+            self.relax(stopped.clone(), &BTreeSet::new(), &[Disabled, Unmanaged, External, GivesWay])?;
         let exemption = |role: &Role| match findings.get(role) {
             Some((Disabled, setting)) => Some(Exemption::Intended(format!("{setting} is set"))),
             Some((Unmanaged, setting)) => Some(Exemption::Untestable(format!("{setting} is set"))),
-            Some((Colocation, constraint)) => Some(Exemption::Intended(format!("of {constraint}"))),
+            Some((GivesWay, setting)) => Some(Exemption::Unconfirmed(format!("of {setting}"))),
             Some((_, condition)) => Some(Exemption::Untestable(condition.clone())),
             None => self.remote_node_exemption(),
         };
@@ -273,82 +278,61 @@ impl ClusterModel {
         down: &BTreeSet<usize>,
         others_survived: bool,
     ) -> Result<BTreeMap<Role, Exemption>, CommandError> {
-        use ObstacleKind::{Colocation, External, LikelyMistake, Pinned};
+        use ObstacleKind::{External, GivesWay, LikelyMistake, Pinned};
+        let (allowed, mut stopped): (BTreeSet<Role>, BTreeSet<Role>) =
+            lost.iter().partition(|role| self.resources[role.resource].may_stop);
+        let mut exemptions: BTreeMap<_, _> =
+            allowed.into_iter().map(|role| (role, allowed_to_stop())).collect();
+
         // Consider only the roles that the scheduler cannot place. If the scheduler can place a lost role,
         // the cause is not the configuration but something like failed fencing.
-        let stopped = self.unplaceable(lost.iter().copied(), down)?;
-        let findings = self.relax(stopped.clone(), down, &[LikelyMistake, Colocation, External, Pinned])?;
-        let pinned = findings.iter().filter(|(_, (kind, _))| *kind == Pinned).map(|(role, _)| role.resource);
-        let local = self.node_local(pinned.collect(), down)?;
-        let exemption = |role: &Role| match findings.get(role) {
-            Some((Colocation, constraint)) => Some(Exemption::Intended(format!("of {constraint}"))),
-            Some((External, condition)) => Some(Exemption::Untestable(condition.clone())),
-            Some((Pinned, _)) if local.contains(&role.resource) => Some(Exemption::NodeLocal),
-            // The resource is pinned, but other services survived. The pinning may be a mistake, or the
-            // resource may be meant to serve only its own node. The check cannot tell which.
-            Some((Pinned, setting)) if others_survived => Some(Exemption::Untestable(format!(
-                "of {setting}; if that is intended, add resource-discovery=never to the constraint that bans it"
-            ))),
-            Some(_) => None,
-            None => self.remote_node_exemption(),
-        };
-        Ok(stopped.iter().filter_map(|role| Some((*role, exemption(role)?))).collect())
-    }
-
-    /// Selects the `roles` that Pacemaker runs nowhere while the nodes in `down` are offline.
-    fn unplaceable(
-        &self,
-        roles: impl Iterator<Item = Role>,
-        down: &BTreeSet<usize>,
-    ) -> Result<BTreeSet<Role>, CommandError> {
         let placed = self.roles(&self.scheduler.place(&self.files, down)?);
-        Ok(roles.filter(|role| !placed.contains_key(role)).collect())
+        stopped.retain(|role| !placed.contains_key(role));
+        let findings = self.relax(stopped.clone(), down, &[LikelyMistake, GivesWay, External, Pinned])?;
+        for role in stopped {
+            let exemption = match findings.get(&role) {
+                Some((External, condition)) => Some(Exemption::Untestable(condition.clone())),
+                // If no service survives, the cluster has not failed over at all, which is a violation.
+                Some((kind, setting)) if *kind == GivesWay || *kind == Pinned && others_survived => {
+                    Some(Exemption::Unconfirmed(format!("of {setting}")))
+                }
+                Some(_) => None,
+                None => self.remote_node_exemption(),
+            };
+            exemptions.extend(exemption.map(|exemption| (role, exemption)));
+        }
+        Ok(exemptions)
     }
 
-    /// Selects the resources that are pinned to the nodes in `down` on purpose. Any of these signs suffices:
-    ///
-    /// - The resource's constraints turn off resource discovery.
-    /// - The resource is named after its node.
-    /// - A resource whose name differs only by a number is pinned to another node.
-    fn node_local(
-        &self,
-        mut pinned: BTreeSet<usize>,
-        down: &BTreeSet<usize>,
-    ) -> Result<BTreeSet<usize>, CommandError> {
+    /// Records the user's statement that these primitives, groups or clones may stop during a fault.
+    pub fn allow_stop(&mut self, ids: &[String]) -> Result<(), CommandError> {
         let cib = self.files.parse()?;
-        let pins = ObstacleFinder { model: self, files: &self.files, cib: &cib }.find(ObstacleKind::Pinned);
-        let discovery =
-            |constraint: Node<'_, '_>, value| constraint.attribute("resource-discovery") == Some(value);
-        let exclusive = cib.elements("rsc_location").filter(|one| discovery(*one, "exclusive"));
-        let exclusive: BTreeSet<_> = exclusive.flat_map(constrained_ids).collect();
-        let words = |name: &str| format!("-{}-", name.to_lowercase().replace(['_', '.'], "-"));
-        let short_name = |node: &usize| self.nodes()[*node].split('.').next().unwrap_or_default();
-        let hosts: Vec<_> = down.iter().map(short_name).map(words).collect();
-        let is_marked_as_local = |primitive: Node<'_, '_>| {
-            let own: Vec<_> =
-                pins.iter().filter(|pin| pin.value.is_none() && pin.concerns(primitive)).collect();
-            !own.is_empty() && own.iter().all(|pin| discovery(pin.node, "never"))
-                || referable_ids(primitive).any(|name| {
-                    exclusive.contains(name) || hosts.iter().any(|host| words(name).contains(host))
-                })
-        };
-        let name_pattern = |index: usize| {
-            let resource = &self.resources[index];
-            (&resource.agent, resource.name.replace(|char: char| char.is_ascii_digit(), ""))
-        };
-        let mut pinned_elsewhere = BTreeSet::new();
-        for node in (0..self.nodes().len()).filter(|node| !pinned.is_empty() && !down.contains(node)) {
-            let running =
-                self.placement.keys().filter(|role| !role.promoted && !pinned.contains(&role.resource));
-            let lost = self.unplaceable(running.copied(), &[node].into())?;
-            pinned_elsewhere.extend(lost.iter().map(|role| name_pattern(role.resource)));
+        for name in ids {
+            let mut is_known = false;
+            for resource in &mut self.resources {
+                if cib.by_id(&resource.name).is_some_and(|own| referable_ids(own).any(|id| id == name)) {
+                    resource.may_stop = true;
+                    is_known = true;
+                }
+            }
+            if !is_known {
+                return Err(CommandError::usage(format!(
+                    "--may-stop: the CIB has no resource {name:?}; use the ID of a primitive, group or clone"
+                )));
+            }
         }
-        pinned.retain(|index| {
-            cib.by_id(&self.resources[*index].name).is_some_and(is_marked_as_local)
-                || pinned_elsewhere.contains(&name_pattern(*index))
-        });
-        Ok(pinned)
+
+        for (role, exemption) in &mut self.exemptions {
+            if self.resources[role.resource].may_stop && matches!(exemption, Exemption::Unconfirmed(_)) {
+                *exemption = allowed_to_stop();
+            }
+        }
+        Ok(())
     }
+}
+
+fn allowed_to_stop() -> Exemption {
+    Exemption::Intended("--may-stop allows it".into())
 }
 
 #[cfg(test)]
@@ -361,7 +345,7 @@ mod tests {
         match exemptions.get(&Role { resource, promoted: false }) {
             Some(Exemption::Intended(reason)) => format!("intended: {reason}"),
             Some(Exemption::Untestable(reason)) => format!("untestable: {reason}"),
-            Some(Exemption::NodeLocal) => "local".into(),
+            Some(Exemption::Unconfirmed(reason)) => format!("unconfirmed: {reason}"),
             None => String::new(),
         }
     }
@@ -444,47 +428,66 @@ mod tests {
 
     #[test]
     #[ignore = "cluster tier: needs Pacemaker"]
-    fn only_resources_that_are_meant_to_stop_may_be_lost() {
+    fn only_the_user_can_excuse_a_lost_resource() {
         let ban = |id: &str, name: &str, node: &str, more: &str| {
             format!("<rsc_location id='{id}' rsc='{name}' node='{node}' score='-INFINITY' {more}/>")
         };
         let never = "resource-discovery='never'";
-        let unclear = "untestable: of constraint b (cib.xml:32); if that is intended, add resource-discovery=never to the constraint that bans it";
+        let unconfirmed = "unconfirmed: of constraint b (cib.xml:32)";
+        let apart = "<rsc_colocation id='b' rsc='log1' with-rsc='shop' score='-INFINITY'/>";
         for (name, constraints, others_survived, expected) in [
             ("log1", String::new(), true, ""),
-            ("log1", ban("b", "log1", "sued", never), false, "local"),
-            ("log-nord", ban("b", "log-nord", "sued", ""), false, "local"),
-            ("log1", ban("b", "log1", "sued", "") + &ban("c", "log2", "nord", ""), false, "local"),
-            ("log1", ban("b", "log1", "sued", ""), true, unclear),
-            (
-                "log1",
-                ban("b", "log1", "sued", "") + &ban("c", "log2", "sued", "").replace("-INFINITY", "5"),
-                true,
-                unclear,
-            ),
+            ("log1", ban("b", "log1", "sued", ""), true, unconfirmed),
+            ("log1", ban("b", "log1", "sued", never), true, unconfirmed),
+            ("log-nord", ban("b", "log-nord", "sued", ""), true, unconfirmed),
+            ("log1", ban("b", "log1", "sued", "") + &ban("c", "log2", "nord", ""), true, unconfirmed),
+            ("log1", apart.into(), true, unconfirmed),
             ("log1", ban("b", "log1", "sued", ""), false, ""),
             ("log-nord", ban("cli-ban", "log-nord", "sued", never), true, ""),
-            // A service that depends on a node-local resource does not itself count as node-local.
-            (
-                "shop-fs",
-                ban("b", "log1", "sued", never)
-                    + "<rsc_colocation id='c' rsc='shop' with-rsc='log1' score='INFINITY'/>",
-                false,
-                "",
-            ),
-            (
-                "log1",
-                "<rsc_colocation id='c' rsc='log1' with-rsc='shop' score='-INFINITY'/>".into(),
-                true,
-                "intended: of constraint c (cib.xml:32)",
-            ),
         ] {
             let resources = ["log1", "log2", "log-nord"].map(|name| primitive(name, "Dummy", "")).concat();
-            let model =
+            let mut model =
                 build_model(CONF, &cib_with(&[("resources", &resources), ("constraints", &constraints)]));
-            let exemptions =
-                model.exempt_lost(&model.all_roles().collect(), &[0].into(), others_survived).unwrap();
-            assert_eq!(exemption(&model, &exemptions, name), expected, "{constraints}");
+            let lose_nord = |model: &ClusterModel| {
+                model.exempt_lost(&model.all_roles().collect(), &[0].into(), others_survived).unwrap()
+            };
+            assert_eq!(exemption(&model, &lose_nord(&model), name), expected, "{constraints}");
+
+            model.allow_stop(&[name.into()]).unwrap();
+            let exemptions = lose_nord(&model);
+            assert_eq!(exemption(&model, &exemptions, name), "intended: --may-stop allows it");
+            assert_eq!(exemption(&model, &exemptions, "shop-fs"), "");
         }
+    }
+
+    #[test]
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn resource_that_gives_way_by_utilization_needs_confirmation() {
+        let memory = |amount| nvpairs("utilization", &format!("memory={amount}"));
+        let nodes = [(1, "nord"), (2, "sued")]
+            .map(|(id, name)| format!("<node id='{id}' uname='{name}'>{}</node>", memory(4)));
+        let resources = [("a", 9), ("b", 5), ("c", 0)].map(|(name, priority)| {
+            primitive(
+                name,
+                "Dummy",
+                &(nvpairs("meta_attributes", &format!("priority={priority}")) + &memory(3)),
+            )
+        });
+        let strategy = nvpairs("", "placement-strategy=utilization");
+        let cib = cib_with(&[
+            ("nodes", &nodes.concat()),
+            ("resources", &resources.concat()),
+            ("options", &strategy),
+        ]);
+        let mut model = build_model(CONF, &cib);
+        let unconfirmed = "unconfirmed: of placement-strategy=utilization (cib.xml:5)";
+        let lost = model.exempt_lost(&model.all_roles().collect(), &[0].into(), true).unwrap();
+        assert_eq!(["a", "b"].map(|name| exemption(&model, &lost, name)), ["", unconfirmed]);
+        assert_eq!(exemption(&model, &model.exemptions, "c"), unconfirmed);
+
+        model.allow_stop(&["c".into(), "shop".into()]).unwrap();
+        assert_eq!(exemption(&model, &model.exemptions, "c"), "intended: --may-stop allows it");
+        assert_eq!(model.resources.iter().filter(|resource| resource.may_stop).count(), 3);
+        assert_eq!(model.allow_stop(&["power-nord".into()]).unwrap_err().code, 2);
     }
 }

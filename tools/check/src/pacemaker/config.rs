@@ -14,6 +14,8 @@ pub struct PacemakerConfig {
     pub root: Option<PathBuf>,
     /// The scenarios to run, in any order. An empty list selects all of them.
     pub scenarios: Vec<Scenario>,
+    /// The IDs of the primitives, groups and clones that may stop during a fault.
+    pub may_stop: Vec<String>,
     /// Whether to re-run failed scenarios with the suggested fixes.
     pub verify_fixes: bool,
 }

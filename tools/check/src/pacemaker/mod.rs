@@ -85,7 +85,8 @@ pub(crate) fn run(
     let (tools, progress) = (Tools { root: root.transpose()? }, ProgressLine::new());
     let corosync = config.corosync.unwrap_or_else(|| tools.path(COROSYNC_CONF_PATH));
     let files = ClusterFiles::read(&corosync, &config.cib.unwrap_or_else(|| tools.path(CIB_PATH)), &tools)?;
-    let model = ClusterModel::new(&files, &tools)?;
+    let mut model = ClusterModel::new(&files, &tools)?;
+    model.allow_stop(&config.may_stop)?;
 
     let is_wanted = |scenario: &Scenario| config.scenarios.is_empty() || config.scenarios.contains(scenario);
     let plan = |targets: &[usize]| -> Vec<_> {
@@ -105,9 +106,20 @@ pub(crate) fn run(
     model.check_testable()?;
 
     progress.add_runs(runs.len());
-    let (verify_fixes, results) = (config.verify_fixes, Mutex::default());
-    let check =
-        PacemakerCheck { common, cancel, reporter, tools, model, runs, verify_fixes, progress, results };
+    let PacemakerConfig { may_stop, verify_fixes, .. } = config;
+    let results = Mutex::default();
+    let check = PacemakerCheck {
+        common,
+        cancel,
+        reporter,
+        tools,
+        model,
+        runs,
+        may_stop,
+        verify_fixes,
+        progress,
+        results,
+    };
     check.print(&format!("{}\n", check.model.header()));
     let jobs = common.jobs_or_per_cpu(LABS_PER_CPU);
     let result = run_parallel(jobs, None, 0..check.runs.len(), |index| check.run_and_verify(index), Ok);
@@ -131,6 +143,7 @@ struct PacemakerCheck<'a> {
     tools: Tools,
     model: ClusterModel,
     runs: Vec<PlannedRun>,
+    may_stop: Vec<String>,
     verify_fixes: bool,
     progress: ProgressLine,
     results: Mutex<Results>,
@@ -201,8 +214,10 @@ impl PacemakerCheck<'_> {
             verification.fixes.push(text);
             self.progress.add_runs(1);
             let name = run.rerun_name(verification.fixes.len());
-            let rerun = ClusterModel::new(&files, &self.tools)
-                .and_then(|model| Ok((self.run_scenario(&model, run, &name)?.verdict, model)));
+            let rerun = ClusterModel::new(&files, &self.tools).and_then(|mut model| {
+                model.allow_stop(&self.may_stop)?;
+                Ok((self.run_scenario(&model, run, &name)?.verdict, model))
+            });
             verification.failure = match rerun {
                 Ok((verdict, model)) => {
                     let diagnose = |worst| model.diagnose(&verdict, worst, &verification.fixes);

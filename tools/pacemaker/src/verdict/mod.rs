@@ -178,9 +178,10 @@ impl Replay<'_> {
             }
             match exempt_lost(&lost, &verdict.down, others_survived) {
                 Ok(mut exemptions) => {
-                    // A node-local resource must run again once its node is back.
-                    let must_be_back = self.absent.is_empty() && self.stabilized[2] == Some(true);
-                    exemptions.retain(|_, one| *one != Exemption::NodeLocal || back || !must_be_back);
+                    // A resource that may stop must run again once all nodes are back.
+                    if !back && self.absent.is_empty() && self.stabilized[2] == Some(true) {
+                        exemptions.retain(|_, one| !matches!(one, Exemption::Intended(_)));
+                    }
                     events.extend(model.describe_exemptions(&exemptions, true, "stopped"));
                     let untestable = model.describe_exemptions(&exemptions, false, "did not fail over");
                     verdict.inconclusive_reasons.extend(untestable);

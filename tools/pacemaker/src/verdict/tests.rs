@@ -160,18 +160,23 @@ fn a_lost_resource_is_a_violation_unless_it_is_exempt() {
         result(&model, LOCAL_RESOURCE),
         "nobody: scratch-elm did not run on any node until a returned"
     );
-    let intended = verdict(&model, LOCAL_RESOURCE, Some(Exemption::NodeLocal));
+    let allowed = || Some(Exemption::Intended("--may-stop allows it".into()));
+    let intended = verdict(&model, LOCAL_RESOURCE, allowed());
     assert!(intended.passed(), "{intended:?}");
     assert!(
-        intended.event_summary.ends_with("; scratch-elm stopped because it is local to its node"),
+        intended.event_summary.ends_with("; scratch-elm stopped because --may-stop allows it"),
         "{intended:?}"
+    );
+    let unconfirmed = verdict(&model, LOCAL_RESOURCE, Some(Exemption::Unconfirmed("of a ban".into())));
+    assert_eq!(
+        unconfirmed.inconclusive_reasons,
+        ["scratch-elm did not fail over because of a ban; if that is intended, pass --may-stop scratch-elm"]
     );
     let unclear = verdict(&model, LOCAL_RESOURCE, Some(Exemption::Untestable("of a ban".into())));
     assert_eq!(unclear.violations.len(), 0);
     assert_eq!(unclear.inconclusive_reasons, ["scratch-elm did not fail over because of a ban"]);
     let never_returns = without(LOCAL_RESOURCE, &["40.96"]);
-    assert!(!verdict(&model, &never_returns, Some(Exemption::NodeLocal)).passed());
-    assert!(verdict(&model, &never_returns, Some(Exemption::Intended("it gives way".into()))).passed());
+    assert!(!verdict(&model, &never_returns, allowed()).passed());
 }
 
 #[test]

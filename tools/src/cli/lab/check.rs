@@ -111,6 +111,9 @@ pub(crate) struct Check {
     /// The corosync.conf of the Pacemaker cluster [default: this host's file]
     #[arg(long, value_name = "FILE", requires = "pacemaker", value_hint = ValueHint::FilePath)]
     corosync: Option<PathBuf>,
+    /// Resources, groups or clones that may stop during a fault, such as those that serve only their own node
+    #[arg(long, value_name = "RESOURCES", requires = "pacemaker", value_delimiter = ',')]
+    may_stop: Vec<String>,
     /// Run Corosync and Pacemaker from the root file system in DIR, to test the versions that your cluster uses
     #[arg(long, value_name = "DIR", requires = "pacemaker", value_hint = ValueHint::DirPath)]
     root: Option<PathBuf>,
@@ -215,6 +218,7 @@ impl Check {
                 corosync: self.corosync,
                 root: self.root,
                 scenarios: faults.filter_map(|name| Scenario::from_name(&name)).collect(),
+                may_stop: self.may_stop,
                 verify_fixes: !self.no_shrink,
             }),
             None => Target::Stack(StackConfig {
