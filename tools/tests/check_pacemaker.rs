@@ -44,10 +44,9 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     let (status, output, errors) = check(&labs, [CONF, CIB], "--faults cut,power --junit tests.xml --json");
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
-    let [broken] = &checked.broken[..] else { panic!("{output}") };
-    let verdict = (&*broken.rule, broken.fault.as_deref(), broken.proved);
-    assert_eq!(verdict, ("all-dead", Some("cut"), Some(true)), "{output}");
-    assert_eq!(broken.why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
+    assert_eq!(rules(&checked), ["cut all-dead"; 2], "{output}");
+    assert_eq!(checked.broken.iter().filter(|broken| broken.proved == Some(true)).count(), 1, "{output}");
+    assert_eq!(checked.broken[0].why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
     let page = labs.read("my check/cut/timeline.html");
     assert_contains_all(
         &page,
@@ -62,7 +61,7 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
     }
     assert!(!page.contains("clock jumped back"), "a late verdict must not look like a clock jump");
     let tests = labs.read("tests.xml");
-    assert!(tests.contains("tests=\"2\" failures=\"1\"") && tests.contains("node crash on nord"), "{tests}");
+    assert!(tests.contains("tests=\"4\" failures=\"2\"") && tests.contains("node crash on nord"), "{tests}");
     assert!(tests.contains("cause: no fence device has a delay"), "{tests}");
 }
 
@@ -115,7 +114,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
         checked.join().unwrap()
     });
     assert_eq!(status, Some(0), "{output}{errors}");
-    assert_contains_all(&output, &["\nPASS  node crash on ", "\nPASS  no violations in 1 scenario ("]);
+    assert_contains_all(&output, &["\nPASS  node crash on ", "\nPASS  no violations in 2 scenarios ("]);
     assert!(marker.exists(), "the user's file was removed with the first run");
     let modified = |path| fs::metadata(path).and_then(|found| found.modified()).unwrap();
     assert!(
@@ -156,7 +155,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     // starts it.
     let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
     assert_ne!(conf, CONF);
-    let options = "--faults cut,pause --jobs 1 --no-shrink --json --junit tests.xml";
+    let options = "--faults cut --jobs 1 --no-shrink --json --junit tests.xml";
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [&conf, &off], options));
         // Create a file that prevents the second scenario from starting. The resulting error must not hide
@@ -164,7 +163,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
         poll::until("the first scenario has started", || {
             checked.is_finished() || labs.path("my check/cut").exists()
         });
-        labs.write("my check/pause", "mine");
+        labs.write("my check/cut-2", "mine");
         checked.join().unwrap()
     });
     assert_eq!(status, Some(1), "{output}{errors}");
@@ -173,7 +172,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     // Without that delay, the two resources would stop in a second each.
     assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
     assert!(
-        checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/pause: ")),
+        checked.runs == 1 && checked.error.is_some_and(|why| why.starts_with("my check/cut-2: ")),
         "{output}"
     );
     assert_contains_all(
@@ -211,14 +210,20 @@ fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let sticky = "<rsc_defaults><meta_attributes id='d'><nvpair id='s' name='resource-stickiness' value='1'/></meta_attributes></rsc_defaults>";
     let files = [&*CONF.replace("knet", "udpu"), &cib_with(CIB, "configuration", sticky)];
-    let (status, checked, runs) = check_json(&labs, files, "--faults pause,daemon,stop,cold --jobs 2");
+    let (status, checked, runs) = check_json(&labs, files, "--faults pause,daemon,stop,cold --jobs 3");
     let failover = "nord: sued fenced nord with power-nord; shop moved to sued";
-    let expected = ["pause", "daemon", "stop"].map(|fault| format!("pass {fault} {failover}"));
-    assert_eq!((status, &runs[..3]), (Some(0), &expected[..]), "{checked:?}");
-    assert_eq!(
-        runs[3],
-        "pass cold nord: nord stayed unclean; nothing started until the partition was healed"
-    );
+    let idle = "sued: nord fenced sued with power-sued; shop kept running";
+    let cold = "no node was fenced; nothing started until the partition was healed";
+    let expected = [
+        format!("pass pause {failover}"),
+        format!("pass pause {idle}"),
+        format!("pass daemon {failover}"),
+        format!("pass daemon {idle}"),
+        format!("pass stop {failover}"),
+        format!("pass cold nord: {cold}"),
+        format!("pass cold sued: {cold}"),
+    ];
+    assert_eq!((status, &runs[..]), (Some(0), &expected[..]), "{checked:?}");
     let transport = "the Corosync transport as configured (the lab used no encryption)";
     assert!(checked.untested.unwrap().contains(&transport.into()));
     assert!(checked.hints[0].text.starts_with("if nord or sued loses power, so does its BMC"));
@@ -235,17 +240,27 @@ fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
                location a old -inf: nord\nlocation b old -inf: sued\n\
                property cib-bootstrap-options: \\\n\tstonith-enabled=false \\\n\tno-quorum-policy=ignore\n";
     let (status, checked, _) =
-        check_json(&labs, [CONF, cib], "--faults daemon,stop,cold --jobs 2 --junit tests.xml");
-    let expected = ["daemon twice", "cold twice", "stop nobody", "daemon start", "stop start", "cold start"];
+        check_json(&labs, [CONF, cib], "--faults daemon,stop,cold --jobs 3 --junit tests.xml");
+    let expected = [
+        "daemon twice",
+        "cold twice",
+        "cold twice",
+        "stop nobody",
+        "daemon start",
+        "daemon start",
+        "stop start",
+        "cold start",
+        "cold start",
+    ];
     assert_eq!((status, rules(&checked)), (Some(1), expected.map(String::from).to_vec()), "{checked:?}");
     assert_eq!(
         checked.broken[0].why,
         Some(vec!["fencing is disabled: stonith-enabled=false (cib.xml:9)".into()])
     );
-    assert_eq!(checked.broken[2].text, "ip failed and was not recovered on any node");
+    assert_eq!(checked.broken[3].text, "ip failed and was not recovered on any node");
     assert_contains_all(
         &labs.read("tests.xml"),
-        &["failures=\"3\"", "<failure type=\"twice\"", "[start]: old did not start"],
+        &["failures=\"5\"", "<failure type=\"twice\"", "[start]: old did not start"],
     );
 }
 
@@ -272,6 +287,17 @@ fn faults_target_every_node_that_runs_a_resource() {
     );
 }
 
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn idle_node_is_crashed_and_must_be_fenced() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    let cib = CIB.replace(r#"name="hostname" value="sued""#, r#"name="hostname" value="other""#);
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults power");
+    assert_eq!(status, Some(3), "{checked:?}");
+    assert!(runs[0].starts_with("pass power nord: "), "{runs:?}");
+    assert_eq!(runs[1], "inconclusive power sued: sued stayed unclean; shop kept running");
+}
+
 /// The example cluster with watchdog fencing instead of its fence devices.
 fn diskless_sbd_cib() -> String {
     let (start, end) = (CIB.find("<primitive id=\"power-nord\"").unwrap(), CIB.find("</resources>").unwrap());
@@ -284,7 +310,7 @@ fn diskless_sbd_cib() -> String {
 fn diskless_sbd_needs_more_than_two_nodes() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let (status, checked, _) = check_json(&labs, [CONF, &diskless_sbd_cib()], "--faults power");
-    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
+    assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into(); 2]), "{checked:?}");
     assert_eq!(checked.broken[0].text, "sued reset itself, so shop did not run on any node");
 
     let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";

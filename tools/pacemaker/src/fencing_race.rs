@@ -6,6 +6,8 @@ use super::fence_devices::{Delay, FenceDevice, devices_for};
 /// Seconds from a fence request to power-off. If the target sends its own request within this window, both
 /// nodes are fenced.
 const POWER_OFF_SECS: f64 = 2.0;
+/// The smallest head start, in seconds, with which a node reliably wins in the lab.
+const MIN_HEAD_START_SECS: f64 = POWER_OFF_SECS + 1.0;
 /// A difference between two nodes' fencing delays, in seconds, that is large enough to avoid a fencing race.
 pub(crate) const SAFE_DELAY_GAP_SECS: f64 = 10.0;
 
@@ -52,11 +54,11 @@ impl FencingRace {
         self.delays.iter().any(|delay| delay.random > 0.0)
     }
 
-    /// Chooses values for the random delays so that the race has its more likely outcome. Returns `None` if
-    /// neither delay is random.
+    /// Chooses values for the random delays. If it is likely that both nodes are fenced, the values make that
+    /// happen. Otherwise they make `loser` lose the race, if it can. Returns `None` if neither delay is random.
     ///
     /// `priority_delays` holds each node's extra delay from `priority-fencing-delay`, in seconds.
-    pub fn sample_delays(&self, priority_delays: [f64; 2]) -> Option<DelaySample> {
+    pub fn sample_delays(&self, priority_delays: [f64; 2], loser: usize) -> Option<DelaySample> {
         let [one, other] = self.delays;
         if !self.is_random() {
             return None;
@@ -69,11 +71,14 @@ impl FencingRace {
         let steps = |delay: Delay| (0..100).map(move |step| delay.random * (f64::from(step) + 0.5) / 100.0);
         let leads = steps(one).flat_map(|own| steps(other).map(move |others| lead + own - others));
         let percent = leads.filter(|lead| lead.abs() < POWER_OFF_SECS).count() as f64 / 100.0;
-        let wanted = if percent >= 50.0 {
-            0.0
-        } else {
-            SAFE_DELAY_GAP_SECS.max(lead.abs()).copysign(min_lead + max_lead)
+        // Node 0 wins if the lead is positive, because it is then fenced later.
+        let direction = match loser {
+            0 if min_lead <= -MIN_HEAD_START_SECS => -1.0,
+            1 if max_lead >= MIN_HEAD_START_SECS => 1.0,
+            _ => min_lead + max_lead,
         };
+        let wanted =
+            if percent >= 50.0 { 0.0 } else { SAFE_DELAY_GAP_SECS.max(lead.abs()).copysign(direction) };
         let offset = wanted.clamp(min_lead, max_lead) - lead;
         Some(DelaySample { seconds: [offset.max(0.0), (-offset).max(0.0)], percent })
     }
@@ -98,11 +103,22 @@ mod tests {
             ("pcmk_delay_max=15", "pcmk_delay_max=15", 30.0, Some(([0, 0], 0))),
         ] {
             let bmc = |node, more| device(node, "fence_ipmilan", &format!("pcmk_host_list={node} {more}"));
-            let sample =
-                FencingRace::new(&[bmc("a", a), bmc("b", b)]).unwrap().sample_delays([0.0, priority_delay]);
+            let sample = FencingRace::new(&[bmc("a", a), bmc("b", b)])
+                .unwrap()
+                .sample_delays([0.0, priority_delay], 1);
             let sample = sample.map(|one| (one.seconds.map(|time| time as u32), one.percent.round() as u32));
             assert_eq!(sample, expected, "{a} {b}");
         }
+    }
+
+    #[test]
+    fn each_node_loses_if_the_delays_allow_it() {
+        let delays = |parameters, loser| {
+            let race = FencingRace::new(&[device("d", "fence_apc", parameters)]).unwrap();
+            race.sample_delays([0.0; 2], loser).unwrap().seconds.map(|time| time as u32)
+        };
+        assert_eq!([0, 1].map(|loser| delays("pcmk_delay_max=20", loser)), [[0, 10], [10, 0]]);
+        assert_eq!([0, 1].map(|loser| delays("pcmk_delay_max=20 pcmk_delay_base=a:19", loser)), [[0, 0]; 2]);
     }
 
     #[test]

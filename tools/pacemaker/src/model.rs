@@ -21,6 +21,7 @@ use super::lab_corosync::LabCorosyncConf;
 use super::normalized_cib::NormalizedCib;
 use super::resource_agents::{Refusal, ResourceAgent};
 use super::sbd::{Sbd, SbdMode};
+use super::scenario::Scenario;
 use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
 use super::secrets::References;
 use super::stopped_resources::Exemption;
@@ -354,9 +355,18 @@ impl ClusterModel {
         role.promoted || self.resources[role.resource].max_active == 1
     }
 
-    /// The nodes on which to inject a fault: every node that runs a resource, or the first node if none does.
-    pub fn targets(&self) -> Vec<usize> {
-        Some(self.busy_nodes(&self.placement)).filter(|nodes| !nodes.is_empty()).unwrap_or_else(|| vec![0])
+    /// The nodes on which to inject the fault of `scenario`, the busiest first. Idle nodes are included,
+    /// because quorum and fencing depend on them too. A stop failure needs a node that runs a resource.
+    pub fn targets(&self, scenario: Scenario) -> Vec<usize> {
+        let mut nodes = match scenario {
+            Scenario::PartitionedStart => Vec::new(),
+            _ => self.busy_nodes(&self.placement),
+        };
+        if scenario != Scenario::StopFailure || nodes.is_empty() {
+            let idle: Vec<_> = (0..self.nodes().len()).filter(|node| !nodes.contains(node)).collect();
+            nodes.extend(idle);
+        }
+        nodes
     }
 
     /// Whether the cluster relies on watchdogs to fence a node that no device can fence.
@@ -500,7 +510,8 @@ mod tests {
             let model = build_model(CONF, &cib_with(&[("resources", &clone), ("constraints", preferences)]));
             let resource = &model.resources[2];
             assert_eq!((resource.max_active, resource.max_promoted), limits, "{tag} {meta}");
-            assert_eq!(model.targets().len(), targets, "{tag} {meta}");
+            assert_eq!(model.targets(Scenario::StopFailure).len(), targets, "{tag} {meta}");
+            assert_eq!(model.targets(Scenario::NodeCrash).len(), 2, "{tag} {meta}");
         }
     }
 

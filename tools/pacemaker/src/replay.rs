@@ -119,11 +119,11 @@ impl<'a> Replay<'a> {
         roles
     }
 
-    /// Chooses the node on which to inject a fault, which is normally `planned`. The lab may have placed the
+    /// Chooses the node on which to inject a stop failure, which is normally `planned`. The lab may have placed the
     /// resources differently than `crm_simulate` predicted. If that leaves `planned` without resources, a
     /// node that runs resources is chosen instead.
     pub fn choose_target(&self, planned: usize) -> usize {
-        let (all, busy) = (self.model.targets(), self.model.busy_nodes(&self.roles()));
+        let (all, busy) = (self.model.targets(Scenario::StopFailure), self.model.busy_nodes(&self.roles()));
         let rank = all.iter().filter(|node| !busy.contains(node)).position(|node| *node == planned);
         let unplanned = busy.iter().filter(|node| !all.contains(node));
         rank.and_then(|rank| unplanned.chain(&busy).nth(rank).or(busy.first())).copied().unwrap_or(planned)

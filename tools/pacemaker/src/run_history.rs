@@ -59,7 +59,7 @@ pub enum Event {
     Noticed,
     /// `failure`: Pacemaker's status shows a failed action that the driver has not caused.
     UnexpectedFailure,
-    /// `unclean`: at the end of the fault, Pacemaker is still waiting for the node to be fenced.
+    /// `unclean`: the cluster is stable, but Pacemaker is still waiting for the node to be fenced.
     Unclean,
     /// `released`: the driver lets the fenced nodes boot. Services must have failed over by now.
     Released,

@@ -18,6 +18,8 @@ pub struct StableState {
     pub unclean: BTreeSet<usize>,
     /// Whether a resource action has failed.
     pub has_failure: bool,
+    /// Whether the nodes have quorum.
+    pub has_quorum: bool,
 }
 
 /// Parses the output of `crm_mon --output-as=xml`. Returns `None` if there is no DC, an action is pending, or the
@@ -36,15 +38,18 @@ pub fn parse_stable_state(output: &str, names: &[String], expected: &BTreeSet<us
         one.has_tag_name("resource") && one.has_attribute("pending")
             || one.has_tag_name("fence_event") && is(&one, "status", "pending")
     };
-    let has_dc =
-        document.descendants().any(|one| one.has_tag_name("current_dc") && is(&one, "present", "true"));
+    let dc =
+        document.descendants().find(|one| one.has_tag_name("current_dc") && is(one, "present", "true"))?;
     let unclean = select(&|node| is(node, "unclean", "true"));
     // Unclean nodes can be online too. After a failed stop, a node is both online and unclean until it is
     // fenced.
     let online = select(&|node| is(node, "online", "true") && is(node, "pending", "false"));
     let has_failure = document.descendants().any(|one| one.has_tag_name("failure"));
-    (has_dc && online == *expected && !document.descendants().any(is_pending))
-        .then_some(StableState { unclean, has_failure })
+    (online == *expected && !document.descendants().any(is_pending)).then_some(StableState {
+        unclean,
+        has_failure,
+        has_quorum: is(&dc, "with_quorum", "true"),
+    })
 }
 
 /// Returns whether a transition graph contains an action on a resource or a node.
@@ -109,12 +114,15 @@ mod tests {
 
     #[test]
     fn stable_when_all_nodes_have_joined_and_nothing_is_pending() {
-        let output = "<r><summary><current_dc present='true'/></summary><nodes>
+        let output = "<r><summary><current_dc present='true' with_quorum='true'/></summary><nodes>
             <node name='a' online='true' pending='false'/><node name='b' online='false' unclean='true'/></nodes></r>";
         let parse = |output: &str, expected: &[usize]| {
             parse_stable_state(output, &["A", "b"].map(String::from), &expected.iter().copied().collect())
         };
-        assert_eq!(parse(output, &[0]), Some(StableState { unclean: [1].into(), has_failure: false }));
+        assert_eq!(
+            parse(output, &[0]),
+            Some(StableState { unclean: [1].into(), has_failure: false, has_quorum: true })
+        );
         assert_eq!(parse(output, &[0, 1]), None);
         assert_eq!(parse(&output.replace("online='false'", "online='true' pending='false'"), &[0]), None);
         assert_eq!(parse(&output.replace("present='true'", ""), &[0]), None);

@@ -1,7 +1,7 @@
 //! The Pacemaker check: runs a user's cluster configuration through failure scenarios.
 //!
-//! `uo2cb-pacemaker` reads the configuration and prepares it for a lab. For each scenario and each node that runs
-//! a resource, [`mod@run`] creates a lab, and [`driver`] drives the real Corosync and Pacemaker in it. A failed run
+//! `uo2cb-pacemaker` reads the configuration and prepares it for a lab. For each scenario and each node,
+//! [`mod@run`] creates a lab, and [`driver`] drives the real Corosync and Pacemaker in it. A failed run
 //! is repeated immediately with the suggested fix.
 
 pub(crate) mod config;
@@ -58,9 +58,6 @@ impl PlannedRun {
 /// Plans one run of `scenario` for each target node. The first run has the scenario's name, and later runs
 /// add a number to that name.
 fn plan_runs(scenario: Scenario, targets: &[usize]) -> Vec<PlannedRun> {
-    // `targets` lists the nodes that run a resource. A partitioned start begins before any resource runs, so
-    // one run is enough. That run isolates the first node.
-    let targets = if scenario == Scenario::PartitionedStart { &[0] } else { targets };
     let name = |index| {
         if index == 0 { scenario.name().to_owned() } else { format!("{}-{}", scenario.name(), index + 1) }
     };
@@ -89,19 +86,17 @@ pub(crate) fn run(
     model.allow_stop(&config.may_stop)?;
 
     let is_wanted = |scenario: &Scenario| config.scenarios.is_empty() || config.scenarios.contains(scenario);
-    let plan = |targets: &[usize]| -> Vec<_> {
-        let scenarios = Scenario::ALL.into_iter().filter(is_wanted);
-        scenarios.flat_map(|scenario| plan_runs(scenario, targets)).collect()
-    };
+    let scenarios = Scenario::ALL.into_iter().filter(is_wanted);
     // Clear the directories of all possible runs, because an earlier check may have injected faults on more
     // nodes than this one will.
-    for earlier in plan(&(0..model.nodes().len()).collect::<Vec<_>>()) {
+    let all_nodes: Vec<_> = (0..model.nodes().len()).collect();
+    for earlier in scenarios.clone().flat_map(|scenario| plan_runs(scenario, &all_nodes)) {
         for number in 1..=MAX_VERIFICATIONS {
             owned_files::clear(&common.output.join(earlier.rerun_name(number)))?;
         }
         owned_files::clear(&common.output.join(earlier.name))?;
     }
-    let runs = plan(&model.targets());
+    let runs: Vec<_> = scenarios.flat_map(|scenario| plan_runs(scenario, &model.targets(scenario))).collect();
     runs.iter().try_for_each(|run| owned_files::vacate(&common.output.join(&run.name), layout(&model)))?;
     model.check_testable()?;
 

@@ -393,7 +393,8 @@ impl Replay<'_> {
             Some(format!("the cluster did not stabilize {when} within the time limit; try a larger --within"))
         };
         let is_cold = self.is_scenario(Scenario::PartitionedStart);
-        let (planned, busy) = (self.model.targets(), self.model.busy_nodes(&self.before_fault));
+        let (planned, busy) =
+            (self.model.targets(Scenario::StopFailure), self.model.busy_nodes(&self.before_fault));
         match self.stabilized {
             [before, ..] if before != Some(true) && !is_cold => timeout("before the fault"),
             _ if self.injection.is_none() || !is_cold && self.before_fault.is_empty() => {
@@ -405,7 +406,11 @@ impl Replay<'_> {
             [_, during, _] if during != Some(true) => timeout("during the fault"),
             _ if !self.noticed => Some("the fault had no visible effect on the cluster".into()),
             [.., after] if after != Some(true) => timeout("after the fault"),
-            _ if busy.len() > planned.len() => Some(format!(
+            _ if !self.unclean.is_empty() => Some(format!(
+                "{} stayed unclean, so the cluster could not have recovered any resource from there",
+                self.model.node_list(&self.unclean, " and ")
+            )),
+            _ if self.is_scenario(Scenario::StopFailure) && busy.len() > planned.len() => Some(format!(
                 "resources ran on {} nodes, but Pacemaker's simulation had predicted {}",
                 busy.len(),
                 planned.len()

@@ -96,6 +96,7 @@ fn missing_evidence_is_named() {
         // A failover that exceeds the time limit is inconclusive, and not a violation.
         (with_timeout(&without(NODE_CRASH, &["n2 up"]), 1), "did not stabilize during the fault"),
         (without(NODE_CRASH, &["fence", "noticed"]), "the fault had no visible effect"),
+        (NODE_CRASH.replace("n1 noticed\n", "n1 noticed\n19.0 n1 unclean\n"), "a stayed unclean"),
         (format!("11.0 n1 failure\n{NODE_CRASH}"), "an action of a mock agent failed"),
     ] {
         let result = result(&model, &history);

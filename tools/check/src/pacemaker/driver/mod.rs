@@ -163,7 +163,9 @@ impl<'a> Driver<'a> {
             if !self.stabilize()? || self.replay.roles().is_empty() {
                 return Ok(());
             }
-            self.outcome.target = self.replay.choose_target(self.outcome.target);
+            if scenario == Scenario::StopFailure {
+                self.outcome.target = self.replay.choose_target(self.outcome.target);
+            }
             self.inject()?;
             // Corosync needs at least half of `detection_time` to detect a lost node. Do not query the
             // cluster earlier.

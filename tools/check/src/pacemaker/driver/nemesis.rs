@@ -30,7 +30,8 @@ impl Driver<'_> {
         let [Some(first), Some(second)] = [0, 1].map(priority_delay) else {
             return Err(CommandError::new("cannot query the fencing delays in the lab: crm_simulate failed"));
         };
-        let sample = race.sample_delays([first, second]);
+        // Each node is the target of one run, so these runs try both winners.
+        let sample = race.sample_delays([first, second], self.outcome.target);
         let random = sample.map_or([0.0; 2], |sample| sample.seconds);
         // A quorum device prevents the race, because it delays the two sides of a partition by different
         // amounts.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use uo2cb_pacemaker::status_parser::{self, StableState};
 use uo2cb_pacemaker::{Event, Scenario};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::{Driver, Group};
@@ -72,22 +73,35 @@ impl Driver<'_> {
         if has_failure && is_first_state {
             self.record("failure")?;
         }
-        if self.replay.is_fault_active() {
-            // Record that Pacemaker has detected the fault. For a stop failure, that requires a failed action
-            // in its status. In the other scenarios, a stable state implies that Pacemaker has seen the
-            // target leave.
-            if self.params.scenario != Scenario::StopFailure || has_failure {
-                self.record("noticed")?;
-            }
-            // Record `unclean` only if no node has been fenced. A fenced node that reboots into a partition
-            // regards all other nodes as unclean. Its view therefore says nothing about the target.
-            if states.last().is_some_and(|state| state.unclean.contains(&self.outcome.target))
-                && !self.replay.has_fenced()
-            {
-                self.record("unclean")?;
-            }
+        // Record that Pacemaker has detected the fault. For a stop failure, that requires a failed action in
+        // its status. In the other scenarios, a stable state implies that Pacemaker has seen the target leave.
+        if self.replay.is_fault_active() && (self.params.scenario != Scenario::StopFailure || has_failure) {
+            self.record("noticed")?;
+        }
+        for node in self.unclean_nodes(&states) {
+            self.history.append(unix_now(None), node, "unclean")?;
         }
         self.record("stable").map(|()| true)
+    }
+
+    /// The nodes that the cluster has failed to fence.
+    fn unclean_nodes(&self, states: &[StableState]) -> Group {
+        let mut unclean = Group::new();
+        for state in states.iter().filter(|state| state.has_quorum) {
+            unclean.extend(&state.unclean);
+        }
+
+        // Nodes that boot without quorum list all missing nodes as unclean, and rightly wait for them. The
+        // view of nodes without quorum therefore counts only if resources have run and no node has rebooted.
+        let is_waiting = self.params.scenario == Scenario::PartitionedStart && self.replay.roles().is_empty();
+        let target = self.outcome.target;
+        if !is_waiting
+            && !self.replay.has_fenced()
+            && states.last().is_some_and(|state| state.unclean.contains(&target))
+        {
+            unclean.insert(target);
+        }
+        unclean
     }
 
     /// Returns the state of each group once all of them are stable.
