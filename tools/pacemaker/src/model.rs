@@ -19,7 +19,7 @@ use super::input::ClusterFiles;
 use super::lab_cib::{self, Formation, lab_provider};
 use super::lab_corosync::LabCorosyncConf;
 use super::normalized_cib::NormalizedCib;
-use super::resource_agents::{Refusal, ResourceAgent};
+use super::resource_agents::{Locking, Refusal, ResourceAgent};
 use super::sbd::{Sbd, SbdMode};
 use super::scenario::Scenario;
 use super::scheduler::{ClusterOptions, Parameters, Placement, Scheduler};
@@ -66,7 +66,9 @@ pub struct Resource {
     pub(crate) max_active: usize,
     pub(crate) max_promoted: usize,
     pub(crate) is_promotable: bool,
-    pub(crate) is_cluster_fs: bool,
+    pub(crate) locking: Option<Locking>,
+    /// Whether some instance lacks a recurring monitor whose failure leads to a recovery.
+    pub(crate) is_unmonitored: bool,
     pub(crate) needs_shared_disk: bool,
     /// The nodes on which the real agent would refuse to start the resource.
     pub(crate) refusals: BTreeMap<usize, Refusal>,
@@ -214,7 +216,7 @@ impl ClusterModel {
                 max_active: number("clone_max").filter(|_| !is_unique).unwrap_or(1),
                 max_promoted: max_promoted.unwrap_or(0),
                 is_promotable: max_promoted.is_some(),
-                is_cluster_fs: on_node(0).is_cluster_fs(),
+                locking: on_node(0).locking(cib.agent(primitive, "class")),
                 needs_shared_disk: on_node(0).needs_shared_disk(),
                 refusals: (0..parameters.len()).filter_map(refusal).collect(),
                 missing_dependency: ids.find_map(|id| normalized.dependents.get(id)).cloned(),
@@ -305,6 +307,10 @@ impl ClusterModel {
             device.allowed_on = placement.allowed.get(&device.name).cloned().unwrap_or_default();
         }
         fence_devices::assign_targets(&mut self.devices, cib, &self.scheduler.network.nodes);
+        let unmonitored = placement.unmonitored();
+        for resource in &mut self.resources {
+            resource.is_unmonitored = unmonitored.contains(&*resource.name);
+        }
         self.placement = self.roles(&placement);
         self.exemptions = self
             .exempt_stopped(self.all_roles().filter(|role| !self.placement.contains_key(role)).collect())?;
@@ -367,6 +373,10 @@ impl ClusterModel {
             nodes.extend(idle);
         }
         nodes
+    }
+
+    pub(crate) fn has_locking(&self, locking: Locking) -> bool {
+        self.resources.iter().any(|resource| resource.locking == Some(locking))
     }
 
     /// Whether the cluster relies on watchdogs to fence a node that no device can fence.
@@ -540,6 +550,29 @@ mod tests {
                 model.exempt_lost(&[Role { resource: 2, promoted: true }].into(), &[0].into(), true).unwrap();
             let is_untestable = matches!(exemptions.values().next(), Some(Exemption::Untestable(_)));
             assert_eq!(is_untestable, expected[1].starts_with('-'));
+        }
+    }
+
+    #[test]
+    #[ignore = "cluster tier: needs Pacemaker"]
+    fn only_a_recurring_monitor_that_leads_to_recovery_counts() {
+        for (meta, operation, is_unmonitored) in [
+            ("", "interval='10s'", false),
+            ("", "interval='10s' on-fail='fence'", false),
+            ("", "interval='0'", true),
+            ("", "interval='10s' enabled='false'", true),
+            ("", "interval='10s' on-fail='ignore'", true),
+            ("", "interval='10s' role='Stopped'", true),
+            ("promotable=true", "interval='10s'", true),
+        ] {
+            let monitor = format!("<operations><op id='m' name='monitor' {operation}/></operations>");
+            let clone = format!(
+                "<clone id='c'>{}{}</clone>",
+                nvpairs("meta_attributes", meta),
+                primitive("p", "Dummy", &monitor)
+            );
+            let model = build_model(CONF, &cib_with(&[("resources", &clone)]));
+            assert_eq!(model.resources[2].is_unmonitored, is_unmonitored, "{meta} {operation}");
         }
     }
 

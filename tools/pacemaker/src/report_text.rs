@@ -67,7 +67,16 @@ impl ClusterModel {
         let confusable = self.devices.iter().filter(is_confusable);
         let confusable =
             confusable.map(|device| format!("{} may switch off another node than its target", device.name));
-        self.ignored_settings.iter().cloned().chain(confusable).chain(unfenceable).chain(bmc_only).collect()
+        let unmonitored: Vec<_> =
+            self.all_roles().filter(|role| self.resources[role.resource].is_unmonitored).collect();
+        let unmonitored = (!unmonitored.is_empty()).then(|| {
+            format!(
+                "no monitor would make the cluster recover {} after a failure",
+                self.role_list(&unmonitored)
+            )
+        });
+        let fencing = confusable.chain(unfenceable).chain(bmc_only);
+        self.ignored_settings.iter().cloned().chain(fencing).chain(unmonitored).collect()
     }
 
     /// Lists the parts of the cluster that were simulated or not exercised.

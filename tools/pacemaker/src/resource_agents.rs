@@ -19,6 +19,22 @@ const SHAREABLE_FS: &str =
     "nfs4 nfs efs aznfs smbfs cifs none gfs2 glusterfs ceph ocfs2 overlay overlayfs tmpfs cvfs lustre";
 const JOURNALING_FS: &str = "ext4 ext4dev ext3 reiserfs reiser4 xfs jfs";
 
+/// The agents and services that run dlm_controld.
+const DLM_DAEMONS: &str = "controld dlm dlm.service";
+/// The agents and services that use DLM locks if they run on several nodes.
+const DLM_USERS: &str = "lvmlockd lvm2-lvmlockd lvmlocks clvm clvmd cmirrord Raid1 mdraid";
+
+/// A resource's part in a cluster stack that does not run in the lab.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Locking {
+    DlmDaemon,
+    DlmUser,
+    /// The service that starts classic o2cb, which has its own heartbeat, quorum and fencing.
+    O2cb,
+    /// An OCFS2 mount, which uses either DLM or classic o2cb.
+    Ocfs2,
+}
+
 /// A resource agent with the effective parameters of one resource on one node.
 #[derive(Clone, Copy)]
 pub(crate) struct ResourceAgent<'a> {
@@ -75,16 +91,30 @@ impl<'a> ResourceAgent<'a> {
         self.parameter("fstype").filter(|_| self.name == "Filesystem")
     }
 
-    /// Whether the resource is a file system that blocks until a lost node has been fenced.
-    pub(crate) fn is_cluster_fs(self) -> bool {
-        matches!(self.fs_type(), Some("gfs2" | "gfs" | "ocfs2"))
+    fn is_clone(self) -> bool {
+        self.parameter("CRM_meta_clone_max").is_some_and(|max| max != "0")
+    }
+
+    /// `class` is the agent's class. The OCF agent `o2cb` belongs to the stack that uses DLM.
+    pub(crate) fn locking(self, class: &str) -> Option<Locking> {
+        match (self.fs_type(), self.name) {
+            (Some("gfs2" | "gfs"), _) => Some(Locking::DlmUser),
+            (Some("ocfs2"), _) => Some(Locking::Ocfs2),
+            (_, "o2cb" | "o2cb.service" | "ocfs2" | "ocfs2.service") if class != "ocf" => Some(Locking::O2cb),
+            _ if is_listed(DLM_DAEMONS, self.name) => Some(Locking::DlmDaemon),
+            _ if is_listed(DLM_USERS, self.name) && self.is_clone() => Some(Locking::DlmUser),
+            _ => None,
+        }
     }
 
     /// Whether the resource keeps its data on the shared disks. Such a resource can do no harm once its node
-    /// is cut off from the disks.
+    /// is cut off from the disks. The instances of a promotable clone each have their own copy of the data.
     pub(crate) fn needs_shared_disk(self) -> bool {
-        let is_network_fs = self.fs_type().is_some_and(|fs| is_listed(SHAREABLE_FS, fs));
-        writes_data(self.name) && !name_matches(self.name, "drbd") && (!is_network_fs || self.is_cluster_fs())
+        let is_network_fs =
+            self.fs_type().is_some_and(|fs| is_listed(SHAREABLE_FS, fs) && !["gfs2", "ocfs2"].contains(&fs));
+        let is_replicated = name_matches(self.name, "drbd")
+            || self.parameter("CRM_meta_promoted_max").or(self.parameter("CRM_meta_master_max")).is_some();
+        writes_data(self.name) && !is_replicated && !is_network_fs
     }
 
     pub(crate) fn refusal(self, fencing_enabled: bool) -> Option<Refusal> {
@@ -93,8 +123,7 @@ impl<'a> ResourceAgent<'a> {
         if self.name == "controld" && !fencing_enabled && !is_allowed {
             return Some(Refusal::NoFencing);
         }
-        let is_clone = self.parameter("CRM_meta_clone_max").is_some_and(|max| max != "0");
-        let fs = self.fs_type().filter(|fs| is_clone && !is_listed(SHAREABLE_FS, fs))?;
+        let fs = self.fs_type().filter(|fs| self.is_clone() && !is_listed(SHAREABLE_FS, fs))?;
         let is_read_only = self.parameter("options").is_some_and(|all| all.split(',').any(|one| one == "ro"));
         let is_allowed =
             if is_listed(JOURNALING_FS, fs) { self.is_enabled("force_clones") } else { is_read_only };

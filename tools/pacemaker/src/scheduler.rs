@@ -48,6 +48,21 @@ impl Placement {
         let actions = self.actions.iter().filter(move |one| one.operation == operation);
         actions.map(|one| (&*one.resource, one.node))
     }
+
+    /// The resources with an instance whose failure would not make Pacemaker stop and recover it.
+    pub(crate) fn unmonitored(&self) -> BTreeSet<&str> {
+        let mut instances: BTreeSet<_> = self.instances(false).collect();
+        for monitor in self.actions.iter().filter(|one| one.operation == "monitor") {
+            let meta = |name: &str| monitor.parameters.get(name).map(String::as_str);
+            let is_recurring = meta("CRM_meta_interval").is_some_and(|interval| interval != "0");
+            if is_recurring
+                && matches!(meta("CRM_meta_on_fail"), None | Some("restart" | "fence" | "standby"))
+            {
+                instances.remove(&(&*monitor.resource, monitor.node));
+            }
+        }
+        instances.into_iter().map(|(resource, _)| resource).collect()
+    }
 }
 
 /// The effective values of some cluster properties.

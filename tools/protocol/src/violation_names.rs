@@ -16,7 +16,7 @@ const PACEMAKER: [(&str, &str); 9] = [
     ("rest", "cluster did not stabilize"),
     ("start", "resource did not start"),
     ("twice", "split brain"),
-    ("unfenced", "cluster file system without fencing"),
+    ("unfenced", "DLM without fencing"),
     ("wrong-node", "wrong node may be fenced"),
 ];
 

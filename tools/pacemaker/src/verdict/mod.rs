@@ -16,7 +16,7 @@ use super::fence_devices::FenceDevice;
 use super::message_lists::{MAX_LISTED, join_with_and};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
-use super::resource_agents::{is_address, writes_data};
+use super::resource_agents::{Locking, is_address, writes_data};
 use super::run_history::FenceStep;
 use super::scenario::Scenario;
 use super::stopped_resources::Exemption;
@@ -31,7 +31,7 @@ pub enum Rule {
     SplitBrain,
     /// The cluster used a fence device that might switch off the wrong node.
     WrongNode,
-    /// A node that had a cluster file system mounted was lost and not fenced.
+    /// A node that used DLM, for example for a cluster file system, was lost and not fenced.
     UnfencedFileSystem,
     /// An isolated node fenced the majority.
     Minority,
@@ -196,6 +196,7 @@ impl Replay<'_> {
         verdict.violations.sort_by_key(|violation| violation.rule);
         verdict.inconclusive_reasons.extend(self.missing_evidence());
         verdict.inconclusive_reasons.extend(self.fencing_uncertainties());
+        verdict.inconclusive_reasons.extend(self.parts_outside_the_lab());
         verdict.inconclusive_reasons.extend(model.untestable_reasons());
         verdict.event_summary = events.join("; ");
         verdict
@@ -273,8 +274,7 @@ impl Replay<'_> {
         rejected.chain(confused).collect()
     }
 
-    /// Detects a lost node that had a cluster file system mounted and was not fenced. Such a file system
-    /// blocks until the node has been fenced.
+    /// Detects a lost node that used DLM and was not fenced. DLM blocks until the node has been fenced.
     fn unfenced_file_system(&self) -> Option<Violation> {
         let Injection { scenario, target, .. } = self.injection.filter(|_| self.noticed)?;
         let mounted = match scenario {
@@ -287,13 +287,23 @@ impl Replay<'_> {
         let is_faked = scenario != Scenario::NodeCrash && !self.has_fenced();
         let is_unfenced = !self.model.options.fencing_enabled
             || self.stabilized[1] == Some(true) && (self.unclean.contains(&target) || is_faked);
+        let model = self.model;
+        let needs_fencing = |role: &Role| match model.resources[role.resource].locking {
+            Some(Locking::DlmUser) => true,
+            // In a cluster without fencing, an otherwise unused DLM does no harm.
+            Some(Locking::DlmDaemon) => model.options.fencing_enabled,
+            Some(Locking::Ocfs2) => {
+                model.has_locking(Locking::DlmDaemon) && !model.has_locking(Locking::O2cb)
+            }
+            Some(Locking::O2cb) | None => false,
+        };
         let is_shared = |(role, nodes): &(&Role, &BTreeSet<usize>)| {
-            self.model.resources[role.resource].is_cluster_fs && nodes.contains(&target) && nodes.len() > 1
+            needs_fencing(role) && nodes.contains(&target) && nodes.len() > 1
         };
         let roles: Vec<_> =
             mounted.iter().filter(is_shared).map(|(role, _)| *role).filter(|_| is_unfenced).collect();
         let text = format!(
-            "{} had the cluster file system {} mounted and was not fenced, so the file system hangs or is corrupted",
+            "{} ran {} and was not fenced, so DLM hangs or the shared data is corrupted",
             self.model.nodes()[target],
             self.model.role_list(&roles)
         );
@@ -417,6 +427,40 @@ impl Replay<'_> {
             )),
             _ => None,
         }
+    }
+
+    /// Describes the parts of the real cluster that decide the outcome, but do not run in the lab.
+    fn parts_outside_the_lab(&self) -> Vec<String> {
+        let model = self.model;
+        let mut reasons = Vec::new();
+        let mut lockers: Vec<_> = model.required_roles().collect();
+        lockers.retain(|role| model.resources[role.resource].locking.is_some());
+        if !lockers.is_empty() {
+            let has_dlm = model.has_locking(Locking::DlmDaemon) || model.has_locking(Locking::DlmUser);
+            let stack = if has_dlm && !model.has_locking(Locking::O2cb) { "DLM" } else { "classic o2cb" };
+            reasons.push(format!(
+                "the recovery of {} depends on {stack}, whose own fencing and quorum do not run in the lab",
+                model.role_list(&lockers)
+            ));
+        }
+
+        // A crashed node writes to no disk, whichever disks the device covers.
+        let by_storage = self.fencings.iter().find(|fencing| fencing.fences_storage_of(fencing.target));
+        if let Some(fencing) = by_storage.filter(|_| !self.is_scenario(Scenario::NodeCrash)) {
+            reasons.push(format!(
+                "{}, and the lab cannot tell whether that covers every disk that the node writes to",
+                model.describe_fencing(fencing)
+            ));
+        }
+
+        let failed = self.injection.and_then(|fault| fault.resource).map(|index| &model.resources[index]);
+        if let Some(resource) = failed.filter(|resource| resource.is_unmonitored) {
+            reasons.push(format!(
+                "the check reported the failure of {} to Pacemaker, but no monitor would make the cluster recover it",
+                resource.name
+            ));
+        }
+        reasons
     }
 
     /// Returns the reasons why the fencing in the lab may have worked better than in the real cluster.

@@ -19,7 +19,7 @@ fn cluster(nodes: usize, resources: &str, devices: &[(&str, &str, &str)]) -> Clu
         agent: if name.ends_with("-fs") { "Filesystem" } else { "IPaddr2" }.into(),
         max_active: if ["dlm", "share-fs"].contains(&name) { nodes } else { 1 },
         needs_shared_disk: name.ends_with("-fs"),
-        is_cluster_fs: name == "share-fs",
+        locking: (name == "share-fs").then_some(Locking::DlmUser),
         ..Resource::default()
     };
     let mut model = ClusterModel {
@@ -181,6 +181,49 @@ fn a_lost_resource_is_a_violation_unless_it_is_exempt() {
 }
 
 #[test]
+fn parts_that_do_not_run_in_the_lab_prevent_a_pass() {
+    for (locking, stack) in [
+        (Locking::DlmDaemon, "DLM"),
+        (Locking::DlmUser, "DLM"),
+        (Locking::O2cb, "classic o2cb"),
+        (Locking::Ocfs2, "classic o2cb"),
+    ] {
+        let mut model = example("shop-fs shop-web");
+        model.resources[0].locking = Some(locking);
+        let result = result(&model, NODE_CRASH);
+        assert!(
+            result.starts_with(&format!("inconclusive: the recovery of shop-fs depends on {stack},")),
+            "{result}"
+        );
+    }
+
+    let history = without(include_str!("histories/storage-fencing.txt"), &["store-ip"]);
+    let by_storage = result(&cluster(2, "store-fs", &[("scsi", "fence_scsi", "")]), &history);
+    assert!(
+        by_storage.starts_with("inconclusive: ") && by_storage.contains("covers every disk"),
+        "{by_storage}"
+    );
+
+    let mut model = cluster(3, "data", &[("pdu", "fence_apc", "")]);
+    model.resources[0].is_unmonitored = true;
+    let unmonitored = result(&model, &FAILS_BACK.replace("fault power", "fault stop data"));
+    assert!(unmonitored.starts_with("inconclusive: the check reported the failure of data"), "{unmonitored}");
+}
+
+#[test]
+fn only_dlm_needs_pacemaker_to_fence() {
+    let rule = |lockings: [Option<Locking>; 2]| {
+        let mut model = cluster(3, "dlm share-fs", &[]);
+        [model.resources[0].locking, model.resources[1].locking] = lockings;
+        result(&model, include_str!("histories/cluster-fs.txt")).split(':').next().unwrap().to_owned()
+    };
+    assert_eq!(rule([Some(Locking::DlmDaemon), Some(Locking::Ocfs2)]), "unfenced");
+    assert_eq!(rule([Some(Locking::O2cb), Some(Locking::Ocfs2)]), "inconclusive");
+    assert_eq!(rule([None, Some(Locking::Ocfs2)]), "inconclusive");
+    assert_eq!(rule([Some(Locking::DlmDaemon), None]), "inconclusive");
+}
+
+#[test]
 fn the_worst_violation_comes_first() {
     let history = without(NODE_CRASH, &["off", "fence", "up shop-web"]).replace("fault power", "fault cut");
     let result = result(&example("shop-fs shop-web"), &history);
@@ -238,7 +281,7 @@ fn recorded_failures_get_their_rule() {
         (
             cluster(3, "dlm share-fs", &[]),
             include_str!("histories/cluster-fs.txt"),
-            "unfenced: a had the cluster file system share-fs mounted and was not fenced, so the file system hangs or is corrupted",
+            "unfenced: a ran share-fs and was not fenced, so DLM hangs or the shared data is corrupted",
         ),
         (
             cluster(2, "web-fs web-ip", &[]),
