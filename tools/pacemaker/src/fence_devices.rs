@@ -38,6 +38,8 @@ pub(crate) struct Target {
     pub(crate) confused_with: BTreeSet<usize>,
     /// Whether `confused_with` might be incomplete.
     pub(crate) may_be_confused: bool,
+    /// The port, if it is the name of another node. That node is also in `confused_with`.
+    pub(crate) foreign_port: Option<String>,
 }
 
 /// The delay before a node is fenced, in seconds. `random` is the maximum of the random part.
@@ -146,28 +148,68 @@ impl FenceDevice {
         Delay { fixed: base.min(max) + f64::from(agent), random: (max - base).max(0.0) }
     }
 
-    /// Identifies the outlets or machines that the device switches to fence `node`. `on` is the node that
-    /// runs the agent. Two devices with the same address are the same hardware.
-    fn outlets(&self, on: usize, node: &str) -> Vec<String> {
-        let address = self.first_parameter(on, &["ip", "ipaddr"]);
+    fn address(&self, on: usize) -> Option<&str> {
+        self.first_parameter(on, &["ip", "ipaddr"])
+    }
+
+    /// The ports that the device switches to fence `node`. `on` is the node that runs the agent.
+    fn switched_ports<'a>(&'a self, on: usize, node: &'a str) -> Vec<&'a str> {
+        let address = self.address(on);
         let fixed = self
             .first_parameter(on, &["plug", "port"])
             .filter(|port| *port != "dynamic" && !self.agent.is_plugin());
         let is_mapped = list_entry(self.parameter(on, "pcmk_host_map"), node).is_some();
-        let ports = match (self.kind(), fixed) {
+        match (self.kind(), fixed) {
             _ if !self.can_fence() => Vec::new(),
             (_, Some(fixed)) => fixed.split(',').collect(),
             // A BMC has no ports. The exception is an agent without an address parameter: it takes the BMC's
             // address from the port in `pcmk_host_map`. The next arm handles that case.
             (FenceKind::Bmc, None) if address.is_some() || !is_mapped => vec![""],
             (_, None) => self.ports(on, node),
-        };
+        }
+    }
+
+    /// Identifies the outlets or machines that the device switches to fence `node`. Two devices with the same
+    /// address are the same hardware.
+    fn outlets(&self, on: usize, node: &str) -> Vec<String> {
         let details =
             ["ipport", "target", "systems_uri", "switch"].map(|name| self.parameter(on, name)).join(" ");
-        let hardware =
-            address.map_or_else(|| format!("device {}", self.name), |ip| format!("address {ip} {details}"));
-        ports.into_iter().map(|port| format!("{hardware} {port}")).collect()
+        let hardware = self
+            .address(on)
+            .map_or_else(|| format!("device {}", self.name), |ip| format!("address {ip} {details}"));
+        self.switched_ports(on, node).into_iter().map(|port| format!("{hardware} {port}")).collect()
     }
+
+    /// Records in `target` whether a port or a BMC's address for `node` is named after another node.
+    fn check_names(&self, on: usize, node: &str, nodes: &[String], target: &mut Target) {
+        let ports = self.switched_ports(on, node);
+        let bmc = self.address(on).filter(|_| self.kind() == FenceKind::Bmc);
+        for (index, other) in nodes.iter().enumerate().filter(|(_, other)| *other != node) {
+            if let Some(port) =
+                ports.iter().find(|port| is_same_host(port, other) && !is_same_host(port, node))
+            {
+                target.confused_with.insert(index);
+                target.foreign_port = Some((*port).to_owned());
+            } else if ports.iter().chain(&bmc).any(|name| mentions(name, other) && !mentions(name, node)) {
+                target.may_be_confused = true;
+            }
+        }
+    }
+}
+
+fn short_name(host: &str) -> &str {
+    host.split('.').next().unwrap_or_default()
+}
+
+fn is_same_host(port: &str, node: &str) -> bool {
+    short_name(port).eq_ignore_ascii_case(short_name(node))
+}
+
+/// Whether `name` contains the short name of `node` as a word, as in `vm-elm` or `elm-ipmi.example.org`.
+fn mentions(name: &str, node: &str) -> bool {
+    let words =
+        |text: &str| format!("-{}-", text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "-"));
+    words(name).contains(&words(short_name(node)))
 }
 
 pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: &[String]) {
@@ -187,13 +229,16 @@ pub(crate) fn assign_targets(devices: &mut [FenceDevice], cib: &Cib<'_>, nodes: 
             let peers = device.allowed_on.iter().copied().filter(|on| *on != index);
             let users: Vec<_> = peers.filter(|on| device.is_eligible(*on, node, nodes)).collect();
             let Some(first) = users.first() else { continue };
-            let target = Target {
+            let mut target = Target {
                 level,
                 is_uncertain: !levels.is_empty() && !own().any(|level| level.has_attribute("target")),
                 delay: device.delay(*first, node),
                 outlets: users.iter().flat_map(|on| device.outlets(*on, node)).collect(),
                 ..Target::default()
             };
+            for on in &users {
+                device.check_names(*on, node, nodes, &mut target);
+            }
             device.targets.insert(index, target);
         }
     }
@@ -252,6 +297,10 @@ mod tests {
             ("fence_apc", "plug=3 pcmk_host_list=a,b", "a!b!"),
             ("fence_virsh", "pcmk_host_list=vm-a,c pcmk_host_map=a:vm-a", "ac"),
             ("fence_virsh", "pcmk_host_check=dynamic-list pcmk_host_map=a:vm-a", "abc"),
+            ("fence_virsh", "plug=B pcmk_host_list=a", "a!"),
+            ("fence_virsh", "pcmk_host_map=a:b.example.org;b:a;c:c", "a!b!c"),
+            ("fence_virsh", "pcmk_host_map=a:vm-b;b:vm_a;c:vm-c", "a?b?c"),
+            ("fence_ipmilan", "ip=b-ipmi.example.org pcmk_host_list=a", "a?"),
             ("fence_scsi", "", "abc"),
             ("fence_kdump", "", "abc"),
         ] {

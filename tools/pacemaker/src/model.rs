@@ -70,6 +70,10 @@ pub struct Resource {
     /// Whether some instance lacks a recurring monitor whose failure leads to a recovery.
     pub(crate) is_unmonitored: bool,
     pub(crate) needs_shared_disk: bool,
+    /// The device that the resource mounts on each node, if only one node may mount it.
+    pub(crate) exclusive_disks: BTreeMap<usize, String>,
+    /// Whether the resource has one instance, which may run on several nodes.
+    pub(crate) can_move: bool,
     /// The nodes on which the real agent would refuse to start the resource.
     pub(crate) refusals: BTreeMap<usize, Refusal>,
     /// The effective `requires`, if it lets the resource start without waiting for fencing.
@@ -218,6 +222,9 @@ impl ClusterModel {
                 is_promotable: max_promoted.is_some(),
                 locking: on_node(0).locking(cib.agent(primitive, "class")),
                 needs_shared_disk: on_node(0).needs_shared_disk(),
+                exclusive_disks: (0..parameters.len())
+                    .filter_map(|node| Some((node, on_node(node).exclusive_disk()?)))
+                    .collect(),
                 refusals: (0..parameters.len()).filter_map(refusal).collect(),
                 missing_dependency: ids.find_map(|id| normalized.dependents.get(id)).cloned(),
                 name,
@@ -310,6 +317,8 @@ impl ClusterModel {
         let unmonitored = placement.unmonitored();
         for resource in &mut self.resources {
             resource.is_unmonitored = unmonitored.contains(&*resource.name);
+            let nodes = placement.allowed.get(&resource.name).map_or(0, BTreeSet::len);
+            resource.can_move = resource.max_active == 1 && nodes > 1;
         }
         self.placement = self.roles(&placement);
         self.exemptions = self

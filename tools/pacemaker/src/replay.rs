@@ -40,6 +40,13 @@ pub(crate) enum FenceMethod {
     Panic,
 }
 
+/// A file system for one node that was mounted on two. Each mount is a resource and a node.
+pub(crate) struct DoubleMount<'a> {
+    pub(crate) time: Duration,
+    pub(crate) disk: &'a str,
+    pub(crate) mounts: [(usize, usize); 2],
+}
+
 /// The state of the cluster at the end of a history, and how it got there.
 pub struct Replay<'a> {
     pub(crate) model: &'a ClusterModel,
@@ -56,6 +63,7 @@ pub struct Replay<'a> {
     /// How often each resource was started after the fault was healed.
     pub(crate) restarts: BTreeMap<usize, usize>,
     pub(crate) fencings: Vec<Fencing>,
+    pub(crate) double_mounts: Vec<DoubleMount<'a>>,
     pub(crate) rejected_devices: BTreeSet<usize>,
     pub(crate) unclean: BTreeSet<usize>,
     /// Whether the cluster stabilized in each phase: before the fault (0), during it (1) and after it (2). An
@@ -96,6 +104,7 @@ impl<'a> Replay<'a> {
             takeovers: BTreeMap::new(),
             restarts: BTreeMap::new(),
             fencings: Vec::new(),
+            double_mounts: Vec::new(),
             rejected_devices: BTreeSet::new(),
             unclean: BTreeSet::new(),
             stabilized: [None; 3],
@@ -188,6 +197,7 @@ impl<'a> Replay<'a> {
                 if role.promoted {
                     service::Event::Promoted(num, instance)
                 } else {
+                    self.find_double_mount(time, role.resource, node);
                     service::Event::Active(num, instance)
                 }
             }
@@ -242,6 +252,21 @@ impl<'a> Replay<'a> {
                 self.stabilized[phase] = Some(event == Event::Stable);
             }
             _ => {}
+        }
+    }
+
+    /// Call this when `resource` starts on `node`. The checker itself finds two active copies of a resource
+    /// that has only one instance.
+    fn find_double_mount(&mut self, time: Duration, resource: usize, node: usize) {
+        let resources = &self.model.resources;
+        let Some(disk) = resources[resource].exclusive_disks.get(&node) else { return };
+        let mut active = self.checker.active().map(|(on, instance, _)| (instance.service, node_index(on)));
+        let earlier = active.find(|(other, on)| {
+            let is_second_copy = *other == resource && resources[resource].max_active == 1;
+            *on != node && !is_second_copy && resources[*other].exclusive_disks.get(on) == Some(disk)
+        });
+        if let Some(earlier) = earlier.filter(|_| self.double_mounts.iter().all(|known| known.disk != disk)) {
+            self.double_mounts.push(DoubleMount { time, disk, mounts: [earlier, (resource, node)] });
         }
     }
 

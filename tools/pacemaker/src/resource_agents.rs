@@ -117,6 +117,35 @@ impl<'a> ResourceAgent<'a> {
         writes_data(self.name) && !is_replicated && !is_network_fs
     }
 
+    fn is_read_only(self) -> bool {
+        self.parameter("options").is_some_and(|all| all.split(',').any(|one| one == "ro"))
+    }
+
+    /// The device of a file system that only one node may mount, in a canonical spelling.
+    pub(crate) fn exclusive_disk(self) -> Option<String> {
+        let device = self.parameter("device").filter(|_| self.name == "Filesystem")?.trim_end_matches('/');
+        let fs = self.fs_type().unwrap_or_default();
+        let is_lustre_target = fs == "lustre" && device.starts_with("/dev/");
+        if is_listed(SHAREABLE_FS, fs) && !is_lustre_target
+            || self.is_read_only() && !is_listed(JOURNALING_FS, fs)
+        {
+            return None;
+        }
+
+        for (prefix, directory) in [("UUID=", "uuid"), ("-U", "uuid"), ("LABEL=", "label"), ("-L", "label")] {
+            if let Some(name) = device.strip_prefix(prefix) {
+                return Some(format!("/dev/disk/by-{directory}/{}", name.trim_matches([' ', '"'])));
+            }
+        }
+        // /dev/GROUP/VOLUME is a symlink to the device-mapper device.
+        match device.strip_prefix("/dev/").and_then(|rest| rest.split_once('/')) {
+            Some((group, volume)) if !["mapper", "disk", "md", "drbd"].contains(&group) => {
+                Some(format!("/dev/mapper/{}-{}", group.replace('-', "--"), volume.replace('-', "--")))
+            }
+            _ => Some(device.to_owned()),
+        }
+    }
+
     pub(crate) fn refusal(self, fencing_enabled: bool) -> Option<Refusal> {
         let is_allowed =
             self.is_enabled("allow_stonith_disabled") || self.is_enabled("allow_fencing_disabled");
@@ -124,9 +153,8 @@ impl<'a> ResourceAgent<'a> {
             return Some(Refusal::NoFencing);
         }
         let fs = self.fs_type().filter(|fs| self.is_clone() && !is_listed(SHAREABLE_FS, fs))?;
-        let is_read_only = self.parameter("options").is_some_and(|all| all.split(',').any(|one| one == "ro"));
         let is_allowed =
-            if is_listed(JOURNALING_FS, fs) { self.is_enabled("force_clones") } else { is_read_only };
+            if is_listed(JOURNALING_FS, fs) { self.is_enabled("force_clones") } else { self.is_read_only() };
         (!is_allowed).then(|| Refusal::NotClusterAware(fs.to_owned()))
     }
 
@@ -172,6 +200,23 @@ mod tests {
         ] {
             let agent = ResourceAgent { resource: "r", name, parameters: &parameters(settings) };
             assert_eq!(agent.refusal(fencing).is_some(), refuses, "{name} {settings}");
+        }
+    }
+
+    #[test]
+    fn spellings_of_one_disk_are_equal() {
+        for (settings, expected) in [
+            ("fstype=xfs device=/dev/my-vg/data", Some("/dev/mapper/my--vg-data")),
+            ("fstype=xfs device=/dev/mapper/my--vg-data options=ro", Some("/dev/mapper/my--vg-data")),
+            ("fstype=ext4 device=UUID=12ab", Some("/dev/disk/by-uuid/12ab")),
+            ("fstype=lustre device=/dev/sdb", Some("/dev/sdb")),
+            ("fstype=lustre device=mgs@tcp:/scratch", None),
+            ("fstype=iso9660 device=/dev/sr0 options=ro", None),
+            ("fstype=gfs2 device=/dev/sdb", None),
+        ] {
+            let agent =
+                ResourceAgent { resource: "r", name: "Filesystem", parameters: &parameters(settings) };
+            assert_eq!(agent.exclusive_disk().as_deref(), expected, "{settings}");
         }
     }
 

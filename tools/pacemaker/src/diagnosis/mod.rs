@@ -46,6 +46,7 @@ impl ClusterModel {
         let diagnoser = Diagnoser { model: self, files: &self.files, cib: &cib, verdict, violation };
         let quorum: [Detector<'_>; 3] = [D::wait_for_all_disabled, D::ignores_quorum, D::unusual_votes];
         let detectors: Vec<Detector<'_>> = match violation.rule {
+            Rule::SplitBrain if violation.disk.is_some() => vec![D::double_mount],
             Rule::SplitBrain => {
                 let own: [Detector<'_>; 6] = [
                     D::fencing_disabled,
@@ -200,6 +201,16 @@ impl<'a> Diagnoser<'a> {
         without_fix(format!("the Filesystem agent refuses to run {resource} as a clone: {setting}"))
     }
 
+    fn double_mount(&self) -> Option<Diagnosis> {
+        let locations: BTreeSet<_> = self
+            .resources()
+            .filter_map(|resource| {
+                Some(format!("{} ({})", resource.name, self.files.location(self.cib.by_id(&resource.name)?)))
+            })
+            .collect();
+        without_fix(format!("nothing keeps the mounts of {} on one node", join_with_and(locations)))
+    }
+
     fn no_fence_device(&self) -> Option<Diagnosis> {
         if !self.model.relies_on_devices() || !self.model.devices.is_empty() {
             return None;
@@ -263,6 +274,14 @@ impl<'a> Diagnoser<'a> {
             let setting = names.iter().find_map(|key| self.device_setting(device, on, key))?;
             Some(self.files.quote(setting))
         };
+        if let Some(port) = &device.targets[&node].foreign_port {
+            let setting = quote(&["plug", "port", "pcmk_host_map"])?;
+            return without_fix(format!(
+                "to fence {}, {name} switches {port}: {setting}",
+                self.nodes()[node]
+            ));
+        }
+
         let location = self.files.location(self.cib.by_id(name)?);
         without_fix(match (others.iter().any(|other| device.targets.contains_key(other)), device.kind()) {
             (false, _) => format!(

@@ -19,8 +19,16 @@ fn cause_and_fix(rule: Rule, conf: &str, cib: &str) -> String {
             (0..model.resources.len()).filter(|index| model.resources[*index].name.starts_with("shop-"));
         let roles = shop.map(|resource| Role { resource, promoted: false }).collect();
         let device = (rule == Rule::WrongNode).then_some(0);
-        let violation =
-            Violation { rule, text: String::new(), time, duration: None, roles, nodes: vec![0], device };
+        let violation = Violation {
+            rule,
+            text: String::new(),
+            time,
+            duration: None,
+            roles,
+            nodes: vec![0],
+            device,
+            disk: None,
+        };
         model.diagnose(&verdict, &violation, &[])
     };
     let Some(Diagnosis { cause, fix }) = diagnose(&build_model(conf, cib)) else { return String::new() };

@@ -15,7 +15,7 @@ use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
 use super::message_lists::{MAX_LISTED, join_with_and};
 use super::model::{ClusterModel, Role};
-use super::replay::{FenceMethod, Fencing, Injection, Replay, node_index};
+use super::replay::{DoubleMount, FenceMethod, Fencing, Injection, Replay, node_index};
 use super::resource_agents::{Locking, is_address, writes_data};
 use super::run_history::FenceStep;
 use super::scenario::Scenario;
@@ -80,6 +80,8 @@ pub struct Violation {
     /// The indices of the nodes involved.
     pub nodes: Vec<usize>,
     pub(crate) device: Option<usize>,
+    /// The device of a file system that was mounted twice.
+    pub(crate) disk: Option<String>,
 }
 
 /// The result of a run.
@@ -159,6 +161,7 @@ impl Replay<'_> {
         };
         verdict.violations.extend(self.missing_roles().into_iter().chain(self.device_violations()));
         verdict.violations.extend(self.unfenced_file_system().into_iter().chain(self.flapping()));
+        self.judge_double_mounts(&mut verdict);
         let mut events = self.describe_fencings();
         events.extend(self.describe_moves());
 
@@ -204,7 +207,16 @@ impl Replay<'_> {
 
     fn violation(&self, rule: Rule, text: String) -> Violation {
         let time = self.at_heal.as_ref().map_or(self.end, |(_, time)| *time);
-        Violation { rule, text, time, duration: None, roles: Vec::new(), nodes: Vec::new(), device: None }
+        Violation {
+            rule,
+            text,
+            time,
+            duration: None,
+            roles: Vec::new(),
+            nodes: Vec::new(),
+            device: None,
+            disk: None,
+        }
     }
 
     /// The actions that powered off a node, reset it, or cut it off from the shared disks. One fencing can
@@ -309,6 +321,31 @@ impl Replay<'_> {
         );
         let violation = self.violation(Rule::UnfencedFileSystem, text);
         (!roles.is_empty()).then_some(Violation { roles, nodes: vec![target], ..violation })
+    }
+
+    /// A double mount is a violation if the device's name means the same disk on both nodes. That is certain
+    /// if the name contains a unique ID, or if a resource that mounts it can move between nodes.
+    fn judge_double_mounts(&self, verdict: &mut Verdict) {
+        let model = self.model;
+        for DoubleMount { time, disk, mounts } in &self.double_mounts {
+            let nodes = mounts.map(|(_, node)| node);
+            let text = format!("{disk} was mounted on {}", model.node_list(&nodes.into(), " and "));
+            let is_unique = disk.starts_with("/dev/disk/by-uuid/") || disk.starts_with("/dev/disk/by-id/");
+            if !is_unique && !mounts.iter().any(|(resource, _)| model.resources[*resource].can_move) {
+                verdict
+                    .inconclusive_reasons
+                    .push(format!("{text}, which corrupts it unless each has its own disk"));
+                continue;
+            }
+
+            verdict.violations.push(Violation {
+                time: *time,
+                roles: mounts.map(|(resource, _)| Role { resource, promoted: false }).into(),
+                nodes: nodes.into(),
+                disk: Some((*disk).to_owned()),
+                ..self.violation(Rule::SplitBrain, format!("{text} (risk of data corruption)"))
+            });
+        }
     }
 
     /// Detects resources that keep restarting after the fault was healed. A slow cluster can also fail to
@@ -482,7 +519,9 @@ impl Replay<'_> {
             };
             let name =
                 &self.model.devices.iter().find(is_confusable).filter(|_| step != FenceStep::Failed)?.name;
-            Some(format!("{name} may be used both for {node} and for another node; check its host list"))
+            Some(format!(
+                "{name} may be used for {node} but switch another node; check its host list, port and address"
+            ))
         };
         // Ignore uncertainty about sbd's settings in the crash and hang scenarios. After a crash or a hang,
         // the watchdog resets the node regardless of the quorum.

@@ -224,6 +224,25 @@ fn only_dlm_needs_pacemaker_to_fence() {
 }
 
 #[test]
+fn a_disk_that_is_mounted_on_two_nodes_prevents_a_pass() {
+    let history = format!("5.0 n2 up other-fs\n{NODE_CRASH}");
+    for (disks, can_move, expected) in [
+        (["/dev/sdb", "/dev/sdc"], true, "pass: "),
+        (["/dev/sdb"; 2], true, "twice: /dev/sdb was mounted on a and b (risk of data corruption)"),
+        (["/dev/sdb"; 2], false, "inconclusive: /dev/sdb was mounted on a and b, which corrupts it unless"),
+        (["/dev/disk/by-uuid/1"; 2], false, "twice: /dev/disk/by-uuid/1 was mounted on a and b"),
+    ] {
+        let mut model = example("shop-fs other-fs shop-web");
+        for (resource, disk) in model.resources.iter_mut().zip(disks) {
+            resource.exclusive_disks = [(0, disk.into()), (1, disk.into())].into();
+            resource.can_move = can_move;
+        }
+        let result = result(&model, &history);
+        assert!(result.starts_with(expected), "{result}");
+    }
+}
+
+#[test]
 fn the_worst_violation_comes_first() {
     let history = without(NODE_CRASH, &["off", "fence", "up shop-web"]).replace("fault power", "fault cut");
     let result = result(&example("shop-fs shop-web"), &history);
@@ -255,7 +274,7 @@ fn a_device_must_be_known_and_tell_its_targets_apart() {
 fn a_confusable_device_prevents_a_pass_even_if_another_one_was_used() {
     let model = cluster(3, "data", &[("pdu", "fence_apc", ""), ("bmc", "fence_ipmilan", "")]);
     let result = result(&model, FAILS_BACK);
-    assert!(result.starts_with("inconclusive: bmc may be used both for a and for another node"), "{result}");
+    assert!(result.starts_with("inconclusive: bmc may be used for a but switch another node"), "{result}");
 }
 
 #[test]
