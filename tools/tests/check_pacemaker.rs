@@ -143,7 +143,10 @@ fn detects_split_brain_without_fencing_as_an_ordinary_user() {
             " isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n",
         ],
     );
-    assert!(output.ends_with("not tested: the real fence devices, resource agents and disks\n"), "{output}");
+    let end = "not tested: even splits, and any other partition than one isolated node\n\
+               not tested: dependencies between resources, such as a missing order or colocation constraint\n\
+               not tested: the real fence devices, resource agents and disks\n";
+    assert!(output.ends_with(end), "{output}");
 }
 
 #[test]

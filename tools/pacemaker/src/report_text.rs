@@ -12,6 +12,12 @@ use super::scenario::Scenario;
 use super::stopped_resources::Exemption;
 
 const MAX_FENCINGS: usize = 4;
+/// The end of every report.
+const NEVER_TESTED: [&str; 3] = [
+    "even splits, and any other partition than one isolated node",
+    "dependencies between resources, such as a missing order or colocation constraint",
+    "the real fence devices, resource agents and disks",
+];
 
 impl ClusterModel {
     /// Describes the cluster in one line, such as `ost, west: store (4 resources), 2 fence devices`.
@@ -110,9 +116,8 @@ impl ClusterModel {
         let stopped = self.describe_exemptions(&self.exemptions, true, "");
         let stopped =
             stopped.iter().map(|text| text.replacen("  because", ", which never started because", 1));
-        let mut all = vec!["the real fence devices, resource agents and disks".to_owned()];
-        all.extend(self.notes.iter().cloned().chain(devices).chain(sbd).chain(stopped));
-        all
+        let always = NEVER_TESTED.map(String::from);
+        self.notes.iter().cloned().chain(devices).chain(sbd).chain(stopped).chain(always).collect()
     }
 
     /// Lists the names of the nodes, with `conjunction` before the last one.
