@@ -1,0 +1,110 @@
+//! Finds the conditions of a pass that a run does not meet. docs/checking-pacemaker.md lists them.
+
+use std::collections::BTreeSet;
+
+use crate::fence_agents::FenceKind;
+use crate::fence_devices::FenceDevice;
+use crate::replay::{FenceMethod, Fencing, Replay};
+use crate::resource_agents::Locking;
+use crate::run_history::FenceStep;
+use crate::scenario::Scenario;
+
+impl Replay<'_> {
+    /// Describes the first requirement for a pass that the history does not prove.
+    pub(super) fn missing_evidence(&self) -> Option<String> {
+        let timeout = |when| {
+            Some(format!("the cluster did not stabilize {when} within the time limit; try a larger --within"))
+        };
+        let is_cold = self.is_scenario(Scenario::PartitionedStart);
+        let (planned, busy) =
+            (self.model.targets(Scenario::StopFailure), self.model.busy_nodes(&self.before_fault));
+        match self.stabilized {
+            [before, ..] if before != Some(true) && !is_cold => timeout("before the fault"),
+            _ if self.injection.is_none() || !is_cold && self.before_fault.is_empty() => {
+                Some("no resource was running before the fault".into())
+            }
+            _ if self.has_unexpected_failure => {
+                Some("an action of a mock agent failed in the lab; see n1.out".into())
+            }
+            [_, during, _] if during != Some(true) => timeout("during the fault"),
+            _ if !self.noticed => Some("the fault had no visible effect on the cluster".into()),
+            [.., after] if after != Some(true) => timeout("after the fault"),
+            _ if !self.unclean.is_empty() => Some(format!(
+                "{} stayed unclean, so the cluster could not have recovered any resource from there",
+                self.model.node_list(&self.unclean, " and ")
+            )),
+            _ if self.is_scenario(Scenario::StopFailure) && busy.len() > planned.len() => Some(format!(
+                "resources ran on {} nodes, but Pacemaker's simulation had predicted {}",
+                busy.len(),
+                planned.len()
+            )),
+            _ => None,
+        }
+    }
+
+    /// Describes the parts of the real cluster that decide the outcome, but do not run in the lab.
+    pub(super) fn parts_outside_the_lab(&self) -> Vec<String> {
+        let model = self.model;
+        let mut reasons = Vec::new();
+        let mut lockers: Vec<_> = model.required_roles().collect();
+        lockers.retain(|role| model.resources[role.resource].locking.is_some());
+        if !lockers.is_empty() {
+            let has_dlm = model.has_locking(Locking::DlmDaemon) || model.has_locking(Locking::DlmUser);
+            let stack = if has_dlm && !model.has_locking(Locking::O2cb) { "DLM" } else { "classic o2cb" };
+            reasons.push(format!(
+                "the recovery of {} depends on {stack}, whose own fencing and quorum do not run in the lab",
+                model.role_list(&lockers)
+            ));
+        }
+
+        // A crashed node writes to no disk, whichever disks the device covers.
+        let by_storage = self.fencings.iter().find(|fencing| fencing.fences_storage_of(fencing.target));
+        if let Some(fencing) = by_storage.filter(|_| !self.is_scenario(Scenario::NodeCrash)) {
+            reasons.push(format!(
+                "{}, and the lab cannot tell whether that covers every disk that the node writes to",
+                model.describe_fencing(fencing)
+            ));
+        }
+
+        let failed = self.injection.and_then(|fault| fault.resource).map(|index| &model.resources[index]);
+        if let Some(resource) = failed.filter(|resource| resource.is_unmonitored) {
+            reasons.push(format!(
+                "the check reported the failure of {} to Pacemaker, but no monitor would make the cluster recover it",
+                resource.name
+            ));
+        }
+        reasons
+    }
+
+    /// Returns the reasons why the fencing in the lab may have worked better than in the real cluster.
+    pub(super) fn fencing_uncertainties(&self) -> BTreeSet<String> {
+        let of_device = |fencing: &Fencing| {
+            let FenceMethod::Device(index, step) = fencing.method else { return None };
+            let (device, node) = (&self.model.devices[index], &self.model.nodes()[fencing.target]);
+            if device.kind() == FenceKind::Unknown {
+                let (name, agent) = (&device.name, &device.agent.name);
+                return Some(format!(
+                    "{node} was fenced with {name}, and the check does not know what {agent} does"
+                ));
+            }
+            // Check all of the node's devices, not only the one that was used, because Pacemaker might
+            // have chosen any of them.
+            let is_confusable = |device: &&FenceDevice| {
+                let target = device.targets.get(&fencing.target);
+                target.is_some_and(|target| target.may_be_confused || !target.confused_with.is_empty())
+            };
+            let name =
+                &self.model.devices.iter().find(is_confusable).filter(|_| step != FenceStep::Failed)?.name;
+            Some(format!(
+                "{name} may be used for {node} but switch another node; check its host list, port and address"
+            ))
+        };
+        // Ignore uncertainty about sbd's settings in the crash and hang scenarios. After a crash or a hang,
+        // the watchdog resets the node regardless of the quorum.
+        let needs_sbd = self
+            .injection
+            .is_some_and(|fault| !matches!(fault.scenario, Scenario::NodeCrash | Scenario::NodeHang));
+        let of_sbd = self.model.sbd.as_ref().filter(|_| needs_sbd).and_then(|sbd| sbd.uncertainty.clone());
+        self.fencings.iter().filter_map(of_device).chain(of_sbd).collect()
+    }
+}
