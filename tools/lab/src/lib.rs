@@ -7,7 +7,7 @@
 //! - [`Supervisor`] is a background process that is the parent of all nodes and runs the switch between them.
 //! - [`LabDir`] is the lab directory. It identifies the lab and holds its trees, logs, disks and sockets.
 //! - Other processes send the requests in [`rpc`] to the supervisor through [`client`], and stop the lab through [`teardown`].
-//! - `lab run` uses [`node_namespaces`] and [`prefixed_output`]. `lab status` and `lab wait` use [`node_status`] and
+//! - `lab run` uses [`node_namespaces`] and [`parallel_commands`]. `lab status` and `lab wait` use [`node_status`] and
 //!   [`conditions`].
 
 pub mod client;
