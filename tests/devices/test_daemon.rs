@@ -32,7 +32,7 @@ impl Daemon {
         let mut server = Command::new(program());
         server.arg("mount").env("UO2CB_RUNTIME_DIR", dir.path().join("run")).stderr(Stdio::null());
         let log = dir.path().join("log");
-        let options = ["--foreground", "--strict", "--log", log.to_str().unwrap()];
+        let options = ["--foreground", "--block-devices-only", "--log", log.to_str().unwrap()];
         let daemon = Self { mount: Mount::start(server, &options).unwrap(), dir };
         fs::create_dir(daemon.at("cluster/c")).unwrap();
         let port = port::reserve();

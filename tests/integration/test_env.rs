@@ -168,7 +168,7 @@ fn spawn(dir: &Path, method: &str, wrapper: &[&str]) -> Child {
         .env("UO2CB_RUNTIME_DIR", dir.join("run"))
         // Raise the acknowledgment timeout, because the consumers can be starved of CPU while many workers
         // run.
-        .env("UO2CB_PATIENCE", "60s")
+        .env("UO2CB_CONSUMER_TIMEOUT", "60s")
         .stdin(Stdio::null())
         .spawn()
         .unwrap()

@@ -37,8 +37,8 @@ impl Mount {
         let mut server = Command::new(host_programs::uo2cb()?);
         let runtime = tempfile::tempdir()?;
         server.arg("mount").env("UO2CB_RUNTIME_DIR", runtime.path().join("run"));
-        let like = format!("--like={release}");
-        let options = [&like, "--mainline", "--strict", "--foreground", "--allow-other"];
+        let like = format!("--kernel-version={release}");
+        let options = [&like, "--mainline", "--block-devices-only", "--foreground", "--allow-other"];
         let mut mount = Self::start_with(server, extra, if allow_other { &options } else { &options[..4] })?;
         mount.runtime = Some(runtime);
         Ok(mount)

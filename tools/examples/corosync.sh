@@ -5,9 +5,9 @@
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
 #
-# The options are passed to `uo2cb bridge corosync`. The default is `--fence confirm`.
+# The options are passed to `uo2cb bridge corosync`. The default is `--fence-policy confirm`.
 set -eu
-[ $# -gt 0 ] || set -- --fence confirm
+[ $# -gt 0 ] || set -- --fence-policy confirm
 region=${UO2CB_REGION:-R}
 cd /sys/kernel/config/cluster/c/node
 nodes=$(echo *)

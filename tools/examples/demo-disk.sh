@@ -1,10 +1,10 @@
 #!/bin/sh
 # Start three nodes that write heartbeats to a shared disk (here, a file). A
 # node is declared dead after it misses 31 heartbeats, which are 2 s apart.
-# With --fast, commands that wait skip idle time, so watch the timestamps.
+# With --fast-clock, commands that wait skip idle time, so watch the timestamps.
 # `dump` shows each node's slot on the disk. `watch` prints the up/down,
 # connection and quorum events on n1.
-uo2cb lab up --fast --nodes 3 --set dead_threshold=31
+uo2cb lab up --fast-clock --nodes 3 --set dead_threshold=31
 uo2cb dump lab/R.disk
 uo2cb lab run 1 -- uo2cb watch &
 for _ in $(seq 99); do uo2cb lab status --json | grep -qv '"consumers":1' || break; sleep 0.1; done

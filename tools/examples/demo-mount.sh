@@ -1,6 +1,6 @@
 #!/bin/sh
 # Start two VMs with unmodified kernels, and mount one OCFS2 volume on both.
-uo2cb lab up --vm --nodes 2 --mode user --mount
+uo2cb lab up --vm --nodes 2 --mode user --volume
 # Both nodes append to the same file, so its lock moves back and forth.
 write='until [ -e /mnt/enough ]; do hostname >>/mnt/log; sleep .1; done; echo ready'
 uo2cb lab run 1 -- timeout 300 sh -c "$write" & work=$!
@@ -8,7 +8,7 @@ uo2cb lab run 2 -- sh -c "$write" &
 uo2cb lab run 1 -- timeout 60 sh -c 'until grep -q n1 /mnt/log && grep -q n2 /mnt/log; do sleep .1; done; sort /mnt/log | uniq -c'
 # Partition the nodes. Neither node has been reported as down, so a writer that
 # needs a lock held by the other node blocks.
-uo2cb lab cut 2; sleep 10
+uo2cb lab partition 2; sleep 10
 kill -0 $work && uo2cb lab run 1 -- uo2cb status | grep 'live nodes: 1, 2'
 # Act as the cluster stack: fence n2, then remove its symlink from the region.
 uo2cb lab kill 2

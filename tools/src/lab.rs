@@ -16,7 +16,7 @@
 //! ```
 //!
 //! The common commands have typed methods. [`Lab::call`] takes any other arguments of the `uo2cb lab` command,
-//! which are stable and documented in docs/labs.md. With the disk heartbeat, the option `--fast` makes all waits
+//! which are stable and documented in docs/labs.md. With the disk heartbeat, the option `--fast-clock` makes all waits
 //! skip idle time.
 
 use std::ffi::OsStr;
@@ -96,7 +96,7 @@ impl Lab {
         &self.dir
     }
 
-    /// Runs `uo2cb lab` with whitespace-separated arguments, such as `kill 3`, `cut 1 2 --one-way` or `wait
+    /// Runs `uo2cb lab` with whitespace-separated arguments, such as `kill 3`, `partition 1 2 --one-way` or `wait
     /// agreed R`. Returns its standard output.
     ///
     /// # Errors
@@ -148,12 +148,12 @@ impl Lab {
 
     /// Isolates a node from all others. Like all network faults, this needs `--net namespaces` or `--vm`.
     pub fn partition(&self, node: u8) -> Result<(), Error> {
-        self.apply("cut", node)
+        self.apply("partition", node)
     }
 
     /// Drops all packets between two nodes.
     pub fn partition_pair(&self, node: u8, other: u8) -> Result<(), Error> {
-        self.call(&format!("cut {node} {other}")).map(drop)
+        self.call(&format!("partition {node} {other}")).map(drop)
     }
 
     /// Delays the packets to and from a node.
@@ -163,7 +163,7 @@ impl Lab {
 
     /// Drops this percentage of the packets to and from a node.
     pub fn lose(&self, node: u8, percent: f64) -> Result<(), Error> {
-        self.call(&format!("lose {percent}% {node}")).map(drop)
+        self.call(&format!("loss {percent}% {node}")).map(drop)
     }
 
     /// Removes all network faults.
@@ -175,7 +175,7 @@ impl Lab {
     /// `Faults::default()` to repair the disks.
     pub fn set_disk_faults(&self, node: u8, faults: &Faults) -> Result<(), Error> {
         let faults = if *faults == Faults::default() { "none".to_owned() } else { faults.to_string() };
-        self.run(&["disk", &node.to_string(), &faults]).map(drop)
+        self.run(&["disk-fault", &node.to_string(), &faults]).map(drop)
     }
 
     /// Lets time pass on the lab's clock.
@@ -228,7 +228,7 @@ impl Lab {
     pub fn command(&self, node: u8, program: impl AsRef<OsStr>) -> Command {
         let mut command = self.lab_command();
         // If this program runs inside another lab, do not inherit that lab's region.
-        command.args(["run", &format!("n{node}"), "--join", "--"]).arg(program).env_remove("UO2CB_REGION");
+        command.args(["run", &format!("n{node}"), "--shared-namespaces", "--"]).arg(program).env_remove("UO2CB_REGION");
         command
     }
 

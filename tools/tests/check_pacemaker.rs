@@ -102,7 +102,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     let read = |name: &str| labs.read_or_empty(&format!("my check/power/{name}"));
     let marker = labs.path("my check/power/notes");
     let (status, output, errors) = thread::scope(|scope| {
-        let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-shrink --keep"));
+        let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-minimize --keep"));
         // Partition the network, to simulate a switch that is starved of CPU. The partition must come well
         // before the check's own fault, so do not wait for Pacemaker to start the resources.
         poll::until("Corosync has formed a ring", || {
@@ -110,7 +110,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
         });
         assert!(!checked.is_finished(), "{:?}", checked.join());
         fs::write(&marker, "").unwrap();
-        ok(labs.command("lab cut 1").args(["--dir", "my check/power/lab"]));
+        ok(labs.command("lab partition 1").args(["--dir", "my check/power/lab"]));
         checked.join().unwrap()
     });
     assert_eq!(status, Some(0), "{output}{errors}");
@@ -132,7 +132,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
 fn detects_split_brain_without_fencing_as_an_ordinary_user() {
     let Some(labs) = pacemaker_labs(User::Nobody) else { return };
     let off = cib_without_fencing();
-    let (status, output, errors) = check(&labs, [CONF, &off], "--faults cut --no-shrink");
+    let (status, output, errors) = check(&labs, [CONF, &off], "--faults cut --no-minimize");
     assert_eq!(status, Some(1), "{output}{errors}");
     assert!(output.starts_with("nord, sued: shop (2 resources), 2 fence devices\n"), "{output}");
     assert_contains_all(
@@ -158,7 +158,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     // starts it.
     let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
     assert_ne!(conf, CONF);
-    let options = "--faults cut --jobs 1 --no-shrink --json --junit tests.xml";
+    let options = "--faults cut --jobs 1 --no-minimize --json --junit tests.xml";
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [&conf, &off], options));
         // Create a file that prevents the second scenario from starting. The resulting error must not hide
@@ -186,7 +186,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
 
 /// Runs the check with `--json`. Returns the exit status, the result, and one line for each run.
 fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, Checked, Vec<String>) {
-    let (status, output, errors) = check(labs, files, &format!("--no-shrink --json {options}"));
+    let (status, output, errors) = check(labs, files, &format!("--no-minimize --json {options}"));
     let checked: Checked = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
     let line = |run: &CheckedScenario| format!("{} {} {}: {}", run.result, run.fault, run.node, run.text);
     let lines = checked.scenarios.iter().flatten().map(line).collect();
@@ -407,6 +407,6 @@ fn unusable_configurations_are_rejected_early() {
     create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
     let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
     let mut broken =
-        labs.command("lab check --pacemaker cib.xml --corosync corosync.conf --faults cold --within 60m");
+        labs.command("lab check --pacemaker cib.xml --corosync corosync.conf --faults cold --timeout 60m");
     fails(broken.env("PATH", path), 3, " exited with status 5: setpriv failed; see check/cold/n");
 }

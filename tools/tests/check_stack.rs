@@ -61,7 +61,7 @@ fn labs_with_shell_stack(script: &str) -> Option<Labs> {
 
 fn assert_example_passes(user: User, options: &str) {
     let Some(labs) = labs_with_example(user, "") else { return };
-    let output = labs.ok(&format!("lab check --runs 2 --jobs 2 --within 120s {options} -- ./stack.py"));
+    let output = labs.ok(&format!("lab check --runs 2 --jobs 2 --timeout 120s {options} -- ./stack.py"));
     // On a busy host, a starved node may be fenced, which adds a warning before these lines.
     let [.., activity, detection_time, verdict] = output.lines().collect::<Vec<_>>()[..] else {
         panic!("{output}")
@@ -82,7 +82,7 @@ for n in $UO2CB_NODES; do [ $n = $UO2CB_NODE ] || ln -s $c/node/$n $c/heartbeat/
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 sleep 999"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    labs.expect_exit("lab check --nodes 2 --seed 1 --only none --within 10s --no-shrink -- ./stack.sh", 1);
+    labs.expect_exit("lab check --nodes 2 --seed 1 --only-faults none --timeout 10s --no-minimize -- ./stack.sh", 1);
 
     let killed = ["n1 is down", "n2 is down"]
         .map(|line| labs.read("check/1/lab/lab.log").contains(&format!("{line}: killed")));
@@ -124,7 +124,7 @@ fn region_is_released_while_its_node_is_not_a_member() {
 +        while not os.path.islink(path(ME)) and is_used(): pass
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    labs.ok("lab check --seed 1 --only none --within 10s --no-shrink -- ./stack.py");
+    labs.ok("lab check --seed 1 --only-faults none --timeout 10s --no-minimize -- ./stack.py");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn node_boots_only_after_its_shutdown_completes() {
 +signal.signal(signal.SIGTERM, lambda *_: (open("/run/told", "w"), time.sleep(60)))
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    labs.ok("lab check --seed 1 --faults stop --at-most 1 --no-shrink -- ./stack.py");
+    labs.ok("lab check --seed 1 --faults stop --max-concurrent-faults 1 --no-minimize -- ./stack.py");
 }
 
 struct FailedRun {
@@ -156,8 +156,8 @@ impl FailedRun {
                 labs.run(&format!("lab check --json {options} {notice} --seed {seed} -- ./stack.py"));
             assert_ne!(output.status.code(), Some(3), "seed {seed}: {}", text(&output.stderr));
             let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
-            if let Some(ms) = checked.notice_ms.filter(|_| !options.contains("--notice")) {
-                notice = format!("--notice {ms}ms");
+            if let Some(ms) = checked.notice_ms.filter(|_| !options.contains("--detection-time")) {
+                notice = format!("--detection-time {ms}ms");
             }
             (!checked.broken.is_empty()).then_some(Self { run, checked })
         })
@@ -171,13 +171,13 @@ fn buggy_stacks_are_detected() {
     in_parallel(PARALLEL_LABS, &stacks, |buggy| {
         let Some(labs) = labs_with_example(User::Current, buggy.patch) else { return };
         let faults = match buggy.faults {
-            "death" => "--only none".to_owned(),
-            kinds => format!("--faults {kinds} --at-most {}", kinds.split(',').count()),
+            "death" => "--only-faults none".to_owned(),
+            kinds => format!("--faults {kinds} --max-concurrent-faults {}", kinds.split(',').count()),
         };
-        // `--notice` sets the failure detection time, which saves the run that measures it. Omit the option
+        // `--detection-time` sets the failure detection time, which saves the run that measures it. Omit the option
         // if the patch changes the stack's timeout.
-        let notice = if buggy.patch.contains("+SILENT") { "" } else { "--notice 2s" };
-        let options = format!("--no-shrink --within 10s --junit tests.xml {notice} {faults}");
+        let notice = if buggy.patch.contains("+SILENT") { "" } else { "--detection-time 2s" };
+        let options = format!("--no-minimize --timeout 10s --junit tests.xml {notice} {faults}");
         // On a busy host, a fault may come too early or too late to trigger the bug, so try several seeds.
         let found = FailedRun::first(&labs, &options, 1..10);
         let FailedRun { checked, run } = found.unwrap_or_else(|| panic!("not detected: {}", buggy.name));
@@ -217,7 +217,7 @@ for node in $UO2CB_NODES; do until [ -e "$OLDPWD/$node.ready" ]; do sleep 0.1; d
 link "$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    let (output, _) = labs.expect_exit("lab check --json --seed 1 --only none --within 3s -- ./stack.sh", 1);
+    let (output, _) = labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 3s -- ./stack.sh", 1);
     let checked: Checked = serde_json::from_str(&output).unwrap();
     assert_eq!(checked.broken[0].rule, "dead", "{checked:?}");
     assert!(labs.read("check/1/timeline.html").contains(&checked.broken[0].text));
@@ -236,7 +236,7 @@ fn some_faults_outlast_the_failure_detection_time() {
 +    return True
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    let options = "--json --runs 6 --no-shrink --faults cut,pause";
+    let options = "--json --runs 6 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
     let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("alive"), "{checked:?}");
@@ -267,7 +267,7 @@ fn stack_exit_with_status_125_is_a_violation() {
 fn verdict_is_written_before_shrinking() {
     let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
     let mut check =
-        labs.command("lab check --json --runs 4 --notice 2s --faults cut --junit tests.xml -- ./stack.py");
+        labs.command("lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py");
     let mut check = check.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let read = |name: &str| labs.read_or_empty(name);
     let verdict =
@@ -293,7 +293,7 @@ fn verdict_is_written_before_shrinking() {
 #[ignore = "host tier: needs python3"]
 fn keep_option_retains_run_directories() {
     let Some(labs) = labs_with_example(User::Current, "") else { return };
-    labs.ok("lab check --seed 1 --only none --within 60s --keep -- ./stack.py");
+    labs.ok("lab check --seed 1 --only-faults none --timeout 60s --keep -- ./stack.py");
     let page = labs.read("check/1/timeline.html");
     assert!(page.contains("killed") && labs.path("check/1/n1.out").exists());
 }
@@ -307,7 +307,7 @@ fn warns_if_a_minority_fences_the_majority() {
 +    if False:
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    let checked: Checked = labs.json("lab check --json --runs 4 --faults cut-in --at-most 1 -- ./stack.py");
+    let checked: Checked = labs.json("lab check --json --runs 4 --faults partition-in --max-concurrent-faults 1 -- ./stack.py");
     assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
 }
 
@@ -318,7 +318,7 @@ fn stack_that_does_not_start_is_inconclusive() {
         ("./stack.sh", "n3 is not a member of region R); stack output: no such cluster; see check/1"),
         ("./nothing", "run: ./nothing: No such file or directory"),
     ] {
-        let (_, printed) = labs.expect_exit(&format!("lab check --seed 1 --within 1s -- {command}"), 3);
+        let (_, printed) = labs.expect_exit(&format!("lab check --seed 1 --timeout 1s -- {command}"), 3);
         assert!(printed.trim_end().ends_with(why), "{printed}");
         assert!(printed.starts_with("uo2cb: INCONCLUSIVE: "), "{printed}");
     }
@@ -364,7 +364,7 @@ fn error_of_a_crashed_stack_is_quoted() {
     let stack = "[ $UO2CB_NODE = n1 ] || { echo waits; exec sleep 60; }\necho it cannot read x.conf\necho ends\nexit 1";
     let Some(labs) = labs_with_shell_stack(stack) else { return };
     let why = "; stack output: it cannot read x.conf; see check/1";
-    labs.expect_error("lab check --seed 1 --within 2s --junit tests.xml -- ./stack.sh", 3, why);
+    labs.expect_error("lab check --seed 1 --timeout 2s --junit tests.xml -- ./stack.sh", 3, why);
     assert!(labs.read("tests.xml").contains("it cannot read x.conf"));
 }
 
@@ -379,13 +379,13 @@ fn missing_namespaces_are_not_blamed_on_the_stack() {
     let (dir, nobody) = (labs.env.dir.path().display().to_string(), AS_NOBODY.join(" "));
     let script = format!(
         "mount --make-rprivate /; mount --rbind / root; mount -t tmpfs none root/dev/net; exec chroot root {nobody} \
-         sh -c 'cd {dir}; exec ./uo2cb lab check --seed 1 --faults kill --within 600s --junit tests.xml -- ./stack.py'"
+         sh -c 'cd {dir}; exec ./uo2cb lab check --seed 1 --faults kill --timeout 600s --junit tests.xml -- ./stack.py'"
     );
     let started_at = Instant::now();
     let (_, printed) = expect_exit(labs.external("unshare").args(["--mount", "sh", "-ec", &script]), 3);
     assert!(printed.contains("cannot create namespaces"), "{printed}");
     assert!(!printed.contains("cluster did not form"), "{printed}");
-    // If the check had started the stack, it would have waited for the whole `--within` time.
+    // If the check had started the stack, it would have waited for the whole `--timeout` time.
     let elapsed = started_at.elapsed();
     assert!(elapsed < Duration::from_secs(500), "the stack must not be started: {elapsed:?}");
 }

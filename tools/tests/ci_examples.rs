@@ -219,7 +219,7 @@ fn lab_check_commands_of_the_ci_jobs_pass() {
     for name in ["workflow.yml", "gitlab.yml"] {
         let job = fs::read_to_string(Path::new(EXAMPLES).join(name)).unwrap();
         let check = job.lines().find_map(|line| line.split_once("uo2cb lab check ")).unwrap().1;
-        env.ok(&format!("lab check --seed 1 --only none {check}"));
+        env.ok(&format!("lab check --seed 1 --only-faults none {check}"));
         let tests = env.read("stack.xml");
         assert!(tests.contains("failures=\"0\" errors=\"0\""), "{tests}");
     }

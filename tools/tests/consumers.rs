@@ -64,7 +64,7 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
 
 #[test]
 fn stopped_watcher_delays_one_event_and_is_evicted() {
-    let Some(env) = TestEnv::mounted("--patience 4s") else { return };
+    let Some(env) = TestEnv::mounted("--consumer-timeout 4s") else { return };
     let mut stopped = env.subscribe("watch --json");
     let other = env.subscribe("watch");
     stopped.signal(libc::SIGSTOP);

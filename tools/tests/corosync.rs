@@ -116,15 +116,15 @@ fn check_clean_leave(cluster: &mut Cluster) {
 
 /// Isolates all nodes. Each must give up its region without unlinking a peer, and all must be able to rejoin.
 fn check_total_quorum_loss(cluster: &mut Cluster) {
-    cluster.lab_command("cut 1");
-    cluster.lab_command("cut 2");
+    cluster.lab_command("partition 1");
+    cluster.lab_command("partition 2");
     for node in 1..=3 {
         cluster.wait_for_log(node, "gave up the region: this node has lost quorum");
         let others = ALL_NODES.replace(&format!("n{node}"), "").replace("  ", " ");
         cluster.wait_for_links(&[node], others.trim());
     }
     if cluster.fence != "confirm" {
-        // Without quorum, `join` must keep waiting even after the period of `--fence wait=` has passed. With
+        // Without quorum, `join` must keep waiting even after the period of `--fence-policy wait=` has passed. With
         // quorum, the bridge would unlink a dead peer at that point.
         cluster.on(1, "kill $HOLDER; wait $HOLDER");
         let waited = cluster.on(1, "uo2cb bridge join R --timeout 15s 2>&1");
@@ -164,7 +164,7 @@ fn run_failure_scenarios(user: User, fence: &'static str) {
     cluster.wait_for_quorum();
     cluster.fence_and_rejoin(&FailedState::BridgeExited, "Corosync is killed");
 
-    cluster.lab_command("cut 3");
+    cluster.lab_command("partition 3");
     cluster.wait_for_log(3, "gave up the region: this node has lost quorum");
     cluster.assert_n3_gives_up("n3 is isolated");
     cluster.wait_for_log(1, "n3 is dead or unreachable");
@@ -249,10 +249,10 @@ fn failures_without_fencing_and_without_root() {
 fn bridge_example_passes_the_stack_check() {
     let Some(labs) = Labs::of(User::Current).filter(|_| cluster::can_run(User::Current)) else { return };
     // `wait=6s` is safe only if no node is paused for longer than 6 s. A fault lasts up to about three times
-    // the `--notice` time. With `--notice 1500ms`, a pause therefore ends within about 4.5 s.
-    for (options, fence) in [("", "confirm"), ("--notice 1500ms", "wait=6s")] {
+    // the `--detection-time` time. With `--detection-time 1500ms`, a pause therefore ends within about 4.5 s.
+    for (options, fence) in [("", "confirm"), ("--detection-time 1500ms", "wait=6s")] {
         let check =
-            format!("lab check --runs 1 --within 120s --no-shrink {options} -- {EXAMPLE} --fence {fence}");
+            format!("lab check --runs 1 --timeout 120s --no-minimize {options} -- {EXAMPLE} --fence-policy {fence}");
         let output = labs.command(&check).output().unwrap();
         // The verdict does not give the cause, so show the output of the nodes.
         let why = || {
@@ -281,7 +281,7 @@ fn no_healthy_node_is_declared_down_while_a_partition_heals() {
         cluster.on(1, "for loop in $(seq $(($(nproc) * 3 / 2))); do (while :; do :; done) & done");
     }
     for _ in 0..heals {
-        cluster.lab_command("cut 3");
+        cluster.lab_command("partition 3");
         cluster.wait_for_log(3, "gave up the region: ");
         cluster.wait_for_log(1, "n3 is dead or unreachable");
         cluster.on(1, "uo2cb bridge fenced n3");

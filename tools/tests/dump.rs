@@ -120,6 +120,6 @@ fn dump_rejects_files_that_are_not_heartbeat_disks() {
         env.fails(&format!("dump {name} {options}"), status, why);
     }
     // If the user gives the position of the slots, the volume need not be intact.
-    assert!(env.ok("dump volume --start-block 3 --blocks 2").contains("bad checksum"));
-    assert!(env.ok("dump mixed --start-block 20 --blocks 2").contains("1     left "));
+    assert!(env.ok("dump volume --start-block 3 --slots 2").contains("bad checksum"));
+    assert!(env.ok("dump mixed --start-block 20 --slots 2").contains("1     left "));
 }

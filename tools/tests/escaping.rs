@@ -96,8 +96,8 @@ fn disk_name_cannot_forge_an_output_line() {
     let listed = env.status().regions.remove(0).disk.unwrap();
     assert_eq!(listed.device, "a\\\\b\\nforged");
     assert!(listed.path.unwrap().ends_with("/a\\\\b\\nforged"));
-    let again = stderr_of(env.command("start R").arg(disk));
-    let same_slots = stderr_of(env.command("start S").arg(disk));
+    let again = stderr_of(env.command("region start R").arg(disk));
+    let same_slots = stderr_of(env.command("region start S").arg(disk));
     // A second `mount` on the same disk must find the node that already uses it, although that node's status
     // shows the disk's path in escaped form.
     fs::create_dir(env.path("other")).unwrap();

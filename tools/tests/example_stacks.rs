@@ -24,7 +24,7 @@ fn minimal_example_agent_manages_links(user: User) {
         }
     };
     members(&[1, 2, 3], "n1 n2 n3");
-    let mut hold = labs.command("lab run 1 --plain --");
+    let mut hold = labs.command("lab run 1 --no-sandbox --");
     let mut holder = hold.arg(labs.program()).args(["hold", UUID]).stdout(Stdio::piped()).spawn().unwrap();
     let mut events = stdout_lines(&mut holder);
     assert!(events.next().unwrap().contains("n1 (1), n2 (2), n3 (3)"));

@@ -1,4 +1,4 @@
-//! Tests of `--fast` and of the library's fast clock. The scenarios would take minutes in real time, so each
+//! Tests of `--fast-clock` and of the library's fast clock. The scenarios would take minutes in real time, so each
 //! test checks that time was skipped. No test has a limit on its real duration.
 
 mod interference;
@@ -28,7 +28,7 @@ const OTHER_CLOCK: &str = "in use by a node on another clock";
 /// Starts three connected nodes.
 fn start_lab(user: User) -> Option<Labs> {
     let labs = Labs::with_namespaces(user)?;
-    labs.ok(&format!("lab up --fast --net namespaces {O2CB_TIMEOUTS}"));
+    labs.ok(&format!("lab up --fast-clock --net namespaces {O2CB_TIMEOUTS}"));
     for node in 1..=3 {
         labs.ok(&format!("lab wait connected {node}"));
     }
@@ -60,7 +60,7 @@ fn states(labs: &Labs) -> Vec<String> {
 
 fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
     let Some(labs) = start_lab(user) else { return };
-    assert_takes(&labs, &["cut 3", "wait fenced n3", "wait down n3"], 154.0);
+    assert_takes(&labs, &["partition 3", "wait fenced n3", "wait down n3"], 154.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
     assert_contains_all(&labs.ok("lab status"), &["s ahead of real time", "2 is needed to make a quorum"]);
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 0);
@@ -90,7 +90,7 @@ fn kill_pause_and_delayed_kill_use_the_lab_clock() {
 #[test]
 fn a_delayed_kill_skips_only_while_its_client_waits() {
     let Some(labs) = start_lab(User::Current) else { return };
-    assert_takes(&labs, &["disk 3 hang", "kill 3 --after 30m", "sleep 100s"], 156.0);
+    assert_takes(&labs, &["disk-fault 3 hang", "kill 3 --after 30m", "sleep 100s"], 156.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
     assert_takes(&labs, &["sleep 1s", "status", "sleep 1s"], 2.0);
 }
@@ -99,7 +99,7 @@ fn a_delayed_kill_skips_only_while_its_client_waits() {
 fn watch_and_hold_end_on_the_lab_clock() {
     // With `--net namespaces`, an ordinary user could not reach the node from outside the lab.
     let Some(labs) = Labs::of(User::Current) else { return };
-    labs.ok("lab up --fast");
+    labs.ok("lab up --fast-clock");
     for command in ["watch", "hold R"] {
         let mut subscriber = labs.subscribe(&format!("{command} --json --mount lab/n1"));
         labs.ok("lab sleep 100s");
@@ -118,7 +118,7 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
     let mut sandbox = env.command("run --device disk -- sh -c");
     let mut sandbox = sandbox.arg("echo; cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     sandbox.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    env.fails(&mount("n1", reserve(), "--fast"), 1, OTHER_CLOCK);
+    env.fails(&mount("n1", reserve(), "--fast-clock"), 1, OTHER_CLOCK);
     assert!(sandbox.wait().unwrap().success());
 }
 
@@ -128,13 +128,13 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
 fn transient_faults_fence_no_node() {
     let Some(labs) = start_lab(User::Current) else { return };
     for (fault, time, repair) in [
-        ("cut 3", "10s", "heal"),
-        ("cut 1 2 --one-way", "10s", "heal"),
+        ("partition 3", "10s", "heal"),
+        ("partition 1 2 --one-way", "10s", "heal"),
         ("delay 300ms --jitter 300ms 3", "100s", "heal"),
-        ("lose 2% 3", "100s", "heal"),
+        ("loss 2% 3", "100s", "heal"),
         ("pause 3", "10s", "resume 3"),
-        ("disk 3 delay=5s", "100s", "disk 3 none"),
-        ("disk 3 hang", "20s", "disk 3 none"),
+        ("disk-fault 3 delay=5s", "100s", "disk-fault 3 none"),
+        ("disk-fault 3 hang", "20s", "disk-fault 3 none"),
     ] {
         for command in [fault, &format!("sleep {time}"), repair, "sleep 40s"] {
             labs.ok(&format!("lab {command}"));
@@ -161,12 +161,12 @@ fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
         (O2CB_TIMEOUTS, "3", 90, "up up fenced"),
     ] {
         let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-        labs.ok(&format!("lab up --fast --net namespaces {options}"));
+        labs.ok(&format!("lab up --fast-clock --net namespaces {options}"));
         for node in 2..=expected.split(' ').count() {
             labs.ok(&format!("lab wait connected {node}"));
         }
 
-        labs.ok(&format!("lab cut {cut}"));
+        labs.ok(&format!("lab partition {cut}"));
         labs.ok(&format!("lab sleep {seconds}s"));
         labs.ok("lab heal");
         labs.ok("lab sleep 40s");
@@ -189,8 +189,8 @@ for_each_user!(commands_on_a_node_also_skip_time);
 fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
     let Some(env) = env_with_disk().filter(|_| can_unshare(User::Current)) else { return };
     let port = reserve();
-    env.ok(&mount("n1", port, "--fast=clock"));
-    let node = mount("n2", port, "--fast=clock --net host").replace("mount n2", "run");
+    env.ok(&mount("n1", port, "--fast-clock=clock"));
+    let node = mount("n2", port, "--fast-clock=clock --net host").replace("mount n2", "run");
     ok(env.command(&node).arg("--").arg(env.program()).args(["wait", "connected", "n1"]));
     env.ok("wait down n2 --mount n1");
     assert_eq!(env.status_at("n1").regions[0].up.len(), 1);
@@ -232,7 +232,7 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let mut lab =
-        Lab::builder().program(program()).up(&format!("--fast --net namespaces {O2CB_TIMEOUTS}"))?;
+        Lab::builder().program(program()).up(&format!("--fast-clock --net namespaces {O2CB_TIMEOUTS}"))?;
     lab.wait_connected(3)?;
     lab.partition_pair(1, 2)?;
     lab.delay(3, Duration::from_millis(5))?;
@@ -287,9 +287,9 @@ fn env_with_disk() -> Option<TestEnv> {
 fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     let Some(env) = env_with_disk() else { return };
     let port = reserve();
-    env.ok(&mount("n1", port, "--fast=clock"));
-    env.ok(&mount("n2", port, "--fast=clock"));
-    for options in ["", "--fast", "--fast=other"] {
+    env.ok(&mount("n1", port, "--fast-clock=clock"));
+    env.ok(&mount("n2", port, "--fast-clock=clock"));
+    for options in ["", "--fast-clock", "--fast-clock=other"] {
         env.fails(&mount("n3", port, options), 1, OTHER_CLOCK);
     }
     env.fails("run --device disk -- true", 125, OTHER_CLOCK);
@@ -299,7 +299,7 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     let waited: Waited = env.json("wait down n2 --mount n1 --json");
     assert!(waited.after_ms > 30_000, "{waited:?}");
     assert!(env.status_at("n1").clock.unwrap().skipped_ms > 0);
-    env.ok(&mount("n2", port, "--fast=clock"));
+    env.ok(&mount("n2", port, "--fast-clock=clock"));
     env.ok("umount n1");
     env.ok("umount n2");
 }
@@ -309,14 +309,14 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
     let Some(env) = env_with_disk() else { return };
     let block = |seq| encode_slot(Block { seq, node: 2, generation: 1, dead_ms: 62_000 });
     let _peer = FakePeer::on([env.path("disk")], 3, block).unwrap();
-    env.fails(&mount("n1", reserve(), "--fast"), 1, OTHER_CLOCK);
+    env.fails(&mount("n1", reserve(), "--fast-clock"), 1, OTHER_CLOCK);
 }
 
 #[test]
 fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
     let Some(env) = env_with_disk() else { return };
-    env.ok(&format!("mount config --fast --nodes n1=127.0.0.1:{} --local n1", reserve()));
-    let started: Started = env.json("start R disk --json");
+    env.ok(&format!("mount config --fast-clock --nodes n1=127.0.0.1:{} --local n1", reserve()));
+    let started: Started = env.json("region start R disk --json");
     assert!(started.after_ms >= env.status().clock.unwrap().skipped_ms.min(2000), "{started:?}");
     let clock = env.status().clock.unwrap();
     assert!(clock.skipped_ms > 0, "{clock:?}");
@@ -334,7 +334,7 @@ fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
         mkfs.ocfs2 -q -N 2 -J size=4M --cluster-stack=o2cb --cluster-name=c --global-heartbeat /dev/sdx </dev/null
         o2cb add-heartbeat c /dev/sdx; o2cb register-cluster c; o2cb start-heartbeat c
         o2cb cluster-status c; uo2cb status; o2cb stop-heartbeat c";
-    let out = ok(env.command("run --fast --hostname n1 --device disk=sdx -- sh -ec").arg(script));
+    let out = ok(env.command("run --fast-clock --hostname n1 --device disk=sdx -- sh -ec").arg(script));
     assert_contains_all(&out, &["is online", "s ahead of real time"]);
     assert!(!out.contains("fast, 0.0 s"), "{out}");
 }
@@ -344,22 +344,22 @@ fn options_that_need_real_time_are_rejected() {
     let Some(env) = env_with_disk() else { return };
     env.write("notes", "text");
     for (command, status, why) in [
-        ("lab up --fast --vm", 2, "a real kernel keeps real time"),
-        ("lab up --fast --mode user", 2, "a cluster stack keeps real time"),
-        ("lab up --fast --disk disk", 2, "nodes in real time could use that disk"),
-        ("lab check --fast -- true", 2, "a cluster stack keeps real time"),
-        ("run --fast --vm -- true", 2, "a real kernel keeps real time"),
-        ("run --fast --net 1 -- true", 2, "must share their clock"),
-        ("mount n1 --fast --kernel --fence exit", 2, "a real kernel"),
-        ("mount n1 --fast --fence watchdog=none", 2, "a watchdog"),
-        ("mount n1 --fast --fence machine", 2, "reboots the host"),
-        ("mount n1 --fast --nodes n1=127.0.0.1,n2=192.0.2.1 --local n1", 1, "needs addresses in 127.0.0.0/8"),
-        ("mount n1 --fast=notes", 1, "notes: not a clock file"),
+        ("lab up --fast-clock --vm", 2, "a real kernel keeps real time"),
+        ("lab up --fast-clock --mode user", 2, "a cluster stack keeps real time"),
+        ("lab up --fast-clock --disk disk", 2, "nodes in real time could use that disk"),
+        ("lab check --fast-clock -- true", 2, "a cluster stack keeps real time"),
+        ("run --fast-clock --vm -- true", 2, "a real kernel keeps real time"),
+        ("run --fast-clock --net 1 -- true", 2, "must share their clock"),
+        ("mount n1 --fast-clock --kernel --fence exit", 2, "a real kernel"),
+        ("mount n1 --fast-clock --fence watchdog=none", 2, "a watchdog"),
+        ("mount n1 --fast-clock --fence reboot", 2, "reboots the host"),
+        ("mount n1 --fast-clock --nodes n1=127.0.0.1,n2=192.0.2.1 --local n1", 1, "needs addresses in 127.0.0.0/8"),
+        ("mount n1 --fast-clock=notes", 1, "notes: not a clock file"),
     ] {
         env.fails(command, status, why);
     }
     assert_eq!(env.read("notes"), "text");
-    env.ok("mount config --fast --heartbeat-mode user");
+    env.ok("mount config --fast-clock --heartbeat-mode user");
     env.fails("bridge corosync --region R", 1, "Corosync keeps real time");
     env.ok("umount config");
     let builder = || Node::builder().fence(FenceAction::Watchdog(env.path("none")));

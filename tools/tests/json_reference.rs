@@ -86,7 +86,7 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     printed.add_lines(WATCH, released.lines().join("\n"));
     env.link("n2");
     printed.add_lines("wait --json", env.ok("wait up n2 --json"));
-    printed.add_lines("start --json", text(&env.run("start R none --json").stdout));
+    printed.add_lines("start --json", text(&env.run("region start R none --json").stdout));
     // Cause the same error several times, so that the status prints the keys for an error's detail and its
     // repeat count.
     for _ in 0..3 {
@@ -114,7 +114,7 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     fs::read(env.at("cluster/heartbeat_mode")).unwrap();
     env.ok("umount config");
     printed.add_lines("log-format json", env.read("trace"));
-    env.ok("mount config --fast");
+    env.ok("mount config --fast-clock");
     printed.add_lines(STATUS, env.ok("status --json"));
     env.ok("umount config");
 }
@@ -134,16 +134,16 @@ fn collect_partition() -> Printed {
     let labs = Labs::of(User::Current).unwrap();
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=5,idle_timeout_ms=2500");
     labs.ok("lab wait connected n2 --on 1");
-    let mut watch = labs.command("lab run 1 --plain -- sh -c");
+    let mut watch = labs.command("lab run 1 --no-sandbox -- sh -c");
     watch.arg(format!("{} watch --json", labs.quoted_program())).stdout(Stdio::piped());
     let watch = watch.spawn().unwrap();
-    labs.ok("lab cut 1 2");
+    labs.ok("lab partition 1 2");
     let mut collect_status = |nodes: &[u8]| {
         for node in nodes {
             printed.add_lines(STATUS, labs.ok(&format!("lab run {node} -- uo2cb status --json")));
         }
     };
-    labs.ok("lab wait quorum held --on 1");
+    labs.ok("lab wait quorum pending --on 1");
     collect_status(&[1, 2]);
     labs.ok("lab wait quorum decided --on 1");
     collect_status(&[1]);
@@ -161,7 +161,7 @@ fn collect_disk_problems() -> Printed {
     env.ok("format shared");
     let disk = fs::File::options().write(true).open(env.path("shared")).unwrap();
     let nodes = format!("n1=127.0.0.1:{},n9:9=127.0.0.9", reserve());
-    let faults = "--fault eio=write@6 --changeable-faults";
+    let faults = "--disk-fault eio=write@6 --changeable-faults";
     env.ok(&format!("mount config --nodes {nodes} --local n1 --region R=shared {faults}"));
     // Writes the next heartbeat of two other nodes, and overwrites the local node's slot.
     let mut seq = 1;
@@ -225,8 +225,8 @@ fn keys_of_a_lab_match_the_documentation() {
     let what = "the keys of a lab";
     let Some(labs) = Labs::with_namespaces(User::Current).filter(|_| is_root(what)) else { return };
     let mut printed = Printed::default();
-    ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_PATIENCE", "3s"));
-    for fault in ["cut", "delay 5ms", "lose 5%"] {
+    ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_CONSUMER_TIMEOUT", "3s"));
+    for fault in ["partition", "delay 5ms", "loss 5%"] {
         labs.ok(&format!("lab {fault} 1 2"));
     }
     labs.cause_observation_gap();
@@ -235,7 +235,7 @@ fn keys_of_a_lab_match_the_documentation() {
     for node in [1, 2] {
         labs.sh(node, "ln -s $PWD/node/$(hostname) heartbeat/R");
     }
-    labs.ok("lab --dir fast up --fast --nodes 2");
+    labs.ok("lab --dir fast up --fast-clock --nodes 2");
     labs.ok("lab --dir fast run 1 -- uo2cb lab kill 2");
     for dir in ["lab", "fast"] {
         let mut lab: Value = labs.json(&format!("lab --dir {dir} status --json"));

@@ -45,7 +45,7 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
     labs.ok("lab wait connected n2 --on 1");
     labs.ok("lab wait connected n1 --on 2");
-    labs.ok("lab cut 2");
+    labs.ok("lab partition 2");
     wait_until_n2_is_fenced(&labs);
 }
 
@@ -53,7 +53,7 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
 #[ignore = "host tier: needs root, to switch to another user"]
 fn one_node_is_killed_and_another_is_isolated() {
     let Some(labs) = Labs::of(User::Nobody) else { return };
-    labs.ok("lab up --fast --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
+    labs.ok("lab up --fast-clock --net namespaces --set dead_threshold=4,idle_timeout_ms=3000");
     // Each node is up when `lab up` returns, but its peers may notice only at their next heartbeat.
     labs.ok("lab wait agreed R");
     assert_eq!(labs.node(2), ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]));
@@ -64,7 +64,7 @@ fn one_node_is_killed_and_another_is_isolated() {
     labs.ok("lab kill 3");
     labs.fails("lab stop 3", "n3 is not running (it was killed)");
 
-    labs.ok("lab cut 2");
+    labs.ok("lab partition 2");
     assert_eq!(labs.status("lab").cut.len(), 4);
     wait_until_n2_is_fenced(&labs);
 
@@ -102,8 +102,8 @@ fn links_control_membership(user: User) {
     let violation = "\nFAIL  live node evicted [alive]: n1 removed n2 from region R while n2 was still a live member (at 20";
     assert!(status.contains(violation), "{status}");
     labs.expect_exit("lab run 1 -- false", 1);
-    labs.expect_exit("lab run 1 --plain -- /none", 127);
-    let plain = labs.ok("lab run 2 --plain -- env");
+    labs.expect_exit("lab run 1 --no-sandbox -- /none", 127);
+    let plain = labs.ok("lab run 2 --no-sandbox -- env");
     assert!(plain.contains(&format!("UO2CB_MOUNT={}", labs.path("lab/n2").display())), "{plain}");
     labs.ok("lab down");
 }
@@ -127,7 +127,7 @@ fn find_watcher(labs: &Labs, args: &str) -> i32 {
 fn commands_are_killed_with_their_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
-    for args in ["lab run 1 -- cat", "lab run 1 --plain -- /bin/cat"] {
+    for args in ["lab run 1 -- cat", "lab run 1 --no-sandbox -- /bin/cat"] {
         let mut command = labs.command(args);
         let mut running = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(running.stdout.take().unwrap());
@@ -204,17 +204,17 @@ fn lab_stops_when_its_directory_is_removed() {
     until("the lab has exited", || has_terminated(supervisor));
     assert!(labs.mounts().is_empty());
     labs.ok("lab up --mode user --nodes 1");
-    labs.fails("lab disk 1 eio", "this lab has no disks");
+    labs.fails("lab disk-fault 1 eio", "this lab has no disks");
 }
 
 #[test]
 fn injected_disk_hang_fences_only_that_node() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --nodes 2 --set dead_threshold=4");
-    labs.expect_exit("lab disk 2 hanging", 2);
-    labs.ok("lab disk 2 delay=1ms");
-    labs.ok("lab disk 2 none");
-    labs.ok("lab disk 2 hang");
+    labs.expect_exit("lab disk-fault 2 hanging", 2);
+    labs.ok("lab disk-fault 2 delay=1ms");
+    labs.ok("lab disk-fault 2 none");
+    labs.ok("lab disk-fault 2 hang");
     labs.ok("lab wait down n2 --on 1");
     until("n2 is reported as fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
@@ -228,9 +228,9 @@ fn pausing_a_node_pauses_its_commands() {
     labs.ok("lab up --mode user --nodes 2");
     let size = |name: &str| labs.read_or_empty(name).len();
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
-    // With `--plain`, a node controls only the command itself and not its children. That script must
+    // With `--no-sandbox`, a node controls only the command itself and not its children. That script must
     // therefore run its loop in the foreground.
-    let scripts = [("run 2 --plain", count("plain")), ("run 2", format!("({}) & wait", count("sandbox")))];
+    let scripts = [("run 2 --no-sandbox", count("plain")), ("run 2", format!("({}) & wait", count("sandbox")))];
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
     });
@@ -261,15 +261,15 @@ fn faults_can_be_injected_and_healed() {
     let status = labs.status("lab").nodes.swap_remove(0).status.unwrap();
     assert!(status.regions.iter().map(|region| &*region.name).eq(["R", "R2"]));
     labs.ok("lab wait connected n2 --on 1");
-    for (fault, undo, observer) in [("cut 1 2 --one-way", "heal", 2), ("pause 2", "resume 2", 1)] {
+    for (fault, undo, observer) in [("partition 1 2 --one-way", "heal", 2), ("pause 2", "resume 2", 1)] {
         labs.ok(&format!("lab {fault}"));
-        labs.ok(&format!("lab wait quorum held --on {observer}"));
+        labs.ok(&format!("lab wait quorum pending --on {observer}"));
         labs.ok(&format!("lab {undo}"));
-        labs.ok(&format!("lab wait quorum free --on {observer}"));
+        labs.ok(&format!("lab wait quorum released --on {observer}"));
     }
     labs.ok("lab delay 2s 1 2");
     let begin = Instant::now();
-    labs.ok("lab run 1 --plain -- bash -c :</dev/tcp/10.9.0.2/7777");
+    labs.ok("lab run 1 --no-sandbox -- bash -c :</dev/tcp/10.9.0.2/7777");
     assert!(begin.elapsed() >= Duration::from_secs(4), "a round trip has twice the delay");
     labs.ok("lab heal");
     assert_eq!([1, 2].map(|num| labs.node(num).0), ["up", "up"]);
@@ -314,7 +314,7 @@ fn errors_are_reported_in_one_line() {
     assert!(labs.processes("lab").is_empty());
     labs.ok("lab up --mode user");
     labs.fails("lab up", "a lab is already running in this directory; stop it with: uo2cb lab down");
-    labs.fails("lab cut 1 2", "start the lab with --net namespaces");
+    labs.fails("lab partition 1 2", "start the lab with --net namespaces");
     labs.fails("lab kill 4", "unknown node n4; the lab has nodes n1 to n3");
     labs.fails("lab down --timeline /none/page", "/none/page: ");
     assert_eq!(labs.node(1).0, "up");
@@ -333,7 +333,7 @@ fn errors_are_reported_in_one_line() {
         let hint = format!("put `--` before the command: uo2cb lab run {nodes} -- ls -l '*'");
         labs.fails(&format!("lab run {nodes} ls -l *"), &hint);
     }
-    labs.fails("lab run 1 --plain", "uo2cb lab run 1 --plain -- COMMAND");
+    labs.fails("lab run 1 --no-sandbox", "uo2cb lab run 1 --no-sandbox -- COMMAND");
     labs.fails("lab up 3", "uo2cb lab up --nodes 3");
     labs.fails("lab up other", "uo2cb lab --dir other up");
     // A node that was not started by a lab rejects fault injection.

@@ -445,7 +445,7 @@ fn agent_forwards_notifications_to_the_bridge() {
     }
     fs::remove_file(at("why")).unwrap();
     fs::write(at("fence"), "wait=30000ms").unwrap();
-    node.fails("start", &with, OCF_ERR_INSTALLED, "the Corosync bridge must run with --fence confirm");
+    node.fails("start", &with, OCF_ERR_INSTALLED, "the Corosync bridge must run with --fence-policy confirm");
     fs::write(at("fence"), "confirm").unwrap();
 
     // n3 runs the resource, but the bridge has created no symlink for n3. The start on n1 must fail, because

@@ -301,7 +301,7 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
     // An isolated node stops its resources without declaring any peer down. The others wait until it is
     // fenced.
     cluster.delay_fences();
-    cluster.labs.ok("lab cut 3");
+    cluster.labs.ok("lab partition 3");
     cluster.expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, STOPPED]);
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
 }
@@ -332,7 +332,7 @@ fn bridge_manages_the_links() {
 
     // Unlike in `notify` mode, the file system on the isolated node gets its down event immediately.
     cluster.delay_fences();
-    cluster.labs.ok("lab cut 3");
+    cluster.labs.ok("lab partition 3");
     cluster
         .expect_before_fence("n3 is isolated", [UNCHANGED, UNCHANGED, ("n1 n2", &["n3 down", "unmounted"])]);
     cluster.expect_state("n3 is fenced, too", [N3_LEFT, N3_LEFT, DEAD]);
@@ -377,5 +377,5 @@ fn maintenance_mode_with_a_bridge() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn pacemaker_example_passes_the_stack_check() {
     let Some(labs) = pacemaker_labs() else { return };
-    labs.ok(&format!("lab check --runs 2 --within 120s --faults kill,kill-stack -- {EXAMPLE}"));
+    labs.ok(&format!("lab check --runs 2 --timeout 120s --faults kill,kill-stack -- {EXAMPLE}"));
 }

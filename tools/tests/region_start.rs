@@ -1,4 +1,4 @@
-//! Tests of `uo2cb start`, which starts a disk heartbeat region on a device.
+//! Tests of `uo2cb region start`, which starts a disk heartbeat region on a device.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -29,10 +29,10 @@ fn has_region_in(status: &Status, phase: RegionPhase) -> bool {
 #[test]
 fn start_shows_progress_and_returns_when_steady() {
     let Some(env) = mount_node(8) else { return };
-    let mut start = env.command("start R shared");
+    let mut start = env.command("region start R shared");
     let start = start.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
-    env.fails("start R shared", 1, "region R: already started on shared");
+    env.fails("region start R shared", 1, "region R: already started on shared");
     let output = start.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(text(&output.stdout).starts_with("region R is steady after "), "{output:?}");
@@ -42,7 +42,7 @@ fn start_shows_progress_and_returns_when_steady() {
     // A second node with the same number must be rejected, because the two would overwrite each other's slot.
     let other = mount_node(8).unwrap();
     let shared = env.path("shared");
-    let (output, _) = other.expect_exit(&format!("start S {} --json", shared.display()), 1);
+    let (output, _) = other.expect_exit(&format!("region start S {} --json", shared.display()), 1);
     let why = serde_json::from_str::<Started>(&output).unwrap().text;
     assert_contains_all(&why, &["this node's slot is in use by another node", "(last heartbeat at "]);
 }
@@ -79,7 +79,7 @@ fn overlapping_regions_are_rejected() {
     // Enlarge the file, so that it would have room for a second region.
     fs::File::options().write(true).open(at(odd)).unwrap().set_len(64 << 10).unwrap();
     for path in [odd, "again".as_ref()] {
-        let (_, message) = expect_exit(env.command("start S").arg(path), 1);
+        let (_, message) = expect_exit(env.command("region start S").arg(path), 1);
         assert_eq!(message, format!("{TAKEN}{ON} (EBUSY)\n"));
         assert!(!env.at("cluster/c/heartbeat/S").exists());
     }
@@ -99,32 +99,32 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
     let as_blkid = [&lower[..8], &lower[8..12], &lower[12..16], &lower[16..20], &lower[20..]].join("-");
     let why = "the region name does not match the UUID of the ocfs2 volume on the device";
     for name in [&ours, &as_blkid, &lower] {
-        env.fails(&format!("start {name} theirs"), 1, &format!("{why}: the UUID is {theirs}"));
+        env.fails(&format!("region start {name} theirs"), 1, &format!("{why}: the UUID is {theirs}"));
         fs::create_dir_all(env.path("other")).unwrap();
         let node = format!("--nodes n:1=127.0.0.1:{} --local n", reserve());
         env.fails(&format!("mount other {node} --region {name}=theirs"), 1, &format!("{why}: {theirs}"));
     }
-    env.fails(&format!("start {ours} theirs"), 1, &format!("region {ours}: the region name does not match"));
-    env.ok(&format!("start {as_blkid} ours"));
+    env.fails(&format!("region start {ours} theirs"), 1, &format!("region {ours}: the region name does not match"));
+    env.ok(&format!("region start {as_blkid} ours"));
     assert_eq!(env.status().regions[0].name, *ours);
     assert!(env.at("cluster/c/heartbeat").join(&ours).is_dir());
     // A region name that is not a UUID is not checked.
-    env.ok("start R theirs");
+    env.ok("region start R theirs");
 }
 
 #[test]
 fn errors_are_explained() {
     let Some(env) = mount_node(9) else { return };
     let why = "its number is 9, but the slots are 0 to 8 (EINVAL); use a lower node number";
-    env.fails("start R shared", 1, why);
-    env.fails("start R none", 1, "uo2cb: region R: none: No such file or directory\n");
-    env.fails("start a/b shared", 2, "must not be empty or contain a slash");
-    env.fails(&format!("start {} shared", "R".repeat(33)), 1, "the region name is longer than 32 bytes");
+    env.fails("region start R shared", 1, why);
+    env.fails("region start R none", 1, "uo2cb: region R: none: No such file or directory\n");
+    env.fails("region start a/b shared", 2, "must not be empty or contain a slash");
+    env.fails(&format!("region start {} shared", "R".repeat(33)), 1, "the region name is longer than 32 bytes");
     fs::write(env.at("cluster/c/node/n/local"), "0").unwrap();
-    env.fails("start R shared", 1, "no local node is configured (EINVAL); write 1 to");
+    env.fails("region start R shared", 1, "no local node is configured (EINVAL); write 1 to");
     env.ok("umount config");
     env.mount();
-    env.fails("start R shared", 1, "heartbeat mode user does not use a device");
+    env.fails("region start R shared", 1, "heartbeat mode user does not use a device");
 }
 
 /// Naming the wrong device must not destroy a file system. The ext4 superblock is where slot 1 would be.
@@ -138,15 +138,15 @@ fn other_data_is_not_overwritten() {
     let before = fs::read(env.path("ext4")).unwrap();
     let mount = format!("mount other --nodes n:1=127.0.0.1:{} --local n --region R=ext4", reserve());
     fs::create_dir(env.path("other")).unwrap();
-    for args in ["start R ext4", &mount, "dump ext4"] {
+    for args in ["region start R ext4", &mount, "dump ext4"] {
         env.fails(args, 1, "not an ocfs2 volume or a file created by `uo2cb format`");
     }
     // Simulate a region whose attributes still hold the geometry of an earlier device.
     configfs_setup::region(&env.at("cluster/c/heartbeat/R"), 9).unwrap();
-    env.fails("start R ext4", 1, "the slot area starting at block 1 contains other data");
+    env.fails("region start R ext4", 1, "the slot area starting at block 1 contains other data");
     assert!(fs::read(env.path("ext4")).unwrap() == before);
     if env.create_file_system("volume", MKFS) {
-        env.fails("start R volume", 1, "the volume's heartbeat area starts at block ");
+        env.fails("region start R volume", 1, "the volume's heartbeat area starts at block ");
     }
 }
 
@@ -154,7 +154,7 @@ fn signal_aborts_the_start(user: User) {
     let Some(env) = TestEnv::for_user(user) else { return };
     env.ok("format shared");
     env.ok(&format!("mount config --nodes n=127.0.0.1:{} --local n", reserve()));
-    let mut start = env.command("start R shared").stderr(Stdio::null()).spawn().unwrap();
+    let mut start = env.command("region start R shared").stderr(Stdio::null()).spawn().unwrap();
     until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
     kill(start.id() as i32, libc::SIGINT);
     assert_eq!(start.wait().unwrap().signal(), Some(libc::SIGINT));

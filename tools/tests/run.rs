@@ -166,7 +166,7 @@ fn kernel_paths_are_emulated(user: User) {
         assert_eq!(text(&output.stdout).trim_end(), expected, "{user:?} {option}");
     }
     let script = "cd /sys/kernel/config/cluster; mkdir c; ls -U | tail -n 1";
-    for (option, last) in [("--like=6.12", "heartbeat_mode\n"), ("--like=7.3", "c\n")] {
+    for (option, last) in [("--kernel-version=6.12", "heartbeat_mode\n"), ("--kernel-version=7.3", "c\n")] {
         let output = user.run(&[option, "--", "sh", "-c", script]);
         assert_eq!(text(&output.stdout), last, "{user:?} {option}");
     }
@@ -187,7 +187,7 @@ fn exit_status_is_propagated(user: User) {
         (&["--net", "4000000", "--", "true"], 125, "cannot open the network namespace"),
         (&["--device", "none", "--", "true"], 125, "none: "),
         (&["--log", "/none/log", "--", "true"], 125, "/none/log: "),
-        (&["--fault", "nonsense", "--", "true"], 2, "nonsense"),
+        (&["--disk-fault", "nonsense", "--", "true"], 2, "nonsense"),
         (&["--hostname", "a!b", "--", "true"], 2, "expected 1 to 64 letters, digits, "),
         (&["--cluster-conf", "none", "--", "true"], 125, "none: "),
         (&["--log", "-", "--", "true"], 2, "--foreground"),
@@ -589,7 +589,7 @@ fn sandboxes_can_share_a_network(user: User) {
     let net = first.id().to_string();
     let own = fs::read_link("/proc/self/ns/net").unwrap();
     let network = |net: &str| text(&user.run(&["--net", net, "--", "readlink", "/proc/self/ns/net"]).stdout);
-    let (one, two, other) = (network(&net), network(&net), network("own"));
+    let (one, two, other) = (network(&net), network(&net), network("private"));
     assert!(one.starts_with("net:[") && one == two && one != other, "{user:?}: {one} {two} {other}");
     assert_ne!(one.trim(), own.to_str().unwrap());
     assert_eq!(network("host").trim(), own.to_str().unwrap());

@@ -387,14 +387,14 @@ fn fence_program_receives_the_node_and_the_reason() {
 /// mount point, and in its normal output after a new daemon has started there.
 #[test]
 fn write_timeout_runs_the_fence_program_and_is_reported_later() {
-    let Some(mut daemon) = start_with_fence_program("--fault eio=write@9..", "") else { return };
+    let Some(mut daemon) = start_with_fence_program("--disk-fault eio=write@9..", "") else { return };
     let env = &daemon.env;
     env.ok("format disk");
     fs::create_dir(env.at("cluster/c")).unwrap();
     fs::write(env.at("cluster/c/heartbeat/dead_threshold"), "3").unwrap();
     configfs_setup::node(&env.at("cluster/c/node/n0"), 0, "127.0.0.1", reserve(), true).unwrap();
     let mut watch = env.subscribe("watch --json");
-    env.ok("start R disk");
+    env.ok("region start R disk");
     assert_eq!(daemon.wait_for_exit().code(), Some(uo2cb::CRASH_STATUS));
     assert_eq!(watch.wait_for_exit(), Some(1));
     let lines = watch.messages();
@@ -563,8 +563,8 @@ fn unusable_fence_actions_are_rejected_at_startup() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn fence_machine_requires_root() {
-    let Some(env) = TestEnv::for_nobody("--fence machine") else { return };
-    let why = "uo2cb: --fence machine requires root because it reboots the host\n";
-    env.fails("mount config --fence machine", 2, why);
+    let Some(env) = TestEnv::for_nobody("--fence reboot") else { return };
+    let why = "uo2cb: --fence reboot requires root because it reboots the host\n";
+    env.fails("mount config --fence reboot", 2, why);
     assert!(!mountpoint::ours(&env.mount));
 }

@@ -47,7 +47,7 @@ fn copy_library_under_another_name(env: &TestEnv) {
 }
 
 fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
-    let mut command = env.command(&format!("run --vm --kernel-from {} -- sh -c", kernel.display()));
+    let mut command = env.command(&format!("run --vm --kernel-image {} -- sh -c", kernel.display()));
     command.arg(script);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
@@ -84,7 +84,7 @@ fn vm_options_take_effect() {
     fs::write(env.path("disk"), vec![0; 1 << 20]).unwrap();
     std::os::unix::fs::chown(env.path("disk"), Some(65534), Some(65534)).unwrap();
     let options = "--cpus 2 --memory 300M --append one=1 --append two --disk disk --cache";
-    let mut command = env.command(&format!("run --vm --kernel-from {} {options}", kernel.display()));
+    let mut command = env.command(&format!("run --vm --kernel-image {} {options}", kernel.display()));
     command.args(["--qemu", "-name n%n", "--", "sh", "-c"]).arg(
         "nproc; grep -o 'one=1 two' /proc/cmdline; free -m | awk '/Mem/ { print ($2 < 300) }'; \
          blockdev --getsize64 /dev/vda; echo kept > kept; sh online.sh && perl probe.pl > dlmfs.txt",
@@ -132,7 +132,7 @@ fn signals_reach_the_command_and_nothing_outlives_its_caller() {
 fn a_missing_kernel_is_reported_in_one_line() {
     let env = TestEnv::new();
     let why = "no kernel found in .; download one with `uo2cb vm kernel`";
-    env.fails("run --vm --kernel-from . -- true", 125, why);
+    env.fails("run --vm --kernel-image . -- true", 125, why);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn lab_cleans_up_after_any_kill() {
     for _ in 0..kills {
         let Some(labs) = Labs::of(User::Nobody) else { return };
         let mut started = MarkedProcesses::new(&labs.env);
-        let up = format!("lab up --vm {NO_ASLR} --nodes 2 --kernel-from {}", kernel.display());
+        let up = format!("lab up --vm {NO_ASLR} --nodes 2 --kernel-image {}", kernel.display());
         let mut up = started.spawn(&mut labs.command(&up));
         std::thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));
         started.kill(rng.below(100) as usize, usize::MAX);
@@ -192,7 +192,7 @@ fn vm_lab_runs_commands_and_survives_faults() {
     let inner = labs.path("inner");
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::chown(&inner, Some(65534), Some(65534)).unwrap();
-    let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3 --kernel-from {}", kernel.display());
+    let up = format!("lab --dir ../lab up --vm {NO_ASLR} --nodes 3 --kernel-image {}", kernel.display());
     ok(labs.command(&up).current_dir(&inner));
     until_every(POLL_INTERVAL, "every node sees all nodes as up", || {
         (1..=3).all(|node| labs.node(node) == ("up".into(), vec!["n1".into(), "n2".into(), "n3".into()]))
@@ -213,7 +213,7 @@ fn vm_lab_runs_commands_and_survives_faults() {
     ssh_and_scp_reach_other_nodes(&labs);
     the_data_directory_supports_shared_mappings(&labs);
     changed_programs_are_not_served_from_cache(&labs);
-    labs.fails("lab run 2 -- ./uo2cb bridge corosync --region R", "use --fence confirm");
+    labs.fails("lab run 2 -- ./uo2cb bridge corosync --region R", "use --fence-policy confirm");
     let job = labs.command("lab run 3 -- sleep 1000").spawn().unwrap();
     labs.ok("lab run 1 -- ./uo2cb lab kill 3");
     assert!(has_exited(&vms[2]));
@@ -221,7 +221,7 @@ fn vm_lab_runs_commands_and_survives_faults() {
     assert_eq!(job.wait_with_output().unwrap().status.to_string(), "signal: 9 (SIGKILL)");
     labs.ok("lab wait down n3");
 
-    labs.ok("lab cut 2");
+    labs.ok("lab partition 2");
     until_every(POLL_INTERVAL, "n2 is fenced", || labs.node(2).0 == "fenced");
     let why = &labs.status("lab").nodes[1].lab.why;
     assert!(why.contains("doesn't include the lowest active node 1"), "{why}");
@@ -229,7 +229,7 @@ fn vm_lab_runs_commands_and_survives_faults() {
     labs.ok("lab start 2, 3");
     until_every(POLL_INTERVAL, "n2 and n3 have rejoined", || labs.node(1).1.len() == 3);
 
-    ok(labs.command("lab run 1 --join -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &"));
+    ok(labs.command("lab run 1 --shared-namespaces -- sh -c").arg("sleep 1000 >/dev/null 2>&1 &"));
     labs.ok("lab run 1 -- pgrep -x sleep");
     labs.ok("lab stop 1");
     labs.ok("lab wait down n1 --on 2,3");
@@ -344,11 +344,11 @@ fn a_stack_that_does_not_fence_loses_files() {
     }
     labs.write("stack.py", stack);
     let mut check = labs
-        .command(&format!("lab check --vm {NO_ASLR} --nodes 2 --seed 2 --notice 4s --faults cut --only 6"));
+        .command(&format!("lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"));
     // The check copies the files out of the volume to find lost data. That must also work if the output
     // directory has a space in its name.
     check.args(["--output", "my check", "--", "python3", "stack.py"]);
-    let output = check.env("UO2CB_KERNEL_FROM", kernel).output().unwrap();
+    let output = check.env("UO2CB_KERNEL_IMAGE", kernel).output().unwrap();
     let printed = text(&output.stdout);
     assert!(printed.starts_with("FAIL  live node evicted [alive]: "), "{output:?}");
     assert_contains_all(&printed, &["\n      seed 2, at ", "\n      data loss [data]: synced file n"]);

@@ -210,7 +210,7 @@ impl Reason {
             Self::NoQuorum => "this node has lost quorum".into(),
             Self::TwoNodes => {
                 "Corosync has `two_node: 1`, so both nodes keep quorum in a network partition; \
-                 set up fencing and use --fence confirm".into()
+                 set up fencing and use --fence-policy confirm".into()
             }
             Self::Evicted(by) => format!("{} has evicted this node", node(by)),
             Self::Silent => "timed out waiting for Corosync to deliver messages".into(),

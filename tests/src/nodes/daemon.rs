@@ -69,7 +69,7 @@ impl DaemonNode {
         let mut server = Command::new(&cluster.uo2cb);
         server.env("UO2CB_RUNTIME_DIR", &runtime).arg("mount").args(options).stderr(Stdio::piped());
         if let Some(file) = cluster.clock.as_ref().and_then(FastClock::path) {
-            server.arg(format!("--fast={}", file.display())).arg("--private-network");
+            server.arg(format!("--fast-clock={}", file.display())).arg("--private-network");
         }
         let mount = || Mount::start_with(server, &["--debugfs", "--sysfs"], &["--foreground"]);
         let mut mount = netns.run(mount)??;

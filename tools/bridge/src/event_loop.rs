@@ -53,11 +53,11 @@ pub fn run(mount: Option<&Path>, regions: &[String], fence: Fence) -> Result<(),
     exit_on_panic();
     let node = BridgedNode::new(mount)?;
     if matches!(fence, Fence::Wait(_)) && node.has_kernel_mirror()? {
-        // With `--fence wait`, the other nodes assume that a dead node has stopped using the volumes once the
+        // With `--fence-policy wait`, the other nodes assume that a dead node has stopped using the volumes once the
         // wait time is over. That is false for kernel file systems, which keep running if the daemon is
         // killed.
         return Err(CommandError::new(
-            "--fence wait is unsafe on a node started with --kernel, because its volumes stay mounted if the daemon dies; use --fence confirm",
+            "--fence-policy wait is unsafe on a node started with --kernel, because its volumes stay mounted if the daemon dies; use --fence-policy confirm",
         ));
     }
     let (reporter, inbox) = Reporter::new()?;
@@ -129,13 +129,13 @@ fn handle_signals(reporter: &Reporter) -> Result<(), CommandError> {
     })
 }
 
-/// Whether `--fence wait` is combined with Corosync's `two_node` option. With `two_node`, both nodes stay
+/// Whether `--fence-policy wait` is combined with Corosync's `two_node` option. With `two_node`, both nodes stay
 /// quorate in a partition. Both would then continue after the wait, although neither has been fenced.
 fn risks_split_brain(nodes: &NodeList, fence: Fence) -> bool {
     nodes.two_node && matches!(fence, Fence::Wait(_))
 }
 
-/// Returns an error message if the `--fence wait` time is too short for Corosync's ring timeout.
+/// Returns an error message if the `--fence-policy wait` time is too short for Corosync's ring timeout.
 ///
 /// The wait time is also the length of a node's lease, which the node renews by sending a message to itself.
 /// Corosync delivers no messages while a new ring forms. A short lease would expire during that time, and all
@@ -145,7 +145,7 @@ fn check_fence_wait(fence: Fence, ring_timeout: Duration) -> Option<String> {
     let minimum = Fence::least_wait(ring_timeout);
     (time <= minimum).then(|| {
         format!(
-            "the --fence wait time must be longer than {:.0}s: Corosync needs up to {ring_timeout:?} to form a new ring, so one \
+            "the --fence-policy wait time must be longer than {:.0}s: Corosync needs up to {ring_timeout:?} to form a new ring, so one \
              node failure would make all nodes give up their regions",
             minimum.as_secs_f64()
         )

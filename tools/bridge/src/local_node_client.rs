@@ -27,7 +27,7 @@ impl BridgedNode {
         let mut client = found.client();
         if client.state()?.clock.is_some() {
             return Err(CommandError::new(
-                "the node was started with --fast, but Corosync keeps real time; start the node without --fast",
+                "the node was started with --fast-clock, but Corosync keeps real time; start the node without --fast-clock",
             ));
         }
         let about =

@@ -306,7 +306,7 @@ impl ManagedRegion {
         let unlinked: Vec<_> = membership.group.unlinked().map(|node| membership.name(node, nodes)).collect();
         match (others.as_str(), unlinked.join(", ").as_str()) {
             ("", "") => {
-                "waiting for the --fence wait time, because missing nodes may still be using the region"
+                "waiting for the --fence-policy wait time, because missing nodes may still be using the region"
                     .into()
             }
             ("", own) => {

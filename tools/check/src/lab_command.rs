@@ -10,7 +10,7 @@ use uo2cb_sys::error::CommandError;
 use crate::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
 
 /// The environment variable that sets how long a node waits for a consumer to acknowledge an event.
-const ACK_TIMEOUT_VAR: &str = "UO2CB_PATIENCE";
+const ACK_TIMEOUT_VAR: &str = "UO2CB_CONSUMER_TIMEOUT";
 
 pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<(), CommandError> {
     let subcommand = args.first().map_or(Path::new(""), Path::new);
@@ -19,7 +19,7 @@ pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<
     let mut command = client::command(lab).map_err(failed)?;
     // The check's observer may be starved of CPU and acknowledge events late. Raise the acknowledgement
     // timeout, so that the nodes do not disconnect the observer.
-    if std::env::var_os(ACK_TIMEOUT_VAR).is_none() {
+    if [ACK_TIMEOUT_VAR, "UO2CB_PATIENCE"].iter().all(|name| std::env::var_os(name).is_none()) {
         command.env(ACK_TIMEOUT_VAR, "60s");
     }
     client::run(command.args(args)).map_err(failed)?.map_err(|failure| {

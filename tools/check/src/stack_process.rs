@@ -74,7 +74,7 @@ impl StackLauncher {
     /// of /run persist until the node exits.
     pub(crate) fn command(&self, node: u8, options: &[OsString], args: &[OsString]) -> io::Result<Command> {
         let mut command = client::command(&self.lab)?;
-        command.args(["run", &format!("n{node}"), "--join"]).args(options).arg("--").args(args);
+        command.args(["run", &format!("n{node}"), "--shared-namespaces"]).args(options).arg("--").args(args);
         command.env("UO2CB_REGION", &self.region);
         Ok(command)
     }

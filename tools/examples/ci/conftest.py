@@ -63,7 +63,7 @@ class Lab:
 
     def partition(self, node: int, other: int | None = None) -> None:
         """Isolate a node from one other node, or from all. Needs --net namespaces."""
-        self.call(f"cut {node} {other or ''}")
+        self.call(f"partition {node} {other or ''}")
 
     def heal(self) -> None:
         """Remove all network faults."""
@@ -71,7 +71,7 @@ class Lab:
 
     def set_disk_faults(self, node: int, faults: str) -> None:
         """Replace the faults of a node's disks, for example with "hang", "eio" or "none"."""
-        self.call(f"disk {node} {faults}")
+        self.call(f"disk-fault {node} {faults}")
 
     def sleep(self, seconds: float) -> None:
         """Let time pass on the lab's clock."""
@@ -98,7 +98,7 @@ class Lab:
         """Return subprocess arguments that run a command on a node, in the same environment as `uo2cb lab check`."""
         own = {"LAB": self.folder, "NODE": f"n{node}", "NODES": self.nodes, "REGION": self.region}
         variables = [f"UO2CB_{name}={value}" for name, value in own.items()]
-        return ["env", *variables, "uo2cb", "lab", "run", str(node), "--join", "--", *command]
+        return ["env", *variables, "uo2cb", "lab", "run", str(node), "--shared-namespaces", "--", *command]
 
     def status(self) -> dict[str, Any]:
         """Return the output of `uo2cb lab status --json`. `uo2cb help control-socket-and-json` lists the keys."""

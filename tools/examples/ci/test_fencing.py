@@ -1,4 +1,4 @@
-"""Tests the disk heartbeat with o2cb's default timeouts, in a lab provided by conftest.py. The option --fast skips
+"""Tests the disk heartbeat with o2cb's default timeouts, in a lab provided by conftest.py. The option --fast-clock skips
 the minute that this takes in real time. Run it with: python3 -m pytest test_fencing.py"""
 
 from typing import TYPE_CHECKING
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from conftest import Lab
 
 
-@pytest.mark.lab("--fast --set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000")
+@pytest.mark.lab("--fast-clock --set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000")
 def test_a_node_with_a_hung_disk_is_fenced_and_declared_dead(lab: "Lab") -> None:
     lab.set_disk_faults(3, "hang")
     lab.wait_fenced(3)

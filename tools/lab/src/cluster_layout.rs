@@ -144,7 +144,7 @@ impl LabLayout {
             ("--nodes", &members.join(",")),
             ("--local", &self.node_name(node)),
             ("--set", &self.cluster.settings.to_string()),
-            ("--like", &self.release.to_string()),
+            ("--kernel-version", &self.release.to_string()),
             ("--log-format", if self.log_format == LogFormat::Json { "json" } else { "text" }),
         ] {
             // Pass name and value as one argument, because a cluster or node name may start with a dash.
@@ -153,7 +153,7 @@ impl LabLayout {
         options.extend(["--own-disks".into(), "--report-log-errors".into()]);
         options.extend(self.trace.then(|| "--trace".into()));
         if let Some(file) = &self.clock_file {
-            let mut option = OsString::from("--fast=");
+            let mut option = OsString::from("--fast-clock=");
             option.push(file);
             options.extend([option, "--private-network".into()]);
         }

@@ -1,6 +1,6 @@
 //! Enters the namespaces of a node, so that `lab run` can start a command on it.
 //!
-//! With `lab run --join`, the commands on a node all enter one sandbox, so they also share a PID namespace
+//! With `lab run --shared-namespaces`, the commands on a node all enter one sandbox, so they also share a PID namespace
 //! and /run. The first such command creates the sandbox by starting a holder process (`lab hold`) with an
 //! ordinary `lab run`. The holder only keeps the sandbox alive, and exits with the node. Later commands learn
 //! the holder's PID by connecting to its socket.
@@ -35,7 +35,7 @@ const NAMESPACES: [(&str, ThreadNameSpaceType); 7] = [
 ];
 
 /// Enters the namespaces of a node. Returns a mount of the node's /dev/shm for the command's sandbox. Returns
-/// `None` if `plain` is set, because `lab run --plain` uses no sandbox.
+/// `None` if `plain` is set, because `lab run --no-sandbox` uses no sandbox.
 pub fn enter(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
     // Open all namespaces before entering any, because the supervisor may not be visible in /proc afterwards.
     let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));

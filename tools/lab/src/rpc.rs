@@ -52,7 +52,7 @@ pub enum LabRequest {
     Enter {
         /// The node's number.
         node: u8,
-        /// Whether the client itself becomes the command, as with `lab run --plain`. Otherwise the client
+        /// Whether the client itself becomes the command, as with `lab run --no-sandbox`. Otherwise the client
         /// stays outside the sandbox and waits for the command.
         #[serde(default)]
         plain: bool,

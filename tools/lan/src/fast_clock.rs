@@ -1,4 +1,4 @@
-//! Reports the switch's state to the fast clock, the shared clock that skips idle time (`--fast`). The clock
+//! Reports the switch's state to the fast clock, the shared clock that skips idle time (`--fast-clock`). The clock
 //! must know which ports are partitioned, how much data is delayed, and when the next delayed frame is due.
 
 use std::collections::BTreeMap;

@@ -148,9 +148,9 @@ impl fmt::Display for Error {
                 write!(f, "{}: cannot remove the stale mount: {}", escape_path(dir), strip_errno(error))
             }
             Self::Mount(dir, error) => write!(f, "{}: cannot mount: {}", escape_path(dir), strip_errno(error)),
-            Self::FenceRoot => f.write_str("--fence machine requires root because it reboots the host"),
+            Self::FenceRoot => f.write_str("--fence reboot requires root because it reboots the host"),
             Self::FenceMachine(error) => {
-                write!(f, "cannot use --fence machine because this process cannot reboot the host: {}", strip_errno(error))
+                write!(f, "cannot use --fence reboot because this process cannot reboot the host: {}", strip_errno(error))
             }
             Self::FenceProgram(program, error) => {
                 write!(f, "{}: cannot run the fence program: {}", escape_path(program), strip_errno(error))

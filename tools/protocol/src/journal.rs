@@ -23,7 +23,7 @@ pub struct FaultLine {
     /// Set if the line records a violation instead of a fault.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub broken: Option<Broken>,
-    /// The fault's number in the schedule of a run, as `lab check --only` accepts it. The number
+    /// The fault's number in the schedule of a run, as `lab check --only-faults` accepts it. The number
     /// distinguishes identical faults that are active at the same time.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub fault_number: Option<usize>,

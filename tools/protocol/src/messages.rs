@@ -466,7 +466,7 @@ tables! {
         text: String,
     }
 
-    /// The result of `uo2cb start`.
+    /// The result of `uo2cb region start`.
     Started {
         after_ms: u64,
         device: String,

@@ -107,10 +107,10 @@ impl std::str::FromStr for Net {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match (text, text.parse()) {
-            ("own", _) => Ok(Self::Private),
+            ("private" | "own", _) => Ok(Self::Private),
             ("host", _) => Ok(Self::Host),
             (_, Ok(pid)) if pid > 0 => Ok(Self::OfProcess(pid)),
-            _ => Err("expected `own`, `host` or a pid".into()),
+            _ => Err("expected `private`, `host` or a pid".into()),
         }
     }
 }

@@ -95,7 +95,7 @@ fn add_hosts(sandbox: &Sandbox) -> io::Result<()> {
 /// the other. If both have changed, this sandbox's file wins. Does nothing outside a lab.
 pub(super) fn synchronize() -> io::Result<()> {
     let Ok(lock) = File::open(baseline()) else { return Ok(()) };
-    // With `--join`, several processes synchronize the files of the same sandbox.
+    // With `--shared-namespaces`, several processes synchronize the files of the same sandbox.
     rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
     for name in NAMES {
         let (etc, master_dir) = (Path::new("/etc"), Path::new(PERSISTENT_ETC));

@@ -84,7 +84,7 @@ fn supervise(
     argv: &[OsString],
 ) -> Result<(), CommandError> {
     let joined = matches!(sandbox.trees, TreeSource::Joined);
-    // Die with the parent, except with `lab run --join`. There, only the command is killed when the parent
+    // Die with the parent, except with `lab run --shared-namespaces`. There, only the command is killed when the parent
     // exits. This process must survive to handle the intercepted system calls of the command's descendants.
     let result = set_parent_process_death_signal((!joined).then_some(Signal::KILL));
     result.map_err(|errno| sandbox_error("cannot set the parent-death signal", errno))?;

@@ -27,7 +27,7 @@ use crate::cli::common_args::{self, NodeSelector};
 #[command(after_help = "\
 Examples:
   # Run the bridge and join region R
-  uo2cb bridge corosync --region R --fence confirm
+  uo2cb bridge corosync --region R --fence-policy confirm
   # From another shell, join a second region
   uo2cb bridge join R2
   # Confirm that n3 has been fenced, so that its symlinks are removed
@@ -52,9 +52,9 @@ enum Command {
     #[command(after_help = "\
 Examples:
   # Keep a dead node's symlink until `uo2cb bridge fenced` confirms fencing
-  uo2cb bridge corosync --region R --fence confirm
+  uo2cb bridge corosync --region R --fence-policy confirm
   # Without a fence device, remove a dead node's symlink after 45 seconds
-  uo2cb bridge corosync --region R --fence wait=45s")]
+  uo2cb bridge corosync --region R --fence-policy wait=45s")]
     Corosync {
         /// Join this region at startup (can be repeated)
         #[arg(long, value_name = "REGION", value_parser = region_name)]
@@ -64,7 +64,7 @@ Examples:
         /// `confirm` waits until `uo2cb bridge fenced` reports the node as fenced. `wait=TIME` waits for TIME, within which
         /// an unreachable node gives up the region by itself. TIME must be at least 6s, and more than 8/7 of the sum of
         /// Corosync's token and consensus timeouts. All nodes must use the same value.
-        #[arg(long, value_name = "WHEN", default_value = "wait=30s", value_parser = fence)]
+        #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "wait=30s", value_parser = fence)]
         fence: Fence,
     },
     /// Join a region and wait until this node is a member
@@ -82,7 +82,7 @@ Examples:
     Leave(RegionRequest),
     /// Confirm that a node has been fenced
     ///
-    /// Run this only after the node has been powered off or disconnected from the shared disks. With `--fence confirm`, the
+    /// Run this only after the node has been powered off or disconnected from the shared disks. With `--fence-policy confirm`, the
     /// bridge keeps a dead node's symlinks until this confirmation. You can confirm before Corosync detects the failure.
     #[command(after_help = "\
 Examples:

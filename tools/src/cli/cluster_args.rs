@@ -341,7 +341,7 @@ fn start_all(
         if waiter.now() >= deadline {
             let seconds = STEADY_TIMEOUT.as_secs();
             return Err(CommandError::new(format!(
-                "region {}: not steady after {seconds} s; its device may be hung (use `uo2cb start` \
+                "region {}: not steady after {seconds} s; its device may be hung (use `uo2cb region start` \
                  to see the progress)",
                 first.name
             )));

@@ -56,14 +56,13 @@ pub(crate) struct SlotArgs {
     #[arg(long, value_name = "N", value_parser = block_bytes)]
     block_bytes: Option<u32>,
     /// Number of slots [default: as many as fit, at most 255]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=255))]
-    blocks: Option<u32>,
+    #[arg(long, alias = "blocks", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=255))]
+    slots: Option<u32>,
 }
 
 impl SlotArgs {
     pub(crate) fn hints(&self) -> SlotHints {
-        let Self { start_block, block_bytes, blocks } = *self;
-        SlotHints { start_block, block_bytes, blocks }
+        SlotHints { start_block: self.start_block, block_bytes: self.block_bytes, blocks: self.slots }
     }
 }
 

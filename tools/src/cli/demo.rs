@@ -35,33 +35,36 @@ Examples:
   # Nodes join, leave and crash under the user heartbeat
   uo2cb demo
   # A network partition makes a node self-fence
-  uo2cb demo --cut")]
+  uo2cb demo --partition")]
 pub(crate) struct Demo {
     /// Demonstrate the disk heartbeat: three nodes share a disk, and one crashes
     #[arg(long)]
     disk: bool,
     /// Demonstrate quorum: two nodes are partitioned, and one self-fences
-    #[arg(long, conflicts_with = "disk")]
-    cut: bool,
+    #[arg(long, alias = "cut", conflicts_with = "disk")]
+    partition: bool,
     /// Demonstrate OCFS2: two VMs write to one volume, and one is fenced (about 2 minutes; requires QEMU and
     /// ocfs2-tools)
-    #[arg(long, conflicts_with_all = ["disk", "cut"])]
-    mount: bool,
-    /// With --mount, boot the kernel package that is extracted in DIR
+    #[arg(long, alias = "mount", conflicts_with_all = ["disk", "partition"])]
+    volume: bool,
+    /// With --volume, boot the kernel package that is extracted in DIR
     ///
-    /// The default is $UO2CB_KERNEL_FROM, or else the newest kernel that is installed or was downloaded by
+    /// The default is $UO2CB_KERNEL_IMAGE, or else the newest kernel that is installed or was downloaded by
     /// `uo2cb vm kernel`.
-    #[arg(long, value_name = "DIR", requires = "mount", value_hint = ValueHint::DirPath)]
-    kernel_from: Option<PathBuf>,
+    #[arg(long, alias = "kernel-from", value_name = "DIR", requires = "volume", value_hint = ValueHint::DirPath)]
+    kernel_image: Option<PathBuf>,
 }
 
 impl Demo {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        let name = match () {
-            () if self.disk => "demo-disk.sh",
-            () if self.cut => "demo-cut.sh",
-            () if self.mount => "demo-mount.sh",
-            () => "demo.sh",
+        let name = if self.disk {
+            "demo-disk.sh"
+        } else if self.partition {
+            "demo-cut.sh"
+        } else if self.volume {
+            "demo-mount.sh"
+        } else {
+            "demo.sh"
         };
         if !print_text(&format!(
             "Running the script from `uo2cb examples {name}` in a temporary directory.\n"
@@ -70,10 +73,10 @@ impl Demo {
         }
         // Skip the shebang line.
         let mut commands = examples::text(name).split_once('\n').unwrap_or_default().1.to_owned();
-        if let Some(kernel) = self.kernel_from {
+        if let Some(kernel) = self.kernel_image {
             let kernel = std::path::absolute(kernel)
-                .map_err(|error| CommandError::new(format!("--kernel-from: {error}")))?;
-            commands.insert_str(0, &format!("export UO2CB_KERNEL_FROM={}\n", shell_quote([kernel])));
+                .map_err(|error| CommandError::new(format!("--kernel-image: {error}")))?;
+            commands.insert_str(0, &format!("export UO2CB_KERNEL_IMAGE={}\n", shell_quote([kernel])));
         }
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);

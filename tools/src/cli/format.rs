@@ -19,7 +19,7 @@ use crate::cli::common_args;
 Examples:
   uo2cb format /tmp/shared
   # Start region R on the file
-  uo2cb start R /tmp/shared
+  uo2cb region start R /tmp/shared
   # Or write the printed values to the region yourself, and then set dev
   /bin/echo 7 7<> /tmp/shared > cluster/c/heartbeat/R/dev")]
 pub(crate) struct Format {

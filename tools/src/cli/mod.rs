@@ -15,6 +15,7 @@ mod metrics;
 mod mount;
 mod node_clock;
 mod node_subscription;
+mod region;
 mod run;
 mod start_region;
 mod status;
@@ -54,7 +55,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Getting started", &["demo", "examples", "completions"]),
     ("Test clusters", &["lab", "timeline", "vm"]),
     ("Single node", &["mount", "umount", "run", "status", "top", "watch", "hold", "wait"]),
-    ("Disk heartbeat", &["format", "start", "dump"]),
+    ("Disk heartbeat", &["format", "region", "dump"]),
     ("Integration", &["bridge", "metrics"]),
 ];
 
@@ -113,6 +114,9 @@ enum Command {
     Demo(demo::Demo),
     Timeline(timeline::Timeline),
     Format(format::Format),
+    Region(region::Region),
+    // The name of `region start` up to uo2cb 0.4.0.
+    #[command(hide = true)]
     Start(start_region::Start),
     Dump(dump::Dump),
     Examples(examples::Examples),
@@ -139,6 +143,7 @@ impl Command {
             Self::Demo(command) => command.run(),
             Self::Timeline(command) => command.run(),
             Self::Format(command) => command.run(),
+            Self::Region(command) => command.run(),
             Self::Start(command) => command.run(),
             Self::Dump(command) => command.run(),
             Self::Examples(command) => command.run(),
@@ -215,7 +220,7 @@ mod tests {
             ("mount --fence=exec p DIR", "mount --fence=exec=p DIR"),
             ("mount --fence exec=p DIR", "mount --fence exec=p DIR"),
             ("mount --fence exit DIR", "mount --fence exit DIR"),
-            ("mount --fence machine exec", "mount --fence machine exec"),
+            ("mount --fence reboot exec", "mount --fence reboot exec"),
             ("mount DIR --fence exec", "mount DIR --fence exec"),
             ("mount -- --fence exec p", "mount -- --fence exec p"),
             ("mount --fence exec -- DIR", "mount --fence exec -- DIR"),

@@ -42,9 +42,9 @@ Examples:
   # Configure the cluster from a cluster.conf
   uo2cb mount /tmp/o2cb --cluster-conf /etc/ocfs2/cluster.conf
   # Start a region on a file without waiting for its heartbeats
-  uo2cb mount /tmp/o2cb --fast --nodes n1=127.0.0.1 --local n1 --region R=disk
+  uo2cb mount /tmp/o2cb --fast-clock --nodes n1=127.0.0.1 --local n1 --region R=disk
   # Make disk writes hang after 30 seconds
-  uo2cb mount /tmp/o2cb --fault hang=write@30s..
+  uo2cb mount /tmp/o2cb --disk-fault hang=write@30s..
   # Run a program when the node self-fences
   uo2cb mount /tmp/o2cb --fence exec /usr/local/sbin/fenced
   # Stay in the foreground and log as JSON
@@ -71,12 +71,12 @@ pub(crate) struct Mount {
     allow_other: bool,
     #[command(flatten)]
     node_options: NodeOptions,
-    /// Allow control socket clients to change the injected disk faults at run time, as `uo2cb lab disk` does
+    /// Allow control socket clients to change the injected disk faults at run time, as `uo2cb lab disk-fault` does
     #[arg(long)]
     changeable_faults: bool,
     /// Consumer timeout: disconnect a consumer (`watch`, `hold`) that takes longer than this to acknowledge
     /// an event. Until then, the ln or rm that caused the event blocks, and later events wait [default: 2s]
-    #[arg(long = "patience", value_name = "TIME", env = "UO2CB_PATIENCE", value_parser = parse_consumer_timeout)]
+    #[arg(long, alias = "patience", value_name = "TIME", env = "UO2CB_CONSUMER_TIMEOUT", value_parser = parse_consumer_timeout)]
     consumer_timeout: Option<Duration>,
     /// Mirror the tree's membership into the running kernel, so that ocfs2 volumes can be mounted. Requires
     /// root, the ocfs2 modules and --fence
@@ -127,14 +127,14 @@ pub(super) struct NodeOptions {
     #[arg(long)]
     mainline: bool,
     /// Emulate the behavior of this kernel version, for example 7.3
-    #[arg(long, value_name = "KERNEL", default_value_t)]
-    like: Release,
+    #[arg(long, alias = "like", value_name = "VERSION", default_value_t)]
+    kernel_version: Release,
     /// Accept only block devices as heartbeat devices, as the kernel does; reject regular files
-    #[arg(long)]
-    strict: bool,
+    #[arg(long, alias = "strict")]
+    block_devices_only: bool,
     /// Inject faults into all heartbeat devices
-    #[arg(long, value_name = "SPEC", long_help = fault_help())]
-    fault: Option<Faults>,
+    #[arg(long, alias = "fault", value_name = "SPEC", long_help = fault_help())]
+    disk_fault: Option<Faults>,
     /// Log every operation on the trees, with its caller and result
     #[arg(long)]
     pub(super) trace: bool,
@@ -142,8 +142,8 @@ pub(super) struct NodeOptions {
     ///
     /// Time is skipped only while a command or a call on the tree waits for the node, such as the write to `dev`.
     /// FILE is created if it does not exist. See `uo2cb help fast-clock`.
-    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, value_hint = ValueHint::FilePath)]
-    pub(super) fast: Option<Option<PathBuf>>,
+    #[arg(long, alias = "fast", value_name = "FILE", num_args = 0..=1, require_equals = true, value_hint = ValueHint::FilePath)]
+    pub(super) fast_clock: Option<Option<PathBuf>>,
 }
 
 impl NodeOptions {
@@ -161,10 +161,10 @@ impl NodeOptions {
     pub(super) fn to_args(&self) -> Vec<OsString> {
         let mut options = vec!["--attached".into(), "--heartbeat-mode".into(), self.heartbeat_mode.into()];
         options.extend(self.mainline.then(|| "--mainline".into()));
-        options.push(format!("--like={}", self.like).into());
-        options.extend(self.strict.then(|| "--strict".into()));
+        options.push(format!("--kernel-version={}", self.kernel_version).into());
+        options.extend(self.block_devices_only.then(|| "--block-devices-only".into()));
         options.extend(self.trace.then(|| "--trace".into()));
-        options.extend(self.fault.iter().map(|fault| format!("--fault={fault}").into()));
+        options.extend(self.disk_fault.iter().map(|fault| format!("--disk-fault={fault}").into()));
         options
     }
 }
@@ -182,7 +182,7 @@ The daemon always exits with status 86. In addition:
   watchdog DEVICE   Let a watchdog reboot the host, even if the daemon
                     is killed, stopped or hung. The watchdog is armed
                     while a disk heartbeat region is steady.
-  machine           Reboot the host or panic its kernel, according to
+  reboot            Reboot the host or panic its kernel, according to
                     fence_method. Requires root, and applies only
                     while the local node is up in a region.";
 
@@ -257,13 +257,14 @@ impl Mount {
     /// Validates the options. Returns the initial cluster that they describe, if any.
     fn validate(&self) -> Result<Option<ClusterSetup>, CommandError> {
         self.node_options.check()?;
-        if self.node_options.fast.is_some() {
+        self.consumer_timeout()?;
+        if self.node_options.fast_clock.is_some() {
             let why = self.fence.clone().unwrap_or_default().fast_clock_conflict(self.kernel);
             why.map_or(Ok(()), |why| Err(CommandError::usage(why)))?;
         }
         if self.kernel && self.fence.is_none() {
             return Err(CommandError::usage(
-                "--kernel requires --fence machine or --fence watchdog DEVICE, because a node that is \
+                "--kernel requires --fence reboot or --fence watchdog DEVICE, because a node that is \
                  evicted with a volume mounted must reboot before other nodes recover it; use --fence \
                  exit if you ensure that yourself",
             ));
@@ -272,6 +273,18 @@ impl Mount {
             check_log(self.log.as_deref(), 0..=RawFd::MAX)?;
         }
         self.setup.resolve(self.report.is_some())
+    }
+
+    /// The value of the option, or else of its environment variable under the current or the released name.
+    fn consumer_timeout(&self) -> Result<Option<Duration>, CommandError> {
+        if self.consumer_timeout.is_some() {
+            return Ok(self.consumer_timeout);
+        }
+        let Some(text) = std::env::var_os("UO2CB_PATIENCE") else { return Ok(None) };
+        match parse_consumer_timeout(&text.to_string_lossy()) {
+            Ok(timeout) => Ok(Some(timeout)),
+            Err(why) => Err(CommandError::usage(format!("invalid value of UO2CB_PATIENCE: {why}"))),
+        }
     }
 
     fn start(&self, setup: Option<&ClusterSetup>) -> Result<daemonize::Ready<Node>, CommandError> {
@@ -328,10 +341,10 @@ impl Mount {
         Ok(daemonize::Ready { node, text, log })
     }
 
-    /// Opens the clock for `--fast`. If the option names no file, the node gets its own clock file next to
+    /// Opens the clock for `--fast-clock`. If the option names no file, the node gets its own clock file next to
     /// its control socket.
     fn open_clock(&self, socket: &Path) -> Result<Option<FastClock>, CommandError> {
-        let Some(shared) = &self.node_options.fast else { return Ok(None) };
+        let Some(shared) = &self.node_options.fast_clock else { return Ok(None) };
         let file = shared.clone().unwrap_or_else(|| socket.with_extension("clock"));
         if shared.is_none() {
             // Remove a stale clock file, which a fenced node with the same PID may have left behind.
@@ -343,7 +356,7 @@ impl Mount {
     }
 
     fn remove_own_clock(&self, clock: Option<&FastClock>) {
-        if let (Some(None), Some(file)) = (&self.node_options.fast, clock.and_then(FastClock::path)) {
+        if let (Some(None), Some(file)) = (&self.node_options.fast_clock, clock.and_then(FastClock::path)) {
             let _ = std::fs::remove_file(file);
         }
     }
@@ -405,15 +418,15 @@ impl Mount {
             .control(socket)
             .mount(&self.dir)
             .allow_other(self.allow_other)
-            .strict(self.node_options.strict)
+            .strict(self.node_options.block_devices_only)
             .trace(self.node_options.trace)
-            .like(self.node_options.like)
+            .like(self.node_options.kernel_version)
             .fence(self.fence.clone().unwrap_or_default())
             .changeable_faults(self.changeable_faults)
             .others(self.others.clone())
             .private(self.private_network, self.attached)
             .kernel(self.kernel);
-        if let Some(timeout) = self.consumer_timeout {
+        if let Ok(Some(timeout)) = self.consumer_timeout() {
             builder = builder.client_timeout(timeout);
         }
         // Make startup fail if a mount point has been replaced since the launching process checked it. That
@@ -422,7 +435,7 @@ impl Mount {
         if let Some(identities) = self.report.as_ref().filter(|identities| !identities.is_empty()) {
             builder = builder.seen(identities.split(',').map(str::to_owned).collect());
         }
-        if let Some(faults) = &self.node_options.fault {
+        if let Some(faults) = &self.node_options.disk_fault {
             builder = builder.faults(faults.clone());
         }
         let mode = self.node_options.heartbeat_mode;

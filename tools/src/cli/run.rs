@@ -41,7 +41,7 @@ Examples:
   # Set up a cluster and a heartbeat region before running a test
   uo2cb run --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
   # Run the same test without waiting for heartbeats
-  uo2cb run --fast --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
+  uo2cb run --fast-clock --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
   # Join the network of the `uo2cb run` process with pid 1234
   uo2cb run --net 1234 -- ./node2
   # Run a command in a VM
@@ -53,9 +53,9 @@ pub(crate) struct Run {
     /// Host name in the sandbox [default: the name of the local node, if a cluster is configured]
     #[arg(long, value_name = "NAME", value_parser = hostname)]
     hostname: Option<String>,
-    /// Network of the sandbox: `own` (isolated; the node can use any address), `host`, or the pid of another
+    /// Network of the sandbox: `private` (isolated; the node can use any address), `host`, or the pid of another
     /// `uo2cb run` to join its network
-    #[arg(long, value_name = "NET", default_value = "own")]
+    #[arg(long, value_name = "NET", default_value = "private")]
     net: Net,
     /// Expose a file as the disk /dev/NAME
     ///
@@ -100,9 +100,9 @@ const SANDBOX_OPTIONS: [&str; 14] = [
     "share",
     "heartbeat_mode",
     "mainline",
-    "like",
-    "strict",
-    "fault",
+    "kernel_version",
+    "block_devices_only",
+    "disk_fault",
     "trace",
     "log",
     "log_format",
@@ -112,9 +112,9 @@ const SANDBOX_OPTIONS: [&str; 14] = [
 
 impl Run {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        if self.vm && self.node_options.fast.is_some() {
+        if self.vm && self.node_options.fast_clock.is_some() {
             return Err(CommandError::usage(
-                "--fast cannot be used with --vm, because a real kernel keeps real time",
+                "--fast-clock cannot be used with --vm, because a real kernel keeps real time",
             ));
         }
         let result = if self.vm {
@@ -173,28 +173,28 @@ impl Run {
         .run(&self.command)
     }
 
-    /// Opens the clock for `--fast`, and appends the daemon's clock arguments to `options`. If the clock has
+    /// Opens the clock for `--fast-clock`, and appends the daemon's clock arguments to `options`. If the clock has
     /// a file, adds that file to `shared`. The returned clock has the same ID as the daemon's clock.
     fn open_clock(
         &self,
         options: &mut Vec<OsString>,
         shared: &mut Vec<PathBuf>,
     ) -> Result<Option<FastClock>, CommandError> {
-        let Some(file) = &self.node_options.fast else { return Ok(None) };
+        let Some(file) = &self.node_options.fast_clock else { return Ok(None) };
         options.extend((self.net != Net::Host).then(|| "--private-network".into()));
         let Some(file) = file else {
             if matches!(self.net, Net::OfProcess(_)) {
-                let why = "nodes in one network must share their clock; use --fast=FILE with the same FILE for each";
+                let why = "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each";
                 return Err(CommandError::usage(why));
             }
             let clock = FastClock::new()
                 .map_err(|error| CommandError::new(format!("cannot create a clock: {error}")))?;
-            options.extend(["--fast".into(), format!("--clock-id={}", clock.id()).into()]);
+            options.extend(["--fast-clock".into(), format!("--clock-id={}", clock.id()).into()]);
             return Ok(Some(clock));
         };
         let opened = FastClock::open(file).and_then(|clock| Ok((clock, std::fs::canonicalize(file)?)));
         let (clock, file) = opened.map_err(|error| CommandError::at(file, error))?;
-        options.push([OsStr::new("--fast="), file.as_os_str()].into_iter().collect());
+        options.push([OsStr::new("--fast-clock="), file.as_os_str()].into_iter().collect());
         shared.push(file);
         Ok(Some(clock))
     }

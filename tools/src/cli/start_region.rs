@@ -1,10 +1,8 @@
-//! `uo2cb start`: starts a disk heartbeat region and waits until it is steady.
+//! `uo2cb region start`: starts a disk heartbeat region and waits until it is steady.
 
-use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,14 +12,14 @@ use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb::Refusal;
 use uo2cb::control::{Client, choose, escape_path, open_clock};
-use uo2cb::core::unescape_bytes;
-use uo2cb::protocol::{self, Region, Started, Status, Time, View, make};
+use uo2cb::protocol::{self, Region, Started, Status, Time, make};
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escaped_names;
 
+use super::region::heartbeat_dir;
 use super::status_text;
 use crate::cli::common_args::{self, NodeSelector, SlotArgs};
 use crate::cli::node_clock::NodeClock;
@@ -43,7 +41,7 @@ const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(10);
 Examples:
   # Create a heartbeat file and start region R on it
   uo2cb format /tmp/shared
-  uo2cb start R /tmp/shared")]
+  uo2cb region start R /tmp/shared")]
 pub(crate) struct Start {
     /// Name of the region (its directory under cluster/NAME/heartbeat/)
     #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
@@ -142,16 +140,10 @@ impl Start {
             let mode = status.heartbeat_mode.as_deref().unwrap_or("-");
             return Err(CommandError::new(format!("heartbeat mode {mode} does not use a device")));
         }
-        let why = "no cluster is configured; create one in the tree or with `uo2cb mount --nodes`";
-        let cluster = status.cluster.as_ref().ok_or_else(|| CommandError::new(why))?;
         if let Some(disk) = self.region(status).and_then(|region| region.disk.as_ref()) {
             return Err(CommandError::new(format!("already started on {}", disk.device)));
         }
-        let config = status.mounts.get(&View::Config);
-        let config = mounts.iter().find(|mount| Some(&escape_path(mount)) == config);
-        let config = config.ok_or_else(|| CommandError::new("the node's configfs tree is not mounted"))?;
-        let cluster = OsString::from_vec(unescape_bytes(&cluster.name));
-        Ok(config.join("cluster").join(cluster).join("heartbeat").join(&self.region))
+        Ok(heartbeat_dir(status, mounts)?.join(&self.region))
     }
 
     fn region<'a>(&self, status: &'a Status) -> Option<&'a Region> {
@@ -231,14 +223,14 @@ fn spawn_dev_write(dev: PathBuf, device: File) -> Result<Receiver<io::Result<()>
 
 /// A control connection for asking the node why an operation failed. Errors that the node recorded before
 /// `since` are ignored.
-struct NodeConnection {
-    client: Client,
-    since: Time,
+pub(super) struct NodeConnection {
+    pub(super) client: Client,
+    pub(super) since: Time,
 }
 
 impl NodeConnection {
     /// Explains why an operation on `path` failed. Falls back to `error` if the node has recorded no reason.
-    fn explain(&mut self, path: &Path, error: io::Error) -> CommandError {
+    pub(super) fn explain(&mut self, path: &Path, error: io::Error) -> CommandError {
         let refusals = self.client.state().map(|status| status.refusals).unwrap_or_default();
         // Match the whole path, because other regions have files of the same names.
         let is_match = |one: &&protocol::Refusal| {
@@ -261,7 +253,7 @@ fn advice(rule: &str) -> Option<&'static str> {
     let hints = [
         (Refusal::NoLocalNode, "write 1 to this node's `local` attribute, or use `uo2cb mount --local`"),
         (Refusal::BeyondBlocks, "use a lower node number, or increase the region's `blocks`"),
-        (Refusal::NotABlockDevice, "regular files are rejected because the node was mounted with --strict"),
+        (Refusal::NotABlockDevice, "regular files are rejected because the node was mounted with --block-devices-only"),
         (Refusal::Unreadable, "check that the device is large enough for start_block and blocks"),
         (
             Refusal::Unstable,

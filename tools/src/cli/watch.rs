@@ -30,7 +30,7 @@ use crate::cli::common_args::{self, NodeSelector};
 /// --kernel`, they also report the kernel's mounts, live nodes and recoveries.
 ///
 /// If this command takes longer than the consumer timeout to print an event, the node disconnects it and lets
-/// the operation complete. The timeout is 2 seconds unless set with `mount --patience`. The command exits
+/// the operation complete. The timeout is 2 seconds unless set with `mount --consumer-timeout`. The command exits
 /// when its standard output is closed.
 #[derive(Args)]
 #[command(after_help = "\

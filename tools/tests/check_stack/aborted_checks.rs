@@ -27,7 +27,7 @@ exec sleep 1000"#;
 #[test]
 fn a_crash_loop_is_reported_long_before_the_deadline() {
     let Some(labs) = labs_with_shell_stack("echo cannot read x.conf; exit 7") else { return };
-    let args = "lab check --nodes 2 --within 60m --output=-out --json --junit=-x -- ./stack.sh";
+    let args = "lab check --nodes 2 --timeout 60m --output=-out --json --junit=-x -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 3);
     assert_eq!(errors.lines().count(), 1, "{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
@@ -46,7 +46,7 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
     let stack =
         format!("case $UO2CB_LAB$1 in */1-2/lab | *hang) echo hung; exec sleep 1000 ;; esac\n{STACK}");
     let Some(labs) = labs_with_shell_stack(&stack) else { return };
-    let options = "--nodes 2 --seed 1 --only none --runs 2 --jobs 1 --within 60m --junit check/tests.xml";
+    let options = "--nodes 2 --seed 1 --only-faults none --runs 2 --jobs 1 --timeout 60m --junit check/tests.xml";
     let start = |command: &str| {
         let mut check = labs.command(&format!("lab check {options} -- {command}"));
         check.stdout(File::create(labs.path("out")).unwrap()).stderr(Stdio::null());
@@ -121,7 +121,7 @@ starts=$(wc -l <"$UO2CB_DATA/starts")
 {STACK}"#
     );
     let Some(labs) = labs_with_shell_stack(&stack) else { return };
-    let args = "lab check --json --nodes 2 --seed 1 --faults kill --only 1 --notice 1s -- ./stack.sh";
+    let args = "lab check --json --nodes 2 --seed 1 --faults kill --only-faults 1 --detection-time 1s -- ./stack.sh";
     let checked: Checked = serde_json::from_str(&labs.expect_exit(args, 1).0).unwrap();
     assert_eq!(checked.broken[0].rule, "rest", "{checked:?}");
     let mut causes = checked.broken[0].why.iter().flatten();
@@ -140,7 +140,7 @@ cd /sys/kernel/config/cluster/c
 ln -s "$PWD/node/$UO2CB_NODE" "heartbeat/R/$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    let args = "lab check --nodes 2 --seed 1 --notice 1s --jobs 1 --within 60m -- ./stack.sh";
+    let args = "lab check --nodes 2 --seed 1 --detection-time 1s --jobs 1 --timeout 60m -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 1);
     assert_contains_all(&output, &["FAIL  premature join [unknown]: "]);
     assert_contains_all(
@@ -160,7 +160,7 @@ fn a_run_whose_logs_or_report_cannot_be_written_does_not_pass() {
         return;
     };
     fs::create_dir(labs.path("check")).unwrap();
-    let check = format!("{} lab check --nodes 2 --seed 1 --only none", labs.quoted_program());
+    let check = format!("{} lab check --nodes 2 --seed 1 --only-faults none", labs.quoted_program());
     for (script, message) in [
         (format!("{check} --junit /dev/full -- ./stack.sh"), "/dev/full: No space left"),
         (

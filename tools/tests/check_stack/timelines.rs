@@ -24,7 +24,7 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
 #[ignore = "host tier: needs python3"]
 fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
-    let output = labs.run("lab check --seed 2 --notice 3s --faults cut --at-most 1 -- ./stack.py");
+    let output = labs.run("lab check --seed 2 --detection-time 3s --faults partition --max-concurrent-faults 1 -- ./stack.py");
     let (printed, errors) = (text(&output.stdout), text(&output.stderr));
     assert!(errors.starts_with("uo2cb: FAIL: violations in 1 of 1 run "), "{printed}{errors}");
     assert!(printed.starts_with("FAIL  live node evicted [alive]: "), "{printed}");
@@ -44,7 +44,7 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     assert!(minimal.contains("timeline: check/2/timeline.html\n"), "{printed}");
     let page = assert_same_clock(minimal, &time(minimal, "violation at "), |path| labs.read(path));
     assert_contains_all(&page, &["seed 2, minimal reproducer", "<a href=\"timeline-full.html\">"]);
-    let numbers = minimal.split_once("--only ").unwrap().1.split(' ').next().unwrap();
+    let numbers = minimal.split_once("--only-faults ").unwrap().1.split(' ').next().unwrap();
     assert!(page.matches("fault injected: ").count() <= numbers.split(',').count(), "{printed}");
     assert!(labs.path("check/2/minimal/n1.out").exists() && labs.path("check/2/lab/n1.log").exists());
     assert_eq!(labs.path("check").read_dir().unwrap().count(), 1, "the trial runs are removed");

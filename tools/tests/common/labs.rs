@@ -78,7 +78,7 @@ impl Labs {
     }
 
     /// Pauses the supervisor, so that it cannot acknowledge an event on n1. Resumes it once n1 has given up
-    /// waiting. The lab must have been started with a short `UO2CB_PATIENCE`.
+    /// waiting. The lab must have been started with a short `UO2CB_CONSUMER_TIMEOUT`.
     pub fn cause_observation_gap(&self) {
         let supervisor = self.supervisor_pid();
         processes::kill(supervisor, libc::SIGSTOP);

@@ -283,7 +283,7 @@ impl TestEnv {
         command.env("UO2CB_RUNTIME_DIR", self.run_dir()).env_remove("UO2CB_MOUNT").env_remove("UO2CB_LAB");
         // Give clients more time to acknowledge an event. On a busy host, a client can be starved of CPU for
         // longer than the default timeout.
-        command.env("UO2CB_PATIENCE", "60s");
+        command.env("UO2CB_CONSUMER_TIMEOUT", "60s");
         command.env("LC_ALL", "C").current_dir(self.dir.path()).stdin(Stdio::null());
         command
     }

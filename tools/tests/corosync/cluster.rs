@@ -105,7 +105,7 @@ cat corosync.conf >/etc/corosync/corosync.conf"#,
 
     pub(crate) fn start_bridge(&mut self, node: usize) {
         let command = format!(
-            "{} bridge corosync --region R --fence {} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!",
+            "{} bridge corosync --region R --fence-policy {} </dev/null >>bridge$(hostname) 2>&1 & BRIDGE=$!",
             self.labs.quoted_program(),
             self.fence
         );

@@ -72,8 +72,8 @@ fn errors_are_reported_in_one_line() {
     cluster.wait_for_links(&[1], "n1 n2");
     cluster.on(3, "kill $BRIDGE; wait $BRIDGE");
     // A bridge exits if it cannot join its only region.
-    let other = cluster.on(3, "uo2cb bridge corosync --region R --fence wait=9s 2>&1; echo $?");
-    let why = "uses --fence confirm; all nodes must use the same value";
+    let other = cluster.on(3, "uo2cb bridge corosync --region R --fence-policy wait=9s 2>&1; echo $?");
+    let why = "uses --fence-policy confirm; all nodes must use the same value";
     assert!(other.contains("uo2cb: region R: n") && other.ends_with(&format!("{why}\n1")), "{other}");
     cluster.on(3, &format!("rmdir {c}/heartbeat/R {c}/node/n3; mkdir {c}/heartbeat/R"));
     cluster
@@ -152,7 +152,7 @@ fn check_paused_corosync(cluster: &mut Cluster) {
         )
     };
     cluster.on(3, &mount("n2"));
-    let bridge = format!("{} bridge corosync --region S --fence wait=20s", cluster.labs.quoted_program());
+    let bridge = format!("{} bridge corosync --region S --fence-policy wait=20s", cluster.labs.quoted_program());
     let bridge = bridge.as_str();
     cluster.fails(
         bridge,
@@ -171,7 +171,7 @@ fn check_paused_corosync(cluster: &mut Cluster) {
         cluster.on(node, "sed -i 's/token: 1000/token: 20000/; s/consensus: .*/consensus: 24000/' /etc/corosync/corosync.conf");
     }
     cluster.on(1, "corosync-cfgtool -R");
-    let warning = "the --fence wait time must be longer than 50s: Corosync needs up to 44s to form a new ring, so one \
+    let warning = "the --fence-policy wait time must be longer than 50s: Corosync needs up to 44s to form a new ring, so one \
                    node failure would make all nodes give up their regions";
     cluster.wait_for_log(3, &format!("S: {warning}"));
     assert!(cluster.on(3, "uo2cb bridge status").contains(&format!("warning: {warning}")));
@@ -190,7 +190,7 @@ fn check_access_denied(cluster: &mut Cluster) {
     let Some(env) = TestEnv::for_nobody("access control of Corosync") else { return };
     env.ok("mount config --heartbeat-mode user");
     let dir = env.dir.path().display();
-    let mut command = cluster.labs.command(&format!("lab run 3 --plain -- {} env", AS_NOBODY.join(" ")));
+    let mut command = cluster.labs.command(&format!("lab run 3 --no-sandbox -- {} env", AS_NOBODY.join(" ")));
     command.arg(format!("UO2CB_RUNTIME_DIR={dir}/run")).arg(format!("{dir}/uo2cb"));
     let why = stderr_of(command.args(["bridge", "corosync", "--mount"]).arg(&env.mount));
     let advice = "Corosync denies access to uid 65534; to allow it, run as root: printf 'uidgid";

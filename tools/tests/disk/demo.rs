@@ -1,4 +1,4 @@
-//! Checks the output and the timing of `uo2cb demo --disk` and `uo2cb demo --cut`.
+//! Checks the output and the timing of `uo2cb demo --disk` and `uo2cb demo --partition`.
 
 use super::*;
 

@@ -29,7 +29,7 @@ fn a_node_that_loses_half_of_its_regions_is_fenced() {
     // Each disk hangs at its 32nd request, so the regions fail in the order in which they start. A region
     // makes one initial read, and then two requests every 2 s. R0 therefore hangs 30 s after its start. Its
     // write timeout expires 4 s later.
-    let mut daemon = Daemon::new(DEAD_THRESHOLD, "--fault hang@32.. --debugfs debug");
+    let mut daemon = Daemon::new(DEAD_THRESHOLD, "--disk-fault hang@32.. --debugfs debug");
     // The mode can only change while there is no region.
     fs::remove_dir(daemon.at("cluster/c/heartbeat/R")).unwrap();
     fs::write(daemon.at("cluster/c/heartbeat/mode"), "global").unwrap();

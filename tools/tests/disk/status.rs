@@ -20,7 +20,7 @@ fn shows_a_hung_disk() {
         return;
     }
     let disk = disk();
-    let daemon = Daemon::new(31, "--fault hang=write@7..");
+    let daemon = Daemon::new(31, "--disk-fault hang=write@7..");
     assert_eq!(daemon.env.status().regions[0].phase, Some(RegionPhase::NoDevice));
     assert!(daemon.env.ok("status").contains("not started (dev is not set)"));
     thread::scope(|scope| {

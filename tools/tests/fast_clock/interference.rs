@@ -16,7 +16,7 @@ use crate::common::{KillOnDrop, TestEnv, User, assert_contains_all, for_each_use
 fn mount_two_nodes(env: &TestEnv) -> u16 {
     let port = reserve();
     for node in ["n1", "n2"] {
-        env.ok(&mount(node, port, "--fast=clock"));
+        env.ok(&mount(node, port, "--fast-clock=clock"));
     }
     port
 }
@@ -46,10 +46,10 @@ fn a_copy_of_a_clock_file_is_another_clock() {
     let port = mount_two_nodes(&env);
 
     fs::copy(env.path("clock"), env.path("copy")).unwrap();
-    env.fails(&mount("n3", port, "--fast=copy"), 1, OTHER_CLOCK);
+    env.fails(&mount("n3", port, "--fast-clock=copy"), 1, OTHER_CLOCK);
 
     fs::hard_link(env.path("clock"), env.path("link")).unwrap();
-    env.ok(&mount("n3", port, "--fast=link"));
+    env.ok(&mount("n3", port, "--fast-clock=link"));
     unmount(&env, &["n1", "n2", "n3"]);
 }
 
@@ -65,7 +65,7 @@ fn a_replaced_clock_file_is_not_used() {
     fs::remove_file(env.path("clock")).unwrap();
     assert_waits_in_real_time(&env, "clock: No such file");
 
-    env.ok("mount n3 --fast=clock");
+    env.ok("mount n3 --fast-clock=clock");
     assert_waits_in_real_time(&env, "clock: the clock file was replaced");
     unmount(&env, &["n1", "n2", "n3"]);
 }
@@ -93,7 +93,7 @@ fn nodes_continue_in_real_time_after_their_clock_file_is_damaged() {
         }
         assert_eq!(env.status_at("n1").clock.unwrap().skipped_ms, skipped);
         assert_waits_in_real_time(&env, DAMAGED);
-        env.fails(&mount("n3", port, "--fast=clock"), 1, DAMAGED);
+        env.fails(&mount("n3", port, "--fast-clock=clock"), 1, DAMAGED);
 
         // n1 notices this only at a heartbeat, so its timers must still work.
         env.ok("umount n2");

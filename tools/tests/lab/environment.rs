@@ -13,7 +13,7 @@ fn variables_are_the_same_in_all_run_modes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 3");
     let lab = std::fs::canonicalize(labs.path("lab")).unwrap();
-    for mode in ["", "--plain", "--join"] {
+    for mode in ["", "--no-sandbox", "--shared-namespaces"] {
         let run = |region: &str| {
             let mut command = labs.command(&format!("lab run 2 {mode} -- sh -c"));
             // Set the variables as if `lab run` were called from another node.
@@ -25,12 +25,12 @@ fn variables_are_the_same_in_all_run_modes() {
     }
 }
 
-/// With `--like 7.3`, readdir lists attributes before directories, as Linux 7.3 does.
+/// With `--kernel-version 7.3`, readdir lists attributes before directories, as Linux 7.3 does.
 #[test]
 fn like_option_applies_to_the_nodes() {
     let Some(labs) = Labs::of(User::Current) else { return };
     let last = || ok(labs.command("lab run 1 -- sh -c").arg("ls -U /sys/kernel/config/cluster | tail -n 1"));
-    labs.ok("lab up --mode user --nodes 1 --like 7.3");
+    labs.ok("lab up --mode user --nodes 1 --kernel-version 7.3");
     let cluster = last();
     assert!(!cluster.starts_with("heartbeat_"), "{cluster}");
     labs.ok("lab kill 1");
@@ -46,10 +46,10 @@ fn data_directory_survives_a_node_restart() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 2");
     let sh = |mode: &str, script: &str| ok(labs.command(&format!("lab run 2 {mode} -- sh -ec")).arg(script));
-    sh("--join", "echo kept >$UO2CB_DATA/file; touch /run/lost");
+    sh("--shared-namespaces", "echo kept >$UO2CB_DATA/file; touch /run/lost");
     labs.ok("lab kill 2");
     labs.ok("lab start 2");
-    for mode in ["--join", "--plain", ""] {
+    for mode in ["--shared-namespaces", "--no-sandbox", ""] {
         assert_eq!(sh(mode, "cat $UO2CB_DATA/file; test ! -e /run/lost"), "kept\n", "{mode}");
     }
     assert_ne!(sh("", "echo $UO2CB_DATA"), ok(labs.command("lab run 1 -- sh -c").arg("echo $UO2CB_DATA")));
@@ -66,7 +66,7 @@ fn example_stack_can_be_started_manually() {
     let Some(labs) = Labs::requiring(PYTHON, "the example stack") else { return };
     labs.ok("lab up --mode user --nodes 2");
     labs.write("stack.py", labs.ok("examples stack.py"));
-    let start = |node| labs.command(&format!("lab run {node} --join -- python3 stack.py")).spawn().unwrap();
+    let start = |node| labs.command(&format!("lab run {node} --shared-namespaces -- python3 stack.py")).spawn().unwrap();
     let mut stacks = [1, 2].map(start);
     let agreed = labs.run("lab wait agreed R --timeout 60s");
     labs.ok("lab down");

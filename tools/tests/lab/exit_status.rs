@@ -31,7 +31,7 @@ fn a_failed_request_is_reported() {
     let (_, warning) = labs.expect_exit(&format!("lab wait down n2 {uuid} --on 1"), 0);
     assert_contains_all(&warning, &[&format!("warning: n1: region {uuid} does not exist (regions: R)")]);
 
-    let script = "\"$0\" lab run 1,2 --plain -- sh -c '[ $UO2CB_NODE = n2 ] || echo x' >/dev/full";
+    let script = "\"$0\" lab run 1,2 --no-sandbox -- sh -c '[ $UO2CB_NODE = n2 ] || echo x' >/dev/full";
     fails(&mut labs.shell(script), 125, "No space");
 
     // `umount --all` must report the two things that it cannot stop here: the lab, and a socket that it

@@ -23,7 +23,7 @@ fn user_files_are_not_removed() {
     // `lab run all` passes the directory name to child processes. The name starts with a dash, to check that
     // they do not parse it as an option.
     labs.ok("lab --dir=-lab up --mode user --nodes 1 --log-format text");
-    labs.ok("lab --dir=-lab run all --plain -- true");
+    labs.ok("lab --dir=-lab run all --no-sandbox -- true");
     until("n1 has written to its log", || !labs.read("-lab/n1.log").is_empty());
     labs.fails("lab --dir=-lab down --timeline page", "started with --log-format text");
 
@@ -66,7 +66,7 @@ fn a_service_account_reaches_only_its_data() {
     // `$UO2CB_DATA`.
     labs.ok("lab up --mode user --nodes 1");
     let as_nobody = AS_NOBODY.join(" ");
-    for option in ["", "--join"] {
+    for option in ["", "--shared-namespaces"] {
         let script = format!(
             "chown 65534 $UO2CB_DATA; {as_nobody} sh -ec 'echo term >>$UO2CB_DATA/state
             for path in /run/uo2cb $UO2CB_LAB $UO2CB_DATA/../run; do if ls $path; then exit 1; fi; done'"

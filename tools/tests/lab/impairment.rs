@@ -57,7 +57,7 @@ fn frames_are_lost_and_reordered() {
     // The sender ends with a TCP transfer, which takes at least three one-way trips of 50 ms. A datagram
     // takes at most 150 ms. No datagram is therefore still in flight when the transfer finishes.
     labs.ok("lab delay 50ms --jitter 100ms 1 2");
-    labs.ok("lab lose 30% 1 2 --one-way");
+    labs.ok("lab loss 30% 1 2 --one-way");
     let status = labs.ok("lab status");
     assert_contains_all(&status, &["loss       n1 -> n2 30 %\n", "delay      n1 -> n2 by 50 to 150 ms, n2"]);
     ok(python(1, SENDER).arg(DATAGRAM_COUNT.to_string()));

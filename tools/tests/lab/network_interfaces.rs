@@ -59,7 +59,7 @@ fn interface_behaves_like_a_real_one(user: User) {
     // The MAC address can be changed as well.
     labs.ok("lab run 1 -- ip link set eth0 address 02:00:00:00:00:07");
     let python = |node: u8, script: &str| {
-        labs.ok(&format!("lab run {node} --plain -- ip link set eth0 mtu 9000"));
+        labs.ok(&format!("lab run {node} --no-sandbox -- ip link set eth0 mtu 9000"));
         let mut command = labs.command(&format!("lab run {node} -- {PYTHON} -c"));
         command.arg(script).stdout(Stdio::piped());
         command
@@ -79,13 +79,13 @@ for_each_user!(interface_behaves_like_a_real_one, ignore = "host tier: needs ipr
 #[ignore = "host tier: needs iproute2"]
 fn arp_entries_do_not_count_against_the_limit_of_the_host() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    labs.ok("lab up --fast --net namespaces");
+    labs.ok("lab up --fast-clock --net namespaces");
     labs.ok("lab kill 2");
     labs.ok("lab wait down n2");
     labs.ok("lab start 2");
     labs.ok("lab wait connected 2");
 
-    let entries = labs.ok("lab run 2 --plain -- ip -4 neighbor show dev eth0");
+    let entries = labs.ok("lab run 2 --no-sandbox -- ip -4 neighbor show dev eth0");
     assert_eq!(entries.lines().count(), entries.matches("extern_learn").count(), "{entries}");
     assert_contains_all(
         &entries,
@@ -95,7 +95,7 @@ fn arp_entries_do_not_count_against_the_limit_of_the_host() {
 }
 
 fn has_address(labs: &Labs, node: u8) -> bool {
-    labs.ok(&format!("lab run {node} --plain -- ip address show dev eth0")).contains("10.9.0.200")
+    labs.ok(&format!("lab run {node} --no-sandbox -- ip address show dev eth0")).contains("10.9.0.200")
 }
 
 /// Keepalived (VRRP over multicast) elects the node with the highest priority, and fails over when that node
@@ -114,12 +114,12 @@ fn keepalived_takes_over() {
         );
         let path = labs.path(format!("{node}.conf"));
         fs::write(&path, text).unwrap();
-        ok(labs.command(&format!("lab run {node} --join -- {KEEPALIVED} -f")).arg(path));
+        ok(labs.command(&format!("lab run {node} --shared-namespaces -- {KEEPALIVED} -f")).arg(path));
     };
     (1..=3).for_each(start);
     let only = |node: u8| [1, 2].map(|other| has_address(&labs, other)) == [node == 1, node == 2];
     until("n3 is elected", || has_address(&labs, 3) && only(3));
-    labs.ok("lab cut 3");
+    labs.ok("lab partition 3");
     until("n2 takes over from an isolated node", || only(2));
     labs.ok("lab heal 3");
     until("n3 is elected again", || has_address(&labs, 3) && only(3));

@@ -23,7 +23,7 @@ fn command_does_not_start_without_its_watcher() {
         let mut limited = labs.external(AS_NOBODY[0]);
         limited.args(&AS_NOBODY[1..]).args(["unshare", "--map-current-user", "prlimit"]);
         limited.arg(format!("--nproc={processes}")).arg(labs.program());
-        limited.args("lab run 1 --plain -- sh -c".split(' '));
+        limited.args("lab run 1 --no-sandbox -- sh -c".split(' '));
         limited.arg("echo here; exec sleep 600").stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = limited.spawn().unwrap();
         let mut line = String::new();
@@ -47,7 +47,7 @@ fn no_process_outlives_its_node_or_supervisor() {
     for (paused, kill_supervisor) in [(false, false), (true, false), (false, true), (true, true)] {
         labs.ok("lab up --mode user --nodes 2");
         assert_eq!((labs.processes("lab").len(), labs.mounts().len()), (3, 6));
-        let mut command = labs.command("lab run 1 --plain -- sh -c");
+        let mut command = labs.command("lab run 1 --no-sandbox -- sh -c");
         let script = "sleep 600 & echo $! >started.new; mv started.new started; wait";
         let mut running = command.arg(script).spawn().unwrap();
         until("the command has started a child", || labs.path("started").exists());
@@ -81,7 +81,7 @@ fn starting_command_fails_if_its_node_is_killed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 1");
     for _ in 0..10 {
-        let start = || labs.command("lab run 1 --plain -- sleep 600").stderr(Stdio::piped()).spawn().unwrap();
+        let start = || labs.command("lab run 1 --no-sandbox -- sleep 600").stderr(Stdio::piped()).spawn().unwrap();
         let mut starting: Vec<_> = (0..3).map(|_| start()).collect();
         let mut killing = labs.command("lab kill 1").spawn().unwrap();
         starting.extend((0..3).map(|_| start()));

@@ -1,4 +1,4 @@
-//! Tests `lab run --join` and name resolution, which a real cluster stack needs. Its daemon and its CLI are
+//! Tests `lab run --shared-namespaces` and name resolution, which a real cluster stack needs. Its daemon and its CLI are
 //! started by separate `lab run` commands, and it addresses nodes by name.
 
 use std::fs;
@@ -26,22 +26,22 @@ fn daemons_are_found_by_later_commands(user: User) {
         command
     };
     let mark = labs.path("mark").display().to_string();
-    // Concurrent `--join` commands must enter the same sandbox.
-    let concurrent = labs.command("lab run 1 --join -- sh -c").arg("echo >/run/also").spawn().unwrap();
-    ok(&mut run("1 --join", &["sh", "-c", DAEMON, &mark]));
+    // Concurrent `--shared-namespaces` commands must enter the same sandbox.
+    let concurrent = labs.command("lab run 1 --shared-namespaces -- sh -c").arg("echo >/run/also").spawn().unwrap();
+    ok(&mut run("1 --shared-namespaces", &["sh", "-c", DAEMON, &mark]));
     assert!({ concurrent }.wait().unwrap().success());
     // A stack's library reads these files first.
-    let mode = ok(&mut run("1 --join", &["cat", "/sys/o2cb/interface_revision", "/sys/o2cb/heartbeat_mode"]));
+    let mode = ok(&mut run("1 --shared-namespaces", &["cat", "/sys/o2cb/interface_revision", "/sys/o2cb/heartbeat_mode"]));
     assert_eq!(mode, "5\nuser\n");
     let alive = ["sh", "-c", "kill -0 $(cat /run/daemon.pid) && ls /run/also && hostname"];
-    assert_eq!(ok(&mut run("1 --join", &alive)), "/run/also\nn1\n");
+    assert_eq!(ok(&mut run("1 --shared-namespaces", &alive)), "/run/also\nn1\n");
     // The daemon's statfs(2) must still return the configfs magic, although the `lab run` that started the
     // daemon has exited.
-    assert_eq!(ok(&mut run("1 --join", &["sh", "-c", TOOL])), "62656570\n");
-    assert_eq!(run("1 --join", &["sh", "-c", "exit 7"]).status().unwrap().code(), Some(7));
+    assert_eq!(ok(&mut run("1 --shared-namespaces", &["sh", "-c", TOOL])), "62656570\n");
+    assert_eq!(run("1 --shared-namespaces", &["sh", "-c", "exit 7"]).status().unwrap().code(), Some(7));
     let here = fs::canonicalize(labs.path(".")).unwrap();
-    assert_eq!(ok(&mut run("1 --join", &["pwd"])).trim(), here.to_str().unwrap());
-    for elsewhere in ["1", "2 --join"] {
+    assert_eq!(ok(&mut run("1 --shared-namespaces", &["pwd"])).trim(), here.to_str().unwrap());
+    for elsewhere in ["1", "2 --shared-namespaces"] {
         let listing = run(elsewhere, &["ls", "/run/daemon.pid"]).output().unwrap();
         assert!(!listing.status.success(), "{elsewhere}");
     }
@@ -49,7 +49,7 @@ fn daemons_are_found_by_later_commands(user: User) {
     labs.ok("lab kill 1");
     until("the daemon has exited", || !processes::all().any(|pid| processes::cmdline(pid).contains(&mark)));
     labs.ok("lab start 1");
-    assert!(!run("1 --join", &["ls", "/run/daemon.pid"]).output().unwrap().status.success());
+    assert!(!run("1 --shared-namespaces", &["ls", "/run/daemon.pid"]).output().unwrap().status.success());
 }
 for_each_user!(daemons_are_found_by_later_commands);
 
@@ -63,11 +63,11 @@ fn node_names_resolve_to_their_addresses() {
     assert!(labs.ok("lab run 1 -- getent hosts localhost").contains("localhost"));
 }
 
-/// The first `--join` command starts a process that lives as long as the node.
+/// The first `--shared-namespaces` command starts a process that lives as long as the node.
 #[test]
 fn background_processes_release_the_descriptors_of_the_caller() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    for command in ["lab up --mode user --nodes 2", "lab run 1 --join -- true", "lab run all --join -- true"]
+    for command in ["lab up --mode user --nodes 2", "lab run 1 --shared-namespaces -- true", "lab run all --shared-namespaces -- true"]
     {
         ok(&mut labs.shell(&format!("flock lock \"$0\" {command}")));
         until(command, || labs.shell("flock -n lock true").status().unwrap().success());

@@ -26,7 +26,7 @@ fn start(labs: &Labs, options: &str, script: &str) -> Child {
 #[test]
 fn a_closed_pipe_ends_the_commands() {
     let Some(labs) = two_nodes() else { return };
-    for options in ["", "--join", "--plain"] {
+    for options in ["", "--shared-namespaces", "--no-sandbox"] {
         let mut run = start(&labs, options, "ready; exec yes");
         drop(run.stdout.take());
         assert_eq!(wait_for_exit(&mut run).code(), Some(128 + libc::SIGPIPE), "{options}");
@@ -37,7 +37,7 @@ fn a_closed_pipe_ends_the_commands() {
 fn the_commands_can_handle_a_signal() {
     let Some(labs) = two_nodes() else { return };
     let script = "trap 'sleep 0.1; echo cleaned up; exit 7' TERM INT HUP; ready; while :; do sleep 0.1; done";
-    for (options, signal) in [("", libc::SIGTERM), ("--join", libc::SIGINT), ("--plain", libc::SIGHUP)] {
+    for (options, signal) in [("", libc::SIGTERM), ("--shared-namespaces", libc::SIGINT), ("--no-sandbox", libc::SIGHUP)] {
         let mut run = start(&labs, options, script);
         kill(run.id() as i32, signal);
         assert_eq!(wait_for_exit(&mut run).code(), Some(7), "{options}");
@@ -49,7 +49,7 @@ fn the_commands_can_handle_a_signal() {
 #[test]
 fn a_signal_ends_the_run_although_a_background_process_holds_the_output() {
     let Some(labs) = two_nodes() else { return };
-    let mut run = start(&labs, "--join", "sleep 1000 & ready; wait");
+    let mut run = start(&labs, "--shared-namespaces", "sleep 1000 & ready; wait");
     kill(run.id() as i32, libc::SIGTERM);
     assert_eq!(wait_for_exit(&mut run).signal(), Some(libc::SIGTERM));
 }

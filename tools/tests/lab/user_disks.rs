@@ -83,7 +83,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         // The disk must be checked before any VM starts. Otherwise the error would be about the invalid
         // kernel path.
         let nodes = if options.contains("--nodes") { "" } else { "--nodes 2" };
-        labs.fails(&format!("lab up --vm --kernel-from /none {nodes} {options}"), why);
+        labs.fails(&format!("lab up --vm --kernel-image /none {nodes} {options}"), why);
         assert!(!at("lab").exists(), "{options}");
     }
     labs.fails("lab up --disk parts", partitions);
@@ -91,7 +91,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
     for options in
         ["--disk plain --mount", "--disk web --mount --mode user", "--disk global --mount", "--disk beats"]
     {
-        let up = format!("lab up --vm --kernel-from /none --nodes 2 {options}");
+        let up = format!("lab up --vm --kernel-image /none --nodes 2 {options}");
         labs.fails(&up, "no kernel found in /none");
     }
 }
@@ -118,7 +118,7 @@ fn a_mounted_disk_is_refused() {
 fn ocfs2_tools_are_found_outside_path() {
     let Some(labs) = Labs::of(User::Current) else { return };
     if create_volume(&labs, "plain", "") {
-        let mut up = labs.command("lab up --vm --mount --kernel-from /none --nodes 1");
+        let mut up = labs.command("lab up --vm --volume --kernel-image /none --nodes 1");
         fails(up.env("PATH", "/usr/local/bin:/usr/bin:/bin"), 1, "no kernel found in /none");
     }
 }
@@ -232,7 +232,7 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
     let mut replies = BufReader::new(running.stdout.as_mut().unwrap()).lines();
     assert!(replies.any(|reply| reply.unwrap().contains(r#""return""#)), "QEMU has exited");
     // The kernel path is invalid, so no VM can start even if the lock check fails.
-    let refused = text(&labs.run("lab up --vm --kernel-from /none --disk disk").stderr);
+    let refused = text(&labs.run("lab up --vm --kernel-image /none --disk disk").stderr);
     assert_contains_all(&refused, &["disk is in use by pid ", "(qemu-system-x86);"]);
     running.kill().and_then(|()| running.wait()).unwrap();
     labs.ok("lab up --nodes 1 --disk disk");

@@ -33,7 +33,7 @@ fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: Use
         ok(labs.command(&format!("lab run 1 {options} -- sh -ec")).arg(script))
     };
     let names = "cat /proc/$(cat R/pid)/comm /proc/$(cat R2/pid)/comm; cmp R/pid R/pid";
-    for options in ["", "--join"] {
+    for options in ["", "--shared-namespaces"] {
         assert_eq!(run(options, names), "o2hb-R\no2hb-R2\n", "{options}");
     }
 
@@ -43,7 +43,7 @@ fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: Use
     let (priority, wanted) = ("ionice -p $(cat R/pid)", "best-effort: prio 1\n");
     assert_eq!(run("", priority), wanted);
     assert_ne!(run("", "ionice -p $(cat R2/pid)"), wanted);
-    run("--join", &format!("timeout 60 sh -c 'until {priority} | grep -q \"prio 1\"; do sleep 0.1; done'"));
+    run("--shared-namespaces", &format!("timeout 60 sh -c 'until {priority} | grep -q \"prio 1\"; do sleep 0.1; done'"));
 
     let daemon = labs.status("lab").nodes[0].lab.pid.unwrap();
     let threads = fs::read_dir(format!("/proc/{daemon}/task")).unwrap().flatten();
@@ -57,7 +57,7 @@ fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: Use
     });
 
     run(
-        "--join",
+        "--shared-namespaces",
         "pid=$(cat R2/pid); rmdir R2; timeout 60 sh -c \"while [ -e /proc/$pid ]; do sleep 0.1; done\"",
     );
 }

@@ -117,7 +117,7 @@ fn lab_node_has_its_own_kernel_settings(user: User) {
     let run = |line: &str| text(&labs.run(line).stdout);
     assert_eq!(run("lab run 1 -- sysctl kernel.panic=30"), "kernel.panic = 30\n");
     assert_eq!(run("lab run 1 -- sysctl -n kernel.panic"), "30\n");
-    assert_eq!(run("lab run 1 --join -- sysctl -n -w kernel.panic=31"), "31\n");
+    assert_eq!(run("lab run 1 --shared-namespaces -- sysctl -n -w kernel.panic=31"), "31\n");
     let (same, other) =
         (run("lab run 1 -- sysctl -n kernel.panic"), run("lab run 2 -- sysctl -n kernel.panic"));
     labs.ok("lab kill 1");
@@ -145,7 +145,7 @@ fn node_has_its_own_machine_id_and_boot_id(user: User) {
         out.lines().map(str::to_owned).collect::<Vec<_>>()
     };
     let (first, again, second) = (identity("1"), identity("1"), identity("2"));
-    let joined = ok(labs.command("lab run 1 --join -- sh -c").arg(probe));
+    let joined = ok(labs.command("lab run 1 --shared-namespaces -- sh -c").arg(probe));
     labs.ok("lab kill 1");
     labs.ok("lab start 1");
     let next = identity("1");

@@ -46,7 +46,7 @@ fn kernel_is_downloaded_without_package_lists_and_found() {
     let command = |args: &str| {
         let mut command = env.command(args);
         command.env("XDG_CACHE_HOME", env.path("cache")).env("APT_CONFIG", env.path("apt.conf"));
-        command.env_remove("UO2CB_KERNEL_FROM");
+        command.env_remove("UO2CB_KERNEL_IMAGE");
         command
     };
     let old = env.path("cache/uo2cb/kernels/linux-image-9.8-amd64_9.8-1");

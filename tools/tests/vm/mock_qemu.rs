@@ -37,7 +37,7 @@ fn mock() -> Option<TestEnv> {
 /// `kvm` and `tcg` are the shell commands that the mock QEMU runs for each accelerator.
 fn run(env: &TestEnv, options: &str, kvm: &str, tcg: &str) -> (i32, String) {
     let line = format!(
-        r#"{WITH_KVM} && LD_LIBRARY_PATH=$PWD/lib PATH=$PWD:$PATH exec "$0" run --vm --kernel-from bzImage {options} -- true"#
+        r#"{WITH_KVM} && LD_LIBRARY_PATH=$PWD/lib PATH=$PWD:$PATH exec "$0" run --vm --kernel-image bzImage {options} -- true"#
     );
     let mut command = env.external("unshare");
     command.args(["--map-root-user", "--mount", "sh", "-c", &line]).arg(env.program());

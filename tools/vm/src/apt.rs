@@ -9,7 +9,7 @@ use uo2cb_sys::error::CommandError;
 
 const APT: &str = "apt-get";
 const NO_APT: &str = "apt-get not found; extract your distribution's kernel and module packages \
-                      (including 9p, overlay and ocfs2) into a directory, and pass it with --kernel-from DIR";
+                      (including 9p, overlay and ocfs2) into a directory, and pass it with --kernel-image DIR";
 
 /// A package name and version.
 pub struct Package {

@@ -202,7 +202,7 @@ impl Campaign<'_> {
     /// `index` is zero-based.
     fn plan_run(&self, first_seed: u64, index: u64) -> Run {
         let config = &self.check.config;
-        // With `--only`, every run repeats the same faults, to measure how often they cause a violation.
+        // With `--only-faults`, every run repeats the same faults, to measure how often they cause a violation.
         let repetition = if config.only.is_some() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
         let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;

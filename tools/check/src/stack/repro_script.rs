@@ -45,8 +45,8 @@ export UO2CB_LAB=by-hand UO2CB_REGION={REGION} UO2CB_NODES='{names}' PATH="$PATH
 # Runs the stack on a node. Restarts the stack when it exits, and reboots the node after it is fenced.
 node() {{
     while uo2cb lab status >/dev/null 2>&1; do
-        if uo2cb lab run $1 --join -- true 2>/dev/null; then
-            uo2cb lab run $1 --join -- {command}
+        if uo2cb lab run $1 --shared-namespaces -- true 2>/dev/null; then
+            uo2cb lab run $1 --shared-namespaces -- {command}
             sleep {restart_delay}
         else
             sleep {boot}; uo2cb lab start $1 2>/dev/null

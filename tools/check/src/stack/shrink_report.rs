@@ -71,9 +71,9 @@ impl Reproducer {
 }
 
 pub(super) fn rerun_line(seed: u64, only: Option<&str>, detection_time: Option<Duration>) -> String {
-    let only = only.map(|only| format!(" --only {only}")).unwrap_or_default();
+    let only = only.map(|only| format!(" --only-faults {only}")).unwrap_or_default();
     let detection_time =
-        detection_time.map(|time| format!(" --notice {}ms", time.as_millis())).unwrap_or_default();
+        detection_time.map(|time| format!(" --detection-time {}ms", time.as_millis())).unwrap_or_default();
     format!("{INDENT}re-run: same command with --seed {seed}{only}{detection_time}\n")
 }
 

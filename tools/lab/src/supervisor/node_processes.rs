@@ -22,7 +22,7 @@ pub(super) struct NodeProcesses {
 struct NodeProcess {
     pidfd: OwnedFd,
     pid: Pid,
-    /// Whether this process is the user's command itself (`lab run --plain`). If not, the process stays
+    /// Whether this process is the user's command itself (`lab run --no-sandbox`). If not, the process stays
     /// outside the sandbox and waits for the command. Such a waiting process is never paused.
     plain: bool,
 }
@@ -35,7 +35,7 @@ impl NodeProcess {
 
 impl NodeProcesses {
     /// Attaches the client's process to the node. The process stays attached across execve(2). `plain` is
-    /// true if the process becomes the user's command itself (`lab run --plain`).
+    /// true if the process becomes the user's command itself (`lab run --no-sandbox`).
     pub(super) fn attach(&mut self, client: &UnixStream, plain: bool) -> io::Result<()> {
         self.all.retain(NodeProcess::is_running);
         let pid = peer_pid(client).and_then(process_tree::to_pid).ok_or(io::ErrorKind::NotFound)?;

@@ -94,7 +94,7 @@ impl VmNode {
         let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
         task.words.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
         task.words.extend(options);
-        let args = ["--kernel", "--fence", "machine", "--allow-other", "--changeable-faults"];
+        let args = ["--kernel", "--fence", "reboot", "--allow-other", "--changeable-faults"];
         task.words.extend(args.map(Into::into));
         task.environment.retain(|(name, _)| name != "UO2CB_MOUNT" && name != "UO2CB_BELONGS_TO");
         task.environment.push(("UO2CB_RUNTIME_DIR".into(), lab_dir.runtime_dir().into()));

@@ -91,7 +91,7 @@ impl LoopDevices {
         }
     }
 
-    /// Keeps a device open until [`release`] is called for it. With `lab run --join`, that call can come from
+    /// Keeps a device open until [`release`] is called for it. With `lab run --shared-namespaces`, that call can come from
     /// another process, so it arrives through a socket.
     fn hold(&self, device: &OwnedFd, minor: u32) -> io::Result<()> {
         // Reopen the device instead of keeping the caller's open file, which may hold a lock or an exclusive

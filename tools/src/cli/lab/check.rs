@@ -40,7 +40,7 @@ const STACK_ONLY_OPTIONS: [&str; 8] =
 Examples:
   uo2cb lab check -- ./my-stack
   # Inject only partitions and crashes, one at a time
-  uo2cb lab check --runs 100 --faults cut,kill --at-most 1 -- ./my-stack
+  uo2cb lab check --runs 100 --faults partition,kill --max-concurrent-faults 1 -- ./my-stack
   # Repeat one run
   uo2cb lab check --seed 17 -- ./my-stack
   # Check the example Pacemaker configuration
@@ -54,20 +54,20 @@ pub(crate) struct Check {
     /// Number of runs, each with different faults [default: 20, or 1 with --seed]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Seed of the first run. The same seed and the same --notice produce the same faults
+    /// Seed of the first run. The same seed and the same --detection-time produce the same faults
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
     /// Fault types to inject; each run uses a subset. With --pacemaker, the scenarios to run [default: all]
     #[arg(long, value_name = "FAULTS", value_enum, value_delimiter = ',')]
     faults: Vec<FaultArg>,
     /// Inject only the faults with these numbers, such as 2,5 or `none`. With --runs, every run repeats them
-    #[arg(long, value_name = "NUMBERS", requires = "seed", value_parser = parse_fault_numbers)]
+    #[arg(long = "only-faults", alias = "only", value_name = "NUMBERS", requires = "seed", value_parser = parse_fault_numbers)]
     only: Option<FaultNumbers>,
     /// Failure detection time of the stack. Faults last up to about three times as long [default: measured]
-    #[arg(long, value_name = "TIME", value_parser = common_args::time)]
+    #[arg(long = "detection-time", alias = "notice", value_name = "TIME", value_parser = common_args::time)]
     notice: Option<Duration>,
     /// Do not minimize the first failed run. With --pacemaker, do not re-run a scenario to verify a suggested fix
-    #[arg(long)]
+    #[arg(long = "no-minimize", alias = "no-shrink")]
     no_shrink: bool,
     /// Run the nodes as VMs that write to a shared ocfs2 volume, and check for data loss. A run takes minutes
     #[arg(long)]
@@ -75,17 +75,17 @@ pub(crate) struct Check {
     #[command(flatten)]
     vm_options: VmOptions,
     /// Maximum number of simultaneous faults
-    #[arg(long, value_name = "K", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long = "max-concurrent-faults", alias = "at-most", value_name = "K", value_parser = clap::value_parser!(u64).range(1..))]
     at_most: Option<u64>,
     /// Time limit for the nodes to agree on membership. The limit is extended while the host is short of CPU
     /// [default: 30s at startup and 60s after faults, or 300s with --vm]
-    #[arg(long, value_name = "TIME", value_parser = common_args::time)]
+    #[arg(long = "timeout", alias = "within", value_name = "TIME", value_parser = common_args::time)]
     within: Option<Duration>,
     /// Rules to ignore. For example, ignore `survivors` if the stack is designed to stop when a node dies
-    #[arg(long, value_name = "RULES", value_delimiter = ',', value_parser = STACK_RULES)]
+    #[arg(long = "ignore-rule", alias = "without", value_name = "RULES", value_delimiter = ',', value_parser = STACK_RULES)]
     without: Vec<String>,
     /// Reboot time of a fenced node [default: 4s, or 8s with --pacemaker; longer if failure detection is slow]
-    #[arg(long, value_name = "TIME", value_parser = common_args::time)]
+    #[arg(long = "reboot-delay", alias = "boot", value_name = "TIME", value_parser = common_args::time)]
     boot: Option<Duration>,
     /// Maximum number of parallel labs. Fewer run on a busy host [default: 8 per CPU, 3 per CPU with --pacemaker, or 1 with --vm]
     #[arg(long, value_name = "LABS")]
@@ -118,7 +118,7 @@ pub(crate) struct Check {
     #[arg(long, value_name = "DIR", requires = "pacemaker", value_hint = ValueHint::DirPath)]
     root: Option<PathBuf>,
     /// Accepted only to explain why a check cannot skip time
-    #[arg(long, hide = true)]
+    #[arg(long = "fast-clock", alias = "fast", hide = true)]
     fast: bool,
     /// A stray argument before `--`, accepted only to suggest the correct command line
     #[arg(hide = true)]
@@ -141,12 +141,16 @@ enum FaultArg {
     /// Pause a node, then resume it. With --pacemaker: node hang
     Pause,
     /// Isolate a node from the network. With --pacemaker: network partition
+    #[value(name = "partition", alias = "cut")]
     Cut,
     /// Drop all packets that a node sends
+    #[value(name = "partition-out", alias = "cut-out")]
     CutOut,
     /// Drop all packets sent to a node
+    #[value(name = "partition-in", alias = "cut-in")]
     CutIn,
     /// Drop all packets between two nodes
+    #[value(name = "partition-pair", alias = "cut-pair")]
     CutPair,
     /// Delay all packets to and from a node
     Delay,
@@ -176,7 +180,7 @@ impl FaultArg {
     }
 }
 
-/// The value of `--only`, which is empty for `none`. The alias hides the `Vec` from clap, which would
+/// The value of `--only-faults`, which is empty for `none`. The alias hides the `Vec` from clap, which would
 /// otherwise expect the parser to return one element.
 type FaultNumbers = Vec<usize>;
 
@@ -190,7 +194,7 @@ impl Check {
     pub(super) fn run(self) -> Result<(), CommandError> {
         if self.fast {
             return Err(CommandError::usage(
-                "--fast cannot be used with a check, because a cluster stack keeps real time",
+                "--fast-clock cannot be used with a check, because a cluster stack keeps real time",
             ));
         }
         self.reject_stray_arguments()?;

@@ -1,4 +1,4 @@
-//! The `uo2cb lab disk` command: injects disk faults on a node.
+//! The `uo2cb lab disk-fault` command: injects disk faults on a node.
 
 use std::path::Path;
 
@@ -21,9 +21,9 @@ use super::node_args::parse_node;
 #[command(after_help = "\
 Examples:
   # Make all disk I/O on n2 hang, so that n2 self-fences
-  uo2cb lab disk 2 hang
+  uo2cb lab disk-fault 2 hang
   # Clear the faults
-  uo2cb lab disk 2 none")]
+  uo2cb lab disk-fault 2 none")]
 pub(crate) struct Disk {
     /// Node number or name, such as 3 or n3
     #[arg(value_name = "NODE", value_parser = parse_node)]

@@ -35,7 +35,7 @@ Examples:
   uo2cb lab up --nodes 3 --net namespaces
   # Crash n3, isolate n2, and show the result
   uo2cb lab kill 3
-  uo2cb lab cut 2
+  uo2cb lab partition 2
   uo2cb lab status
   # Stop the lab and remove its files
   uo2cb lab down")]
@@ -110,13 +110,14 @@ Examples:
     #[command(after_help = "\
 Examples:
   # Isolate n3
-  uo2cb lab cut 3
+  uo2cb lab partition 3
   # Drop all packets between n1 and n2
-  uo2cb lab cut 1 2
+  uo2cb lab partition 1 2
   # Drop only the packets from n1 to n2
-  uo2cb lab cut 1 2 --one-way")]
+  uo2cb lab partition 1 2 --one-way")]
     #[command(mut_arg("one_way", |one_way| one_way.help("Drop only the packets that NODE sends")))]
-    Cut(node_args::LinkSelector),
+    #[command(alias = "cut")]
+    Partition(node_args::LinkSelector),
     /// Inject packet loss between two nodes, or between one node and all others
     ///
     /// Packets are dropped at random until `lab heal`. Requires a lab that was started with --net namespaces
@@ -124,11 +125,12 @@ Examples:
     #[command(after_help = "\
 Examples:
   # Drop 20% of the packets to and from n3
-  uo2cb lab lose 20% 3
+  uo2cb lab loss 20% 3
   # Drop 0.5% of the packets from n1 to n2
-  uo2cb lab lose 0.5% 1 2 --one-way")]
+  uo2cb lab loss 0.5% 1 2 --one-way")]
     #[command(mut_arg("one_way", |arg| arg.help("Drop only the packets that NODE sends")))]
-    Lose {
+    #[command(alias = "lose")]
+    Loss {
         /// Percentage of packets to drop, such as 20% or 0.5%
         #[arg(value_name = "PERCENT", value_parser = node_args::parse_ppm)]
         ppm: u32,
@@ -171,7 +173,8 @@ Examples:
         _ => arg,
     }))]
     Heal(node_args::LinkSelector),
-    Disk(disk::Disk),
+    #[command(alias = "disk")]
+    DiskFault(disk::Disk),
     Check(Box<check::Check>),
     Down(down::Down),
     #[command(hide = true)]
@@ -198,13 +201,13 @@ impl Lab {
             Command::Start(nodes) => nodes.apply(dir, NodeAction::Start),
             Command::Pause(nodes) => nodes.apply(dir, NodeAction::Pause),
             Command::Resume(nodes) => nodes.apply(dir, NodeAction::Resume),
-            Command::Cut(between) => between.apply(dir, LabRequest::Cut),
-            Command::Lose { ppm, between } => between.apply(dir, |cables| LabRequest::Lose { ppm, cables }),
+            Command::Partition(between) => between.apply(dir, LabRequest::Cut),
+            Command::Loss { ppm, between } => between.apply(dir, |cables| LabRequest::Lose { ppm, cables }),
             Command::Delay { ms, jitter: jitter_ms, between } => {
                 between.apply(dir, |cables| LabRequest::Delay { ms, jitter_ms, cables })
             }
             Command::Heal(between) => between.apply(dir, LabRequest::Heal),
-            Command::Disk(disk) => disk.run(dir),
+            Command::DiskFault(disk) => disk.run(dir),
             Command::Check(check) => check.run(),
             Command::Down(down) => down.run(dir),
             Command::Hold(hold) => hold.run(),

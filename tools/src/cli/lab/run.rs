@@ -36,7 +36,7 @@ use crate::cli::vm::{self, SignalForwarder};
 /// node's trees are mounted under /sys, and /etc/ocfs2/cluster.conf describes the lab's cluster. The command
 /// uses the node's network and can reach the other nodes by name. The working directory stays the same.
 ///
-/// When the command exits, all processes that it started are killed. With --join, they keep running until the
+/// When the command exits, all processes that it started are killed. With --shared-namespaces, they keep running until the
 /// node goes down.
 #[derive(Args)]
 #[command(after_help = "\
@@ -50,8 +50,8 @@ Examples:
   uo2cb lab run 1 -- o2cb cluster-status
   uo2cb lab run 2 -- cat /sys/kernel/config/cluster/c/node/n2/num
   # Start a daemon, then run a client that needs its socket in /run
-  uo2cb lab run 1 --join -- my-daemon
-  uo2cb lab run 1 --join -- my-daemon-ctl
+  uo2cb lab run 1 --shared-namespaces -- my-daemon
+  uo2cb lab run 1 --shared-namespaces -- my-daemon-ctl
   # Run a test suite on all nodes in parallel
   uo2cb lab run all -- ./suite")]
 pub(crate) struct Run {
@@ -67,17 +67,17 @@ pub(crate) struct Run {
     ///
     /// This starts faster and works in restricted containers. However, processes that the command leaves
     /// running after it exits may survive when the node goes down.
-    #[arg(long)]
-    plain: bool,
-    /// Share the PID namespace and /run with the node's other --join commands
+    #[arg(long, alias = "plain")]
+    no_sandbox: bool,
+    /// Share the PID namespace and /run with the node's other --shared-namespaces commands
     ///
-    /// A daemon started this way runs until the node goes down, and later --join commands can reach it.
-    #[arg(long, conflicts_with_all = ["plain", "device"])]
-    join: bool,
+    /// A daemon started this way runs until the node goes down, and later --shared-namespaces commands can reach it.
+    #[arg(long, alias = "join", conflicts_with_all = ["no_sandbox", "device"])]
+    shared_namespaces: bool,
     /// Expose a file as the disk /dev/NAME
     ///
     /// Without root, /dev/NAME is a regular file instead of a block device, and some tools reject it.
-    #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::common_args::device(), conflicts_with = "plain", value_hint = ValueHint::FilePath)]
+    #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::common_args::device(), conflicts_with = "no_sandbox", value_hint = ValueHint::FilePath)]
     device: Vec<Device>,
     #[command(flatten)]
     shared: ShareOption,
@@ -115,9 +115,9 @@ impl Run {
             let line = format!("uo2cb lab run {nodes} -- {}", shell_quote(&self.misplaced));
             return Err(CommandError::usage(format!("put `--` before the command: {line}")));
         }
-        if self.plain && self.command.is_empty() {
-            let line = format!("uo2cb lab run {} --plain -- COMMAND", self.node);
-            return Err(CommandError::usage(format!("--plain requires a command: {line}")));
+        if self.no_sandbox && self.command.is_empty() {
+            let line = format!("uo2cb lab run {} --no-sandbox -- COMMAND", self.node);
+            return Err(CommandError::usage(format!("--no-sandbox requires a command: {line}")));
         }
         let lab_dir = LabDir::open(dir)?;
         let lab = query_status(&lab_dir)?;
@@ -127,7 +127,7 @@ impl Run {
                 "--share: lab nodes do not see the host's configfs; use `uo2cb run` instead",
             ));
         }
-        let request = LabRequest::Enter { node: self.node, plain: self.plain };
+        let request = LabRequest::Enter { node: self.node, plain: self.no_sandbox };
         let LabAnswer::Entry(entry) = send_request(&lab_dir, request)? else {
             return Err(CommandError::new(
                 "unexpected reply from the lab supervisor to a request to enter the node",
@@ -158,13 +158,13 @@ impl Run {
         })?;
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
-        let entered = if self.join {
+        let entered = if self.shared_namespaces {
             HostMounts::open_for_join(&shared).and_then(|mounts| {
                 node_namespaces::join(&lab_dir, num, daemon)?;
                 mounts.attach().map(|()| None)
             })
         } else {
-            node_namespaces::enter(&entry, self.plain)
+            node_namespaces::enter(&entry, self.no_sandbox)
         };
         let shm = entered
             .map_err(|error| CommandError::new(format!("cannot enter the namespaces of n{num}: {error}")))?;
@@ -173,8 +173,8 @@ impl Run {
         if cwd.and_then(std::env::set_current_dir).is_err() {
             let _ = cwd_fd.map(rustix::process::fchdir);
         }
-        if self.plain {
-            self.exec_plain(&lab_dir, environment)
+        if self.no_sandbox {
+            self.exec_without_sandbox(&lab_dir, environment)
         } else {
             self.run_in_sandbox(&lab_dir, &entry, environment, shared, shm)
         }
@@ -214,7 +214,7 @@ impl Run {
         environment.push(("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir().into()));
         environment.push(("UO2CB_MOUNT", lab_dir.mount_point(self.node).into()));
         let exit = signals.run(&agent, &self.command, |task| {
-            task.stay = if self.join { KillScope::Users } else { KillScope::Command };
+            task.stay = if self.shared_namespaces { KillScope::Users } else { KillScope::Command };
             // If a variable is set twice, the later value takes effect.
             task.environment.extend(environment.into_iter().map(|(name, value)| (name.into(), value)));
         });
@@ -254,7 +254,7 @@ impl Run {
         let command_for = |node: u8| {
             let mut run = client::command(dir)?;
             run.args(["run", &node.to_string()]);
-            run.args(self.plain.then_some("--plain")).args(self.join.then_some("--join"));
+            run.args(self.no_sandbox.then_some("--no-sandbox")).args(self.shared_namespaces.then_some("--shared-namespaces"));
             // Pass name and value as one argument, because a path may start with a hyphen.
             let option = |name: &str, value: OsString| OsString::from_iter([name.into(), value]);
             run.args(self.device.iter().map(|device| option("--device=", device.to_arg())));
@@ -278,11 +278,11 @@ impl Run {
         // Make the node's data available under /run. The command may switch to another user, who could not
         // enter the lab directory.
         let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
-        // A `--join` sandbox that an older uo2cb created has no data directory.
-        if !self.join || data.1.is_dir() {
+        // A `--shared-namespaces` sandbox that an older uo2cb created has no data directory.
+        if !self.shared_namespaces || data.1.is_dir() {
             environment.push(("UO2CB_DATA", data.1.clone().into()));
         }
-        let trees = if self.join {
+        let trees = if self.shared_namespaces {
             TreeSource::Joined
         } else {
             TreeSource::Mounted {
@@ -295,7 +295,7 @@ impl Run {
                 data,
             }
         };
-        let etc = (!self.join).then(|| etc_files::ensure_dir(lab_dir, num, node)).transpose();
+        let etc = (!self.shared_namespaces).then(|| etc_files::ensure_dir(lab_dir, num, node)).transpose();
         let etc =
             etc.map_err(|error| CommandError::new(format!("cannot set up /etc for n{num}: {error}")))?;
         Sandbox {
@@ -314,7 +314,7 @@ impl Run {
         .run(&self.command)
     }
 
-    fn exec_plain(&self, lab_dir: &LabDir, environment: Environment) -> Result<(), CommandError> {
+    fn exec_without_sandbox(&self, lab_dir: &LabDir, environment: Environment) -> Result<(), CommandError> {
         let (program, arguments) =
             self.command.split_first().ok_or_else(|| CommandError::usage("no command given"))?;
         let mut command = Command::new(program);

@@ -1,4 +1,4 @@
-//! The hidden `uo2cb lab hold` command, which runs the holder process of `lab run --join`. See
+//! The hidden `uo2cb lab hold` command, which runs the holder process of `lab run --shared-namespaces`. See
 //! [`uo2cb_lab::node_namespaces`].
 
 use std::env;
@@ -12,7 +12,7 @@ use uo2cb_sys::error::CommandError;
 
 const RUNTIME_DIR_VAR: &str = "UO2CB_RUNTIME_DIR";
 
-/// Keep the sandbox alive that a node's --join commands share
+/// Keep the sandbox alive that a node's --shared-namespaces commands share
 #[derive(Args)]
 pub(crate) struct Holder {
     /// Name of the socket in the runtime directory

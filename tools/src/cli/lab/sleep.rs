@@ -14,13 +14,13 @@ use crate::cli::wait::open_clock_for_waiting;
 
 /// Let time pass on the lab's clock
 ///
-/// In a lab that was started with --fast, idle time is skipped, and all timers still expire in order. In any
+/// In a lab that was started with --fast-clock, idle time is skipped, and all timers still expire in order. In any
 /// other lab, this command sleeps, so the same script works with both.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   # Isolate n2 for 9 s
-  uo2cb lab cut 2; uo2cb lab sleep 9s; uo2cb lab heal")]
+  uo2cb lab partition 2; uo2cb lab sleep 9s; uo2cb lab heal")]
 pub(crate) struct Sleep {
     /// How long to sleep, with a unit (ms, s, m, h)
     #[arg(value_parser = common_args::time)]

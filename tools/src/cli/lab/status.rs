@@ -83,7 +83,7 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
         jitter => format!("n{from} -> n{to} by {ms} to {} ms", ms.saturating_add(*jitter)),
     };
     let links: [(_, Vec<_>); 3] = [
-        ("cut", lab.cut.iter().map(cut).collect()),
+        ("partition", lab.cut.iter().map(cut).collect()),
         ("loss", lab.lost.iter().map(lost).collect()),
         ("delay", lab.late.iter().map(late).collect()),
     ];

@@ -24,7 +24,7 @@ const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 ///
 /// Creates a cluster named `c` with the nodes n1, n2, ... and the heartbeat region R. The command returns
 /// when all nodes are up. With the disk heartbeat, it also waits until the regions are steady, which takes at
-/// least 8 s without --fast. The lab runs until `uo2cb lab down`, unless you pass --die-with-parent or --owner.
+/// least 8 s without --fast-clock. The lab runs until `uo2cb lab down`, unless you pass --die-with-parent or --owner.
 ///
 /// A lab does not use o2cb's default timeouts. It uses shorter ones, so that failures are detected within
 /// seconds; see the table below. Use --set to change them.
@@ -47,10 +47,10 @@ Examples:
   # Five nodes for a cluster stack, on a network that can be partitioned
   uo2cb lab up --nodes 5 --mode user --net namespaces
   # Use o2cb's default timeouts, but do not wait for them
-  uo2cb lab up --fast \\
+  uo2cb lab up --fast-clock \\
     --set idle_timeout_ms=30000,keepalive_delay_ms=2000,dead_threshold=31
   # Two VMs that share an OCFS2 volume at /mnt
-  uo2cb lab up --vm --nodes 2 --mount")]
+  uo2cb lab up --vm --nodes 2 --volume")]
 pub(crate) struct Up {
     /// A stray positional argument, accepted only to suggest the intended option
     #[arg(hide = true)]
@@ -86,8 +86,8 @@ pub(crate) struct Up {
     /// Commands that wait, such as `lab up`, `lab wait` and `lab sleep`, then skip to the next timer whenever all
     /// nodes are idle. Between commands, the lab runs in real time. Timeouts keep their values and count on the
     /// lab's clock. See `uo2cb help fast-clock`.
-    #[arg(long)]
-    fast: bool,
+    #[arg(long, alias = "fast")]
+    fast_clock: bool,
     /// Run each node in a VM with an unmodified kernel, which can mount OCFS2 volumes
     ///
     /// Does not require root. The VMs use the host's root file system, and the current directory is shared
@@ -98,16 +98,16 @@ pub(crate) struct Up {
     ///
     /// With --disk, mounts the existing volume on that disk instead. With --mode user, the lab first creates
     /// a symlink for every node in the volume's region. It does not update these symlinks later.
-    #[arg(long, requires = "vm", conflicts_with = "disks")]
-    mount: bool,
+    #[arg(long, alias = "mount", requires = "vm", conflicts_with = "disks")]
+    volume: bool,
     #[command(flatten)]
     vm_options: VmOptions,
-    /// Size of the volume that --mount creates [default: 1G]
-    #[arg(long, value_name = "SIZE", requires = "mount", conflicts_with = "disk", value_parser = common_args::bytes)]
+    /// Size of the volume that --volume creates [default: 1G]
+    #[arg(long, value_name = "SIZE", requires = "volume", conflicts_with = "disk", value_parser = common_args::bytes)]
     size: Option<u64>,
     /// Extra options for mkfs.ocfs2, separated by spaces, such as '-b 4K -C 64K --fs-features=noinline-data'
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
-    #[arg(requires = "mount", conflicts_with = "disk")]
+    #[arg(requires = "volume", conflicts_with = "disk")]
     mkfs: Option<String>,
     /// Cluster settings as NAME=VALUE,... (see `uo2cb mount --help`)
     ///
@@ -124,8 +124,8 @@ pub(crate) struct Up {
     #[arg(long, hide = true)]
     no_link_check: bool,
     /// Emulate the behavior of this kernel version, such as 7.3
-    #[arg(long, value_name = "KERNEL", default_value_t)]
-    like: Release,
+    #[arg(long, alias = "like", value_name = "VERSION", default_value_t)]
+    kernel_version: Release,
     /// Log every operation on the nodes' trees, like `uo2cb mount --trace`
     #[arg(long)]
     trace: bool,
@@ -151,8 +151,8 @@ impl Up {
                 "unexpected argument '{arg}'; did you mean `uo2cb lab {suggestion}`?"
             )));
         }
-        if let Some(why) = self.fast_conflict().filter(|_| self.fast) {
-            return Err(CommandError::usage(format!("--fast cannot be used with {why}")));
+        if let Some(why) = self.fast_conflict().filter(|_| self.fast_clock) {
+            return Err(CommandError::usage(format!("--fast-clock cannot be used with {why}")));
         }
         if !self.disk.is_empty() && self.mode != "disk" && !self.vm {
             return Err(CommandError::usage("--disk requires --mode disk or --vm"));
@@ -180,10 +180,10 @@ impl Up {
         let notices = BootNotices::start(label.clone());
         daemonize::start_with_timeout(VM_BOOT_TIMEOUT, "keeper", owner, input, &label)?;
         drop(notices);
-        if self.mount { volume::mount_all(dir) } else { Ok(()) }
+        if self.volume { volume::mount_all(dir) } else { Ok(()) }
     }
 
-    /// Returns an option that cannot be combined with `--fast`, and the reason.
+    /// Returns an option that cannot be combined with `--fast-clock`, and the reason.
     fn fast_conflict(&self) -> Option<&'static str> {
         match () {
             () if self.vm => Some("--vm, because a real kernel keeps real time"),
@@ -213,14 +213,14 @@ impl Up {
             },
             regions: self.disks,
             user_disks: self.disk.clone(),
-            mount: self.mount,
+            mount: self.volume,
             volume_bytes: self.size,
             mkfs_options: self.mkfs.clone().unwrap_or_default(),
             settings: self.set.clone().unwrap_or_default(),
             log_format: if self.log_format == LogFormatArg::Json { LogFormat::Json } else { LogFormat::Text },
-            release: self.like,
+            release: self.kernel_version,
             trace: self.trace,
-            fast: self.fast,
+            fast: self.fast_clock,
             implicit_owner: self.owner.is_implicit(),
         }
     }

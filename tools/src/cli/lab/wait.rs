@@ -87,7 +87,7 @@ Examples:
     /// Fails immediately if the node is down for another reason.
     #[command(after_help = "\
 Examples:
-  uo2cb lab disk 2 hang
+  uo2cb lab disk-fault 2 hang
   uo2cb lab wait fenced n2")]
     Fenced {
         /// Node number or name, such as 3 or n3

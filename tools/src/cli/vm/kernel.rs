@@ -23,8 +23,8 @@ const METAPACKAGES: [&str; 2] = ["linux-image-amd64", "linux-image-generic"];
 const PACKAGE_PREFIXES: [&str; 4] = ["linux-image-", "linux-binary-", "linux-modules-", "linux-base-"];
 /// The directory in the cache that holds the kernels, each in a subdirectory named after its package.
 const KERNELS_DIR: &str = "kernels";
-/// The environment variable that provides the default for `--kernel-from`.
-const KERNEL_FROM_ENV: &str = "UO2CB_KERNEL_FROM";
+/// The environment variable that provides the default for `--kernel-image`, and its name up to uo2cb 0.4.0.
+const KERNEL_IMAGE_VARS: [&str; 2] = ["UO2CB_KERNEL_IMAGE", "UO2CB_KERNEL_FROM"];
 
 /// Download a kernel for VMs
 #[derive(Args)]
@@ -72,21 +72,21 @@ impl Vm {
 
 /// Selects the newest kernel that has `modules`. The search covers only the first of these places that
 /// applies:
-/// 1. The directory named by `from`, or else by `UO2CB_KERNEL_FROM`.
+/// 1. The directory named by `from`, or else by `UO2CB_KERNEL_IMAGE`.
 /// 2. The kernel build tree that contains the working directory.
 /// 3. The host's kernels and the user's cache.
 pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, CommandError> {
     let search = |dirs: &[PathBuf], hint: &str| {
         Kernel::for_machines(dirs, modules).map_err(|error| CommandError::new(format!("{error}; {hint}")))
     };
-    let named = env::var_os(KERNEL_FROM_ENV).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let named = KERNEL_IMAGE_VARS.into_iter().filter_map(env::var_os).find(|dir| !dir.is_empty()).map(PathBuf::from);
     if let Some(dir) = from.map(Path::to_owned).or(named) {
-        let hint = "download one with `uo2cb vm kernel`, then omit --kernel-from and unset UO2CB_KERNEL_FROM";
+        let hint = "download one with `uo2cb vm kernel`, then omit --kernel-image and unset UO2CB_KERNEL_IMAGE";
         return search(&[dir], hint);
     }
     // A developer who runs this inside a kernel build tree wants to boot that kernel.
     if let Some(dir) = env::current_dir().ok().as_deref().and_then(Kernel::built_around) {
-        return search(&[dir.into()], "to use an installed kernel, pass --kernel-from /");
+        return search(&[dir.into()], "to use an installed kernel, pass --kernel-image /");
     }
     let mut search_dirs = vec![PathBuf::from("/")];
     if let Ok(cache) = cache_dir() {

@@ -16,11 +16,11 @@ const DEFAULT_MEMORY_MIB: u32 = 512;
 pub(crate) struct VmOptions {
     /// Kernel to boot: a bzImage, a kernel build directory, or a directory with an extracted kernel package
     ///
-    /// The default is $UO2CB_KERNEL_FROM. If that is unset and the current directory is inside a kernel build
+    /// The default is $UO2CB_KERNEL_IMAGE. If that is unset and the current directory is inside a kernel build
     /// tree, that kernel is used. Otherwise, uo2cb uses the newest kernel that is installed or was downloaded
     /// by `uo2cb vm kernel`.
-    #[arg(long, value_name = "PATH", requires = "vm", value_hint = ValueHint::AnyPath)]
-    kernel_from: Option<PathBuf>,
+    #[arg(long, alias = "kernel-from", value_name = "PATH", requires = "vm", value_hint = ValueHint::AnyPath)]
+    kernel_image: Option<PathBuf>,
     /// Number of CPUs per VM [default: 1]
     #[arg(long, value_name = "N", requires = "vm", value_parser = clap::value_parser!(u8).range(1..))]
     cpus: Option<u8>,
@@ -45,7 +45,7 @@ pub(crate) struct VmOptions {
 impl VmOptions {
     /// Selects a kernel that has `modules`.
     pub(crate) fn resolve(&self, modules: &[&str]) -> Result<(VmConfig, Hardware), CommandError> {
-        let mut config = VmConfig::new(choose(self.kernel_from.as_deref(), modules)?);
+        let mut config = VmConfig::new(choose(self.kernel_image.as_deref(), modules)?);
         config.modules = modules.iter().map(|&name| name.to_owned()).collect();
         config.memory = self.memory.unwrap_or(DEFAULT_MEMORY_MIB);
         let mut hardware = Hardware::default();
@@ -58,7 +58,7 @@ impl VmOptions {
 
     pub(crate) fn to_args(&self) -> Vec<OsString> {
         let mut all: Vec<(&str, OsString)> = Vec::new();
-        all.extend(self.kernel_from.iter().map(|path| ("--kernel-from", path.into())));
+        all.extend(self.kernel_image.iter().map(|path| ("--kernel-image", path.into())));
         all.extend(self.cpus.map(|count| ("--cpus", count.to_string().into())));
         all.extend(self.memory.map(|size| ("--memory", format!("{size}M").into())));
         all.extend(self.append.iter().map(|text| ("--append", text.into())));

@@ -58,7 +58,7 @@ Examples:
 Examples:
   uo2cb wait quorum decided
   # In a lab
-  uo2cb lab wait quorum free")]
+  uo2cb lab wait quorum released")]
     Quorum {
         /// Quorum state to wait for
         state: QuorumState,
@@ -99,11 +99,16 @@ pub(crate) struct NodeInRegion {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum QuorumState {
     /// A peer has a quorum hold, because it is not known whether that peer is alive
-    Held,
+    Pending,
     /// No peer has a quorum hold
-    Free,
+    Released,
     /// A quorum decision has been made, now or earlier
     Decided,
+    // These released names are not clap aliases, because `--json` repeats the condition as it was written.
+    #[value(hide = true)]
+    Held,
+    #[value(hide = true)]
+    Free,
 }
 
 /// The edges and causes of events, with the names that `watch --json` uses.
@@ -274,7 +279,7 @@ fn evaluate_quorum(
         .map(|hold| format!("quorum hold on {}: {}", node_title(hold.name.as_deref(), hold.num), hold.why))
         .collect();
     let description = if held.is_empty() { "no peer has a quorum hold".to_owned() } else { held.join(", ") };
-    Ok((held.is_empty() == (wanted == QuorumState::Free), description))
+    Ok((held.is_empty() == matches!(wanted, QuorumState::Released | QuorumState::Free), description))
 }
 
 #[cfg(test)]
@@ -323,8 +328,8 @@ mod tests {
             ("steady R", Ok("region R exists")),
             ("steady S", Err("region S is not started (dev is not set)")),
             ("connected n2", Err("n2 is not connected")),
-            ("quorum held", Ok("quorum hold on n2 (2): lost")),
-            ("quorum free", Err("quorum hold on n2 (2): lost")),
+            ("quorum pending", Ok("quorum hold on n2 (2): lost")),
+            ("quorum released", Err("quorum hold on n2 (2): lost")),
             ("quorum decided", Err("no quorum decision has been made")),
             ("event up", Err("no matching event has occurred")),
             ("event up n2 R", Err("no matching event has occurred")),

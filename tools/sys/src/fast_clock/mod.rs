@@ -77,7 +77,7 @@ impl FastClock {
     }
 
     /// Opens a clock that is stored in a file. Other processes can share it, as with `uo2cb mount
-    /// --fast=FILE`. Creates the clock if the file does not exist or is empty.
+    /// --fast-clock=FILE`. Creates the clock if the file does not exist or is empty.
     ///
     /// If the file is truncated or overwritten while it is in use, the clock continues in real time. The first
     /// call installs a handler for SIGBUS for that purpose, which leaves other causes to the previous handler.

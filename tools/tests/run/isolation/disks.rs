@@ -14,7 +14,7 @@ export used spare
 perl -e 'socket S, 2, 2, 0; ioctl S, 0x8914, $up = pack "Z16 s x22", "lo", 1 or die $!'
 uo lab up --nodes 1 --mode user --die-with-parent >/dev/null
 run() { uo run -- sh -c "$*"; }
-join() { uo lab run 1 --join -- sh -c "$*"; }
+join() { uo lab run 1 --shared-namespaces -- sh -c "$*"; }
 detached() { for try in $(seq 600); do [ -n "$(losetup -j inner)" ] || { echo detached; break; }; sleep 0.1; done; }
 "#;
 

@@ -32,7 +32,7 @@ fn guest(script: &str) -> Option<(TestEnv, Command)> {
         print syscall($numbers{$name}, @arguments) < 0 ? "$!\n" : "done\n";"#;
     env.write("call", format!("#!/usr/bin/perl\n%numbers = ({numbers});{call}"));
 
-    let mut command = env.command("run --vm --append norandmaps --kernel-from");
+    let mut command = env.command("run --vm --append norandmaps --kernel-image");
     command.arg(kernel).args(["--", "sh", "-exc", &format!("{PROLOGUE}{script}"), "sh"]);
     Some((env, command))
 }

@@ -26,11 +26,11 @@ on() { options=$1; shift; uo lab run $options -- sh -c "$*"; }
 "#;
 
 const STEPS: &str = r#"
-on 1 ./ip 2000 2>err; on '1 --join' ./ip 2000 2>>err; ./ip; grep -c -e '--net namespaces' err => 65536 65536 65536 2
-on 1 'echo one >/dev/shm/x'; on '1 --join' 'cat /dev/shm/x; stat -f -c %T /dev/shm'; on 2 ls /dev/shm; ls /dev/shm => one tmpfs
+on 1 ./ip 2000 2>err; on '1 --shared-namespaces' ./ip 2000 2>>err; ./ip; grep -c -e '--net namespaces' err => 65536 65536 65536 2
+on 1 'echo one >/dev/shm/x'; on '1 --shared-namespaces' 'cat /dev/shm/x; stat -f -c %T /dev/shm'; on 2 ls /dev/shm; ls /dev/shm => one tmpfs
 on 1 'sed -i "\$a 127.0.0.9 witness" /etc/hosts; for file in hostname machine-id; do echo new >/etc/x; mv /etc/x /etc/$file; done'; echo $? => 0
-on '1 --join' 'getent hosts witness; cat /etc/hostname /etc/machine-id; echo 127.0.0.8 late >>/etc/hosts'; on 2 'grep -c witness /etc/hosts' => 127.0.0.9 witness new new 0
-cd /usr/games/app; on '1 --join --share ../named' 'touch $PWD/a ../named/b; touch ../c 2>/dev/null'; find /usr/games -type f | sort => /usr/games/app/a /usr/games/named/b
+on '1 --shared-namespaces' 'getent hosts witness; cat /etc/hostname /etc/machine-id; echo 127.0.0.8 late >>/etc/hosts'; on 2 'grep -c witness /etc/hosts' => 127.0.0.9 witness new new 0
+cd /usr/games/app; on '1 --shared-namespaces --share ../named' 'touch $PWD/a ../named/b; touch ../c 2>/dev/null'; find /usr/games -type f | sort => /usr/games/app/a /usr/games/named/b
 uo lab kill 1; uo lab start 1 >/dev/null; on 1 'ls /dev/shm; getent hosts late' => 127.0.0.8 late
 "#;
 

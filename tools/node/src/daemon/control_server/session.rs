@@ -360,7 +360,7 @@ fn usage(request: Option<&Value>) -> String {
         Some("hold") => "hold requires a region and accepts an optional priority".into(),
         Some("tie" | "untie") => "tie and untie require a link, such as cluster/c/heartbeat/R/n1".into(),
         Some("expect") => EphemeralLinks::expect_usage(),
-        Some("faults") => "faults requires a fault specification as for `mount --fault`, or none".into(),
+        Some("faults") => "faults requires a fault specification as for `mount --disk-fault`, or none".into(),
         _ => "unknown request".into(),
     }
 }

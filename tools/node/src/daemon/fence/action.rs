@@ -61,17 +61,17 @@ impl FenceAction {
 impl FromStr for FenceAction {
     type Err = String;
 
-    /// Parses `exit`, `machine`, `exec=PROGRAM` or `watchdog=DEVICE`. A space is accepted instead of `=`.
+    /// Parses `exit`, `reboot` (or `machine`), `exec=PROGRAM` or `watchdog=DEVICE`. A space is accepted instead of `=`.
     fn from_str(text: &str) -> Result<Self, String> {
         let (keyword, argument) = text.split_once(['=', ' ']).unwrap_or((text, ""));
         match keyword {
             "exit" if text == keyword => Ok(Self::Exit),
-            "machine" if text == keyword => Ok(Self::Machine),
+            "reboot" | "machine" if text == keyword => Ok(Self::Machine),
             "exec" if argument.is_empty() => Err("exec requires a program".into()),
             "exec" => Ok(Self::Exec(argument.into())),
             "watchdog" if argument.is_empty() => Err("watchdog requires a device".into()),
             "watchdog" => Ok(Self::Watchdog(argument.into())),
-            _ => Err("expected exit, exec PROGRAM, watchdog DEVICE or machine".into()),
+            _ => Err("expected exit, exec PROGRAM, watchdog DEVICE or reboot".into()),
         }
     }
 }
@@ -168,10 +168,10 @@ mod tests {
             ("exec=", "exec requires a program"),
             ("watchdog", "watchdog requires a device"),
             ("watchdog=", "watchdog requires a device"),
-            ("", "expected exit, exec PROGRAM, watchdog DEVICE or machine"),
-            ("Machine", "expected exit, exec PROGRAM, watchdog DEVICE or machine"),
-            ("machine=1", "expected exit, exec PROGRAM, watchdog DEVICE or machine"),
-            ("reboot", "expected exit, exec PROGRAM, watchdog DEVICE or machine"),
+            ("", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
+            ("Machine", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
+            ("machine=1", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
+            ("reboot", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
         ] {
             assert_eq!(text.parse::<FenceAction>(), Err(line.to_owned()), "{text}");
         }
