@@ -1,5 +1,5 @@
 <cib validate-with="pacemaker-3.0" admin_epoch="1" epoch="1" num_updates="0">
-  <!-- A typical two-node cluster with one fence device per node. It has a flaw that `uo2cb lab check` finds. -->
+  <!-- A typical two-node cluster with one fence device per node. It has a flaw that the Pacemaker check finds. -->
   <configuration>
     <crm_config>
       <cluster_property_set id="options">

@@ -26,6 +26,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use tempfile::TempDir;
+use uo2cb_protocol::violation_names::stack_violation;
 #[doc(hidden)]
 pub use uo2cb_protocol::violation_names::violation_name;
 use uo2cb_sys::escape::{escape_path, strip_errno};
@@ -251,7 +252,7 @@ impl Lab {
     pub fn judge(&self) -> Result<(), Error> {
         let protocol::Lab { blind, broken, .. } = self.status()?;
         let broken = broken.iter().map(|one| {
-            format!("FAIL  {} [{}]: {} (at {})", violation_name(&one.rule), one.rule, one.text, one.time)
+            format!("FAIL  {}: {} (at {})", stack_violation(&one.rule), one.text, one.time)
         });
         let blind = blind.iter().map(|one| {
             let to = one.to.map_or_else(|| "now".into(), |to| to.to_string());

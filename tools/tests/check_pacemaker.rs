@@ -1,4 +1,4 @@
-//! Tests of `uo2cb lab check --pacemaker`, which runs a user's Pacemaker configuration through faults.
+//! Tests of `uo2cb lab check-pacemaker`, which runs a user's Pacemaker configuration through faults.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -18,7 +18,7 @@ const CONF: &str = include_str!("../examples/corosync.conf");
 fn check(labs: &Labs, [conf, cib]: [&str; 2], options: &str) -> (Option<i32>, String, String) {
     labs.write("corosync.conf", conf);
     labs.write("cib.xml", cib);
-    let args = format!("lab check --pacemaker cib.xml --corosync corosync.conf {options}");
+    let args = format!("lab check-pacemaker cib.xml --corosync corosync.conf {options}");
     // Cluster administrators may have these variables set. They must not affect the check.
     let variables = [("HOSTNAME", "desk"), ("CIB_file", "/nowhere"), ("CIB_shadow", "draft")];
     let output = labs.command(&args).args(["--output", "my check"]).envs(variables).output().unwrap();
@@ -41,7 +41,7 @@ fn pacemaker_labs(user: User) -> Option<Labs> {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn detects_a_fencing_race_without_a_fencing_delay() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let (status, output, errors) = check(&labs, [CONF, CIB], "--faults cut,power --junit tests.xml --json");
+    let (status, output, errors) = check(&labs, [CONF, CIB], "--scenarios partition,kill --junit tests.xml --json");
     assert_eq!(status, Some(1), "{output}{errors}");
     let checked: Checked = serde_json::from_str(&output).unwrap();
     assert_eq!(rules(&checked), ["cut all-dead"; 2], "{output}");
@@ -52,7 +52,7 @@ fn detects_a_fencing_race_without_a_fencing_delay() {
         &page,
         &["nord fenced sued", "<p>network partition (nord isolated): 20", ">node nord<", ">shop-web<"],
     );
-    assert_contains_all(&page, &["FAIL: fencing race [all-dead]", "time since fault"]);
+    assert_contains_all(&page, &["FAIL: fencing race [fencing-race]", "time since fault"]);
     assert_contains_all(&page, &["<td>nord</td><td>shop-web started</td>", "<td>sued fenced by nord</td>"]);
     for word in ["region", "linked", "heartbeat", "o2hb", "the daemon", "mounted on", "Blind faith"] {
         let page = page.replace(&*labs.path("").to_string_lossy(), "");
@@ -79,7 +79,7 @@ fn complex_cluster_passes_and_does_not_affect_the_host() {
     let cib =
         include_str!("check_pacemaker/grown.xml").replace("/usr/local/bin/alert", alert.to_str().unwrap());
     let (status, output, errors) =
-        check(&labs, [include_str!("check_pacemaker/grown.conf"), &cib], "--faults cut --keep");
+        check(&labs, [include_str!("check_pacemaker/grown.conf"), &cib], "--scenarios partition --keep");
     assert_eq!(status, Some(0), "{output}{errors}");
     assert_contains_all(
         &output,
@@ -102,7 +102,7 @@ fn run_is_repeated_if_the_lab_itself_fails() {
     let read = |name: &str| labs.read_or_empty(&format!("my check/power/{name}"));
     let marker = labs.path("my check/power/notes");
     let (status, output, errors) = thread::scope(|scope| {
-        let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--faults power --no-minimize --keep"));
+        let checked = scope.spawn(|| check(&labs, [CONF, CIB], "--scenarios kill --no-verify-fixes --keep"));
         // Partition the network, to simulate a switch that is starved of CPU. The partition must come well
         // before the check's own fault, so do not wait for Pacemaker to start the resources.
         poll::until("Corosync has formed a ring", || {
@@ -132,13 +132,13 @@ fn run_is_repeated_if_the_lab_itself_fails() {
 fn detects_split_brain_without_fencing_as_an_ordinary_user() {
     let Some(labs) = pacemaker_labs(User::Nobody) else { return };
     let off = cib_without_fencing();
-    let (status, output, errors) = check(&labs, [CONF, &off], "--faults cut --no-minimize");
+    let (status, output, errors) = check(&labs, [CONF, &off], "--scenarios partition --no-verify-fixes");
     assert_eq!(status, Some(1), "{output}{errors}");
     assert!(output.starts_with("nord, sued: shop (2 resources), 2 fence devices\n"), "{output}");
     assert_contains_all(
         &output,
         &[
-            "\nFAIL  split brain [twice]: shop was active on nord and sued for ",
+            "\nFAIL  split brain [split-brain]: shop was active on nord and sued for ",
             " s (risk of data corruption)\n      scenario: network partition (",
             " isolated): no node was fenced; shop moved to sued\n      cause: fencing is disabled: stonith-enabled=false (cib.xml:6)\n",
         ],
@@ -158,7 +158,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
     // starts it.
     let conf = CONF.replace("two_node: 1", "auto_tie_breaker: 1\nauto_tie_breaker_node: highest");
     assert_ne!(conf, CONF);
-    let options = "--faults cut --jobs 1 --no-minimize --json --junit tests.xml";
+    let options = "--scenarios partition --jobs 1 --no-verify-fixes --json --junit tests.xml";
     let (status, output, errors) = thread::scope(|scope| {
         let checked = scope.spawn(|| check(&labs, [&conf, &off], options));
         // Create a file that prevents the second scenario from starting. The resulting error must not hide
@@ -186,7 +186,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
 
 /// Runs the check with `--json`. Returns the exit status, the result, and one line for each run.
 fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, Checked, Vec<String>) {
-    let (status, output, errors) = check(labs, files, &format!("--no-minimize --json {options}"));
+    let (status, output, errors) = check(labs, files, &format!("--no-verify-fixes --json {options}"));
     let checked: Checked = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
     let line = |run: &CheckedScenario| format!("{} {} {}: {}", run.result, run.fault, run.node, run.text);
     let lines = checked.scenarios.iter().flatten().map(line).collect();
@@ -213,7 +213,7 @@ fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let sticky = "<rsc_defaults><meta_attributes id='d'><nvpair id='s' name='resource-stickiness' value='1'/></meta_attributes></rsc_defaults>";
     let files = [&*CONF.replace("knet", "udpu"), &cib_with(CIB, "configuration", sticky)];
-    let (status, checked, runs) = check_json(&labs, files, "--faults pause,daemon,stop,cold --jobs 3");
+    let (status, checked, runs) = check_json(&labs, files, "--scenarios pause,kill-corosync,stop-failure,partitioned-start --jobs 3");
     let failover = "nord: sued fenced nord with power-nord; shop moved to sued";
     let idle = "sued: nord fenced sued with power-sued; shop kept running";
     let cold = "no node was fenced; nothing started until the partition was healed";
@@ -243,7 +243,7 @@ fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
                location a old -inf: nord\nlocation b old -inf: sued\n\
                property cib-bootstrap-options: \\\n\tstonith-enabled=false \\\n\tno-quorum-policy=ignore\n";
     let (status, checked, _) =
-        check_json(&labs, [CONF, cib], "--faults daemon,stop,cold --jobs 3 --junit tests.xml");
+        check_json(&labs, [CONF, cib], "--scenarios kill-corosync,stop-failure,partitioned-start --jobs 3 --junit tests.xml");
     let expected = [
         "daemon twice",
         "cold twice",
@@ -263,7 +263,7 @@ fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
     assert_eq!(checked.broken[3].text, "ip failed and was not recovered on any node");
     assert_contains_all(
         &labs.read("tests.xml"),
-        &["failures=\"5\"", "<failure type=\"twice\"", "[start]: old did not start"],
+        &["failures=\"5\"", "<failure type=\"twice\"", "[start-failure]: old did not start"],
     );
 }
 
@@ -277,7 +277,7 @@ fn faults_target_every_node_that_runs_a_resource() {
         <rsc_location id='b' rsc='scratch' node='sued' score='-INFINITY' resource-discovery='never'/>
         <rsc_location id='cli-ban-ledger' rsc='ledger' node='nord' score='-INFINITY'/>";
     let cib = cib_with(&cib_with(CIB, "resources", &resources.concat()), "constraints", constraints);
-    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults power --may-stop scratch");
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios kill --may-stop scratch");
     assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into()]), "{checked:?}");
     assert_eq!(
         runs[0],
@@ -295,7 +295,7 @@ fn faults_target_every_node_that_runs_a_resource() {
 fn idle_node_is_crashed_and_must_be_fenced() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let cib = CIB.replace(r#"name="hostname" value="sued""#, r#"name="hostname" value="other""#);
-    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults power");
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios kill");
     assert_eq!(status, Some(3), "{checked:?}");
     assert!(runs[0].starts_with("pass power nord: "), "{runs:?}");
     assert_eq!(runs[1], "inconclusive power sued: sued stayed unclean; shop kept running");
@@ -312,13 +312,13 @@ fn diskless_sbd_cib() -> String {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn diskless_sbd_needs_more_than_two_nodes() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let (status, checked, _) = check_json(&labs, [CONF, &diskless_sbd_cib()], "--faults power");
+    let (status, checked, _) = check_json(&labs, [CONF, &diskless_sbd_cib()], "--scenarios kill");
     assert_eq!((status, rules(&checked)), (Some(1), vec!["power nobody".into(); 2]), "{checked:?}");
     assert_eq!(checked.broken[0].text, "sued reset itself, so shop did not run on any node");
 
     let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";
     let conf = CONF.replace("two_node: 1", "").replace("nodelist {", third);
-    let (status, checked, runs) = check_json(&labs, [&conf, &diskless_sbd_cib()], "--faults pause");
+    let (status, checked, runs) = check_json(&labs, [&conf, &diskless_sbd_cib()], "--scenarios pause");
     assert_eq!(status, Some(0), "{checked:?}");
     assert!(
         runs[0].starts_with("pass pause nord: nord was reset by its watchdog; shop moved to sued"),
@@ -338,7 +338,7 @@ fn unknown_fence_agent_makes_a_scenario_inconclusive() {
         "device {\nmodel: net\nvotes: 1\nnet {\nhost: 192.0.2.9\nalgorithm: ffsplit\n}\n}",
     );
     let cib = CIB.replace("fence_ipmilan", "fence_homemade");
-    let (status, checked, runs) = check_json(&labs, [&conf, &cib], "--faults power --junit tests.xml");
+    let (status, checked, runs) = check_json(&labs, [&conf, &cib], "--scenarios kill --junit tests.xml");
     let expected = "inconclusive power nord: sued fenced nord with power-nord; shop moved to sued";
     assert_eq!((status, &*runs[0]), (Some(3), expected), "{checked:?}");
     let reason = "the check does not know what fence_homemade does";
@@ -354,7 +354,7 @@ fn storage_fencing_leaves_the_node_running() {
         .replace("fence_ipmilan", "fence_scsi")
         .replace("external/ipmi", "fence_scsi")
         .replace("\"hostname\"", "\"pcmk_host_list\"");
-    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--faults pause");
+    let (status, checked, runs) = check_json(&labs, [CONF, &cib], "--scenarios pause");
     assert_eq!((status, &*checked.broken[0].rule), (Some(1), "twice"), "{checked:?}");
     assert!(checked.broken[0].text.starts_with("shop-web was active on nord and sued"), "{checked:?}");
     assert!(
@@ -370,16 +370,16 @@ fn unusable_configurations_are_rejected_early() {
     labs.write("corosync.conf", CONF);
     labs.write("cib.xml", "node 1: nord\nprimitive x Dummy\nlocation l x top-secret passwd=top-secret\n");
     for (args, why) in [
-        ("--pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
-        ("--pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
+        ("check-pacemaker cib.xml --corosync corosync.conf", "cib.xml: crmsh cannot convert this text: "),
+        ("check-pacemaker none.xml --corosync corosync.conf", "none.xml: No such file or directory"),
         (
-            "--pacemaker cib.xml --corosync corosync.conf --faults kill",
+            "check --pacemaker cib.xml --corosync corosync.conf --faults kill",
             "--faults kill cannot be used with --pacemaker",
         ),
     ] {
-        labs.fails(&format!("lab check {args}"), why);
+        labs.fails(&format!("lab {args}"), why);
     }
-    let errors = stderr_of(&mut labs.command("lab check --pacemaker cib.xml --corosync corosync.conf"));
+    let errors = stderr_of(&mut labs.command("lab check-pacemaker cib.xml --corosync corosync.conf"));
     assert!(!errors.contains("top-secret"));
     let token = CONF.replace("version: 2", "token: 5s");
     let maintenance = CIB.replace("stonith-enabled", "maintenance-mode");
@@ -395,7 +395,7 @@ fn unusable_configurations_are_rejected_early() {
         ),
         ([CONF, &invalid], "cib.xml: Pacemaker rejected the CIB: line 11: "),
     ] {
-        let (status, _, errors) = check(&labs, files, "--faults cold");
+        let (status, _, errors) = check(&labs, files, "--scenarios partitioned-start");
         assert!(
             status == Some(3) && errors.contains(why) && errors.lines().count() == 1,
             "{status:?}: {errors}"
@@ -407,6 +407,6 @@ fn unusable_configurations_are_rejected_early() {
     create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
     let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
     let mut broken =
-        labs.command("lab check --pacemaker cib.xml --corosync corosync.conf --faults cold --timeout 60m");
+        labs.command("lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m");
     fails(broken.env("PATH", path), 3, " exited with status 5: setpriv failed; see check/cold/n");
 }

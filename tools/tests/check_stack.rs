@@ -18,7 +18,9 @@ use crate::common::labs::{Labs, can_unshare};
 use crate::common::{AS_NOBODY, PYTHON, User, expect_exit, has_file, is_root, text};
 use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::{BrokenRule, Checked};
+use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
+use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::poll::until;
 
 /// The labs are mostly idle, so several can run in parallel.
@@ -187,7 +189,7 @@ fn buggy_stacks_are_detected() {
         assert!(rules.contains(&broken.rule.as_str()), "{}: {broken:?}", buggy.name);
         let page = labs.read(&format!("{}/timeline.html", broken.folder));
         assert!(page.contains(&broken.text), "the timeline shows the violation");
-        assert!(page.contains(&format!("[{}] at ", broken.rule)), "{}: no marker", buggy.name);
+        assert!(page.contains(&format!("{} at ", stack_violation(&broken.rule))), "{}: no marker", buggy.name);
         let mut printed = Keys::new();
         collect_keys(&mut printed, "", &serde_json::to_value(&checked).unwrap());
         assert!(printed.is_subset(&documented_keys("lab check --json")), "{printed:?}");

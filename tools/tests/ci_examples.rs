@@ -128,7 +128,7 @@ fn lab_can_be_controlled_from_rust() {
     lab.call(EVICT_LIVE_NODE).unwrap();
     let error = lab.judge().unwrap_err().to_string();
     assert!(
-        error.starts_with("FAIL  live node evicted [alive]: n1 removed n2 from region R while n2 was still a live member (at 20"),
+        error.starts_with("FAIL  live node evicted [live-eviction]: n1 removed n2 from region R while n2 was still a live member (at 20"),
         "{error}"
     );
     let error = lab.call("wait agreed R --timeout 0").unwrap_err().to_string();
@@ -168,7 +168,7 @@ fn violation_fails_a_pytest_test() {
     let mut pytest = env.external(PYTHON);
     pytest.args(&PYTEST[1..]).arg("test_wrong.py").current_dir(&dir).env("PATH", env.search_path());
     let stdout = stdout_of(pytest.env("TMPDIR", &dir));
-    assert!(stdout.contains("\nFAIL  live node evicted [alive]: n1 removed n2 from region R"), "{stdout}");
+    assert!(stdout.contains("\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R"), "{stdout}");
     assert!(stdout.contains("= 1 failed in "), "{stdout}");
 }
 

@@ -113,7 +113,7 @@ fn tutorial() {
     let output = run_whole_page(&env, TUTORIAL, &[real_time, &AS_NOBODY].concat());
     assert_contains_all(
         &output,
-        &["PASS", "FAIL  live node evicted [alive]", "exit status 1", " passed in "],
+        &["PASS", "FAIL  live node evicted [live-eviction]", "exit status 1", " passed in "],
     );
 }
 

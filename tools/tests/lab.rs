@@ -99,7 +99,7 @@ fn links_control_membership(user: User) {
     assert!(!labs.ok("lab status").contains("FAIL"), "a dead node need not be linked");
     labs.sh(1, "rm heartbeat/R/n2");
     let status = labs.ok("lab status");
-    let violation = "\nFAIL  live node evicted [alive]: n1 removed n2 from region R while n2 was still a live member (at 20";
+    let violation = "\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R while n2 was still a live member (at 20";
     assert!(status.contains(violation), "{status}");
     labs.expect_exit("lab run 1 -- false", 1);
     labs.expect_exit("lab run 1 --no-sandbox -- /none", 127);

@@ -350,6 +350,6 @@ fn a_stack_that_does_not_fence_loses_files() {
     check.args(["--output", "my check", "--", "python3", "stack.py"]);
     let output = check.env("UO2CB_KERNEL_IMAGE", kernel).output().unwrap();
     let printed = text(&output.stdout);
-    assert!(printed.starts_with("FAIL  live node evicted [alive]: "), "{output:?}");
-    assert_contains_all(&printed, &["\n      seed 2, at ", "\n      data loss [data]: synced file n"]);
+    assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{output:?}");
+    assert_contains_all(&printed, &["\n      seed 2, at ", "\n      data loss [data-loss]: synced file n"]);
 }

@@ -220,7 +220,7 @@ impl Reason {
             Self::Twice(pid) => format!("the region is already managed by pid {pid} on this node"),
             Self::EngineLost => "lost the connection to Corosync".into(),
             Self::OtherFence(of, fence) => {
-                format!("{} uses --fence {fence}; all nodes must use the same value", node(of))
+                format!("{} uses --fence-policy {fence}; all nodes must use the same value", node(of))
             }
             Self::LinksRemoved => "another process removed symlinks from the region".into(),
             Self::InUse => "the region is still in use, so other nodes treat this node as failed \

@@ -18,9 +18,9 @@ pub struct CommonConfig {
     /// The maximum number of parallel labs.
     pub jobs: Option<usize>,
     /// The time limit for the cluster to form, or to stabilize after a fault.
-    pub within: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// The reboot time of a fenced node.
-    pub boot: Option<Duration>,
+    pub reboot_delay: Option<Duration>,
 }
 
 impl CommonConfig {

@@ -15,12 +15,12 @@ from typing import Any
 
 import pytest
 
-# The descriptive names of the rules that a lab checks.
+# The rules that a lab checks, by their values in JSON.
 NAMES = {
-    "alive": "live node evicted",
-    "unknown": "premature join",
-    "former life": "stale link",
-    "kernel": "kernel crash",
+    "alive": "live node evicted [live-eviction]",
+    "unknown": "premature join [premature-join]",
+    "former life": "stale link [stale-link]",
+    "kernel": "kernel crash [kernel-crash]",
 }
 
 
@@ -109,7 +109,7 @@ class Lab:
         """Describe each violation, and each period that went unchecked because the lab was starved of CPU."""
         status = self.status()
         failures = [
-            f"FAIL  {NAMES.get(one['rule'], 'violation')} [{one['rule']}]: {one['text']} (at {one['time']})"
+            f"FAIL  {NAMES.get(one['rule'], one['rule'])}: {one['text']} (at {one['time']})"
             for one in status["broken"]
         ]
         gaps = [

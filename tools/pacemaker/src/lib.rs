@@ -1,6 +1,6 @@
 //! Prepares a Pacemaker cluster's CIB and corosync.conf for a lab, and judges what happened there.
 //!
-//! This crate is the model behind `uo2cb lab check --pacemaker`. It runs Pacemaker's tools on copies of the CIB, but
+//! This crate is the model behind `uo2cb lab check-pacemaker`. It runs Pacemaker's tools on copies of the CIB, but
 //! starts no cluster. `uo2cb-check` runs the labs. Programs use the `uo2cb` crate instead.
 //!
 //! 1. [`ClusterFiles`] reads the user's configuration.

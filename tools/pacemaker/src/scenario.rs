@@ -28,7 +28,7 @@ impl Scenario {
         Self::PartitionedStart,
     ];
 
-    /// The scenario's name, as used on the command line, in JSON output and for the scenario's output
+    /// The scenario's name, as used in JSON output, in the recorded history and for its output
     /// directory.
     pub fn name(self) -> &'static str {
         match self {

@@ -584,10 +584,10 @@ tables! {
         ms: u64,
         notice_ms: Option<u64>,
         runs: usize,
-        /// With `--pacemaker`, the result of each run.
+        /// In the Pacemaker check, the result of each run.
         scenarios: Option<Vec<CheckedScenario>> | missing,
         unlinks: usize,
-        /// With `--pacemaker`, the parts of the configuration that were not tested as configured.
+        /// In the Pacemaker check, the parts of the configuration that were not tested as configured.
         untested: Option<Vec<String>> | missing,
         waited: usize,
     }
@@ -616,7 +616,7 @@ tables! {
         at_ms: u64,
         /// The minimal set of faults that reproduces the violation, if one was found.
         enough: Option<Enough>,
-        /// With `--pacemaker`, the fault that was injected.
+        /// In the Pacemaker check, the fault that was injected.
         fault: Option<String> | missing,
         folder: String,
         nodes: Vec<String>,

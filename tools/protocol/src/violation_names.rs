@@ -1,59 +1,78 @@
-//! The display names of violations. The stack check, the Pacemaker check, `lab status` and the timeline use
-//! them.
-//!
-//! Each rule has a rule name, such as `alive`, and a display name, such as "live node evicted". Rule names
-//! are part of the command line and the JSON output, so they never change. Display names are only for people.
+//! The names of the rules. The stack check, the Pacemaker check, `lab status` and the timeline use them.
 
-/// The names of the rules of the stack check. `violation_name` maps each rule name to a display name.
-pub const STACK_RULES: [&str; 10] =
-    ["alive", "data", "dead", "ended", "former life", "kernel", "rest", "start", "survivors", "unknown"];
+/// The names of one rule.
+pub struct RuleNames {
+    /// The value in JSON and JUnit output, which never changes.
+    pub key: &'static str,
+    /// The name that users type and read.
+    pub name: &'static str,
+    /// A short description of a violation.
+    pub title: &'static str,
+}
 
-const PACEMAKER: [(&str, &str); 9] = [
-    ("all-dead", "fencing race"),
-    ("loop", "fencing loop"),
-    ("minority", "minority fenced the majority"),
-    ("nobody", "no failover"),
-    ("rest", "cluster did not stabilize"),
-    ("start", "resource did not start"),
-    ("twice", "split brain"),
-    ("unfenced", "DLM without fencing"),
-    ("wrong-node", "wrong node may be fenced"),
+const fn rule(key: &'static str, name: &'static str, title: &'static str) -> RuleNames {
+    RuleNames { key, name, title }
+}
+
+/// The rules of the stack check.
+pub const STACK: &[RuleNames] = &[
+    rule("alive", "live-eviction", "live node evicted"),
+    rule("unknown", "premature-join", "premature join"),
+    rule("former life", "stale-link", "stale link"),
+    rule("start", "start-failure", "cluster did not form"),
+    rule("rest", "no-convergence", "no convergence after recovery"),
+    rule("dead", "dead-not-removed", "dead node not removed"),
+    rule("survivors", "survivors-stopped", "survivors did not continue"),
+    rule("ended", "stack-exit", "stack exited"),
+    rule("kernel", "kernel-crash", "kernel crash"),
+    rule("data", "data-loss", "data loss"),
 ];
 
-/// Names a violation of the stack check, for example `live node evicted [alive]`.
-pub fn stack_violation(rule: &str) -> String {
+const PACEMAKER: &[RuleNames] = &[
+    rule("all-dead", "fencing-race", "fencing race"),
+    rule("loop", "fencing-loop", "fencing loop"),
+    rule("minority", "minority-fencing", "minority fenced the majority"),
+    rule("nobody", "no-failover", "no failover"),
+    rule("rest", "no-convergence", "cluster did not stabilize"),
+    rule("start", "start-failure", "resource did not start"),
+    rule("twice", "split-brain", "split brain"),
+    rule("unfenced", "unfenced", "DLM without fencing"),
+    rule("wrong-node", "wrong-node", "wrong node may be fenced"),
+];
+
+fn find(rules: &'static [RuleNames], key: &str) -> Option<&'static RuleNames> {
+    rules.iter().find(|rule| rule.key == key)
+}
+
+/// Whether `key` identifies a rule of the stack check.
+pub fn is_stack_rule(key: &str) -> bool {
+    find(STACK, key).is_some()
+}
+
+/// Names a violation of the stack check, for example `live node evicted [live-eviction]`.
+pub fn stack_violation(key: &str) -> String {
     // Fall back on the Pacemaker check's names, because `lab status` and `uo2cb timeline` can also be used on
     // the lab of a Pacemaker check.
-    if STACK_RULES.contains(&rule) {
-        format!("{} [{rule}]", violation_name(rule))
-    } else {
-        pacemaker_violation(rule)
+    describe(find(STACK, key).or_else(|| find(PACEMAKER, key)), key)
+}
+
+/// Names a violation of the Pacemaker check, for example `split brain [split-brain]`.
+pub fn pacemaker_violation(key: &str) -> String {
+    describe(find(PACEMAKER, key), key)
+}
+
+fn describe(rule: Option<&RuleNames>, key: &str) -> String {
+    match rule {
+        Some(rule) => format!("{} [{}]", rule.title, rule.name),
+        // A newer version may have reported a rule that is not in the table.
+        None => format!("violation [{key}]"),
     }
 }
 
-/// Names a violation of the Pacemaker check, for example `split brain [twice]`.
-pub fn pacemaker_violation(rule: &str) -> String {
-    // A newer version may have reported a rule that is not in the table.
-    let name = PACEMAKER.iter().find(|(known, _)| *known == rule).map_or("violation", |(_, name)| name);
-    format!("{name} [{rule}]")
-}
-
-/// Returns the display name for a violation of `rule`, which is one of the rules of the stack check.
+/// Returns the title of a violation of the stack check.
 #[must_use]
 pub fn violation_name(rule: &str) -> &'static str {
-    match rule {
-        "alive" => "live node evicted",
-        "unknown" => "premature join",
-        "former life" => "stale link",
-        "start" => "cluster did not form",
-        "rest" => "no convergence after recovery",
-        "dead" => "dead node not removed",
-        "survivors" => "survivors did not continue",
-        "ended" => "stack exited",
-        "kernel" => "kernel crash",
-        "data" => "data loss",
-        _ => "violation",
-    }
+    find(STACK, rule).map_or("violation", |rule| rule.title)
 }
 
 #[cfg(test)]
@@ -62,10 +81,9 @@ mod tests {
 
     #[test]
     fn each_check_has_its_own_names() {
-        assert_eq!(stack_violation("start"), "cluster did not form [start]");
-        assert_eq!(pacemaker_violation("start"), "resource did not start [start]");
-        assert_eq!(stack_violation("twice"), "split brain [twice]");
-        assert!(STACK_RULES.iter().all(|rule| !stack_violation(rule).starts_with("violation")));
+        assert_eq!(stack_violation("start"), "cluster did not form [start-failure]");
+        assert_eq!(pacemaker_violation("start"), "resource did not start [start-failure]");
+        assert_eq!(stack_violation("twice"), "split brain [split-brain]");
         assert_eq!(stack_violation("new"), "violation [new]");
     }
 }

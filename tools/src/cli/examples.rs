@@ -41,7 +41,7 @@ macro_rules! files {
 const FILES: &[File] = files! {
     "examples/agent.sh": "minimal agent: membership list to symlinks",
     "examples/stack.py": "small cluster stack that passes the stack check",
-    "examples/cib.xml": "typical CIB for `uo2cb lab check --pacemaker`",
+    "examples/cib.xml": "typical CIB for `uo2cb lab check-pacemaker`",
     "examples/corosync.conf": "Corosync configuration for cib.xml",
     "examples/corosync.sh": "start Corosync and the bridge on a lab node",
     "examples/pacemaker.sh": "start Corosync, Pacemaker and the agent in a lab",

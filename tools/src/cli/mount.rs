@@ -72,25 +72,25 @@ pub(crate) struct Mount {
     #[command(flatten)]
     node_options: NodeOptions,
     /// Allow control socket clients to change the injected disk faults at run time, as `uo2cb lab disk-fault` does
-    #[arg(long)]
+    #[arg(long, help_heading = "Faults and time")]
     changeable_faults: bool,
     /// Consumer timeout: disconnect a consumer (`watch`, `hold`) that takes longer than this to acknowledge
     /// an event. Until then, the ln or rm that caused the event blocks, and later events wait [default: 2s]
-    #[arg(long, alias = "patience", value_name = "TIME", env = "UO2CB_CONSUMER_TIMEOUT", value_parser = parse_consumer_timeout)]
+    #[arg(long, alias = "patience", value_name = "TIME", env = "UO2CB_CONSUMER_TIMEOUT", value_parser = parse_consumer_timeout, help_heading = "Faults and time")]
     consumer_timeout: Option<Duration>,
     /// Mirror the tree's membership into the running kernel, so that ocfs2 volumes can be mounted. Requires
     /// root, the ocfs2 modules and --fence
-    #[arg(long)]
+    #[arg(long, help_heading = "Fencing")]
     kernel: bool,
     /// Action to take when the node self-fences [default: exit]
-    #[arg(long, value_name = "ACTION", long_help = FENCE_HELP)]
+    #[arg(long, value_name = "ACTION", long_help = FENCE_HELP, help_heading = "Fencing")]
     fence: Option<FenceAction>,
     /// Write the log to FILE, or to standard output if FILE is - (requires --foreground) [default: a file
     /// next to the control socket, or standard error with --foreground]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Logging")]
     log: Option<PathBuf>,
     /// Log format: text lines, or one JSON object per line
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Text)]
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Text, help_heading = "Logging")]
     log_format: LogFormatArg,
     /// Internal: report readiness on standard output, then detach from the terminal
     #[arg(long, hide = true, value_name = "SEEN")]
@@ -121,28 +121,28 @@ pub(crate) struct Mount {
 #[derive(Args)]
 pub(super) struct NodeOptions {
     /// Initial heartbeat mode, as if written to cluster/heartbeat_mode
-    #[arg(long, alias = "mode", value_name = "MODE", default_value = "disk", value_parser = heartbeat_mode, long_help = mode_help())]
+    #[arg(long, alias = "mode", value_name = "MODE", default_value = "disk", value_parser = heartbeat_mode, long_help = mode_help(), help_heading = "Emulated kernel")]
     heartbeat_mode: &'static str,
     /// Expose only the files that mainline kernels have, without a choice of heartbeat mode
-    #[arg(long)]
+    #[arg(long, help_heading = "Emulated kernel")]
     mainline: bool,
     /// Emulate the behavior of this kernel version, for example 7.3
-    #[arg(long, alias = "like", value_name = "VERSION", default_value_t)]
+    #[arg(long, alias = "like", value_name = "VERSION", default_value_t, help_heading = "Emulated kernel")]
     kernel_version: Release,
     /// Accept only block devices as heartbeat devices, as the kernel does; reject regular files
-    #[arg(long, alias = "strict")]
+    #[arg(long, alias = "strict", help_heading = "Emulated kernel")]
     block_devices_only: bool,
     /// Inject faults into all heartbeat devices
-    #[arg(long, alias = "fault", value_name = "SPEC", long_help = fault_help())]
+    #[arg(long, alias = "fault", value_name = "SPEC", long_help = fault_help(), help_heading = "Faults and time")]
     disk_fault: Option<Faults>,
     /// Log every operation on the trees, with its caller and result
-    #[arg(long)]
+    #[arg(long, help_heading = "Logging")]
     pub(super) trace: bool,
     /// Run on a clock that skips idle time; nodes that name the same FILE share the clock
     ///
     /// Time is skipped only while a command or a call on the tree waits for the node, such as the write to `dev`.
     /// FILE is created if it does not exist. See `uo2cb help fast-clock`.
-    #[arg(long, alias = "fast", value_name = "FILE", num_args = 0..=1, require_equals = true, value_hint = ValueHint::FilePath)]
+    #[arg(long, alias = "fast", value_name = "FILE", num_args = 0..=1, require_equals = true, value_hint = ValueHint::FilePath, help_heading = "Faults and time")]
     pub(super) fast_clock: Option<Option<PathBuf>>,
 }
 

@@ -71,22 +71,22 @@ pub(crate) struct Run {
     ///
     /// Without this option, the log is discarded when the command exits, or goes to standard error if --trace
     /// is given.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Logging")]
     log: Option<PathBuf>,
     /// Log format: plain text, or one JSON object per line
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Text)]
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Text, help_heading = "Logging")]
     log_format: LogFormatArg,
     /// Run the command in a VM with an unmodified kernel instead of a sandbox
     ///
     /// Does not require root. The VM uses the host's root file system. The current directory is shared with
     /// the VM; all other changes are discarded when the command exits. No uo2cb node runs in the VM. See
     /// `uo2cb help virtual-machines`.
-    #[arg(long, conflicts_with_all = SANDBOX_OPTIONS)]
+    #[arg(long, conflicts_with_all = SANDBOX_OPTIONS, help_heading = vm::VmOptions::HEADING)]
     vm: bool,
     #[command(flatten)]
     vm_options: vm::VmOptions,
     /// Attach a file or block device to the VM as /dev/vda; repeat the option for /dev/vdb, ...
-    #[arg(long, value_name = "FILE", requires = "vm", value_hint = ValueHint::FilePath)]
+    #[arg(long, value_name = "FILE", requires = "vm", value_hint = ValueHint::FilePath, help_heading = vm::VmOptions::HEADING)]
     disk: Vec<PathBuf>,
     #[command(flatten)]
     setup: ClusterArgs,

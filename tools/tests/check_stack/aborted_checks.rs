@@ -142,7 +142,7 @@ exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
     let args = "lab check --nodes 2 --seed 1 --detection-time 1s --jobs 1 --timeout 60m -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 1);
-    assert_contains_all(&output, &["FAIL  premature join [unknown]: "]);
+    assert_contains_all(&output, &["FAIL  premature join [premature-join]: "]);
     assert_contains_all(
         &errors,
         &["minimization stopped: the stack no longer starts: ", "status 7; ", "cannot read x.conf"],

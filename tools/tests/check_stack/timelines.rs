@@ -15,8 +15,8 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
         let row = format!("<td>{start}</td><td>lab</td><td>fault injected: {name}<");
         assert_contains_all(&page, &[&format!(">{label}<"), &row]);
     }
-    let row = format!("<td>{violation_time}</td><td>lab</td><td>FAIL: live node evicted [alive]: ");
-    assert_contains_all(&page, &[&format!(">live node evicted [alive] at {violation_time}<"), &row]);
+    let row = format!("<td>{violation_time}</td><td>lab</td><td>FAIL: live node evicted [live-eviction]: ");
+    assert_contains_all(&page, &[&format!(">live node evicted [live-eviction] at {violation_time}<"), &row]);
     page
 }
 
@@ -27,7 +27,7 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     let output = labs.run("lab check --seed 2 --detection-time 3s --faults partition --max-concurrent-faults 1 -- ./stack.py");
     let (printed, errors) = (text(&output.stdout), text(&output.stderr));
     assert!(errors.starts_with("uo2cb: FAIL: violations in 1 of 1 run "), "{printed}{errors}");
-    assert!(printed.starts_with("FAIL  live node evicted [alive]: "), "{printed}");
+    assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{printed}");
     let (full, minimal) =
         printed.split_once("\nminimal reproducer for seed 2: ").unwrap_or_else(|| panic!("{printed}"));
     // On an overloaded host, this stack can evict a node without any fault.

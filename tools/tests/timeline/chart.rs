@@ -175,20 +175,20 @@ fn each_fault_has_its_own_labeled_bar() {
 #[test]
 fn a_violation_is_marked_on_its_row() {
     for (rule, by, nodes, row, name) in [
-        ("alive", Some("n2"), &["n1", "n2"][..], "seen by n2 (2): n1 (1) in R", "live node evicted"),
-        ("former life", Some("n1"), &["n1", "n3"], "seen by n1 (1): n3 (3) in R", "stale link"),
-        ("unknown", Some("n3"), &["n1", "n3"], "seen by n3 (3): n3 (3) in R", "premature join"),
-        ("dead", Some("n1"), &["n1", "n2", "n3"], "seen by n1 (1): n3 (3) in R", "dead node not removed"),
-        ("rest", Some("n2"), &["n1", "n2"], "seen by n2 (2): n1 (1) in R", "no convergence after recovery"),
-        ("ended", Some("n2"), &["n2"], "seen by n2 (2)", "stack exited"),
-        ("kernel", None, &["n1"], "seen by n1 (1)", "kernel crash"),
-        ("data", None, &[], "whole cluster", "data loss"),
+        ("alive", Some("n2"), &["n1", "n2"][..], "seen by n2 (2): n1 (1) in R", "live node evicted [live-eviction]"),
+        ("former life", Some("n1"), &["n1", "n3"], "seen by n1 (1): n3 (3) in R", "stale link [stale-link]"),
+        ("unknown", Some("n3"), &["n1", "n3"], "seen by n3 (3): n3 (3) in R", "premature join [premature-join]"),
+        ("dead", Some("n1"), &["n1", "n2", "n3"], "seen by n1 (1): n3 (3) in R", "dead node not removed [dead-not-removed]"),
+        ("rest", Some("n2"), &["n1", "n2"], "seen by n2 (2): n1 (1) in R", "no convergence after recovery [no-convergence]"),
+        ("ended", Some("n2"), &["n2"], "seen by n2 (2)", "stack exited [stack-exit]"),
+        ("kernel", None, &["n1"], "seen by n1 (1)", "kernel crash [kernel-crash]"),
+        ("data", None, &[], "whole cluster", "data loss [data-loss]"),
     ] {
         let crash = (rule == "dead").then(|| fault("n3 killed", 12_000));
         let journal = [time_zero()].into_iter().chain(crash).chain([violation(rule, by, nodes, 15_000)]);
         let page = page(&journal.collect::<Vec<_>>());
         assert_eq!(marked_rows(&page), [row], "{rule}");
-        assert_eq!(texts(&page, "violation-name"), [format!("{name} [{rule}] at 15.0 s")]);
+        assert_eq!(texts(&page, "violation-name"), [format!("{name} at 15.0 s")]);
     }
 }
 
@@ -204,7 +204,7 @@ fn the_axis_and_the_table_use_the_clock_of_the_console() {
         &[
             "<td>6.5 s</td><td>faults.log</td><td>fault injected: cut<",
             "<td>9.8 s</td><td>faults.log</td><td>fault healed: cut<",
-            "<td>9.9 s</td><td>faults.log</td><td>FAIL: live node evicted [alive]: x<",
+            "<td>9.9 s</td><td>faults.log</td><td>FAIL: live node evicted [live-eviction]: x<",
         ],
     );
 }
@@ -217,7 +217,7 @@ fn an_old_journal_gets_bars_and_markers() {
     let page = ok(&mut timeline(&logs, &[&LAB[..], &["-o", "-"]].concat()));
     assert_eq!(texts(&page, "name-of-fault"), ["cut n2 &lt;-&gt; all"]);
     assert_eq!(marked_rows(&page), ["seen by n1 (1): n2 (2) in R", "seen by n3 (3): n2 (2) in R"]);
-    assert_contains_all(&page, &["<h1>FAIL: live node evicted [alive]</h1>", ">07:23:58<"]);
+    assert_contains_all(&page, &["<h1>FAIL: live node evicted [live-eviction]</h1>", ">07:23:58<"]);
 }
 
 #[test]
@@ -268,5 +268,5 @@ fn labels_do_not_overlap_in_a_browser() {
     journal.sort_by_key(|entry| entry["time"].to_string());
     let Some(report) = in_browser(&page(&journal), "1300") else { return };
     let count = |start: &str| report.texts.iter().filter(|text| text.starts_with(start)).count();
-    assert_eq!((count("lose 20% "), count("live node evicted [alive] at ")), (20, 3));
+    assert_eq!((count("lose 20% "), count("live node evicted [live-eviction] at ")), (20, 3));
 }

@@ -11,7 +11,7 @@ use super::terminology::Subject;
 #[derive(Clone, Debug)]
 pub(super) struct Violation {
     pub(super) at: Duration,
-    /// For example `live node evicted [alive]`.
+    /// For example `live node evicted [live-eviction]`.
     pub(super) name: String,
     details: String,
     report: Broken,

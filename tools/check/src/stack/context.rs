@@ -49,11 +49,11 @@ impl<'a> StackContext<'a> {
         // Allow at least twice the failure detection time, because a rebooted node may be unable to join
         // until its peers have noticed the reboot.
         let limit = (self.detection_time() * 2).max(min_limit);
-        CrashLoops::new(self.config.nodes, limit, self.common.within.unwrap_or_default().max(limit))
+        CrashLoops::new(self.config.nodes, limit, self.common.timeout.unwrap_or_default().max(limit))
     }
 
     pub(super) fn timeout_for(&self, goal: Goal) -> Duration {
-        self.common.within.unwrap_or(match goal {
+        self.common.timeout.unwrap_or(match goal {
             _ if self.config.vm => VM_TIMEOUT,
             Goal::Start => STARTUP_TIMEOUT,
             Goal::Recovery | Goal::Dead(_) | Goal::Survivors(_) => {
@@ -69,6 +69,6 @@ impl<'a> StackContext<'a> {
     /// How long a fenced node takes to reboot. By default, the node stays down until its peers have had time
     /// to detect the failure.
     pub(super) fn boot_time(&self) -> Duration {
-        self.common.boot.unwrap_or_else(|| MIN_BOOT_TIME.max(self.detection_time() * 3 / 2))
+        self.common.reboot_delay.unwrap_or_else(|| MIN_BOOT_TIME.max(self.detection_time() * 3 / 2))
     }
 }

@@ -171,7 +171,7 @@ impl Report {
     }
 }
 
-/// Formats the first line of a violation, for example `live node evicted [alive]: n1 removed n2 ...`.
+/// Formats the first line of a violation, for example `live node evicted [live-eviction]: n1 removed n2 ...`.
 pub(super) fn headline(rule: &str, details: &str) -> String {
     format!("{}: {details}", stack_violation(rule))
 }
@@ -260,14 +260,14 @@ mod tests {
         let failed = RunOutcome { violations, ..RunOutcome::default() };
         let (text, _) = report.add(&run(2), &failed, TIMELINE_FILE).unwrap();
         assert!(
-            text.starts_with("FAIL  stack exited [ended]: the stack on n2 exited\n      seed 2, at "),
+            text.starts_with("FAIL  stack exited [stack-exit]: the stack on n2 exited\n      seed 2, at "),
             "{text}"
         );
         let junit = report.summary().junit(None);
         assert!(junit.contains("tests=\"2\" failures=\"1\""), "{junit}");
         assert!(junit.contains("name=\"seed 1\" time=\"21.3\"></testcase>"), "{junit}");
         assert!(
-            junit.contains("<failure type=\"ended\" message=\"stack exited [ended]: the stack on n2"),
+            junit.contains("<failure type=\"ended\" message=\"stack exited [stack-exit]: the stack on n2"),
             "{junit}"
         );
         assert!(junit.contains("timeline: a&amp;b/timeline.html"), "{junit}");

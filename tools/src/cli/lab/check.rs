@@ -1,25 +1,24 @@
-//! `uo2cb lab check`: the command line of the stack check and the Pacemaker check.
+//! `uo2cb lab check`: the command line of the stack check.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum, ValueHint};
-use uo2cb_check::{
-    Cancel, CommonConfig, FaultType, PacemakerConfig, Scenario, StackConfig, Target, run_check,
-};
-use uo2cb_process::signals;
-use uo2cb_protocol::violation_names::STACK_RULES;
+use uo2cb_check::{FaultType, PacemakerConfig, Scenario, StackConfig, Target};
+use uo2cb_protocol::violation_names::STACK;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 
+use super::check_args::CheckArgs;
 use crate::cli::common_args;
 use crate::cli::vm::VmOptions;
 
 const STACK_ONLY_OPTIONS: [&str; 8] =
-    ["command", "vm", "seed", "nodes", "runs", "notice", "at_most", "without"];
+    ["command", "vm", "seed", "nodes", "runs", "detection_time", "max_concurrent_faults", "ignore_rule"];
 
-/// Test a cluster stack or a Pacemaker configuration by injecting faults
+/// Test a cluster stack by injecting faults
 ///
 /// Starts COMMAND on every node of a lab, as an init system would. A first run kills one node to measure the
 /// stack's failure detection time. Each further run injects faults that are shorter and longer than that time,
@@ -30,96 +29,73 @@ const STACK_ONLY_OPTIONS: [&str; 8] =
 /// It fences a node with `uo2cb lab kill NODE`. See `uo2cb help writing-a-stack` for the rules and
 /// `uo2cb help checking-a-stack` for the output.
 ///
-/// With --pacemaker, the check runs your Pacemaker configuration through failure scenarios instead. This
-/// requires Pacemaker and Corosync. See `uo2cb help checking-pacemaker`.
-///
 /// The exit status is 0 for PASS, 1 for FAIL (a violation was found), 2 for a usage error, and 3 for
 /// INCONCLUSIVE (for example, the lab or the stack did not start).
 #[derive(Args)]
-#[command(after_help = "\
+// The report suggests appending options to the same command, so a later option overrides an earlier one.
+#[command(args_override_self = true, after_help = "\
 Examples:
   uo2cb lab check -- ./my-stack
   # Inject only partitions and crashes, one at a time
-  uo2cb lab check --runs 100 --faults partition,kill --max-concurrent-faults 1 -- ./my-stack
-  # Repeat one run
-  uo2cb lab check --seed 17 -- ./my-stack
-  # Check the example Pacemaker configuration
-  uo2cb examples cib.xml > cib.xml
-  uo2cb examples corosync.conf > corosync.conf
-  uo2cb lab check --pacemaker cib.xml --corosync corosync.conf")]
+  uo2cb lab check --faults partition,kill --max-concurrent-faults 1 -- ./stack
+  # Run only seed 17
+  uo2cb lab check --seed 17 -- ./my-stack")]
+#[command(mut_args(|arg| match arg.get_id().as_str() {
+    "timeout" => arg.help(
+        "Time limit for the nodes to agree on membership. The limit is extended while the host is short of CPU \
+         [default: 30s at startup and 60s after faults, or 300s with --vm]"
+    ),
+    "reboot_delay" => arg.help("Reboot time of a fenced node [default: 4s; longer if failure detection is slow]"),
+    "jobs" => arg.help(
+        "Maximum number of parallel labs. Fewer run on a busy host [default: 8 per CPU, or 1 with --vm]"
+    ),
+    _ => arg,
+}))]
 pub(crate) struct Check {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=16))]
     nodes: u8,
-    /// Number of runs, each with different faults [default: 20, or 1 with --seed]
+    /// Number of runs, each with the next seed [default: 20, or 1 with --seed]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
     /// Seed of the first run. The same seed and the same --detection-time produce the same faults
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Fault types to inject; each run uses a subset. With --pacemaker, the scenarios to run [default: all]
-    #[arg(long, value_name = "FAULTS", value_enum, value_delimiter = ',')]
+    /// Rules to ignore. For example, ignore `survivors-stopped` if the stack is designed to stop when a node dies
+    #[arg(long, alias = "without", value_name = "RULES", value_delimiter = ',', value_parser = rule_parser())]
+    ignore_rule: Vec<String>,
+    /// Do not minimize the first failed run
+    #[arg(long, alias = "no-shrink")]
+    no_minimize: bool,
+    /// Fault types to inject; each run uses a subset [default: all]
+    #[arg(long, value_name = "FAULTS", value_enum, value_delimiter = ',', help_heading = "Faults")]
     faults: Vec<FaultArg>,
     /// Inject only the faults with these numbers, such as 2,5 or `none`. With --runs, every run repeats them
-    #[arg(long = "only-faults", alias = "only", value_name = "NUMBERS", requires = "seed", value_parser = parse_fault_numbers)]
-    only: Option<FaultNumbers>,
+    #[arg(long, alias = "only", value_name = "NUMBERS", requires = "seed", value_parser = parse_fault_numbers, help_heading = "Faults")]
+    only_faults: Option<FaultNumbers>,
+    /// Maximum number of simultaneous faults
+    #[arg(long, alias = "at-most", value_name = "K", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Faults")]
+    max_concurrent_faults: Option<u64>,
     /// Failure detection time of the stack. Faults last up to about three times as long [default: measured]
-    #[arg(long = "detection-time", alias = "notice", value_name = "TIME", value_parser = common_args::time)]
-    notice: Option<Duration>,
-    /// Do not minimize the first failed run. With --pacemaker, do not re-run a scenario to verify a suggested fix
-    #[arg(long = "no-minimize", alias = "no-shrink")]
-    no_shrink: bool,
+    #[arg(long, alias = "notice", value_name = "TIME", value_parser = common_args::time, help_heading = "Timing")]
+    detection_time: Option<Duration>,
+    #[command(flatten)]
+    common: CheckArgs,
     /// Run the nodes as VMs that write to a shared ocfs2 volume, and check for data loss. A run takes minutes
-    #[arg(long)]
+    #[arg(long, help_heading = VmOptions::HEADING)]
     vm: bool,
     #[command(flatten)]
     vm_options: VmOptions,
-    /// Maximum number of simultaneous faults
-    #[arg(long = "max-concurrent-faults", alias = "at-most", value_name = "K", value_parser = clap::value_parser!(u64).range(1..))]
-    at_most: Option<u64>,
-    /// Time limit for the nodes to agree on membership. The limit is extended while the host is short of CPU
-    /// [default: 30s at startup and 60s after faults, or 300s with --vm]
-    #[arg(long = "timeout", alias = "within", value_name = "TIME", value_parser = common_args::time)]
-    within: Option<Duration>,
-    /// Rules to ignore. For example, ignore `survivors` if the stack is designed to stop when a node dies
-    #[arg(long = "ignore-rule", alias = "without", value_name = "RULES", value_delimiter = ',', value_parser = STACK_RULES)]
-    without: Vec<String>,
-    /// Reboot time of a fenced node [default: 4s, or 8s with --pacemaker; longer if failure detection is slow]
-    #[arg(long = "reboot-delay", alias = "boot", value_name = "TIME", value_parser = common_args::time)]
-    boot: Option<Duration>,
-    /// Maximum number of parallel labs. Fewer run on a busy host [default: 8 per CPU, 3 per CPU with --pacemaker, or 1 with --vm]
-    #[arg(long, value_name = "LABS")]
-    jobs: Option<usize>,
-    /// Print only the final result, as one line of JSON
-    #[arg(long)]
-    json: bool,
-    /// Write the result of each run to FILE as JUnit XML
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
-    junit: Option<PathBuf>,
-    /// Also keep the output directories of runs that pass
-    #[arg(long)]
-    keep: bool,
-    /// Directory for the timelines and logs of failed runs
-    #[arg(short, long, value_name = "DIR", default_value = "check", value_hint = ValueHint::DirPath)]
-    output: PathBuf,
-    /// Accepted like in the other lab commands, but ignored, because each run has its own lab directory.
-    #[arg(id = "dir", long = "dir", hide = true)]
-    _dir: Option<PathBuf>,
-    /// Check a Pacemaker configuration instead of a stack. CIB is the output of `pcs cluster cib` [default: this host's CIB]
-    #[arg(long, value_name = "CIB", num_args = 0..=1, value_hint = ValueHint::FilePath, conflicts_with_all = STACK_ONLY_OPTIONS)]
+    /// The form of `lab check-pacemaker` up to uo2cb 0.4.0, with the next two options
+    #[arg(long, hide = true, num_args = 0..=1, conflicts_with_all = STACK_ONLY_OPTIONS)]
     pacemaker: Option<Option<PathBuf>>,
-    /// The corosync.conf of the Pacemaker cluster [default: this host's file]
-    #[arg(long, value_name = "FILE", requires = "pacemaker", value_hint = ValueHint::FilePath)]
+    #[arg(long, hide = true, requires = "pacemaker")]
     corosync: Option<PathBuf>,
-    /// Resources, groups or clones that may stop during a fault, such as those that serve only their own node
-    #[arg(long, value_name = "RESOURCES", requires = "pacemaker", value_delimiter = ',')]
-    may_stop: Vec<String>,
-    /// Run Corosync and Pacemaker from the root file system in DIR, to test the versions that your cluster uses
-    #[arg(long, value_name = "DIR", requires = "pacemaker", value_hint = ValueHint::DirPath)]
+    #[arg(long, hide = true, requires = "pacemaker")]
     root: Option<PathBuf>,
-    /// Accepted only to explain why a check cannot skip time
-    #[arg(long = "fast-clock", alias = "fast", hide = true)]
-    fast: bool,
+    /// Accepted in that form too, because the report suggests it
+    #[arg(long, hide = true, requires = "pacemaker", value_delimiter = ',')]
+    may_stop: Vec<String>,
     /// A stray argument before `--`, accepted only to suggest the correct command line
     #[arg(hide = true)]
     stray: Option<OsString>,
@@ -131,27 +107,34 @@ pub(crate) struct Check {
     command: Vec<OsString>,
 }
 
-/// A value of `--faults`: a fault type of the stack check, a scenario of the Pacemaker check, or both.
+/// Parses the name of a rule, or its key, into the key.
+fn rule_parser() -> impl TypedValueParser<Value = String> {
+    let values = STACK.iter().map(|rule| PossibleValue::new(rule.name).alias(rule.key));
+    PossibleValuesParser::new(values)
+        .map(|text| STACK.iter().find(|rule| rule.name == text).map_or(text, |rule| rule.key.to_owned()))
+}
+
+/// A value of `--faults`.
 #[derive(Clone, Copy, ValueEnum)]
 enum FaultArg {
     /// Crash a node and boot it again later
     Kill,
-    /// Shut a node down cleanly and boot it again later. With --pacemaker: stop failure of a resource
+    /// Shut a node down cleanly and boot it again later
     Stop,
-    /// Pause a node, then resume it. With --pacemaker: node hang
+    /// Pause a node, then resume it
     Pause,
-    /// Isolate a node from the network. With --pacemaker: network partition
-    #[value(name = "partition", alias = "cut")]
-    Cut,
+    /// Isolate a node from the network
+    #[value(alias = "cut")]
+    Partition,
     /// Drop all packets that a node sends
-    #[value(name = "partition-out", alias = "cut-out")]
-    CutOut,
+    #[value(alias = "cut-out")]
+    PartitionOut,
     /// Drop all packets sent to a node
-    #[value(name = "partition-in", alias = "cut-in")]
-    CutIn,
+    #[value(alias = "cut-in")]
+    PartitionIn,
     /// Drop all packets between two nodes
-    #[value(name = "partition-pair", alias = "cut-pair")]
-    CutPair,
+    #[value(alias = "cut-pair")]
+    PartitionPair,
     /// Delay all packets to and from a node
     Delay,
     /// Delay packets to and from a node by random amounts, which reorders them
@@ -166,17 +149,35 @@ enum FaultArg {
     Slow,
     /// Step a node's clock by minutes, then restore it (--vm only)
     Clock,
-    /// Node crash; the node stays off until the others have recovered (--pacemaker only)
+    // The remaining values are scenarios of `lab check --pacemaker`.
+    #[value(hide = true)]
     Power,
-    /// Corosync crash (--pacemaker only)
+    #[value(hide = true)]
     Daemon,
-    /// Start during a partition; one node is isolated (--pacemaker only)
+    #[value(hide = true)]
     Cold,
 }
 
 impl FaultArg {
     fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    fn fault_type(self) -> Option<FaultType> {
+        FaultType::from_name(&self.name())
+    }
+
+    /// The meaning of this value with `--pacemaker`.
+    fn scenario(self) -> Option<Scenario> {
+        match self {
+            Self::Power => Some(Scenario::NodeCrash),
+            Self::Partition => Some(Scenario::Partition),
+            Self::Pause => Some(Scenario::NodeHang),
+            Self::Daemon => Some(Scenario::CorosyncCrash),
+            Self::Stop => Some(Scenario::StopFailure),
+            Self::Cold => Some(Scenario::PartitionedStart),
+            _ => None,
+        }
     }
 }
 
@@ -192,55 +193,35 @@ fn parse_fault_numbers(text: &str) -> Result<FaultNumbers, String> {
 
 impl Check {
     pub(super) fn run(self) -> Result<(), CommandError> {
-        if self.fast {
-            return Err(CommandError::usage(
-                "--fast-clock cannot be used with a check, because a cluster stack keeps real time",
-            ));
-        }
         self.reject_stray_arguments()?;
-        let cancel = Cancel::default();
-        let on_signal = cancel.clone();
-        signals::on_termination(move || {
-            // A second signal means that the user does not want to wait for the cleanup.
-            if on_signal.request() {
-                std::process::exit(128 + libc::SIGINT);
-            }
-        })?;
         let usage_error = self.validate_faults().err();
-        let (common, target) = self.into_config();
-        run_check(common, target, usage_error, &cancel)
-    }
 
-    /// Converts the options to the configuration of a check. Fault types that the chosen check does not
-    /// support are dropped here, and reported by [`Self::validate_faults`].
-    fn into_config(self) -> (CommonConfig, Target) {
-        let Self { output, json, junit, keep, jobs, within, boot, .. } = self;
-        let faults = self.faults.into_iter().map(FaultArg::name);
+        let faults = self.faults.into_iter();
         let target = match self.pacemaker {
             Some(cib) => Target::Pacemaker(PacemakerConfig {
                 cib,
                 corosync: self.corosync,
                 root: self.root,
-                scenarios: faults.filter_map(|name| Scenario::from_name(&name)).collect(),
+                scenarios: faults.filter_map(FaultArg::scenario).collect(),
                 may_stop: self.may_stop,
-                verify_fixes: !self.no_shrink,
+                verify_fixes: !self.no_minimize,
             }),
             None => Target::Stack(StackConfig {
                 command: self.command,
                 nodes: self.nodes,
                 runs: self.runs,
                 seed: self.seed,
-                faults: faults.filter_map(|name| FaultType::from_name(&name)).collect(),
-                only: self.only,
-                detection_time: self.notice,
-                max_concurrent_faults: self.at_most,
-                ignored_rules: self.without,
-                minimize: !self.no_shrink,
+                faults: faults.filter_map(FaultArg::fault_type).collect(),
+                only: self.only_faults,
+                detection_time: self.detection_time,
+                max_concurrent_faults: self.max_concurrent_faults,
+                ignored_rules: self.ignore_rule,
+                minimize: !self.no_minimize,
                 vm: self.vm,
                 vm_options: self.vm_options.to_args(),
             }),
         };
-        (CommonConfig { output, json, junit, keep, jobs, within, boot }, target)
+        self.common.run(target, usage_error)
     }
 
     fn reject_stray_arguments(&self) -> Result<(), CommandError> {
@@ -255,18 +236,24 @@ impl Check {
     }
 
     fn validate_faults(&self) -> Result<(), CommandError> {
-        let conflict = |name: &str| match FaultType::from_name(name) {
-            _ if self.pacemaker.is_some() => {
-                Scenario::from_name(name).is_none().then_some("cannot be used with --pacemaker")
+        for fault in &self.faults {
+            if let Some(conflict) = self.conflict_with(*fault) {
+                return Err(CommandError::usage(format!("--faults {} {conflict}", fault.name())));
             }
-            None => Some("requires --pacemaker"),
+        }
+        Ok(())
+    }
+
+    /// Returns the reason why the selected check cannot inject `fault`.
+    fn conflict_with(&self, fault: FaultArg) -> Option<&'static str> {
+        if self.pacemaker.is_some() {
+            return fault.scenario().is_none().then_some("cannot be used with --pacemaker");
+        }
+        match fault.fault_type() {
+            None => Some("is a scenario of `uo2cb lab check-pacemaker`"),
             Some(kind) if FaultType::all(self.vm).contains(&kind) => None,
             Some(_) if self.vm => Some("cannot be used with --vm"),
             Some(_) => Some("requires --vm"),
-        };
-        self.faults.iter().map(|fault| fault.name()).try_for_each(|name| {
-            conflict(&name)
-                .map_or(Ok(()), |conflict| Err(CommandError::usage(format!("--faults {name} {conflict}"))))
-        })
+        }
     }
 }

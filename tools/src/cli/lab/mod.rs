@@ -1,6 +1,8 @@
 //! The `uo2cb lab` command and its subcommands. The lab itself is implemented in `uo2cb_lab`.
 
 mod check;
+mod check_args;
+mod check_pacemaker;
 mod disk;
 mod down;
 mod node_args;
@@ -176,6 +178,7 @@ Examples:
     #[command(alias = "disk")]
     DiskFault(disk::Disk),
     Check(Box<check::Check>),
+    CheckPacemaker(Box<check_pacemaker::CheckPacemaker>),
     Down(down::Down),
     #[command(hide = true)]
     Hold(run_join::Holder),
@@ -209,6 +212,7 @@ impl Lab {
             Command::Heal(between) => between.apply(dir, LabRequest::Heal),
             Command::DiskFault(disk) => disk.run(dir),
             Command::Check(check) => check.run(),
+            Command::CheckPacemaker(check) => check.run(),
             Command::Down(down) => down.run(dir),
             Command::Hold(hold) => hold.run(),
         }

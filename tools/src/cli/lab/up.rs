@@ -92,22 +92,22 @@ pub(crate) struct Up {
     ///
     /// Does not require root. The VMs use the host's root file system, and the current directory is shared
     /// with them. The lab's disks appear as /dev/vda, /dev/vdb, ... See `uo2cb help virtual-machines`.
-    #[arg(long, conflicts_with = "net")]
+    #[arg(long, conflicts_with = "net", help_heading = VmOptions::HEADING)]
     vm: bool,
     /// Create an OCFS2 volume and mount it at /mnt on every node
     ///
     /// With --disk, mounts the existing volume on that disk instead. With --mode user, the lab first creates
     /// a symlink for every node in the volume's region. It does not update these symlinks later.
-    #[arg(long, alias = "mount", requires = "vm", conflicts_with = "disks")]
+    #[arg(long, alias = "mount", requires = "vm", conflicts_with = "disks", help_heading = VmOptions::HEADING)]
     volume: bool,
     #[command(flatten)]
     vm_options: VmOptions,
     /// Size of the volume that --volume creates [default: 1G]
-    #[arg(long, value_name = "SIZE", requires = "volume", conflicts_with = "disk", value_parser = common_args::bytes)]
+    #[arg(long, value_name = "SIZE", requires = "volume", conflicts_with = "disk", value_parser = common_args::bytes, help_heading = VmOptions::HEADING)]
     size: Option<u64>,
     /// Extra options for mkfs.ocfs2, separated by spaces, such as '-b 4K -C 64K --fs-features=noinline-data'
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
-    #[arg(requires = "volume", conflicts_with = "disk")]
+    #[arg(requires = "volume", conflicts_with = "disk", help_heading = VmOptions::HEADING)]
     mkfs: Option<String>,
     /// Cluster settings as NAME=VALUE,... (see `uo2cb mount --help`)
     ///
@@ -115,7 +115,7 @@ pub(crate) struct Up {
     #[arg(long, value_name = "SETTINGS", value_parser = str::parse::<Settings>)]
     set: Option<Settings>,
     /// Format of the node logs: plain text, or one JSON object per line (needed for a timeline)
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Json)]
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatArg::Json, help_heading = "Logging")]
     log_format: LogFormatArg,
     /// Node names to use instead of n1, n2, ...
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
@@ -127,7 +127,7 @@ pub(crate) struct Up {
     #[arg(long, alias = "like", value_name = "VERSION", default_value_t)]
     kernel_version: Release,
     /// Log every operation on the nodes' trees, like `uo2cb mount --trace`
-    #[arg(long)]
+    #[arg(long, help_heading = "Logging")]
     trace: bool,
     #[command(flatten)]
     owner: OwnerOptions,

@@ -19,30 +19,33 @@ pub(crate) struct VmOptions {
     /// The default is $UO2CB_KERNEL_IMAGE. If that is unset and the current directory is inside a kernel build
     /// tree, that kernel is used. Otherwise, uo2cb uses the newest kernel that is installed or was downloaded
     /// by `uo2cb vm kernel`.
-    #[arg(long, alias = "kernel-from", value_name = "PATH", requires = "vm", value_hint = ValueHint::AnyPath)]
+    #[arg(long, alias = "kernel-from", value_name = "PATH", requires = "vm", help_heading = Self::HEADING, value_hint = ValueHint::AnyPath)]
     kernel_image: Option<PathBuf>,
     /// Number of CPUs per VM [default: 1]
-    #[arg(long, value_name = "N", requires = "vm", value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, value_name = "N", requires = "vm", help_heading = Self::HEADING, value_parser = clap::value_parser!(u8).range(1..))]
     cpus: Option<u8>,
     /// Memory per VM, such as 2G or 800M [default: 512M]
-    #[arg(long, value_name = "SIZE", requires = "vm", value_parser = megabytes)]
+    #[arg(long, value_name = "SIZE", requires = "vm", help_heading = Self::HEADING, value_parser = megabytes)]
     memory: Option<u32>,
     /// Cache shared directories in the VM: read files once per command, and write changes back when it exits
     ///
     /// This speeds up test suites with thousands of files, but the host and other nodes see changes late.
-    #[arg(long, requires = "vm")]
+    #[arg(long, requires = "vm", help_heading = Self::HEADING)]
     cache: bool,
     /// Extra kernel command-line parameters
-    #[arg(long, value_name = "WORDS", requires = "vm", allow_hyphen_values = true)]
+    #[arg(long, value_name = "WORDS", requires = "vm", help_heading = Self::HEADING, allow_hyphen_values = true)]
     append: Vec<String>,
     /// Extra QEMU arguments, separated by spaces; for example, '-s -S' waits for gdb
     ///
     /// In a lab, %n is replaced with the node number, as in '-gdb tcp::123%n'.
-    #[arg(long, value_name = "ARGUMENTS", requires = "vm", allow_hyphen_values = true)]
+    #[arg(long, value_name = "ARGUMENTS", requires = "vm", help_heading = Self::HEADING, allow_hyphen_values = true)]
     qemu: Vec<String>,
 }
 
 impl VmOptions {
+    /// The heading of these options in `--help`.
+    pub(crate) const HEADING: &str = "Virtual machines";
+
     /// Selects a kernel that has `modules`.
     pub(crate) fn resolve(&self, modules: &[&str]) -> Result<(VmConfig, Hardware), CommandError> {
         let mut config = VmConfig::new(choose(self.kernel_image.as_deref(), modules)?);

@@ -53,7 +53,7 @@ impl Driver<'_> {
         let (scenario, target) = (self.params.scenario, self.outcome.target);
         let (number, fault) = (lab_number(target), format!("fault {}", scenario.name()));
         let cables = make!(Cables { node: Some(number) });
-        self.keeps_nodes_off = self.params.common.boot.is_none();
+        self.keeps_nodes_off = self.params.common.reboot_delay.is_none();
         self.earlier_stalls = self.count_stalls();
         match scenario {
             Scenario::NodeCrash => {

@@ -44,7 +44,7 @@ impl Driver<'_> {
     fn time_limit(&self) -> Duration {
         let (model, network) = (self.params.model, self.params.model.network());
         let work = TIME_PER_INSTANCE * (model.resources.len() * model.nodes().len()) as u32;
-        self.params.common.within.unwrap_or(
+        self.params.common.timeout.unwrap_or(
             SETTLE_TIMEOUT + work + model.configured_delay + network.detection_time + network.sync_timeout,
         )
     }
