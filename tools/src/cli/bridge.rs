@@ -89,8 +89,9 @@ Examples:
   uo2cb bridge fenced n3
   uo2cb bridge fenced n3 --region R")]
     Fenced {
-        /// Name of the fenced node
-        node: String,
+        /// Name of the fenced node, or a comma-separated list
+        #[arg(value_name = "NODES", value_delimiter = ',', required = true, num_args = 1)]
+        nodes: Vec<String>,
         /// Confirm for this region only [default: all regions that this node has joined]
         #[arg(long, value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(common_args::regions))]
         region: Option<String>,
@@ -131,7 +132,12 @@ impl Bridge {
             Command::Leave(RegionRequest { region, timeout }) => {
                 BridgeRequest::Leave { region, timeout_ms: ms(timeout) }
             }
-            Command::Fenced { node, region } => BridgeRequest::Fenced { node, region },
+            Command::Fenced { nodes, region } => {
+                for node in nodes {
+                    send_request(&self.selector, &BridgeRequest::Fenced { node, region: region.clone() })?;
+                }
+                return Ok(());
+            }
         };
         // Warn if the bridge is not in the region. Leaving is idempotent, so a misspelled region name would
         // otherwise succeed silently.

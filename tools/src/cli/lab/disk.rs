@@ -10,11 +10,11 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{find_node, query_status};
 use uo2cb_sys::error::CommandError;
 
-use super::node_args::parse_node;
+use super::node_args::{NodeList, parse_nodes};
 
-/// Inject disk faults on one node
+/// Inject disk faults on nodes
 ///
-/// The faults apply to all heartbeat disks of the node. Other nodes are not affected. Times and request
+/// The faults apply to all heartbeat disks of these nodes. Other nodes are not affected. Times and request
 /// numbers in SPEC count from the moment of this command. The new faults replace the previous ones, and hung
 /// requests are released.
 #[derive(Args)]
@@ -25,9 +25,9 @@ Examples:
   # Clear the faults
   uo2cb lab disk-fault 2 none")]
 pub(crate) struct Disk {
-    /// Node number or name, such as 3 or n3
-    #[arg(value_name = "NODE", value_parser = parse_node)]
-    node: u8,
+    /// A node (3 or n3), a list of nodes (1,3), or `all` for all running nodes
+    #[arg(value_name = "NODES", value_parser = parse_nodes)]
+    nodes: NodeList,
     /// The faults to inject, or `none` to clear them
     #[arg(value_name = "SPEC", value_parser = parse_fault_spec, long_help = help())]
     faults: String,
@@ -52,10 +52,24 @@ impl Disk {
         if lab.heartbeat_mode != "disk" {
             return Err(CommandError::new("this lab has no disks because it uses the user heartbeat"));
         }
-        let pid = find_node(&lab, self.node)?.pid;
-        let pid = pid.ok_or_else(|| CommandError::new(format!("n{} is not running", self.node)))?;
-        let mut node = Client::connect(&lab_dir.control_socket(pid))?;
-        node.request(&Request::Faults { faults: (&self.faults).into() })?;
-        Ok(node.receive().map(drop)?)
+
+        let mut pids = Vec::new();
+        for num in self.nodes.resolve(&lab)? {
+            match find_node(&lab, num)?.pid {
+                Some(pid) => pids.push(pid),
+                None if self.nodes == NodeList::All => {}
+                None => return Err(CommandError::new(format!("n{num} is not running"))),
+            }
+        }
+        if pids.is_empty() {
+            return Err(CommandError::new("no node is running"));
+        }
+
+        for pid in pids {
+            let mut node = Client::connect(&lab_dir.control_socket(pid))?;
+            node.request(&Request::Faults { faults: (&self.faults).into() })?;
+            node.receive()?;
+        }
+        Ok(())
     }
 }

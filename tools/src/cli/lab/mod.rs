@@ -60,6 +60,12 @@ pub(crate) struct Lab {
 enum Command {
     Up(Box<up::Up>),
     Status(status::Status),
+    #[command(after_help = "\
+Examples:
+  uo2cb lab top
+  # Show another lab
+  uo2cb lab --dir other top")]
+    #[command(about = "Show a live view of the lab's heartbeats, connections and events")]
     Top(top::Top),
     Wait(wait::WaitAll),
     Sleep(sleep::Sleep),
@@ -104,7 +110,7 @@ Examples:
   uo2cb lab pause 2
   uo2cb lab resume 2")]
     Resume(node_args::Nodes),
-    /// Partition two nodes, or isolate one node from all others
+    /// Partition the network between nodes, or isolate nodes from all others
     ///
     /// All packets between the nodes are dropped until `lab heal`. The network interfaces stay up, so the
     /// nodes detect the partition only through timeouts. Requires a lab that was started with --net
@@ -115,9 +121,11 @@ Examples:
   uo2cb lab partition 3
   # Drop all packets between n1 and n2
   uo2cb lab partition 1 2
+  # Split the cluster into two groups
+  uo2cb lab partition 1,2 3,4
   # Drop only the packets from n1 to n2
   uo2cb lab partition 1 2 --one-way")]
-    #[command(mut_arg("one_way", |one_way| one_way.help("Drop only the packets that NODE sends")))]
+    #[command(mut_arg("one_way", |one_way| one_way.help("Drop only the packets that NODES send")))]
     #[command(alias = "cut")]
     Partition(node_args::LinkSelector),
     /// Inject packet loss between two nodes, or between one node and all others
@@ -130,7 +138,7 @@ Examples:
   uo2cb lab loss 20% 3
   # Drop 0.5% of the packets from n1 to n2
   uo2cb lab loss 0.5% 1 2 --one-way")]
-    #[command(mut_arg("one_way", |arg| arg.help("Drop only the packets that NODE sends")))]
+    #[command(mut_arg("one_way", |arg| arg.help("Drop only the packets that NODES send")))]
     #[command(alias = "lose")]
     Loss {
         /// Percentage of packets to drop, such as 20% or 0.5%
@@ -148,7 +156,7 @@ Examples:
   uo2cb lab delay 100ms 3
   # Delay each packet between n1 and n2 by 100 to 400 ms
   uo2cb lab delay 100ms --jitter 300ms 1 2")]
-    #[command(mut_arg("one_way", |arg| arg.help("Delay only the packets that NODE sends")))]
+    #[command(mut_arg("one_way", |arg| arg.help("Delay only the packets that NODES send")))]
     Delay {
         /// Delay of each packet, with a unit (ms, s)
         #[arg(value_name = "TIME", value_parser = node_args::parse_millis)]
@@ -168,10 +176,10 @@ Examples:
   uo2cb lab heal
   uo2cb lab heal 3
   uo2cb lab heal 1 2")]
-    // `mut_arg` would move the positional argument NODE behind OTHER, so use `mut_args`.
+    // `mut_arg` would move the positional argument NODES behind OTHERS, so use `mut_args`.
     #[command(mut_args(|arg| match arg.get_id().as_str() {
-        "node" => arg.required(false).help("Node number or name, such as 3 or n3 [default: all nodes]"),
-        "one_way" => arg.help("Heal only the direction in which NODE sends"),
+        "node" => arg.required(false).help("A node (3 or n3) or a list of nodes (1,3) [default: all]"),
+        "one_way" => arg.help("Heal only the direction in which NODES send"),
         _ => arg,
     }))]
     Heal(node_args::LinkSelector),

@@ -2,12 +2,13 @@
 //! delays.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::panic::catch_unwind;
 use std::path::Path;
 
 use clap::Args;
 use uo2cb::mountpoint::parallel_map;
-use uo2cb::protocol::{Cables, LabNode, LabNodeState, make};
+use uo2cb::protocol::{Cables, Lab, LabNode, LabNodeState, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, query_status, send_request};
 use uo2cb_lab::rpc::{LabRequest, NodeAction};
@@ -16,29 +17,68 @@ use uo2cb_sys::error::CommandError;
 
 use crate::cli::common_args;
 
-/// Parses `3` or `n3`. Ignores a trailing comma, which separates the items of a list.
-pub(super) fn parse_node(text: &str) -> Result<u8, String> {
-    let word = text.trim();
-    let word = word.strip_suffix(',').unwrap_or(word);
-    let number = word.strip_prefix('n').unwrap_or(word).parse().ok().filter(|number| *number > 0);
-    number.ok_or_else(|| "expected a node number or name, such as 3 or n3".into())
+/// Parses `3` or `n3`.
+fn parse_node(word: &str) -> Option<u8> {
+    word.strip_prefix('n').unwrap_or(word).parse().ok().filter(|number| *number > 0)
 }
 
-/// Parses a list of one or more nodes, such as `3`, `1,n2` or `1, 2`.
+/// Parses a list of one or more nodes, such as `3`, `1,n2` or `1, 2`, or the word `all`.
 pub(super) fn parse_nodes(text: &str) -> Result<NodeList, String> {
-    let items = text.split([',', ' ']).filter(|word| !word.is_empty());
-    let nodes = items.map(parse_node).collect::<Result<Vec<_>, _>>()?;
-    if nodes.is_empty() { parse_node("").map(|_| nodes) } else { Ok(nodes) }
+    if text.trim() == "all" {
+        return Ok(NodeList::All);
+    }
+    let items = text.trim().split([',', ' ']).filter(|word| !word.is_empty());
+    match items.map(parse_node).collect::<Option<Vec<_>>>() {
+        Some(nodes) if !nodes.is_empty() => Ok(NodeList::Listed(nodes)),
+        _ => Err("expected a node (3 or n3), a list of nodes (1,3), or `all`".into()),
+    }
 }
 
-/// The alias hides the `Vec` from clap, which would otherwise expect the parser to return one element.
-pub(super) type NodeList = Vec<u8>;
+/// The nodes that an argument names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum NodeList {
+    All,
+    Listed(Vec<u8>),
+}
+
+impl NodeList {
+    /// Returns the node numbers. Fails if the lab lacks one of them.
+    pub(super) fn resolve(&self, lab: &Lab) -> Result<Vec<u8>, CommandError> {
+        match self {
+            Self::All => Ok(lab.nodes.iter().map(|node| node.num).collect()),
+            Self::Listed(nodes) => {
+                check_nodes(lab, nodes.iter().copied())?;
+                Ok(nodes.clone())
+            }
+        }
+    }
+
+    /// The node, if the argument names exactly one.
+    pub(super) fn single(&self) -> Option<u8> {
+        match self {
+            Self::Listed(nodes) if nodes.len() == 1 => Some(nodes[0]),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for NodeList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str("all"),
+            Self::Listed(nodes) => {
+                let names: Vec<_> = nodes.iter().map(|node| format!("n{node}")).collect();
+                f.write_str(&names.join(","))
+            }
+        }
+    }
+}
 
 /// The nodes to which a command applies.
 #[derive(Args)]
 pub(crate) struct Nodes {
-    /// One or more nodes, by number or name, such as 3, n3 or 1,2
-    #[arg(value_name = "NODE", value_parser = parse_nodes, required = true)]
+    /// A node (3 or n3), a list of nodes (1,3), or `all`
+    #[arg(value_name = "NODES", value_parser = parse_nodes, required = true)]
     nodes: Vec<NodeList>,
 }
 
@@ -50,12 +90,21 @@ impl Nodes {
     /// Sends the request for all nodes in parallel. `after_ms` is the delay before a kill.
     fn apply_after(self, dir: &Path, request: NodeAction, after_ms: Option<u64>) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
-        let nodes: BTreeSet<_> = self.nodes.into_iter().flatten().collect();
-        let names: Vec<_> = nodes.iter().map(|node| format!("n{node}")).collect();
+        let names: Vec<_> = self.nodes.iter().map(NodeList::to_string).collect();
         let label = format!("lab {}: {}", request.name(), names.join(", "));
         let progress = Progress::show(&label);
+
         // The status request has a short timeout, so it also detects a hung supervisor early.
-        check_nodes(&query_status(&lab_dir)?, nodes.iter().copied())?;
+        let lab = query_status(&lab_dir)?;
+        let mut nodes = BTreeSet::new();
+        for list in &self.nodes {
+            nodes.extend(list.resolve(&lab)?);
+        }
+        if self.nodes.contains(&NodeList::All) {
+            let applicable = lab.nodes.iter().filter(|node| applies_to(request, &node.state));
+            nodes = applicable.map(|node| node.num).collect();
+        }
+
         let send_action = move |node: u8| {
             uo2cb::fault_point(&format!("request-n{node}"));
             let response = send_request(&lab_dir, LabRequest::Node { request, node, after_ms });
@@ -76,6 +125,17 @@ impl Nodes {
         // An error that affects the whole lab is returned for every node. Report it only once.
         failed.dedup();
         if failed.is_empty() { Ok(()) } else { Err(CommandError::new(failed.join("\nuo2cb: "))) }
+    }
+}
+
+/// Whether `all` includes a node in this state. For example, `lab start all` skips the nodes that are running.
+fn applies_to(action: NodeAction, state: &LabNodeState) -> bool {
+    let is_running = matches!(state, LabNodeState::Starting | LabNodeState::Up | LabNodeState::Paused);
+    match action {
+        NodeAction::Start => !is_running,
+        NodeAction::Pause => *state == LabNodeState::Up,
+        NodeAction::Resume => *state == LabNodeState::Paused,
+        NodeAction::Kill | NodeAction::Stop => is_running,
     }
 }
 
@@ -100,27 +160,60 @@ impl Kill {
 /// The links between nodes that a command impairs or heals.
 #[derive(Args)]
 pub(crate) struct LinkSelector {
-    /// Node number or name, such as 3 or n3
-    #[arg(value_name = "NODE", value_parser = parse_node, required = true)]
-    node: Option<u8>,
-    /// The second node [default: all other nodes]
-    #[arg(value_name = "OTHER", value_parser = parse_node)]
-    other: Option<u8>,
+    /// A node (3 or n3), a list of nodes (1,3), or `all` for the links between all nodes
+    #[arg(value_name = "NODES", value_parser = parse_nodes, required = true)]
+    node: Option<NodeList>,
+    /// The nodes at the other end [default: all other nodes]
+    #[arg(value_name = "OTHERS", value_parser = parse_nodes)]
+    other: Option<NodeList>,
     #[arg(long, requires = "node")]
     one_way: bool,
 }
 
 impl LinkSelector {
-    pub(super) fn apply(
-        &self,
-        dir: &Path,
-        request: impl FnOnce(Cables) -> LabRequest,
-    ) -> Result<(), CommandError> {
-        let Self { node, other, one_way } = *self;
-        if node.is_some() && node == other {
-            return Err(CommandError::usage("NODE and OTHER must be different nodes"));
+    pub(super) fn apply(&self, dir: &Path, request: impl Fn(Cables) -> LabRequest) -> Result<(), CommandError> {
+        if let (Some(NodeList::Listed(nodes)), Some(NodeList::Listed(others))) = (&self.node, &self.other) {
+            if nodes.iter().any(|node| others.contains(node)) {
+                return Err(CommandError::usage("NODES and OTHERS must be different nodes"));
+            }
         }
-        send_request(&LabDir::open(dir)?, request(make!(Cables { node, one_way, other }))).map(drop)
+
+        let lab_dir = LabDir::open(dir)?;
+        for [node, other] in self.endpoints(&query_status(&lab_dir)?)? {
+            send_request(&lab_dir, request(make!(Cables { node, other, one_way: self.one_way })))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the two ends of the links for each request to the supervisor. `None` stands for all nodes.
+    fn endpoints(&self, lab: &Lab) -> Result<Vec<[Option<u8>; 2]>, CommandError> {
+        let listed = |list: &Option<NodeList>| match list {
+            None | Some(NodeList::All) => Ok(None),
+            Some(list) => list.resolve(lab).map(Some),
+        };
+        let rest = |group: &[u8]| -> Vec<u8> {
+            lab.nodes.iter().map(|node| node.num).filter(|num| !group.contains(num)).collect()
+        };
+
+        let (nodes, others) = match (listed(&self.node)?, listed(&self.other)?) {
+            (None, None) => return Ok(vec![[None, None]]),
+            (Some(nodes), None) if nodes.len() == 1 => return Ok(vec![[Some(nodes[0]), None]]),
+            (None, Some(others)) if others.len() == 1 => return Ok(vec![[None, Some(others[0])]]),
+            (Some(nodes), None) => (nodes.clone(), rest(&nodes)),
+            (None, Some(others)) => (rest(&others), others),
+            (Some(nodes), Some(others)) => (nodes, others),
+        };
+        if nodes.is_empty() || others.is_empty() {
+            return Err(CommandError::usage(
+                "the list leaves no other node; use `all` for the links between all nodes",
+            ));
+        }
+
+        let mut pairs = Vec::new();
+        for node in nodes {
+            pairs.extend(others.iter().map(|other| [Some(node), Some(*other)]));
+        }
+        Ok(pairs)
     }
 }
 
@@ -146,15 +239,19 @@ mod tests {
 
     #[test]
     fn parses_node_numbers_and_names() {
-        assert_eq!((parse_node("3"), parse_node("n254"), parse_node(" 2,")), (Ok(3), Ok(254), Ok(2)));
-        for (text, all) in [("2", &[2][..]), ("1, n2", &[1, 2]), ("1,2,", &[1, 2]), ("n1 n3", &[1, 3])] {
-            assert_eq!(parse_nodes(text), Ok(all.into()), "{text}");
+        for (text, all) in [
+            ("3", &[3][..]),
+            ("n254", &[254]),
+            (" 2,", &[2]),
+            ("1, n2", &[1, 2]),
+            ("1,2,", &[1, 2]),
+            ("n1 n3", &[1, 3]),
+        ] {
+            assert_eq!(parse_nodes(text), Ok(NodeList::Listed(all.into())), "{text}");
         }
-        for invalid in ["", ",", "1,x", "1;2"] {
+        assert_eq!(parse_nodes("all"), Ok(NodeList::All));
+        for invalid in ["", ",", "1,x", "1;2", "n", "0", "n0", "255x", "256", "nn1", "-1", "1,all"] {
             parse_nodes(invalid).unwrap_err();
-        }
-        for invalid in ["", "n", "0", "n0", "255x", "256", "nn1", "-1"] {
-            parse_node(invalid).unwrap_err();
         }
     }
 

@@ -58,7 +58,7 @@ pub(crate) struct Run {
     /// The node (3 or n3), a list of nodes (1,3), or `all`
     ///
     /// With several nodes, each output line is prefixed with the node's name.
-    #[arg(value_name = "NODE", value_parser = parse_nodes_or_all)]
+    #[arg(value_name = "NODES", value_parser = parse_nodes)]
     nodes: NodeList,
     /// The node on which this process runs the command.
     #[arg(skip)]
@@ -95,23 +95,26 @@ pub(crate) struct Run {
 
 impl Run {
     pub(super) fn run(mut self, dir: &Path) -> Result<(), CommandError> {
-        match self.nodes[..] {
-            [node] => self.node = node,
-            _ if self.misplaced.is_empty() => return self.run_on_all(dir).map_err(CommandError::for_wrapper),
-            _ => {}
+        match self.nodes.single() {
+            Some(node) => self.node = node,
+            None if self.misplaced.is_empty() => return self.run_on_all(dir).map_err(CommandError::for_wrapper),
+            None => {}
         }
+
         // Open the file now, because its path may not exist in the node's mount namespace.
         let failure = self.failure.as_ref().map(File::create).transpose();
         let mut failure = failure.map_err(|error| CommandError::new(error.to_string()))?;
-        self.run_on_node(dir).map_err(CommandError::for_wrapper).inspect_err(|error| {
-            let _ = failure.as_mut().map(|file| file.write_all(error.message.as_bytes()));
-        })
+
+        let result = self.run_on_node(dir).map_err(CommandError::for_wrapper);
+        if let (Err(error), Some(file)) = (&result, &mut failure) {
+            let _ = file.write_all(error.message.as_bytes());
+        }
+        result
     }
 
     fn run_on_node(self, dir: &Path) -> Result<(), CommandError> {
         if !self.misplaced.is_empty() {
-            let nodes: Vec<_> = self.nodes.iter().map(u8::to_string).collect();
-            let nodes = if nodes.is_empty() { "all".into() } else { nodes.join(",") };
+            let nodes = self.nodes.to_string().replace('n', "");
             let line = format!("uo2cb lab run {nodes} -- {}", shell_quote(&self.misplaced));
             return Err(CommandError::usage(format!("put `--` before the command: {line}")));
         }
@@ -243,9 +246,7 @@ impl Run {
 
     fn run_on_all(self, dir: &Path) -> Result<(), CommandError> {
         let lab = query_status(&LabDir::open(dir)?)?;
-        client::check_nodes(&lab, self.nodes.iter().copied())?;
-        let all = || lab.nodes.iter().map(|node| node.num).collect();
-        let nodes = if self.nodes.is_empty() { all() } else { self.nodes.clone() };
+        let nodes = self.nodes.resolve(&lab)?;
         if self.command.is_empty() {
             return Err(CommandError::usage(
                 "a command is required to run on several nodes: uo2cb lab run all -- COMMAND",
@@ -331,8 +332,3 @@ impl Run {
 const VM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The `f_type` that statfs(2) reports in a VM for a directory shared with the host (9p).
 const V9FS_MAGIC: i64 = 0x0102_1997;
-
-/// Parses a list of nodes, or `all`, which yields an empty list.
-fn parse_nodes_or_all(text: &str) -> Result<NodeList, String> {
-    if text == "all" { Ok(NodeList::new()) } else { parse_nodes(text) }
-}

@@ -22,10 +22,10 @@ use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escaped_names;
 use uo2cb_sys::fast_clock::Waiter;
 
-use super::node_args::{NodeList, parse_node, parse_nodes};
+use super::node_args::{NodeList, parse_nodes};
 use crate::cli::common_args;
 use crate::cli::wait::{
-    self, Satisfied, Wait, WaitOptions, json_result, matches_node, open_clock_for_waiting, progress_message,
+    self, ALL_NODES, Satisfied, Wait, WaitOptions, json_result, matches_node, open_clock_for_waiting, progress_message, split_nodes,
 };
 
 /// The interval, in real time, for polling a condition about the whole lab.
@@ -59,8 +59,8 @@ Examples:
   uo2cb lab wait steady R --timeout 20s"
 )]
 pub(crate) struct WaitAll {
-    /// Check the condition only on these nodes, such as 3, n3 or 1,3
-    #[arg(long, global = true, value_name = "NODE", value_parser = parse_nodes)]
+    /// Check the condition only on these nodes, such as 3, n3 or 1,3 [default: all]
+    #[arg(long, global = true, value_name = "NODES", value_parser = parse_nodes)]
     on: Option<NodeList>,
     #[command(subcommand)]
     condition: Condition,
@@ -90,9 +90,9 @@ Examples:
   uo2cb lab disk-fault 2 hang
   uo2cb lab wait fenced n2")]
     Fenced {
-        /// Node number or name, such as 3 or n3
-        #[arg(value_parser = parse_node)]
-        node: u8,
+        /// A node (3 or n3), a list of nodes (1,3), or `all`
+        #[arg(value_parser = parse_nodes)]
+        nodes: NodeList,
     },
 }
 
@@ -111,10 +111,14 @@ impl WaitAll {
                     "--on cannot be used with `fenced`, which the lab itself checks",
                 ));
             }
-            Condition::Fenced { node } => find_node(&lab, *node).map(|_| (None, None))?,
+            Condition::Fenced { .. } => (None, None),
         };
         validate_names(names, &lab, &lab_dir)?;
-        let on = self.on.map(|nums| find_running_nodes(&lab, &nums)).transpose()?;
+        let on = match &self.on {
+            Some(NodeList::Listed(nums)) => Some(find_running_nodes(&lab, nums)?),
+            Some(NodeList::All) | None => None,
+        };
+
         match self.condition {
             Condition::OnEach(condition) => {
                 wait_on_each(&Wait { condition, options: self.options }, on, &lab, &lab_dir)
@@ -125,11 +129,22 @@ impl WaitAll {
                     |node: &LabNode| on.as_ref().is_none_or(|on| on.iter().any(|on| on.num == node.num));
                 Ok(check_agreement(&lab, &region, is_selected))
             }),
-            Condition::Fenced { node } => poll(&format!("fenced n{node}"), &lab, &self.options, || {
-                check_fenced(&query_status(&lab_dir)?, node)
-            }),
+            Condition::Fenced { nodes } => {
+                let nums = nodes.resolve(&lab)?;
+                poll(&format!("fenced {nodes}"), &lab, &self.options, || {
+                    check_all_fenced(&query_status(&lab_dir)?, &nums)
+                })
+            }
         }
     }
+}
+
+fn check_all_fenced(lab: &Lab, nums: &[u8]) -> Result<Evaluation, CommandError> {
+    let mut evaluations = Vec::new();
+    for num in nums {
+        evaluations.push(check_fenced(lab, *num)?);
+    }
+    Ok(evaluations.into_iter().collect::<Result<Vec<_>, _>>().map(|texts| texts.join("; ")))
 }
 
 /// Waits until a condition holds on each node in `on`, or by default on every running node.
@@ -184,7 +199,9 @@ fn wait_on_each(
         match result {
             Ok(warning) => {
                 any_succeeded = true;
-                warning.iter().for_each(|warning| warn(&format!("{}: {warning}", node.name)));
+                if let Some(warning) = warning {
+                    warn(&format!("{}: {warning}", node.name));
+                }
             }
             Err(error) if is_explicit || !has_exited(&node) => {
                 failed.push(format!("{}: {}", node.name, error.message));
@@ -249,7 +266,8 @@ fn validate_names(
     lab: &Lab,
     lab_dir: &LabDir,
 ) -> Result<(), CommandError> {
-    let node = node.filter(|name| !lab.nodes.iter().any(|node| matches_lab_node(node, name)));
+    let is_in_lab = |name: &str| lab.nodes.iter().any(|node| matches_lab_node(node, name));
+    let node = node.filter(|names| *names != ALL_NODES && !split_nodes(names).all(is_in_lab));
     // ocfs2-tools may create a region later and name it after a volume's UUID, so accept any UUID.
     let region = region.filter(|name| {
         name.parse::<Uuid>().is_err()
@@ -261,12 +279,15 @@ fn validate_names(
     // Ask the nodes too, because the user may have added nodes or regions to their configfs trees.
     let reports = query_all(lab.clone(), lab_dir.clone(), |client| client.state().ok()).nodes;
     let trees: Vec<_> = reports.into_iter().filter_map(|node| node.status).collect();
-    if let Some(name) = node {
-        let mut configured = trees.iter().flat_map(|tree| &tree.cluster).flat_map(|cluster| &cluster.nodes);
-        if !configured.any(|node| matches_node(&node.name, node.num, name)) {
+    if let Some(names) = node {
+        let configured = trees.iter().flat_map(|tree| &tree.cluster).flat_map(|cluster| &cluster.nodes);
+        let is_known = |name: &str| configured.clone().any(|node| matches_node(&node.name, node.num, name));
+        let unknown = split_nodes(names).find(|name| !is_in_lab(name) && !is_known(name));
+        if let (Some(name), false) = (unknown, is_known(names)) {
             return Err(CommandError::new(unknown_node_message(name, lab.nodes.len())));
         }
     }
+
     let mut regions: BTreeSet<_> = lab.regions.iter().map(|region| region.name.as_str()).collect();
     regions.extend(trees.iter().flat_map(|tree| &tree.regions).map(|region| &*region.name));
     let Some(name) = region.filter(|name| !regions.iter().any(|one| escaped_names::name_matches(one, name)))

@@ -49,7 +49,7 @@ Examples:
   # In a lab
   uo2cb lab wait connected n2")]
     Connected {
-        /// Name or number of the node
+        /// Name or number of a node, a comma-separated list of nodes, or `all`
         #[arg(value_parser = common_args::node(), add = ArgValueCompleter::new(common_args::nodes))]
         node: String,
     },
@@ -76,7 +76,7 @@ Examples:
         /// Direction or cause of the event
         #[arg(value_parser = event_kinds())]
         what: String,
-        /// Match only events about this node
+        /// Match only events about these nodes
         #[arg(value_parser = common_args::node(), add = ArgValueCompleter::new(common_args::nodes))]
         node: Option<String>,
         /// Match only events in this region. Disk heartbeat events have no region
@@ -87,7 +87,7 @@ Examples:
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NodeInRegion {
-    /// Name or number of the node
+    /// Name or number of a node, a comma-separated list of nodes, or `all`
     #[arg(value_parser = common_args::node(), add = ArgValueCompleter::new(common_args::nodes))]
     node: String,
     /// Check only this region
@@ -146,6 +146,14 @@ impl fmt::Display for Condition {
     }
 }
 
+/// The node argument that names every configured node.
+pub(crate) const ALL_NODES: &str = "all";
+
+/// Splits a node argument into names or numbers. The result has at least one item.
+pub(crate) fn split_nodes(names: &str) -> impl Iterator<Item = &str> {
+    names.trim_end_matches(',').split(',').map(str::trim)
+}
+
 /// Whether `wanted` is this node's name or number.
 pub(crate) fn matches_node(name: &str, num: Option<u8>, wanted: &str) -> bool {
     name_matches(name, wanted) || num.is_some() && wanted.parse().ok() == num
@@ -173,8 +181,10 @@ impl Condition {
 
     pub(super) fn matches_event(&self, event: &Event) -> bool {
         let Self::Event { what, node, region } = self else { return false };
+        let is_subject = |wanted: &str| matches_node(&event.node.name, Some(event.node.num), wanted);
+        let is_listed = |names: &str| names == ALL_NODES || is_subject(names) || split_nodes(names).any(is_subject);
         [event.edge.word(), event.cause.word()].contains(&what.as_str())
-            && node.as_ref().is_none_or(|node| matches_node(&event.node.name, Some(event.node.num), node))
+            && node.as_deref().is_none_or(is_listed)
             && region
                 .as_ref()
                 .is_none_or(|wanted| event.region.as_ref().is_some_and(|region| name_matches(region, wanted)))
@@ -191,6 +201,33 @@ impl Condition {
     /// Returns a description of the current state, as `Ok` if the condition is true and as `Err` otherwise.
     pub(super) fn evaluate(&self, status: &Status) -> Result<String, String> {
         let cluster = status.cluster.as_ref().ok_or("no cluster is configured")?;
+        let Some(names) = self.names().0 else { return self.evaluate_for("", status, cluster) };
+
+        // A node's name may itself be `all` or contain a comma.
+        let is_one_node = cluster.nodes.iter().any(|node| matches_node(&node.name, node.num, names));
+        let mut nodes: Vec<&str> = match names {
+            _ if is_one_node => vec![names],
+            ALL_NODES => cluster.nodes.iter().map(|node| node.name.as_str()).collect(),
+            _ => split_nodes(names).collect(),
+        };
+        if nodes.is_empty() {
+            return Err("no node is configured".into());
+        }
+        // A node never connects to itself.
+        if self.peer().is_some() && nodes.len() > 1 {
+            let local = cluster.nodes.iter().find(|node| node.local);
+            nodes.retain(|name| local.is_none_or(|local| !matches_node(&local.name, local.num, name)));
+        }
+
+        let mut descriptions = Vec::new();
+        for node in nodes {
+            descriptions.push(self.evaluate_for(node, status, cluster)?);
+        }
+        Ok(descriptions.join("; "))
+    }
+
+    /// Evaluates the condition for one of its nodes. `node` is unused if the condition names none.
+    fn evaluate_for(&self, node: &str, status: &Status, cluster: &Cluster) -> Result<String, String> {
         // Resolves a node's name or number to its name.
         let member = |wanted: &str| {
             let named = find_by_name(&cluster.nodes, |node| &node.name, wanted);
@@ -200,8 +237,9 @@ impl Condition {
             found.map(|node| node.name.as_str()).ok_or_else(|| does_not_exist("node", wanted, names))
         };
         let (holds, description) = match self {
-            Self::Up(NodeInRegion { node, region }) | Self::Down(NodeInRegion { node, region }) => {
-                let (node, wanted) = (member(node)?, matches!(self, Self::Up(_)));
+            Self::Up(NodeInRegion { region, .. }) | Self::Down(NodeInRegion { region, .. }) => {
+                let node = member(node)?;
+                let wanted = matches!(self, Self::Up(_));
                 let regions = match region.as_deref().map(|name| find_region(status, name)) {
                     None => &status.regions[..],
                     Some(Ok(region)) => std::slice::from_ref(region),
@@ -226,7 +264,7 @@ impl Condition {
                     ),
                 }
             }
-            Self::Connected { node } => {
+            Self::Connected { .. } => {
                 let node = member(node)?;
                 let peer = status.net.peers.iter().find(|peer| peer.name.as_deref() == Some(node));
                 let why = "it is down, it is the local node, or no local node is set";
@@ -234,9 +272,11 @@ impl Condition {
                 (peer.phase == PeerPhase::Connected, format!("{node} is {}", describe_connection(peer)))
             }
             Self::Quorum { state } => evaluate_quorum(*state, status, cluster)?,
-            Self::Event { node, region, .. } => {
+            Self::Event { node: names, region, .. } => {
                 let mut reasons = vec!["no matching event has occurred".to_owned()];
-                reasons.extend(node.as_deref().and_then(|node| member(node).err()));
+                if names.is_some() {
+                    reasons.extend(member(node).err());
+                }
                 match region.as_deref().map(|name| find_region(status, name)) {
                     Some(Ok(region)) if region.phase.is_some() => {
                         reasons.push("disk heartbeat events have no region; omit it".into())
@@ -318,6 +358,13 @@ mod tests {
             ("up n1 S", Err("n1 is not up in region S")),
             ("up n1 T", Err("region T does not exist (regions: R, S)")),
             ("up n3", Err("node n3 does not exist (nodes: n1, n2)")),
+            ("up n1,2 R", Err("n2 is not up in region R")),
+            ("up all", Err("n2 is not up")),
+            ("down all S", Ok("n1 is not up in region S; n2 is not up in region S")),
+            ("down n2,n3", Err("node n3 does not exist (nodes: n1, n2)")),
+            ("connected all", Err("n2 is not connected")),
+            ("quorum held", Ok("quorum hold on n2 (2): lost")),
+            ("quorum free", Err("quorum hold on n2 (2): lost")),
             ("up 1 R", Ok("n1 is up in region R")),
             ("up 3", Err("node 3 does not exist (nodes: n1, n2)")),
             ("connected 2", Err("n2 is not connected")),
@@ -350,7 +397,7 @@ mod tests {
     fn event_conditions_match_by_kind_node_and_region() {
         let event = json!({"edge": "up", "cause": "linked", "region": "R", "node": {"name": "n1", "num": 1}});
         let event = serde_json::from_value(event).unwrap();
-        for line in ["event up", "event linked", "event linked n1", "event up 1", "event up n1 R"] {
+        for line in ["event up", "event linked", "event linked n1", "event up 1", "event up n1 R", "event up 2,1", "event up all"] {
             assert!(condition(line).matches_event(&event), "{line}");
         }
         for line in ["event down", "event silent", "event up n2", "event up n1 S", "up n1 R"] {

@@ -14,7 +14,7 @@ use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::clock::open_clock_for_waiting;
-pub(super) use self::condition::{Condition, matches_node};
+pub(super) use self::condition::{ALL_NODES, Condition, matches_node, split_nodes};
 use super::watch::stream_error;
 use crate::cli::common_args::{self, NodeSelector};
 use crate::cli::node_subscription::{Watcher, is_evicted};
@@ -58,8 +58,8 @@ pub(crate) struct Wait {
 
 #[derive(Args, Clone)]
 pub(super) struct WaitOptions {
-    /// Maximum time to wait, with a unit (ms, s, m, h) [default: 60s; 180s in a VM lab with disk heartbeat; 300s on a
-    /// fast clock, on which the time counts]
+    /// Maximum time to wait, with a unit (ms, s, m, h) [default: 60s; 180s in a VM lab with disk heartbeat; 300s of the
+    /// node's time with --fast-clock]
     #[arg(long, value_name = "TIME", value_parser = common_args::time, global = true)]
     pub(super) timeout: Option<Duration>,
     /// Print the result as one line of JSON, on success and on failure
@@ -140,7 +140,10 @@ impl Wait {
         if self.options.json {
             print_text(&json_line(&waited));
         }
-        result.map(|warning| warning.iter().for_each(|warning| warn(warning)))
+        if let Some(warning) = result? {
+            warn(&warning);
+        }
+        Ok(())
     }
 
     /// Waits for the condition. Returns the outcome in two forms: as the object that `--json` prints, and as
