@@ -20,7 +20,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::{BrokenRule, Checked};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
-use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::poll::until;
 
 /// The labs are mostly idle, so several can run in parallel.

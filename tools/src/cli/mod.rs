@@ -12,6 +12,7 @@ mod format;
 mod lab;
 mod manual;
 mod metrics;
+mod missing_units;
 mod mount;
 mod node_clock;
 mod node_subscription;
@@ -32,9 +33,9 @@ use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use uo2cb_process::{check_stdout, parent_death, record_write, signals};
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::word_wrap::wrap_text;
 
 use manual::embedded_docs;
@@ -164,7 +165,7 @@ pub(crate) fn main() -> ExitCode {
     let args = join_fence_arguments(std::env::args_os());
     let result = match manual::requested_page(&args) {
         Some(page) => manual::print(page),
-        None => match Cli::try_parse_from(args) {
+        None => match parse(args) {
             Ok(cli) => cli.command.run(),
             Err(error) if error.use_stderr() => error.exit(),
             // Print the help or version here, because clap's `exit` would ignore a write error.
@@ -178,6 +179,20 @@ pub(crate) fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => error.report(),
     }
+}
+
+fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    // clap's `help` subcommand takes no options.
+    if matches!(&args[..], [_, help, option] if help == "help" && (option == "--help" || option == "-h")) {
+        args.remove(1);
+    }
+
+    let mut command = Cli::command();
+    let matches = command.try_get_matches_from_mut(args)?;
+    for warning in missing_units::warnings(&command, &matches) {
+        warn(&warning);
+    }
+    Cli::from_arg_matches(&matches)
 }
 
 /// Rewrites `--fence exec PROGRAM` as `--fence exec=PROGRAM`, and does the same for `--fence watchdog

@@ -8,6 +8,7 @@ use uo2cb::FastClock;
 use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::shell_quote;
 
 use super::cluster_args::ClusterArgs;
 use super::mount::{LogFormatArg, NodeOptions, check_log};
@@ -47,6 +48,12 @@ Examples:
   # Run a command in a VM
   uo2cb run --vm -- uname -r")]
 pub(crate) struct Run {
+    /// A stray argument before `--`, accepted only to suggest the correct command line
+    #[arg(hide = true)]
+    stray: Option<OsString>,
+    /// The arguments after `stray`. They are separate so that clap still rejects a misspelled option
+    #[arg(hide = true, allow_hyphen_values = true)]
+    after_stray: Vec<OsString>,
     /// The command and its arguments
     #[arg(last = true, value_hint = ValueHint::CommandWithArguments)]
     command: Vec<OsString>,
@@ -86,7 +93,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     vm_options: vm::VmOptions,
     /// Attach a file or block device to the VM as /dev/vda; repeat the option for /dev/vdb, ...
-    #[arg(long, value_name = "FILE", requires = "vm", value_hint = ValueHint::FilePath, help_heading = vm::VmOptions::HEADING)]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, help_heading = vm::VmOptions::HEADING)]
     disk: Vec<PathBuf>,
     #[command(flatten)]
     setup: ClusterArgs,
@@ -112,6 +119,20 @@ const SANDBOX_OPTIONS: [&str; 14] = [
 
 impl Run {
     pub(crate) fn run(self) -> Result<(), CommandError> {
+        if let Some(stray) = &self.stray {
+            if !self.command.is_empty() || self.after_stray.iter().any(|arg| arg == "--") {
+                let stray = shell_quote([stray]);
+                return Err(CommandError::usage(format!("unexpected argument {stray}; see `uo2cb run --help`")));
+            }
+            let command = shell_quote([stray].into_iter().chain(&self.after_stray));
+            return Err(CommandError::usage(format!("put `--` before the command: uo2cb run -- {command}")));
+        }
+        if let (Some(disk), false) = (self.disk.first(), self.vm) {
+            return Err(CommandError::usage(format!(
+                "--disk requires --vm; to expose a file as a disk in the sandbox, use --device {}",
+                shell_quote([disk])
+            )));
+        }
         if self.vm && self.node_options.fast_clock.is_some() {
             return Err(CommandError::usage(
                 "--fast-clock cannot be used with --vm, because a real kernel keeps real time",

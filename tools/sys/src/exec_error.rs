@@ -5,13 +5,13 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
-use crate::escape::{escape_path, strip_errno};
+use crate::escape::{as_operand, escape_path, shell_quote, strip_errno};
 
 /// The number of bytes of a script's shebang line that the kernel reads.
 const MAX_SHEBANG_LEN: usize = 256;
@@ -34,8 +34,27 @@ pub struct ExecError {
 pub fn not_started(program: &OsStr, path: &OsStr, error: &io::Error) -> ExecError {
     let missing = find(program, path).and_then(|file| check_interpreter(&File::open(file).ok()?, path).err());
     let status = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-    let why = missing.unwrap_or_else(|| strip_errno(error));
+    let why = missing.unwrap_or_else(|| match remedy(program, path, error) {
+        Some(remedy) => format!("{}; {remedy}", strip_errno(error)),
+        None => strip_errno(error),
+    });
     ExecError { status, why: format!("{}: {why}", escape_path(program.as_ref())) }
+}
+
+/// Suggests a fix for the two usual mistakes with a script: a missing `./` and a missing execute permission.
+fn remedy(program: &OsStr, path: &OsStr, error: &io::Error) -> Option<String> {
+    let Some(file) = find(program, path) else {
+        let is_here = Path::new(program).is_file();
+        let relative = shell_quote([Path::new(".").join(program)]);
+        return is_here.then(|| format!("to run the file in the current directory, write {relative}"));
+    };
+
+    let metadata = file.metadata().ok()?;
+    let lacks_permission = metadata.is_file() && metadata.mode() & 0o111 == 0;
+    if error.kind() == io::ErrorKind::PermissionDenied && lacks_permission {
+        return Some(format!("make it executable with: chmod +x {}", shell_quote([as_operand(&file)])));
+    }
+    None
 }
 
 /// Checks that a program exists and is executable. For a `#!/usr/bin/env` script, it also checks that env(1)

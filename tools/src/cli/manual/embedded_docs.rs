@@ -61,6 +61,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "fencing" "fence" "FENCE",
             "control-socket-and-json" "protocol" "PROTOCOL",
             "environment-and-exit-status",
+            "renamed",
             "kernel-differences",
             "performance",
         },
