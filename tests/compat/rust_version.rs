@@ -1,6 +1,6 @@
 //! Checks that the workspace builds with its minimum supported Rust version, the one in Debian 13. Clippy
 //! already reports newer standard library functions. These tests look for dependencies and syntax that need a
-//! newer compiler. If the minimum version is installed, `.ci/run` also builds with it.
+//! newer compiler. If the minimum version is installed, `.ci/lint` also builds with it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

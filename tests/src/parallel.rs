@@ -55,7 +55,7 @@ pub fn selectors() -> Vec<String> {
 /// Runs scenarios in parallel and prints their results. Returns whether at least one ran and all passed.
 ///
 /// A scenario runs only if its name contains all `filters`. Each scenario runs in a thread named after it.
-/// Failures are printed with the prefix `failed: `, which `tests/run` searches for.
+/// Failures are printed with the prefix `failed: `.
 pub fn run_scenarios<N: Into<String>, S: FnOnce() -> Result<(), Error> + Send>(
     group: &str,
     filters: &[String],

@@ -7,7 +7,7 @@ jobs:
   cluster:
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           submodules: true
       - name: Install uo2cb
@@ -29,7 +29,7 @@ jobs:
         run: /usr/bin/python3 -m pytest uo2cb/tools/examples/ci/test_lab.py
       - name: Upload logs and timelines
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: uo2cb
           path: |
