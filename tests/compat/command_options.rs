@@ -39,7 +39,7 @@ fn add(found: &mut BTreeSet<String>, args: &[&str]) {
             }
             // Skip descriptions, which are indented further. A wrapped description line may begin with an
             // option name.
-            "Options:" | "Arguments:" if !line.starts_with("       ") => {
+            _ if section != "Examples:" && !line.starts_with("       ") => {
                 let line = line.trim_start();
                 // Extract an option and its value name, such as `--log <FILE>`, without the help text.
                 let long = line.strip_prefix("-").and_then(|_| line.find("--")).map(|at| &line[at..]);
@@ -64,17 +64,27 @@ pub(crate) fn options() -> BTreeSet<String> {
     found
 }
 
+/// Whether a command or option that the help does not show still exists. `line` is a line of `options.txt`.
+fn is_accepted(line: &str) -> bool {
+    let mut command = Command::new(host_programs::uo2cb().unwrap());
+    let output = command.args(line.replace(" VALUE", "=1").split(' ')).arg("--help").output().unwrap();
+    // The value 1 does not suit every option.
+    output.status.success() || output.stderr.starts_with(b"error: invalid value '1'")
+}
+
 #[test]
 fn commands_and_options_still_exist() {
+    for unknown in ["lab frob", "lab check --frob", "lab run --frob", "mount --strict VALUE", "run --frob VALUE"] {
+        assert!(!is_accepted(unknown), "{unknown}");
+    }
+
     let now = options();
     for release in RELEASED {
         let then = lines(&recorded(release, "options.txt"));
         assert!(then.len() > 40, "{release}");
         // Do not compare positional arguments, because they may be renamed or become repeatable.
         let argument = |line: &&String| line.contains(['<', '[']);
-        // `lab check --dir` is still accepted, but the help hides it because it has no effect.
-        let kept = |line: &&String| !argument(line) && *line != "lab check --dir VALUE";
-        let gone: Vec<_> = then.difference(&now).filter(kept).collect();
+        let gone: Vec<_> = then.difference(&now).filter(|line| !argument(line) && !is_accepted(line)).collect();
         assert!(gone.is_empty(), "{release} had these, too: {gone:#?}");
     }
 }

@@ -6,6 +6,7 @@ mod exit_status;
 mod file_safety;
 mod impairment;
 mod network_interfaces;
+mod node_lists;
 mod node_processes;
 mod observation_gap;
 mod resource_limits;

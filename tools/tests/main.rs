@@ -26,6 +26,7 @@ mod mount_points;
 mod node_api;
 mod ocf;
 mod ocf_pacemaker;
+mod old_names;
 mod output_files;
 mod package;
 mod read_calls;

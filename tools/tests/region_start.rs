@@ -45,6 +45,10 @@ fn start_shows_progress_and_returns_when_steady() {
     let (output, _) = other.expect_exit(&format!("region start S {} --json", shared.display()), 1);
     let why = serde_json::from_str::<Started>(&output).unwrap().text;
     assert_contains_all(&why, &["this node's slot is in use by another node", "(last heartbeat at "]);
+
+    env.fails("region stop S", 1, "region S: no such region (regions: R)");
+    env.ok("region stop R");
+    assert_eq!(env.status().regions, []);
 }
 
 /// Two regions of one node must not use the same slots. They would overwrite each other until the node
