@@ -1,0 +1,235 @@
+//! The decision rules, in the order in which they are applied after each input or timeout.
+
+use alloc::collections::btree_map::Entry;
+use alloc::vec::Vec;
+
+use super::{FENCE_RETENTION_TIME, Group, LINK_RETRY_INTERVAL, Link, LinkState, Phase};
+use crate::membership::message::MAX_INCARNATIONS;
+use crate::membership::{Action, Fence, Incarnation, Member, Message, Note, Reason, Seen, View};
+use crate::time::Instant;
+
+impl Group {
+    pub(super) fn decide(&mut self, now: Instant) {
+        match self.phase {
+            Phase::Joining | Phase::Up => {}
+            // A departing node still sends its view, because in a new ring the other members wait for every
+            // view.
+            Phase::Ending(_) => return self.send_view(),
+            Phase::Ended(_) => return,
+        }
+        if self.lease.is_some_and(|lease| now >= lease.expiry()) && self.links.contains_key(&self.own.node) {
+            // The lease has expired, so give up. The reason is `Unheard` if a member's missing view kept the
+            // lease from being renewed. Otherwise it is `Silent`, which blames the cluster engine.
+            let echo_in_flight = self.lease.is_some_and(|lease| lease.next_echo().is_none());
+            let engine_silent = echo_in_flight || self.is_surely_not_evicted() || self.ring().is_none();
+            return self.begin_departure(Some(if engine_silent { Reason::Silent } else { Reason::Unheard }));
+        }
+        self.fenced.retain(|_, at| now < at.after(FENCE_RETENTION_TIME));
+        match self.ring() {
+            None => return,
+            Some((_, false)) => {
+                self.stable_since = None;
+                if self.links.contains_key(&self.own.node) {
+                    return self.begin_departure(Some(Reason::NoQuorum));
+                }
+                // Without quorum, this node cannot track the other nodes, so remove their links. No local
+                // process uses those links, because this node has not linked itself.
+                self.dead.clear();
+                self.may_have_unknown_members |= !self.links.is_empty();
+                for (node, link) in core::mem::take(&mut self.links) {
+                    if !matches!(link.state, LinkState::Failed(_)) {
+                        self.actions.push_back(Action::Unlink(node));
+                    }
+                }
+                return;
+            }
+            Some((_, true)) => {}
+        }
+        self.stable_since.get_or_insert(now);
+        self.restart_waits_after_merge(now);
+        self.detect_deaths(now);
+        self.remove_links();
+        self.retry_links(now);
+        if self.is_complete() {
+            self.forget_dead();
+            self.link_others();
+            self.link_self(now);
+        }
+        self.send_view();
+        if self.is_surely_not_evicted() {
+            let echo = self.lease.as_mut().and_then(|lease| lease.send(now));
+            self.actions.extend(echo.map(Action::Send));
+        }
+    }
+
+    /// Restarts the `Fence::Wait` time of every dead incarnation when dropped nodes return to the ring. The
+    /// returning nodes may have been in a separate ring with an incarnation that counts as dead here. That
+    /// incarnation may have been up until now, so it needs the full time to give up the region.
+    fn restart_waits_after_merge(&mut self, now: Instant) {
+        let dropped = core::mem::take(&mut self.dropped_nodes);
+        if dropped.iter().any(|node| self.nodes.contains(node)) {
+            let linked = self.links.values_mut().filter_map(|link| link.dead_since.as_mut());
+            linked.chain(self.awaiting_fence.values_mut()).for_each(|since| *since = now);
+        }
+    }
+
+    fn detect_deaths(&mut self, now: Instant) {
+        for link in self.links.values_mut().filter(|link| link.dead_since.is_none() && !link.left_cleanly) {
+            let member = Member { node: link.incarnation.node, pid: link.pid };
+            let is_alive = match self.members.get(&member) {
+                None => false,
+                // The pid may have been reused by a new incarnation, so compare the incarnation number in the
+                // member's view.
+                Some(view) => view.as_ref().is_none_or(|view| view.number == link.incarnation.number),
+            };
+            // A death that another member has reported also counts, because that member may have noticed it
+            // first.
+            if !is_alive || self.dead.contains(&link.incarnation) {
+                link.dead_since = Some(now);
+                self.dead.insert(link.incarnation);
+                self.view_dirty = true;
+                self.actions.push_back(Action::Note(Note::Died(link.incarnation.node)));
+            }
+        }
+    }
+
+    fn remove_links(&mut self) {
+        // The views of members that are up can also prove a fence. If such a view has no link for a dead
+        // incarnation, the incarnation counts as fenced. The view's sender may have learned of the fence
+        // while this node was partitioned.
+        let up_views: Vec<_> =
+            if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
+        // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
+        // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
+        let lease_start = self.lease.map(|lease| lease.renewed_at());
+        let (fence, fenced, actions) = (self.fence, &self.fenced, &mut self.actions);
+        let before = self.links.len();
+        let is_fenced = |incarnation: Incarnation, since: Instant| {
+            let waited = matches!((fence, lease_start), (Fence::Wait(time), Some(lease_start)) if lease_start >= since.after(time));
+            waited
+                || fenced.contains_key(&incarnation)
+                || up_views.iter().any(|view| view.link_state(incarnation).is_none())
+        };
+        let others = self.members.iter().filter(|(member, _)| **member != self.own);
+        let views: Vec<_> = others.filter_map(|(_, view)| view.as_ref()).collect();
+        self.awaiting_fence.retain(|incarnation, since| {
+            views.iter().any(|view| view.link_state(*incarnation) == Some(Seen::Unfenced))
+                || !is_fenced(*incarnation, *since)
+        });
+        self.links.retain(|node, link| {
+            let is_gone = link.dead_since.is_some_and(|since| is_fenced(link.incarnation, since));
+            if is_gone {
+                actions.push_back(Action::Note(Note::Fenced(*node)));
+            }
+            if (is_gone || link.left_cleanly) && !matches!(link.state, LinkState::Failed(_)) {
+                actions.push_back(Action::Unlink(*node));
+            }
+            !is_gone && !link.left_cleanly
+        });
+        self.view_dirty |= self.links.len() < before;
+    }
+
+    fn retry_links(&mut self, now: Instant) {
+        // If creating this node's own link failed, leave the retry to `link_self` by forgetting the link. A
+        // member may have died in the meantime, so the conditions in `link_self` must be checked again.
+        let own = self.links.get(&self.own.node).map(|link| link.state);
+        if matches!(own, Some(LinkState::Failed(retry_at)) if now >= retry_at) {
+            self.links.remove(&self.own.node);
+        }
+        // An incarnation that died before its link was created needs no link, because no local consumer knows
+        // of it.
+        for link in self.links.values_mut().filter(|link| link.dead_since.is_none()) {
+            if !matches!(link.state, LinkState::Failed(retry_at) if now >= retry_at) {
+                continue;
+            }
+            if self.fenced.contains_key(&link.incarnation) {
+                link.state = LinkState::Failed(now.after(LINK_RETRY_INTERVAL));
+            } else {
+                link.state = LinkState::Requested;
+                self.actions.push_back(Action::Link(link.incarnation));
+            }
+        }
+    }
+
+    /// Forgets the dead incarnations that can no longer reappear in the group. An incarnation is gone for
+    /// good if its node is in the ring but the incarnation is not a member.
+    fn forget_dead(&mut self) {
+        let incarnations: Vec<_> = self.member_incarnations().map(|(_, incarnation)| incarnation).collect();
+        let (nodes, links) = (&self.nodes, &self.links);
+        self.dead.retain(|incarnation| {
+            let linked = links.get(&incarnation.node).is_some_and(|link| link.incarnation == *incarnation);
+            linked || !nodes.contains(&incarnation.node) || incarnations.contains(incarnation)
+        });
+    }
+
+    fn link_others(&mut self) {
+        // Do not link a fenced incarnation. It stays a member until the cluster engine detects its failure.
+        let new: Vec<_> = self
+            .member_incarnations()
+            .filter(|(_, incarnation)| !self.fenced.contains_key(incarnation))
+            .filter(|(member, incarnation)| member.node != self.own.node && !self.dead.contains(incarnation))
+            .collect();
+        for (member, incarnation) in new {
+            self.link(incarnation, member.pid);
+        }
+    }
+
+    /// Creates this node's own link. That happens last, when all other members have linked this node and no
+    /// fence is outstanding.
+    fn link_self(&mut self, now: Instant) {
+        let waits =
+            !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
+        // This node must not link itself if its lease has expired. The check is needed here, because `decide`
+        // checks the lease only after this node has its own link.
+        let lease_expired = self.lease.is_some_and(|lease| now >= lease.expiry());
+        if self.phase != Phase::Joining || waits || lease_expired || self.unknown_nodes_may_be_up() {
+            return;
+        }
+        self.link(self.incarnation, self.own.pid);
+    }
+
+    /// Whether unknown nodes may still be up. This node gives such nodes the `Fence::Wait` time to give up
+    /// the region, and then waits for one more lease renewal. The renewal shows that this node was not
+    /// partitioned, so it has not missed any node that joined.
+    fn unknown_nodes_may_be_up(&self) -> bool {
+        let (Fence::Wait(time), Some(lease), Some(since)) = (self.fence, self.lease, self.stable_since)
+        else {
+            return false;
+        };
+        (!self.ring_has_all_nodes || self.may_have_unknown_members)
+            && self.views_of_up().next().is_none()
+            && lease.renewed_at() < since.after(time)
+    }
+
+    /// Requests a link for the incarnation, unless its node already has one, even for an earlier incarnation.
+    fn link(&mut self, incarnation: Incarnation, pid: u32) {
+        if let Entry::Vacant(entry) = self.links.entry(incarnation.node) {
+            let state = LinkState::Requested;
+            entry.insert(Link { incarnation, pid, state, dead_since: None, left_cleanly: false });
+            self.actions.push_back(Action::Link(incarnation));
+        }
+    }
+
+    fn send_view(&mut self) {
+        let (Some((ring, _)), true) = (self.ring(), self.view_dirty) else { return };
+        let link_status = |link: &Link| match (link.dead_since, link.state) {
+            (Some(_), _) => Seen::Unfenced,
+            (None, LinkState::Created) => Seen::Up,
+            (None, LinkState::Requested | LinkState::Failed(_)) => Seen::Asked,
+        };
+        // Truncate both lists, because the other members ignore a view with more than `MAX_INCARNATIONS`
+        // entries in a list.
+        let links = self.links.values().take(MAX_INCARNATIONS);
+        let links = links.map(|link| (link.incarnation, link_status(link))).collect();
+        let dead = self.dead.iter().copied().take(MAX_INCARNATIONS).collect();
+        let view = View { ring, number: self.incarnation.number, fence: self.fence, links, dead };
+        self.view_dirty = false;
+        self.actions.push_back(Action::Send(Message::View(view)));
+        // Members from other rings may have missed a fence confirmation and still be waiting for it.
+        if self.view_sent_in.replace(ring) != Some(ring) {
+            let fenced =
+                self.fenced.keys().map(|incarnation| Action::Send(Message::Fenced(*incarnation, true)));
+            self.actions.extend(fenced);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Updates a group's state from its inputs: membership changes, messages and the results of link requests.
+
+use alloc::vec::Vec;
+
+use super::{Group, LINK_RETRY_INTERVAL, LinkState, Phase};
+use crate::membership::message::MAX_INCARNATIONS;
+use crate::membership::{Action, Departure, Incarnation, Input, Member, Message, Note, Reason, Seen};
+use crate::time::Instant;
+
+impl Group {
+    /// Processes an input.
+    pub fn handle(&mut self, now: Instant, input: Input) {
+        match input {
+            Input::Members { members, left, joined } => {
+                // Ignore the deaths of `newcomers`. These processes never sent a view, so they cannot have
+                // been up.
+                let mut died = left
+                    .iter()
+                    .filter(|(gone, how)| *how != Departure::Left && !self.newcomers.contains(gone));
+                if died.clone().next().is_some() {
+                    self.stable_since = Some(now);
+                }
+                self.may_have_unknown_members |=
+                    died.any(|(gone, _)| self.members.get(gone).is_some_and(Option::is_none));
+                self.await_fence_of_self_reported(&left, now);
+                self.on_members_changed(members, &left, &joined);
+                self.await_fence_of_peer_reported(&left, now);
+            }
+            Input::Ring { ring, nodes, whole } => {
+                let last = self.last_ring.replace(ring);
+                let same_ring = self.views().filter(|(member, view)| {
+                    Some(view.ring) == last || self.never_separated.contains(member)
+                });
+                self.never_separated = same_ring.map(|(member, _)| member).collect();
+                self.ring = Some(ring);
+                self.ring_has_all_nodes = whole;
+                self.nodes = nodes.into_iter().collect();
+                self.view_dirty = true;
+            }
+            Input::Quorum(ring, quorate) => self.quorum = Some((ring, quorate)),
+            Input::Message(from, message) => self.on_message(now, from, message),
+            Input::Fenced(node) => {
+                for (incarnation, dead) in self.fence_targets(node) {
+                    if self.record_fence(incarnation, dead, now) {
+                        self.actions.push_back(Action::Send(Message::Fenced(incarnation, dead)));
+                    }
+                }
+            }
+            Input::Linked(incarnation) => self.set_link_state(incarnation, LinkState::Created),
+            Input::Refused(incarnation) => {
+                self.set_link_state(incarnation, LinkState::Failed(now.after(LINK_RETRY_INTERVAL)))
+            }
+            Input::Unlinked { used } => {
+                if let Phase::Ending(reason) = self.phase {
+                    let reason = reason.or(used.then_some(Reason::InUse));
+                    self.depart(reason, if reason.is_some() { Departure::Died } else { Departure::Left });
+                }
+            }
+            Input::Leave => self.begin_departure(None),
+            Input::GiveUp(reason) => self.begin_departure(Some(reason)),
+        }
+        self.decide(now);
+    }
+
+    fn on_members_changed(
+        &mut self,
+        members: Vec<Member>,
+        left: &[(Member, Departure)],
+        joined: &[(Member, bool)],
+    ) {
+        // The ring changes when a node joins it or drops out of it. The new ring's id is not yet known.
+        if left.iter().any(|(_, how)| *how == Departure::NodeDown) || joined.iter().any(|(_, merged)| *merged)
+        {
+            self.ring = None;
+        }
+        let down = left.iter().filter(|(_, how)| *how == Departure::NodeDown);
+        self.dropped_nodes.extend(down.map(|(member, _)| member.node));
+        for (member, how) in left {
+            let link = self.links.get_mut(&member.node).filter(|link| link.pid == member.pid);
+            if let (Some(link), Departure::Left) = (link, how) {
+                // Treat the departure as clean only if no member, including this node, has already declared
+                // the leaving member dead.
+                link.left_cleanly |= link.dead_since.is_none() && !self.dead.contains(&link.incarnation);
+            }
+        }
+        let mut views = core::mem::take(&mut self.members);
+        // Discard the view of every member that left, even if the same change shows it joining again.
+        views.retain(|member, _| !left.iter().any(|(gone, _)| gone == member));
+        self.never_separated.retain(|member| views.contains_key(member));
+        self.members = members.into_iter().map(|member| (member, views.remove(&member).flatten())).collect();
+        self.view_dirty |= !joined.is_empty();
+        self.newcomers.extend(joined.iter().filter(|(_, merged)| !merged).map(|(member, _)| *member));
+        self.newcomers.retain(|member| {
+            let gone = left.iter().any(|(gone, _)| gone == member) || joined.contains(&(*member, true));
+            *member != self.own && !gone
+        });
+        let duplicate =
+            self.members.keys().find(|member| member.node == self.own.node && **member != self.own);
+        if let (Some(other), true) = (duplicate, joined.iter().any(|(member, _)| *member == self.own)) {
+            self.begin_departure(Some(Reason::Twice(other.pid)));
+        }
+    }
+
+    fn on_message(&mut self, now: Instant, from: Member, message: Message) {
+        match message {
+            Message::View(view) => {
+                let sender = Incarnation { node: from.node, number: view.number };
+                // Ignore the view's `dead` list if an earlier view in the same ring declared the sender dead.
+                // This rule picks the survivor of a partition under Corosync's `two_node` option. With that
+                // option, both nodes keep quorum and declare each other dead. They receive the views in the
+                // same order, so they agree that the first view wins.
+                let mut earlier = self.members.values().flatten().filter(|other| other.ring == view.ring);
+                // Also ignore the `dead` list if the view is from an earlier ring. The sender will send a new
+                // view in the current ring.
+                let may_evict =
+                    self.ring == Some(view.ring) && !earlier.any(|other| other.dead.contains(&sender));
+                if !self.members.contains_key(&from) {
+                    return;
+                }
+                // If the fence policies differ, the member that joined later gives up the region. A sender in
+                // `newcomers` joined after this node, and detects the mismatch itself. Any other sender
+                // counts as earlier if this node is still joining.
+                if view.fence != self.fence && self.phase == Phase::Joining && !self.newcomers.contains(&from)
+                {
+                    return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
+                }
+                for incarnation in view.dead.iter().filter(|_| may_evict) {
+                    if *incarnation == self.incarnation {
+                        return self.begin_departure(Some(Reason::Evicted(from.node)));
+                    }
+                    if self.dead.len() < MAX_INCARNATIONS {
+                        self.dead.insert(*incarnation);
+                    }
+                }
+                // Wait for the fences that other members are waiting for. Skip this node's own view, because
+                // `self.links` has the same information and is more recent.
+                let own = self.own;
+                let unfenced = view.links.iter().filter(|(_, seen)| *seen == Seen::Unfenced && from != own);
+                for (incarnation, _) in unfenced {
+                    self.await_fence(*incarnation, now);
+                }
+                // An incarnation that still sends views has not been fenced.
+                let fenced = self.fenced.remove(&sender).is_some();
+                if !self.dead.contains(&sender) {
+                    // The sender is alive and not considered dead, so no fence will come.
+                    self.awaiting_fence.remove(&sender);
+                    self.actions.extend(fenced.then_some(Action::Note(Note::Alive(from.node))));
+                }
+                self.members.insert(from, Some(view));
+                self.newcomers.remove(&from);
+            }
+            Message::Fenced(incarnation, dead) => {
+                self.record_fence(incarnation, dead, now);
+                self.view_dirty |= incarnation == self.incarnation;
+            }
+            Message::Echo(number) => {
+                let renews = self.is_surely_not_evicted();
+                let lease = self.lease.as_mut().filter(|_| from == self.own);
+                lease.into_iter().for_each(|lease| lease.returned(number, renews));
+            }
+        }
+    }
+
+    fn set_link_state(&mut self, incarnation: Incarnation, state: LinkState) {
+        let link = self.links.get_mut(&incarnation.node).filter(|link| link.incarnation == incarnation);
+        let Some(link) = link else { return };
+        link.state = state;
+        self.view_dirty |= state == LinkState::Created;
+        if incarnation.node == self.own.node && state == LinkState::Created && self.phase == Phase::Joining {
+            self.phase = Phase::Up;
+        }
+    }
+}

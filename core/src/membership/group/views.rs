@@ -1,0 +1,56 @@
+//! What the members' views prove: who is up, and whether any member can have evicted this node.
+
+use super::Group;
+use crate::membership::{Incarnation, Member, Seen, View};
+
+impl Group {
+    /// Whether the ring is quorate and every member has sent its view in it.
+    pub(super) fn is_complete(&self) -> bool {
+        self.has_established_views() && self.newcomers.is_empty()
+    }
+
+    /// Like `is_complete`, but does not require a view from `newcomers`, because they cannot have evicted
+    /// this node.
+    pub(super) fn has_established_views(&self) -> bool {
+        self.all_established_current(|_| false)
+    }
+
+    /// Whether the ring is quorate and no member can have evicted this node. Every member except the
+    /// newcomers must meet one of these conditions:
+    ///
+    /// - It has sent its view in this ring. An eviction would have shown in that view.
+    /// - It has stayed in the same ring as this node since its last view.
+    pub(super) fn is_surely_not_evicted(&self) -> bool {
+        self.all_established_current(|member| self.never_separated.contains(member))
+    }
+
+    fn all_established_current(&self, is_exempt: impl Fn(&Member) -> bool) -> bool {
+        let Some((ring, true)) = self.ring() else { return false };
+        let mut established = self.members.iter().filter(|(member, _)| !self.newcomers.contains(member));
+        self.members.contains_key(&self.own)
+            && established.all(|(member, view)| {
+                view.as_ref().is_some_and(|view| view.ring == ring || is_exempt(member))
+            })
+    }
+
+    pub(super) fn is_up_in(&self, view: &View) -> bool {
+        view.link_state(self.incarnation) == Some(Seen::Up)
+    }
+
+    pub(super) fn views(&self) -> impl Iterator<Item = (Member, &View)> {
+        self.members.iter().filter_map(|(member, view)| Some((*member, view.as_ref()?)))
+    }
+
+    pub(super) fn member_incarnations(&self) -> impl Iterator<Item = (Member, Incarnation)> {
+        self.views().map(|(member, view)| (member, Incarnation { node: member.node, number: view.number }))
+    }
+
+    pub(super) fn views_of_up(&self) -> impl Iterator<Item = &View> {
+        // A node that was partitioned may still report itself as up after the others have evicted it.
+        let up = self.views().filter(|(member, view)| {
+            let incarnation = Incarnation { node: member.node, number: view.number };
+            view.link_state(incarnation) == Some(Seen::Up) && !self.dead.contains(&incarnation)
+        });
+        up.map(|(_, view)| view)
+    }
+}
