@@ -110,6 +110,7 @@ impl Group {
             Fence::Confirm => None,
             Fence::Wait(time) => Some(Lease::new(time, now)),
         };
+
         Self {
             own,
             incarnation: Incarnation { node: own.node, number },
@@ -161,11 +162,18 @@ impl Group {
         if matches!(self.phase, Phase::Ending(_) | Phase::Ended(_)) {
             return None;
         }
+
         // Without quorum, the only deadline is the expiry of the lease.
         let quorate = self.ring().is_some_and(|(_, quorate)| quorate);
-        let echo = self.lease.and_then(|lease| lease.next_echo()).filter(|_| self.is_surely_not_evicted());
-        let expiry =
-            self.lease.map(|lease| lease.expiry()).filter(|_| self.links.contains_key(&self.own.node));
+        let echo = match self.lease {
+            Some(lease) if self.is_surely_not_evicted() => lease.next_echo(),
+            _ => None,
+        };
+        let expiry = match self.lease {
+            Some(lease) if self.links.contains_key(&self.own.node) => Some(lease.expiry()),
+            _ => None,
+        };
+
         let retry = self.links.values().filter(|link| link.dead_since.is_none());
         let retry = retry.filter_map(|link| match link.state {
             LinkState::Failed(retry) if quorate => Some(retry),
@@ -218,7 +226,10 @@ impl Group {
     /// time. Returns `None` with `Fence::Confirm`, which has no lease, or if this node has not linked itself.
     pub fn good_until(&self) -> Option<Instant> {
         let linked = self.links.contains_key(&self.own.node) || matches!(self.phase, Phase::Ending(_));
-        self.lease.filter(|_| linked).map(|lease| lease.expiry())
+        if !linked {
+            return None;
+        }
+        self.lease.map(|lease| lease.expiry())
     }
 
     /// The nodes that have a link, and whether each of them is dead and not fenced.

@@ -17,6 +17,7 @@ impl Group {
             Phase::Ending(_) => return self.send_view(),
             Phase::Ended(_) => return,
         }
+
         if self.lease.is_some_and(|lease| now >= lease.expiry()) && self.links.contains_key(&self.own.node) {
             // The lease has expired, so give up. The reason is `Unheard` if a member's missing view kept the
             // lease from being renewed. Otherwise it is `Silent`, which blames the cluster engine.
@@ -24,6 +25,7 @@ impl Group {
             let engine_silent = echo_in_flight || self.is_surely_not_evicted() || self.ring().is_none();
             return self.begin_departure(Some(if engine_silent { Reason::Silent } else { Reason::Unheard }));
         }
+
         self.fenced.retain(|_, at| now < at.after(FENCE_RETENTION_TIME));
         match self.ring() {
             None => return,
@@ -45,6 +47,7 @@ impl Group {
             }
             Some((_, true)) => {}
         }
+
         self.stable_since.get_or_insert(now);
         self.restart_waits_after_merge(now);
         self.detect_deaths(now);
@@ -55,10 +58,14 @@ impl Group {
             self.link_others();
             self.link_self(now);
         }
+
         self.send_view();
         if self.is_surely_not_evicted() {
-            let echo = self.lease.as_mut().and_then(|lease| lease.send(now));
-            self.actions.extend(echo.map(Action::Send));
+            if let Some(lease) = &mut self.lease {
+                if let Some(echo) = lease.send(now) {
+                    self.actions.push_back(Action::Send(echo));
+                }
+            }
         }
     }
 
@@ -69,7 +76,9 @@ impl Group {
         let dropped = core::mem::take(&mut self.dropped_nodes);
         if dropped.iter().any(|node| self.nodes.contains(node)) {
             let linked = self.links.values_mut().filter_map(|link| link.dead_since.as_mut());
-            linked.chain(self.awaiting_fence.values_mut()).for_each(|since| *since = now);
+            for since in linked.chain(self.awaiting_fence.values_mut()) {
+                *since = now;
+            }
         }
     }
 
@@ -99,10 +108,13 @@ impl Group {
         // while this node was partitioned.
         let up_views: Vec<_> =
             if self.has_established_views() { self.views_of_up().cloned().collect() } else { Vec::new() };
+
         // Measure the `Fence::Wait` time up to the last lease renewal, not up to now. This node may have been
         // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
         let lease_start = self.lease.map(|lease| lease.renewed_at());
-        let (fence, fenced, actions) = (self.fence, &self.fenced, &mut self.actions);
+        let fence = self.fence;
+        let fenced = &self.fenced;
+        let actions = &mut self.actions;
         let before = self.links.len();
         let is_fenced = |incarnation: Incarnation, since: Instant| {
             let waited = matches!((fence, lease_start), (Fence::Wait(time), Some(lease_start)) if lease_start >= since.after(time));
@@ -110,12 +122,14 @@ impl Group {
                 || fenced.contains_key(&incarnation)
                 || up_views.iter().any(|view| view.link_state(incarnation).is_none())
         };
+
         let others = self.members.iter().filter(|(member, _)| **member != self.own);
         let views: Vec<_> = others.filter_map(|(_, view)| view.as_ref()).collect();
         self.awaiting_fence.retain(|incarnation, since| {
             views.iter().any(|view| view.link_state(*incarnation) == Some(Seen::Unfenced))
                 || !is_fenced(*incarnation, *since)
         });
+
         self.links.retain(|node, link| {
             let is_gone = link.dead_since.is_some_and(|since| is_fenced(link.incarnation, since));
             if is_gone {
@@ -136,6 +150,7 @@ impl Group {
         if matches!(own, Some(LinkState::Failed(retry_at)) if now >= retry_at) {
             self.links.remove(&self.own.node);
         }
+
         // An incarnation that died before its link was created needs no link, because no local consumer knows
         // of it.
         for link in self.links.values_mut().filter(|link| link.dead_since.is_none()) {
@@ -155,7 +170,8 @@ impl Group {
     /// good if its node is in the ring but the incarnation is not a member.
     fn forget_dead(&mut self) {
         let incarnations: Vec<_> = self.member_incarnations().map(|(_, incarnation)| incarnation).collect();
-        let (nodes, links) = (&self.nodes, &self.links);
+        let nodes = &self.nodes;
+        let links = &self.links;
         self.dead.retain(|incarnation| {
             let linked = links.get(&incarnation.node).is_some_and(|link| link.incarnation == *incarnation);
             linked || !nodes.contains(&incarnation.node) || incarnations.contains(incarnation)
@@ -211,7 +227,11 @@ impl Group {
     }
 
     fn send_view(&mut self) {
-        let (Some((ring, _)), true) = (self.ring(), self.view_dirty) else { return };
+        let Some((ring, _)) = self.ring() else { return };
+        if !self.view_dirty {
+            return;
+        }
+
         let link_status = |link: &Link| match (link.dead_since, link.state) {
             (Some(_), _) => Seen::Unfenced,
             (None, LinkState::Created) => Seen::Up,
@@ -225,6 +245,7 @@ impl Group {
         let view = View { ring, number: self.incarnation.number, fence: self.fence, links, dead };
         self.view_dirty = false;
         self.actions.push_back(Action::Send(Message::View(view)));
+
         // Members from other rings may have missed a fence confirmation and still be waiting for it.
         if self.view_sent_in.replace(ring) != Some(ring) {
             let fenced =

@@ -51,7 +51,9 @@ impl Group {
         let unlinked: Vec<_> = incarnations
             .filter(|incarnation| died(incarnation.node) && !self.has_linked(*incarnation))
             .collect();
-        unlinked.into_iter().for_each(|incarnation| self.await_fence(incarnation, now));
+        for incarnation in unlinked {
+            self.await_fence(incarnation, now);
+        }
     }
 
     pub(super) fn await_fence(&mut self, incarnation: Incarnation, now: Instant) {

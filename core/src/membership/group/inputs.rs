@@ -52,13 +52,14 @@ impl Group {
             }
             Input::Unlinked { used } => {
                 if let Phase::Ending(reason) = self.phase {
-                    let reason = reason.or(used.then_some(Reason::InUse));
+                    let reason = if reason.is_none() && used { Some(Reason::InUse) } else { reason };
                     self.depart(reason, if reason.is_some() { Departure::Died } else { Departure::Left });
                 }
             }
             Input::Leave => self.begin_departure(None),
             Input::GiveUp(reason) => self.begin_departure(Some(reason)),
         }
+
         self.decide(now);
     }
 
@@ -75,6 +76,7 @@ impl Group {
         }
         let down = left.iter().filter(|(_, how)| *how == Departure::NodeDown);
         self.dropped_nodes.extend(down.map(|(member, _)| member.node));
+
         for (member, how) in left {
             let link = self.links.get_mut(&member.node).filter(|link| link.pid == member.pid);
             if let (Some(link), Departure::Left) = (link, how) {
@@ -83,21 +85,26 @@ impl Group {
                 link.left_cleanly |= link.dead_since.is_none() && !self.dead.contains(&link.incarnation);
             }
         }
+
         let mut views = core::mem::take(&mut self.members);
         // Discard the view of every member that left, even if the same change shows it joining again.
         views.retain(|member, _| !left.iter().any(|(gone, _)| gone == member));
         self.never_separated.retain(|member| views.contains_key(member));
         self.members = members.into_iter().map(|member| (member, views.remove(&member).flatten())).collect();
         self.view_dirty |= !joined.is_empty();
+
         self.newcomers.extend(joined.iter().filter(|(_, merged)| !merged).map(|(member, _)| *member));
         self.newcomers.retain(|member| {
             let gone = left.iter().any(|(gone, _)| gone == member) || joined.contains(&(*member, true));
             *member != self.own && !gone
         });
+
         let duplicate =
             self.members.keys().find(|member| member.node == self.own.node && **member != self.own);
-        if let (Some(other), true) = (duplicate, joined.iter().any(|(member, _)| *member == self.own)) {
-            self.begin_departure(Some(Reason::Twice(other.pid)));
+        if let Some(other) = duplicate {
+            if joined.iter().any(|(member, _)| *member == self.own) {
+                self.begin_departure(Some(Reason::Twice(other.pid)));
+            }
         }
     }
 
@@ -117,6 +124,7 @@ impl Group {
                 if !self.members.contains_key(&from) {
                     return;
                 }
+
                 // If the fence policies differ, the member that joined later gives up the region. A sender in
                 // `newcomers` joined after this node, and detects the mismatch itself. Any other sender
                 // counts as earlier if this node is still joining.
@@ -124,28 +132,37 @@ impl Group {
                 {
                     return self.begin_departure(Some(Reason::OtherFence(from.node, view.fence)));
                 }
-                for incarnation in view.dead.iter().filter(|_| may_evict) {
-                    if *incarnation == self.incarnation {
-                        return self.begin_departure(Some(Reason::Evicted(from.node)));
-                    }
-                    if self.dead.len() < MAX_INCARNATIONS {
-                        self.dead.insert(*incarnation);
+                if may_evict {
+                    for incarnation in &view.dead {
+                        if *incarnation == self.incarnation {
+                            return self.begin_departure(Some(Reason::Evicted(from.node)));
+                        }
+                        if self.dead.len() < MAX_INCARNATIONS {
+                            self.dead.insert(*incarnation);
+                        }
                     }
                 }
+
                 // Wait for the fences that other members are waiting for. Skip this node's own view, because
                 // `self.links` has the same information and is more recent.
-                let own = self.own;
-                let unfenced = view.links.iter().filter(|(_, seen)| *seen == Seen::Unfenced && from != own);
-                for (incarnation, _) in unfenced {
-                    self.await_fence(*incarnation, now);
+                if from != self.own {
+                    for (incarnation, seen) in &view.links {
+                        if *seen == Seen::Unfenced {
+                            self.await_fence(*incarnation, now);
+                        }
+                    }
                 }
+
                 // An incarnation that still sends views has not been fenced.
                 let fenced = self.fenced.remove(&sender).is_some();
                 if !self.dead.contains(&sender) {
                     // The sender is alive and not considered dead, so no fence will come.
                     self.awaiting_fence.remove(&sender);
-                    self.actions.extend(fenced.then_some(Action::Note(Note::Alive(from.node))));
+                    if fenced {
+                        self.actions.push_back(Action::Note(Note::Alive(from.node)));
+                    }
                 }
+
                 self.members.insert(from, Some(view));
                 self.newcomers.remove(&from);
             }
@@ -155,8 +172,11 @@ impl Group {
             }
             Message::Echo(number) => {
                 let renews = self.is_surely_not_evicted();
-                let lease = self.lease.as_mut().filter(|_| from == self.own);
-                lease.into_iter().for_each(|lease| lease.returned(number, renews));
+                if from == self.own {
+                    if let Some(lease) = &mut self.lease {
+                        lease.returned(number, renews);
+                    }
+                }
             }
         }
     }
