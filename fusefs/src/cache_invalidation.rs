@@ -49,7 +49,8 @@ impl Inode {
 
 impl KnownInodes {
     pub(crate) fn looked_up(&self, parent: u64, attr: &Attr) {
-        let (ino, mut known) = (inode::number(attr.object), self.0.lock());
+        let ino = inode::number(attr.object);
+        let mut known = self.0.lock();
         let inodes = known.entry(inode::item(ino)).or_default();
         match inodes.iter_mut().find(|inode| inode.number() == ino) {
             Some(inode) => *inode = Inode { attr: *attr, parent, lookups: inode.lookups + 1 },
@@ -96,7 +97,8 @@ impl KnownInodes {
     }
 
     fn inodes_of(&self, items: &[ItemId], filter: impl Fn(Object) -> bool) -> Vec<u64> {
-        let (known, mut numbers) = (self.0.lock(), Vec::new());
+        let known = self.0.lock();
+        let mut numbers = Vec::new();
         for inodes in items.iter().filter_map(|item| known.get(item)) {
             numbers.extend(inodes.iter().filter(|inode| filter(inode.attr.object)).map(Inode::number));
         }
@@ -144,7 +146,7 @@ impl Invalidator {
             Change::Removed { parent, name, items } => {
                 // If the object was removed through this mount, the kernel has already dropped it from its
                 // cache.
-                let itself = items.first().filter(|_| via_mount).copied();
+                let itself = if via_mount { items.first().copied() } else { None };
                 let is_stale = |object| {
                     itself.is_none_or(|item| object != Object::Dir(item) && object != Object::Link(item))
                 };
@@ -152,6 +154,7 @@ impl Invalidator {
                 for ino in self.known.inodes_of(items, is_stale) {
                     self.invalidate_inode(ino);
                 }
+
                 if !via_mount {
                     let parent = inode::number(Object::Dir(*parent));
                     self.defer(Notification::Entry(parent, name.as_bytes().to_vec()));

@@ -50,7 +50,8 @@ pub fn mount(dir: &Path) -> io::Result<()> {
     let fuse = syscall::attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
     let dlmfs = Dlmfs(Mutex::new(Inodes::new()));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
-    thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map(drop)
+    thread::Builder::new().name("dlmfs".into()).spawn(move || session.run())?;
+    Ok(())
 }
 
 /// The root, a domain or a lock.
@@ -121,14 +122,19 @@ impl Inodes {
             (false, false) if name.len() > MAX_LOCK_NAME_BYTES || name.as_bytes().starts_with(b"$") => {
                 return Err(Errno::EINVAL);
             }
-            _ if self.all.len() >= MAX_INODES => return Err(Errno::ENOMEM),
-            _ => self.last += 1,
+            _ => {}
         }
+        if self.all.len() >= MAX_INODES {
+            return Err(Errno::ENOMEM);
+        }
+
+        self.last += 1;
         let ino = INodeNo(self.last);
         let parent = self.get(dir)?;
         parent.by_name.insert(name.to_owned(), ino);
         parent.by_number.insert(ino.0, name.to_owned());
         parent.attr.nlink += u32::from(is_domain);
+
         let inherits_group = u32::from(parent.attr.perm) & libc::S_ISGID != 0;
         let gid = if inherits_group { parent.attr.gid } else { caller.gid() };
         let mode = if inherits_group && is_domain { mode | libc::S_ISGID } else { mode };
@@ -302,9 +308,12 @@ impl Filesystem for Dlmfs {
         reply: ReplyCreate,
     ) {
         let mut inodes = self.0.lock();
-        let added = inodes.add(caller, dir, name, FileType::RegularFile, mode);
-        match added.and_then(|attr| inodes.acquire(attr.ino, flags).map(|()| attr)) {
-            Ok(attr) => reply.created(&TTL, &attr, Generation(0), FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
+        let attr = match inodes.add(caller, dir, name, FileType::RegularFile, mode) {
+            Ok(attr) => attr,
+            Err(errno) => return reply.error(errno),
+        };
+        match inodes.acquire(attr.ino, flags) {
+            Ok(()) => reply.created(&TTL, &attr, Generation(0), FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
             Err(errno) => reply.error(errno),
         }
     }
@@ -326,7 +335,13 @@ impl Filesystem for Dlmfs {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        reply_empty(reply, self.0.lock().get(ino).map(|lock| lock.holders = lock.holders.saturating_sub(1)));
+        match self.0.lock().get(ino) {
+            Ok(lock) => {
+                lock.holders = lock.holders.saturating_sub(1);
+                reply.ok();
+            }
+            Err(errno) => reply.error(errno),
+        }
     }
 
     fn read(

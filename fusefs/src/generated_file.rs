@@ -39,7 +39,8 @@ pub fn mount(target: BorrowedFd<'_>, generate: Make) -> io::Result<()> {
     let fuse = syscall::attach_for_all_users(target, MOUNT_SPEC)?;
     let text = GeneratedFile { generate, open: Mutex::default(), next: AtomicU64::new(1) };
     let session = Session::from_fd(text, fuse, SessionACL::All, fuser::Config::default())?;
-    thread::Builder::new().name("generated-file".into()).spawn(move || session.run()).map(drop)
+    thread::Builder::new().name("generated-file".into()).spawn(move || session.run())?;
+    Ok(())
 }
 
 struct GeneratedFile {

@@ -121,6 +121,7 @@ impl Drop for Mounted {
 pub fn unmount(id: Id) -> io::Result<()> {
     let mounts = Mounts::read()?;
     let Some(mount) = mounts.get(id) else { return Ok(()) };
+
     // Fail if another mount covers this one. umount(2) would remove the topmost mount, even when given a
     // descriptor's path.
     if mounts.cover(mount).is_some() {
@@ -130,6 +131,7 @@ pub fn unmount(id: Id) -> io::Result<()> {
     if found != id {
         return Err(Errno::BUSY.into());
     }
+
     match syscall::detach(&root) {
         Ok(()) => Ok(()),
         Err(Errno::PERM) => {
@@ -187,12 +189,15 @@ pub fn mount_and_notify(
 ) -> io::Result<Mounted> {
     let (fuse, id, mount) = attach(dir, mount_spec(view), options)?;
     attached(id, mount.device);
+
     let serve = || -> io::Result<Mounted> {
         let filesystem = TreeFilesystem::new(view, service.clone());
-        let (state, targets) = (filesystem.state.clone(), filesystem.targets.clone());
+        let state = filesystem.state.clone();
+        let targets = filesystem.targets.clone();
         let acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
         let session = Session::from_fd(filesystem, fuse, acl, fuser::Config::default())?;
         let invalidator = Invalidator::start(state.known.clone(), session.notifier(), &*service)?;
+
         // Until the serving thread starts, no step below may send a request to the mount.
         let mount_id = MountId::of(&mount.point)?;
         if mount_id.dev() != (mount.device.major, mount.device.minor) {
@@ -201,6 +206,7 @@ pub fn mount_and_notify(
         }
         // This succeeds, because the cell is new.
         let _ = targets.resolver.set(Resolver::new(mount_id)?);
+
         let disconnected = Arc::new(AtomicBool::new(false));
         let done = disconnected.clone();
         let run = move || {
@@ -210,15 +216,22 @@ pub fn mount_and_notify(
             on_exit(result.err().filter(|error| error.raw_os_error() != Some(libc::ECONNABORTED)));
         };
         let thread = service.thread(&format!("fuse-{view:?}").to_lowercase(), Box::new(run))?;
-        let (path, device) = (mount.point.clone(), mount.device);
+        let path = mount.point.clone();
+        let device = mount.device;
         let mounted =
             Mounted { path, id, device, view, invalidator, state, disconnected, thread: Some(thread) };
+
         // Send a first request. The reply proves that the serving thread is running and has allocated its
         // memory. If the request fails, dropping `mounted` unmounts the view.
         probe(statx::open(CWD, &mounted.path, OFlags::NOFOLLOW)?, &*service)?;
         Ok(mounted)
     };
-    serve().inspect_err(|_| drop(unmount(id)))
+
+    let result = serve();
+    if result.is_err() {
+        let _ = unmount(id);
+    }
+    result
 }
 
 /// The source, subtype and `noexec` flag that a mount shows in the mount table.
@@ -247,9 +260,16 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
     let before = Mounts::read()?;
     let (fuse, known) = match syscall::attach(dir, spec, options)? {
         Some(attached) => attached,
-        // fusermount3 may have mounted before it failed.
-        None => (fusermount::attach(dir, spec, options).inspect_err(|_| detach_new(&before))?, None),
+        None => match fusermount::attach(dir, spec, options) {
+            Ok(fuse) => (fuse, None),
+            Err(error) => {
+                // fusermount3 may have mounted before it failed.
+                detach_new(&before);
+                return Err(error);
+            }
+        },
     };
+
     let after = match Mounts::read() {
         Ok(after) => after,
         Err(error) => {
@@ -257,12 +277,15 @@ fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result
             // cleanup has one to use.
             drop(fuse);
             match known {
-                Some(id) => drop(unmount(id)),
+                Some(id) => {
+                    let _ = unmount(id);
+                }
                 None => detach_new(&before),
             }
             return Err(error);
         }
     };
+
     let found = match known {
         Some(id) => after.get(id).cloned().map(|mount| (id, mount)),
         None => find_new_mount(dir, parent_mount, &before, &after),

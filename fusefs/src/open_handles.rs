@@ -63,8 +63,12 @@ impl Handles {
         sequential_only: bool,
     ) -> Option<Vec<u8>> {
         let mut table = self.0.lock();
-        let file =
-            table.file(ino, handle).filter(|file| !sequential_only || offset > 0 && offset == file.end)?;
+        let file = table.file(ino, handle)?;
+        let is_sequential = offset > 0 && offset == file.end;
+        if sequential_only && !is_sequential {
+            return None;
+        }
+
         let part = read_slice(file.page.as_ref()?, offset, size).to_vec();
         file.end = offset + part.len() as u64;
         Some(part)

@@ -63,11 +63,15 @@ impl DirCursor {
                 None => {
                     let skipped = usize::try_from(position - AFTER_DOTS - 1).unwrap_or(usize::MAX);
                     let last = tree.entries(dir, None)?.nth(skipped).map(|(last, _)| last);
-                    Some(last.map_or_else(|| tree.end(dir), Ok)?)
+                    match last {
+                        Some(last) => Some(last),
+                        None => Some(tree.end(dir)?),
+                    }
                 }
             },
         };
         let entries = tree.entries(dir, before)?;
+
         // The root is its own parent, as in the kernel's listing of a mount.
         let parent = tree.items().parent(dir).unwrap_or(dir);
         for (next_position, (ino, name)) in (1..).zip([(dir, "."), (parent, "..")]) {
@@ -76,6 +80,7 @@ impl DirCursor {
                 return Ok(());
             }
         }
+
         self.from = position.max(AFTER_DOTS);
         self.before = before;
         self.returned.clear();

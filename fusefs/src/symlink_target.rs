@@ -56,8 +56,10 @@ impl TargetResolver {
         target: &[u8],
         done: impl FnOnce(Resolved) + Send + 'static,
     ) {
-        let (for_finish, for_work) = (Arc::clone(self), Arc::clone(self));
-        let (target, path) = (target.to_vec(), target.to_vec());
+        let for_finish = Arc::clone(self);
+        let for_work = Arc::clone(self);
+        let path = target.to_vec();
+        let target = target.to_vec();
         let work = move || match for_work.resolver.get() {
             Some(resolver) => resolver.everywhere(caller, &path, &TreeLookup::new(&for_work, caller)),
             None => Err(Unresolved { failure: Failure::Denied, component: Vec::new() }),
@@ -93,6 +95,7 @@ impl TargetResolver {
                 (Refusal::System(Errno::EIO), Vec::new(), Some("the lookup was aborted".into()))
             }
         };
+
         let mut detail = format!("target \"{}\"", escape_bytes(target));
         if target.first() != Some(&b'/') {
             detail += " relative to the caller's working directory";
@@ -146,8 +149,10 @@ impl<'a> TreeLookup<'a> {
     /// group or other) or by a capability.
     fn has_search_permission(&self, meta: &Meta) -> bool {
         let Caller { uid, gid, .. } = self.caller;
-        let (mode, owner) = (meta.mode, meta.owner);
-        let (group, other) = (mode & 0o010 != 0, mode & 0o001 != 0);
+        let mode = meta.mode;
+        let owner = meta.owner;
+        let group = mode & 0o010 != 0;
+        let other = mode & 0o001 != 0;
         let by_class = if uid == owner.uid {
             mode & 0o100 != 0
         } else {

@@ -104,7 +104,8 @@ impl SysctlOverlay {
         }
         let translate = |name: &OsStr| match self.kernel_partition(name) {
             Some(kernel) => Some(OsString::from(kernel)),
-            None => self.visible_partition(name).is_none().then(|| name.into()),
+            None if self.visible_partition(name).is_some() => None,
+            None => Some(name.into()),
         };
         path.iter().map(translate).collect()
     }
@@ -128,13 +129,16 @@ impl SysctlOverlay {
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
 pub fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
-    let (path, (sender, mounted)) = (path.to_owned(), mpsc::sync_channel(1));
+    let path = path.to_owned();
+    let (sender, mounted) = mpsc::sync_channel(1);
     let serve = move || match start_session(&path, overlay) {
         Ok(session) => {
             let _ = sender.send(Ok(()));
             let _ = session.run();
         }
-        Err(error) => drop(sender.send(Err(error))),
+        Err(error) => {
+            let _ = sender.send(Err(error));
+        }
     };
     thread::Builder::new().name("sysctl-overlay".into()).spawn(serve)?;
     mounted.recv().unwrap_or_else(|_| Err(io::ErrorKind::BrokenPipe.into()))
@@ -154,7 +158,9 @@ fn start_session(path: &Path, overlay: SysctlOverlay) -> io::Result<Session<Over
     }
     let directory = statx::open(CWD, path, OFlags::DIRECTORY)?;
     let fuse = syscall::attach_for_all_users(directory.as_fd(), MOUNT_SPEC)?;
-    let (inodes, open, next_id) = (Mutex::default(), Mutex::default(), AtomicU64::new(2));
+    let inodes = Mutex::default();
+    let open = Mutex::default();
+    let next_id = AtomicU64::new(2);
     let filesystem = OverlayFilesystem { directory, overlay, inodes, open, next_id };
     let mut config = Config::default();
     config.n_threads = Some(FUSE_THREADS);
@@ -197,7 +203,12 @@ impl OverlayFilesystem {
 
     /// Returns `None` if the entry is hidden.
     fn kernel_path(&self, path: &Path) -> Option<PathBuf> {
-        let path = &self.overlay.with_kernel_partitions(path).filter(|_| !self.overlay.is_hidden(path))?;
+        let translated = self.overlay.with_kernel_partitions(path)?;
+        if self.overlay.is_hidden(path) {
+            return None;
+        }
+
+        let path = &translated;
         for (visible, kernel) in &self.overlay.names {
             if let Ok(rest) = path.strip_prefix(visible) {
                 // Avoid a trailing slash, which would make the kernel follow a symlink.
@@ -220,6 +231,7 @@ impl OverlayFilesystem {
         if self.overlay.is_hidden(path) {
             return Err(Errno::ENOENT);
         }
+
         let found =
             self.kernel_path(path).map(|path| statat(&self.directory, path, AtFlags::SYMLINK_NOFOLLOW));
         match found {
@@ -275,7 +287,10 @@ impl OverlayFilesystem {
 
     /// If `path` is the `uevent` file of a renamed partition, returns the file's contents with the new name.
     fn partition_uevent(&self, path: &Path) -> Option<Vec<u8>> {
-        let name = path.parent().filter(|_| path.ends_with("uevent"))?.file_name()?;
+        if !path.ends_with("uevent") {
+            return None;
+        }
+        let name = path.parent()?.file_name()?;
         let kernel = self.overlay.kernel_partition(name)?;
         Some(String::from_utf8_lossy(&self.read_kernel_file(path)?).replace(&kernel, name.to_str()?).into())
     }
@@ -305,6 +320,7 @@ impl OverlayFilesystem {
         if mode != libc::O_RDONLY && self.attr(ino, &path)?.perm & 0o222 == 0 {
             return Err(Errno::EACCES);
         }
+
         if mode != libc::O_RDONLY && self.is_passthrough(&path) {
             match self.open_kernel_file(&path, OFlags::from_bits_retain(mode as u32)) {
                 // This user may lack permission to open the kernel's file, even for a setting of the
@@ -313,6 +329,7 @@ impl OverlayFilesystem {
                 opened => return opened.map(OpenFile::Passthrough),
             }
         }
+
         match self.overlay_value(&path).or_else(|| self.partition_uevent(&path)) {
             Some(text) => Ok(OpenFile::Text(text)),
             // Writes never reach the kernel, so a write-only open does not need to open the kernel's file.
@@ -332,7 +349,8 @@ impl OverlayFilesystem {
         let before = self.overlay_value(&path).or_else(|| self.read_kernel_file(&path));
         // If the file has no readable value, a write is a command and not a new value. Such a write succeeds,
         // but is discarded.
-        if let Some(text) = before.map_or(Ok(None), |before| value_after_write(&before, data))? {
+        let Some(before) = before else { return Ok(data.len()) };
+        if let Some(text) = value_after_write(&before, data)? {
             self.store_value(path, text)?;
         }
         Ok(data.len())
@@ -349,7 +367,9 @@ impl OverlayFilesystem {
             return Ok(());
         };
         let file = kept.join(path);
-        file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        if let Some(parent) = file.parent() {
+            fs::create_dir_all(parent)?;
+        }
         Ok(fs::write(file, text)?)
     }
 
@@ -370,14 +390,21 @@ impl OverlayFilesystem {
                 let entry = entry.map_err(errno)?;
                 let name = OsStr::from_bytes(entry.file_name().to_bytes());
                 let is_hidden = |name: &OsStr| self.kernel_path(&path.join(name)).is_none();
-                let partition = self.overlay.visible_partition(name).filter(|_| is_hidden(name));
-                let name = partition.as_ref().map_or(name, OsStr::new);
+                let partition = self.overlay.visible_partition(name);
+                let name = match &partition {
+                    Some(partition) if is_hidden(name) => OsStr::new(partition),
+                    _ => name,
+                };
                 let is_visible = name == "." || name == ".." || !is_hidden(name);
-                if let Some(kind) = kind(entry.file_type()).filter(|_| is_visible) {
+                if !is_visible {
+                    continue;
+                }
+                if let Some(kind) = kind(entry.file_type()) {
                     all.insert(name.to_owned(), kind);
                 }
             }
         }
+
         let texts = self.overlay.texts.lock().keys().cloned().collect::<Vec<_>>();
         let renamed = self.overlay.names.iter().map(|(visible, _)| visible);
         let added =
@@ -404,18 +431,23 @@ fn kind(kind: rustix::fs::FileType) -> Option<FileType> {
 /// `None` if `before` has several lines. Such a file, like `uevent`, treats a write as a command and does not
 /// change.
 fn value_after_write(before: &[u8], data: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
-    let (before, data) = (String::from_utf8_lossy(before), String::from_utf8_lossy(data));
-    let (before, data) = (before.trim_end_matches(['\n', '\0']), data.trim_matches(['\n', '\0', ' ', '\t']));
+    let before = String::from_utf8_lossy(before);
+    let data = String::from_utf8_lossy(data);
+    let before = before.trim_end_matches(['\n', '\0']);
+    let data = data.trim_matches(['\n', '\0', ' ', '\t']);
     if before.contains('\n') {
         return Ok(None);
     }
+
     let tokens: Vec<_> = before.split_whitespace().collect();
     let is_selected = |word: &&str| word.len() > 2 && word.starts_with('[') && word.ends_with(']');
     let separator = if before.contains('\t') { "\t" } else { " " };
     let text = if tokens.iter().any(is_selected) {
         // The file lists choices, with the selected one in brackets.
         let names: Vec<_> = tokens.iter().map(|word| word.trim_matches(['[', ']'])).collect();
-        names.contains(&data).then_some(()).ok_or(Errno::EINVAL)?;
+        if !names.contains(&data) {
+            return Err(Errno::EINVAL);
+        }
         let mark_selected =
             |name: &&str| if *name == data { format!("[{name}]") } else { (*name).to_owned() };
         names.iter().map(mark_selected).collect::<Vec<_>>().join(separator)
@@ -445,7 +477,10 @@ fn parse_number(token: &str) -> Option<i128> {
         (_, Some(digits)) if !digits.is_empty() => (digits, 8),
         _ => (digits, 10),
     };
-    let value = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
+    if digits.starts_with('+') {
+        return None;
+    }
+    let value = u64::from_str_radix(digits, radix).ok()?;
     Some(sign * i128::from(value))
 }
 

@@ -26,7 +26,8 @@ pub(crate) fn file_type(kind: FileType) -> fuser::FileType {
 }
 
 pub(crate) fn attr(attr: &Attr) -> FileAttr {
-    let (ino, kind) = (INodeNo(inode::number(attr.object)), file_type(attr.object.file_type()));
+    let ino = INodeNo(inode::number(attr.object));
+    let kind = file_type(attr.object.file_type());
     FileAttr {
         size: attr.size,
         atime: system_time(attr.meta.atime),

@@ -69,7 +69,9 @@ impl WorkerPool {
         finish: impl FnOnce(Result<T, JobError>) + Send + 'static,
     ) {
         let Some((permit, timeout)) = self.acquire_permit(uid) else { return finish(Err(JobError::TooMany)) };
-        let (spawn, waiting) = (Arc::clone(&self.spawn), Arc::downgrade(&permit));
+
+        let spawn = Arc::clone(&self.spawn);
+        let waiting = Arc::downgrade(&permit);
         // Share `finish`, so that this thread can still call it if the spawn fails.
         let finish = Arc::new(Mutex::new(Some(finish)));
         let theirs = Arc::clone(&finish);
@@ -77,6 +79,7 @@ impl WorkerPool {
             let _permit = permit;
             work()
         };
+
         let body = move || {
             let result = match run_on_thread(timeout, |body| spawn("resolve", body), work) {
                 Some(result) => result.ok_or(JobError::Failed),
@@ -91,6 +94,7 @@ impl WorkerPool {
                 finish(result);
             }
         };
+
         if (self.spawn)("resolve-timeout", Box::new(body)).is_err() {
             if let Some(finish) = finish.lock().take() {
                 finish(Err(JobError::TooMany));

@@ -37,7 +37,8 @@ impl Filesystem for TreeFilesystem {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let (dir, name) = (inode::item(parent.0), name.as_bytes());
+        let dir = inode::item(parent.0);
+        let name = name.as_bytes();
         if self.traces && self.read_tree(|tree| tree.find(dir, name).is_err()) {
             return self.call_with_entry_reply(request, parent, Op::Lookup { dir, name }, reply);
         }
@@ -58,10 +59,10 @@ impl Filesystem for TreeFilesystem {
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         self.state.count_request();
         self.reply_from_tree(reply, |tree, state, reply| {
-            let attr = tree.attr(inode::object(ino.0)).or_else(|refusal| match refusal {
-                Refusal::Gone => state.known.removed(ino.0).ok_or(refusal),
-                _ => Err(refusal),
-            });
+            let attr = match tree.attr(inode::object(ino.0)) {
+                Err(Refusal::Gone) => state.known.removed(ino.0).ok_or(Refusal::Gone),
+                other => other,
+            };
             match attr {
                 Ok(attr) => reply.attr(&state.ttl, &state.file_attr(&attr)),
                 Err(refusal) => reply.error(errno(refusal)),
@@ -88,6 +89,7 @@ impl Filesystem for TreeFilesystem {
         reply: ReplyAttr,
     ) {
         let change = type_conversion::set_attr(mode, uid, gid, size, atime, mtime);
+
         // Handles an object that has been removed but is still open. The tree does not change, and no further
         // checks apply.
         let removed = move |state: &MountState| state.known.change_removed(ino.0, change);
@@ -98,6 +100,7 @@ impl Filesystem for TreeFilesystem {
                 return reply.attr(&self.state.ttl, &self.state.file_attr(&attr));
             }
         }
+
         self.call(request, Op::SetAttr(inode::object(ino.0), change), move |state, result| {
             match result {
                 Ok(Answer::Attr(attr)) => {
@@ -106,10 +109,11 @@ impl Filesystem for TreeFilesystem {
                 }
                 Ok(_) => reply.error(Errno::EIO),
                 // The object may have been removed since the check above.
-                Err(refusal) => match (refusal == Refusal::Gone).then(|| removed(state)).flatten() {
+                Err(Refusal::Gone) => match removed(state) {
                     Some(attr) => reply.attr(&state.ttl, &state.file_attr(&attr)),
-                    None => reply.error(errno(refusal)),
+                    None => reply.error(errno(Refusal::Gone)),
                 },
+                Err(refusal) => reply.error(errno(refusal)),
             }
         });
     }
@@ -159,13 +163,18 @@ impl Filesystem for TreeFilesystem {
     }
 
     fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
-        let (caller, name, target) = (caller(request), name.as_bytes(), target.as_os_str().as_bytes());
+        let caller = caller(request);
+        let name = name.as_bytes();
+        let target = target.as_os_str().as_bytes();
         if let Some(target) = self.targets.resolve_now(caller, target) {
             return self.call_with_entry_reply(request, parent, symlink_op(parent, name, &target), reply);
         }
+
         self.state.count_request();
-        let (view, state, service, name) =
-            (self.view, self.state.clone(), self.service.clone(), name.to_vec());
+        let view = self.view;
+        let state = self.state.clone();
+        let service = self.service.clone();
+        let name = name.to_vec();
         self.targets.resolve_later(caller, target, move |target| {
             let respond = Box::new(move |result| reply_entry(&state, parent, result, reply));
             service.call(view, caller, symlink_op(parent, &name, &target), respond);
@@ -219,6 +228,7 @@ impl Filesystem for TreeFilesystem {
         let Object::Attribute(item, attribute) = inode::object(ino.0) else {
             return reply.error(Errno::EISDIR);
         };
+
         let (read, write) = type_conversion::access(flags.0);
         let direct = flags.0 & libc::O_DIRECT != 0;
         let opened = move |state: &MountState, result, reply: ReplyOpen| match result {
@@ -237,6 +247,7 @@ impl Filesystem for TreeFilesystem {
             }
             Err(refusal) => reply.error(errno(refusal)),
         };
+
         let op = match self.view {
             // A debugfs file shows the state at the time it was opened, and may be opened in any mode.
             View::Debugfs if read => Op::Show { item, attribute },
@@ -251,6 +262,7 @@ impl Filesystem for TreeFilesystem {
                 Op::Open { item, attribute, read, write }
             }
         };
+
         self.call(request, op, move |state, result| opened(state, result, reply));
     }
 
@@ -266,6 +278,7 @@ impl Filesystem for TreeFilesystem {
         reply: ReplyData,
     ) {
         let Some(reply) = ReadReply::accept(request, SUBTYPE, ino, owner, reply) else { return };
+
         // sysfs regenerates the text for every read that does not continue where the previous read ended.
         if let Some(part) = self.state.handles.read(ino.0, handle.0, offset, size, self.view == View::Sysfs) {
             self.state.count_request();
@@ -278,6 +291,7 @@ impl Filesystem for TreeFilesystem {
                 Err(_) => reply.error(Errno::EIO),
             });
         }
+
         let Object::Attribute(item, attribute) = inode::object(ino.0) else {
             return reply.error(Errno::EISDIR);
         };
@@ -287,6 +301,7 @@ impl Filesystem for TreeFilesystem {
             reply.data(part);
             state.handles.set_page(ino.0, handle.0, Some(text), end);
         };
+
         let mut once = Some(reply);
         self.service.show(self.view, item, attribute, &mut |text| {
             if let Some(reply) = once.take() {
@@ -294,6 +309,7 @@ impl Filesystem for TreeFilesystem {
             }
         });
         let Some(reply) = once else { return self.state.count_request() };
+
         // The text could not be read directly. Repeat the read through the service, so that the service logs
         // any error.
         self.call(request, Op::Show { item, attribute }, move |state, result| match result {
@@ -321,6 +337,7 @@ impl Filesystem for TreeFilesystem {
             self.state.count_request();
             return reply.error(Errno::EINVAL);
         }
+
         let view = self.view;
         self.call(request, Op::Store { item, attribute, data }, move |state, result| {
             // In configfs, the next read after a write returns the current value, even if the write failed.
@@ -396,7 +413,8 @@ impl Filesystem for TreeFilesystem {
         reply: ReplyDirectory,
     ) {
         self.state.count_request();
-        let (object, mut accessed) = (inode::object(ino.0), false);
+        let object = inode::object(ino.0);
+        let mut accessed = false;
         self.reply_from_tree(reply, |tree, state, mut reply| {
             let add = |ino, next_offset, kind, name: &OsStr| reply.add(INodeNo(ino), next_offset, kind, name);
             let filled = state.handles.read_directory(handle.0, |cursor| {
@@ -408,6 +426,7 @@ impl Filesystem for TreeFilesystem {
                 Err(refusal) => reply.error(errno(refusal)),
             }
         });
+
         // It is safe to update the access time after the reply, because this thread does so before it handles
         // the next request.
         if accessed {

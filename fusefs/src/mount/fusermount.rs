@@ -43,6 +43,7 @@ fn helper_command() -> io::Result<Command> {
 pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<OwnedFd> {
     let mut command = helper_command()?;
     let (theirs, ours) = UnixStream::pair()?;
+
     let MountSpec { source, subtype, noexec } = spec;
     let mut mount_options = format!("fsname={source},subtype={subtype},default_permissions");
     if options.allow_other {
@@ -52,7 +53,9 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
         mount_options += ",noexec";
     }
     command.args(["-o", &mount_options, "--", "."]).env("_FUSE_COMMFD", theirs.as_raw_fd().to_string());
-    let (dir, socket) = (dir.as_raw_fd(), theirs.as_raw_fd());
+
+    let dir = dir.as_raw_fd();
+    let socket = theirs.as_raw_fd();
     let prepare = move || {
         // SAFETY: both descriptors stay open until the helper has been spawned.
         if unsafe { libc::fchdir(dir) != 0 || libc::fcntl(socket, libc::F_SETFD, 0) != 0 } {
@@ -62,19 +65,21 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
     };
     // SAFETY: between fork and exec, the closure makes two system calls and allocates nothing.
     unsafe { command.pre_exec(prepare) };
+
     let begin = Instant::now();
     let mut child = command.spawn()?;
     drop(theirs);
-    let receive = |time| {
-        let received = ours.set_read_timeout(Some(time)).and_then(|()| receive_descriptor(&ours));
-        Some(received)
-            .filter(|result| !matches!(result, Err(error) if error.kind() == io::ErrorKind::WouldBlock))
+
+    let receive = |time| match ours.set_read_timeout(Some(time)).and_then(|()| receive_descriptor(&ours)) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
+        received => Some(received),
     };
     let received = hang_detection::wait(FUSERMOUNT_TIMEOUT, &WaitTarget::Process(child.id()), receive)
         .unwrap_or_else(|| Err(timeout_error()))
         .and_then(|fuse| {
             fuse.ok_or_else(|| io::Error::other("fusermount3 did not return a FUSE file descriptor"))
         });
+
     // Close the socket, so that fusermount3 does not wait for this process.
     drop(ours);
     wait_for_helper(&mut child, FUSERMOUNT_TIMEOUT.saturating_sub(begin.elapsed()))?;
@@ -104,10 +109,12 @@ fn wait_for_helper(child: &mut Child, timeout: Duration) -> io::Result<()> {
         let _ = wait_timeout(child, KILL_TIMEOUT);
         return Err(timeout_error());
     };
+
     let status = status?;
     if status.success() {
         return Ok(());
     }
+
     let mut stderr = Vec::new();
     if let Some(error) = child.stderr.take() {
         // fusermount3 has exited, so all its output is in the pipe. Do not block until EOF, because a child
@@ -116,6 +123,7 @@ fn wait_for_helper(child: &mut Child, timeout: Duration) -> io::Result<()> {
             let _ = error.take(4096).read_to_end(&mut stderr);
         }
     }
+
     let stderr = String::from_utf8_lossy(&stderr);
     let stderr = stderr.trim();
     let message = if stderr.is_empty() { format!("fusermount3: {status}") } else { with_hint(stderr) };
@@ -136,6 +144,7 @@ fn with_hint(message: &str) -> String {
     let uid = rustix::process::getuid().as_raw();
     // The message begins with the program's path.
     let message = message.split_once("fusermount3: ").map_or(message, |(_, message)| message);
+
     let hint: &str = if message.contains("could not determine username") {
         &format!("add an entry for uid {uid} to /etc/passwd, or use `uo2cb run`")
     } else if message.contains("user has no write access to mountpoint") {

@@ -95,13 +95,16 @@ fn mount_with_fsmount(
         fsconfig_set_flag(context, "allow_other")?;
     }
     fsconfig_create(context)?;
+
     // For root, omit `nodev` and `nosuid`, so that the mount has the same options as the kernel's own file
     // system.
-    let mut attributes = match root {
-        true => MountAttrFlags::empty(),
-        false => MountAttrFlags::MOUNT_ATTR_NODEV | MountAttrFlags::MOUNT_ATTR_NOSUID,
+    let mut attributes = if root {
+        MountAttrFlags::empty()
+    } else {
+        MountAttrFlags::MOUNT_ATTR_NODEV | MountAttrFlags::MOUNT_ATTR_NOSUID
     };
     attributes.set(MountAttrFlags::MOUNT_ATTR_NOEXEC, spec.noexec);
+
     let mount_fd = fsmount(context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
     let id = Id::of(&mount_fd).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
@@ -123,6 +126,7 @@ fn mount_legacy(
     if options.allow_other {
         data.push("allow_other".into());
     }
+
     let mut flags = if root { MountFlags::empty() } else { MountFlags::NODEV | MountFlags::NOSUID };
     flags.set(MountFlags::NOEXEC, spec.noexec);
     let data = std::ffi::CString::new(data.join(",")).map_err(|_| Errno::INVAL)?;

@@ -47,13 +47,17 @@ pub enum Met<P> {
 
 /// Resolves `path`, starting at `current`.
 pub fn follow<W: Walker>(walker: &mut W, mut current: W::Place, path: &[u8]) -> Result<W::Place, W::Stop> {
-    let (mut names, mut links) = (Names::new(path), 0);
+    let mut names = Names::new(path);
+    let mut links = 0;
     while let Some(name) = names.next() {
         let step = walker.step(current, &name, &names)?;
-        links += u32::from(matches!(step, Met::Link(..) | Met::Jump(_)));
+        if matches!(step, Met::Link(..) | Met::Jump(_)) {
+            links += 1;
+        }
         if links > MAX_LINKS {
             return Err(walker.fail(&name, Errno::LOOP));
         }
+
         current = match step {
             Met::Place(next) | Met::Jump(next) => next,
             Met::End(last) => return Ok(last),

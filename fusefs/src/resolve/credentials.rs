@@ -42,7 +42,8 @@ impl Credentials {
             // Compare the UIDs, because the PID may have been reused by another process.
             Some(credentials) if credentials.uid == uid => {
                 let user_ns = |process: &str| FileId::at(&proc, format!("{process}/ns/user"));
-                let (callers, own) = (user_ns(&pid.to_string()), user_ns("self"));
+                let callers = user_ns(&pid.to_string());
+                let own = user_ns("self");
                 let same = matches!((callers, own), (Ok(callers), Ok(own)) if callers.same_object(&own));
                 // If the caller is in another user namespace, its capabilities do not apply to the daemon's
                 // files.
@@ -66,7 +67,8 @@ impl Credentials {
             line.split_whitespace().filter_map(|number| number.parse().ok()).collect()
         };
         // The line has the real, effective, saved and file system id.
-        let (uid, gid) = (*numbers("Uid").get(3)?, *numbers("Gid").get(3)?);
+        let uid = *numbers("Uid").get(3)?;
+        let gid = *numbers("Gid").get(3)?;
         Some(Self { uid, gid, groups: numbers("Groups"), capabilities: procfs::set(&status, "CapEff")? })
     }
 

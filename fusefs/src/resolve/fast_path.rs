@@ -175,13 +175,17 @@ impl Resolver {
                 Err(_) => return None,
             },
         };
+
         // A caller with another UID may lack search permission on the mount point's path, even though this
         // process has it.
         let same_user = caller.uid == self.uid;
         let opened;
         let root = if ident.same(&self.root.ident) {
             if let Some((mount, searchable)) = self.cached_mount() {
-                return (same_user || searchable).then(|| Dir::Inside(ROOT, EntryMount::whole_tree(mount)));
+                if !same_user && !searchable {
+                    return None;
+                }
+                return Some(Dir::Inside(ROOT, EntryMount::whole_tree(mount)));
             }
             self.root.fd.as_fd()
         } else {
@@ -191,6 +195,7 @@ impl Resolver {
         if !same_user {
             return None;
         }
+
         // Uses only the kernel's cache, so no file system gets a request.
         let fd = rustix::fs::openat2(
             root,
@@ -201,9 +206,12 @@ impl Resolver {
         )
         .ok()?;
         let ident = FileId::of(&fd).ok()?;
+
         // If the path did not lead to the root of the tree, fall back to the slow path.
-        let ours = ident.dev == self.mount.dev && ident.ino == ROOT;
-        ours.then(|| Dir::Inside(ROOT, EntryMount::whole_tree(ident.mount)))
+        if ident.dev != self.mount.dev || ident.ino != ROOT {
+            return None;
+        }
+        Some(Dir::Inside(ROOT, EntryMount::whole_tree(ident.mount)))
     }
 
     /// The mount's path without leading slashes, to be resolved from a root directory.
@@ -249,6 +257,7 @@ impl Resolver {
         let kind = |of: &FileId| table.find(of.mount).map(|mount| mount.kind.as_str()).unwrap_or_default();
         let mut names =
             self.mount_components().split(|&byte| byte == b'/').filter(|name| !name.is_empty()).peekable();
+
         let mut dir = statx::open(&*self.root.fd, c".", OFlags::empty())?;
         let mut current = self.root.ident;
         let mut searchable = true;
@@ -257,13 +266,16 @@ impl Resolver {
             if !sysfs && !LOCAL_FS_TYPES.contains(&kind(&current)) {
                 return Ok(PathState::Uncacheable);
             }
-            searchable =
-                searchable && watch.add(&dir, WatchFlags::ATTRIB).is_ok() && is_world_searchable(&dir);
+
+            if searchable {
+                searchable = watch.add(&dir, WatchFlags::ATTRIB).is_ok() && is_world_searchable(&dir);
+            }
             let next = statx::open(&dir, name, OFlags::NOFOLLOW)?;
             let ident = FileId::of(&next)?;
             if ident.kind != Kind::Directory {
                 return Ok(PathState::Uncacheable);
             }
+
             if !ident.mount_root && !sysfs {
                 let renamed = WatchFlags::MOVE_SELF | WatchFlags::DELETE_SELF;
                 if watch.add(&next, renamed).is_err() {
@@ -274,6 +286,7 @@ impl Resolver {
                     return Ok(PathState::Unknown);
                 }
             }
+
             if ident.dev == self.mount.dev {
                 let at_root = ident.ino == ROOT && names.peek().is_none();
                 return Ok(if at_root {
@@ -282,7 +295,8 @@ impl Resolver {
                     PathState::Elsewhere
                 });
             }
-            (dir, current) = (next, ident);
+            dir = next;
+            current = ident;
         }
         Ok(PathState::Elsewhere)
     }

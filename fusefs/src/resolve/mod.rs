@@ -129,7 +129,8 @@ impl MountId {
     pub fn of(path: &Path) -> io::Result<Self> {
         let fd = statx::open(CWD, path, OFlags::DIRECTORY)?;
         let ident = FileId::of(&fd)?;
-        let mount_ids = Id::of(&fd)?.both_ids().filter(|_| ident.ino == ROOT);
+        let both_ids = Id::of(&fd)?.both_ids();
+        let mount_ids = if ident.ino == ROOT { both_ids } else { None };
         Ok(Self { dev: ident.dev, path: path.to_owned(), mount_ids })
     }
 

@@ -84,7 +84,8 @@ pub(super) struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     pub(super) fn new(resolver: &'a Resolver, caller: u32, inside: &'a dyn Inside) -> Self {
-        let (scope, component) = (Scope::Tree, Vec::new());
+        let scope = Scope::Tree;
+        let component = Vec::new();
         Self { resolver, caller, inside, scope, root: None, mounts: None, component }
     }
 
@@ -122,7 +123,10 @@ impl<'a> Walk<'a> {
 
     fn advance(&mut self, dir: Dir, name: &[u8]) -> Result<Met<Dir>, Stop> {
         match name {
-            b"." => self.check_search(&dir).map(|()| Met::Place(dir)),
+            b"." => {
+                self.check_search(&dir)?;
+                Ok(Met::Place(dir))
+            }
             b".." => {
                 self.check_search(&dir)?;
                 self.up(dir).map(Met::Place)
@@ -181,6 +185,7 @@ impl<'a> Walk<'a> {
         if ident.kind != Kind::Link {
             return self.classify(fd, ident, Some(dir)).map(Met::Place);
         }
+
         let fd = match Link::of(&dir, name, fd)? {
             Link::Text(body) => return Ok(Met::Link(Dir::Outside(dir), body)),
             // The link is /proc/self or /proc/thread-self, which would resolve to the daemon instead of the
@@ -195,6 +200,7 @@ impl<'a> Walk<'a> {
             }
             Link::Object => statx::open(&dir, name, OFlags::empty())?,
         };
+
         let ident = FileId::of(&fd)?;
         self.classify(fd, ident, None).map(Met::Jump)
     }
@@ -256,12 +262,14 @@ impl<'a> Walk<'a> {
         if let Some(outer) = entry_mount.outer {
             return Ok(Dir::Outside(outer));
         }
+
         let Some(bottom) = self.mounts(entry_mount.mount)?.bottom(entry_mount.mount).cloned() else {
             // The mount is not in the caller's mount table. Stay at the mount's root, as the kernel does for
             // `..` in this case.
             return Ok(Dir::Inside(ino, entry_mount));
         };
         let Some(above) = bottom.point.parent() else { return Ok(Dir::Inside(ino, entry_mount)) };
+
         // Walk from the root to the parent of the mount point. No symlinks need to be followed, because paths
         // in the mount table contain none.
         let mut dir = self.at_root()?;
@@ -269,6 +277,7 @@ impl<'a> Walk<'a> {
             let Ok(Met::Place(next)) = self.enter(dir, &name) else { return Err(Failure::NoWayOut.into()) };
             dir = next;
         }
+
         // Another mount may cover the path that the mount table shows, so check the mount ID.
         let reached = match &dir {
             Dir::Outside(dir) => FileId::of(dir)?.mount,
@@ -327,7 +336,8 @@ impl<'a> Walk<'a> {
         if self.caller == 0 {
             return Ok(own.clone());
         }
-        let (proc, path) = (&self.resolver.proc, root_link(self.caller));
+        let proc = &self.resolver.proc;
+        let path = root_link(self.caller);
         let root = match FileId::at(proc, path.as_str()) {
             Ok(ident) if ident.same(&own.ident) => Ok(own.clone()),
             Ok(_) => statx::open(proc, path.as_str(), OFlags::empty()).and_then(Root::new),
@@ -352,9 +362,12 @@ impl<'a> Walk<'a> {
         if self.caller == 0 {
             return Err(self.resolver.invisible_caller_error().into());
         }
-        let (proc, path) = (&self.resolver.proc, format!("{}/cwd", self.caller));
+
+        let proc = &self.resolver.proc;
+        let path = format!("{}/cwd", self.caller);
         let to_failure = |errno| self.proc_failure(errno);
         let (ident, unique) = statx::ident_with_unique_mount_id(proc, path.as_str()).map_err(to_failure)?;
+
         let mount = &self.resolver.mount;
         match (mount.mount_ids, unique) {
             _ if ident.dev != mount.dev && self.scope == Scope::Tree => Err(Stop::OutOfScope),
@@ -391,7 +404,11 @@ impl Walker for Walk<'_> {
     }
 
     fn step(&mut self, dir: Dir, name: &[u8], _: &Names<'_>) -> Result<Met<Dir>, Stop> {
-        self.advance(dir, name).inspect_err(|_| self.component = name.to_vec())
+        let result = self.advance(dir, name);
+        if result.is_err() {
+            self.component = name.to_vec();
+        }
+        result
     }
 
     fn fail(&mut self, name: &[u8], errno: Errno) -> Stop {
