@@ -25,7 +25,7 @@ thread_local! {
 
 /// Remembers the call if it has failed, so that `describe` can name it. Returns `result` unchanged.
 pub(crate) fn record<T>(call: &str, path: &Path, result: Result<T, Refusal>) -> Result<T, Refusal> {
-    result.inspect_err(|refusal| {
+    if let Err(refusal) = &result {
         let text = format!("{call} {}", escape_bytes(path.as_os_str().as_bytes()));
         LAST_FAILURES.with_borrow_mut(|last| match last.iter_mut().find(|call| call.refusal == *refusal) {
             Some(call) => {
@@ -34,7 +34,8 @@ pub(crate) fn record<T>(call: &str, path: &Path, result: Result<T, Refusal>) -> 
             }
             None => last.push(FailedCall { refusal: *refusal, text, unique: true }),
         });
-    })
+    }
+    result
 }
 
 /// Formats the error together with the call that caused it, if that is known.

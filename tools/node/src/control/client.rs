@@ -153,7 +153,8 @@ impl Client {
         // Accept fence records from the last minute too, because the wall clock may be set back while this
         // client is connected.
         let since = utc(unix_now(None).saturating_sub(Duration::from_secs(60)));
-        let (socket, no_timeout) = (socket.to_owned(), AtomicBool::new(false));
+        let socket = socket.to_owned();
+        let no_timeout = AtomicBool::new(false);
         Ok(Self { stream, lines, partial_line: Vec::new(), pid, socket, since, no_timeout, backlog_full })
     }
 

@@ -171,6 +171,7 @@ fn no_node_error(path: &Path) -> Failure {
              namespace (stop it with `kill {pid}`)"
         );
     }
+
     let parent = point.as_deref().and_then(Path::parent);
     if let Some(lab) = running_labs().iter().find(|lab| [parent, point.as_deref()].contains(&Some(lab))) {
         let command = lab_command(lab);
@@ -186,6 +187,7 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     let Some(tree) = Tree::at(path).map_err(|error| Failure::Choice(error.to_string()))? else {
         return Ok(None);
     };
+
     // Lab nodes have their sockets in a directory next to their mount points.
     let lab_nodes = tree.point().and_then(|point| Some(sockets_in(&point.parent()?.join(LAB))));
     let lab_nodes = parallel_map(lab_nodes.unwrap_or_default(), Found::at).into_iter().flatten();
@@ -204,6 +206,7 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
             describe_runtime_dirs()
         )));
     };
+
     let mut found = nodes.swap_remove(index);
     // The mount record may be left over from an earlier node, so ask the node which FUSE connections it
     // really serves.
@@ -214,7 +217,9 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     if no_devices || reply.devices.values().any(in_record) {
         return Ok(Some(found));
     }
-    let (path, pid) = (escape_path(path), reply.pid);
+
+    let path = escape_path(path);
+    let pid = reply.pid;
     Err(Failure::Choice(format!("{path}: the daemon (pid {pid}) no longer serves this mount")))
 }
 
@@ -222,7 +227,8 @@ fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
 fn describe_recent_fence(path: &Path) -> String {
     let records =
         runtime_dirs().into_iter().filter(|dir| is_private_dir(dir)).flat_map(|dir| Fenced::all(&dir));
-    let (since, path) = (utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE)), path.to_string_lossy());
+    let since = utc(unix_now(None).saturating_sub(RECENT_FENCE_AGE));
+    let path = path.to_string_lossy();
     let recent = records.filter(|one| one.time > since && one.place == *path);
     let Some(last) = recent.max_by(|one, other| one.time.cmp(&other.time)) else { return String::new() };
     let mount_point = escape_path(last.place.as_ref());
@@ -240,6 +246,7 @@ pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
     if let Some(mount) = mount {
         return node_at(mount)?.ok_or_else(|| no_node_error(mount));
     }
+
     let here = Path::new(".");
     // An inaccessible current directory is treated as being outside all trees.
     if Tree::at(here).is_ok() {
@@ -247,6 +254,7 @@ pub fn choose(mount: Option<&Path>) -> Result<Found, Failure> {
             return Ok(found);
         }
     }
+
     let mut running = running();
     match (running.pop(), running.is_empty()) {
         (Some(only), true) => Ok(only),

@@ -64,7 +64,9 @@ pub fn new_socket() -> io::Result<PathBuf> {
                 failure = io::Error::new(io::ErrorKind::PermissionDenied, message);
             }
             _ => {
-                files_with_extension(&dir, "sock").iter().for_each(|socket| remove_stale_socket(socket));
+                for socket in files_with_extension(&dir, "sock") {
+                    remove_stale_socket(&socket);
+                }
                 remove_stale_files(&dir);
                 return Ok(unused_socket_path(&dir, std::process::id()));
             }
@@ -135,12 +137,14 @@ fn remove_stale_files(dir: &Path) {
     for log in logs.iter().rev().skip(MAX_OLD_LOGS) {
         let _ = fs::remove_file(log);
     }
+
     for clock in files_with_extension(dir, "clock") {
         let is_used = || is_starting(&clock) || fs::symlink_metadata(clock.with_extension("sock")).is_ok();
         if is_generated_name(&clock, "clock") && !is_used() && FastClock::open_existing(&clock).is_ok() {
             let _ = fs::remove_file(clock);
         }
     }
+
     // Remove the files left by the bridges of exited nodes.
     for extension in ["bridge", "regions", "regions-new"] {
         for path in files_with_extension(dir, extension) {
@@ -150,6 +154,7 @@ fn remove_stale_files(dir: &Path) {
             }
         }
     }
+
     for record in files_with_extension(dir, "mounts") {
         let socket = record.with_extension("");
         if is_generated_name(&socket, "sock") && fs::symlink_metadata(&socket).is_err() {

@@ -46,9 +46,10 @@ fn bind_at(path: &Path, write_record: impl FnOnce() -> io::Result<()>) -> io::Re
     fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o600))?;
     // Use link(2), because rename(2) could replace the socket of another node.
     fs::hard_link(&temp_path, path)?;
-    write_record().inspect_err(|_| {
+    if let Err(error) = write_record() {
         let _ = fs::remove_file(path);
-    })?;
+        return Err(error);
+    }
     Ok(socket)
 }
 
@@ -59,12 +60,16 @@ pub fn peer_pid(socket: &UnixStream) -> Option<u32> {
     // namespace.
     let mut peer = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut length = size_of::<libc::ucred>() as libc::socklen_t;
-    let (level, option) = (libc::SOL_SOCKET, libc::SO_PEERCRED);
+    let level = libc::SOL_SOCKET;
+    let option = libc::SO_PEERCRED;
     // SAFETY: the kernel writes at most `length` bytes to `peer`, which contains only integers.
     let result = unsafe {
         libc::getsockopt(socket.as_raw_fd(), level, option, (&raw mut peer).cast(), &raw mut length)
     };
-    u32::try_from(peer.pid).ok().filter(|pid| result == 0 && *pid > 0)
+    if result != 0 {
+        return None;
+    }
+    u32::try_from(peer.pid).ok().filter(|pid| *pid > 0)
 }
 
 /// Listens on `path` with mode 0600, replacing a stale socket.
@@ -83,7 +88,10 @@ pub(super) struct StaleSocket(Metadata);
 
 impl StaleSocket {
     pub(super) fn remove_if_stale(path: &Path) -> io::Result<()> {
-        Self::at(path).map_or(Ok(()), |stale| stale.remove(path))
+        match Self::at(path) {
+            Some(stale) => stale.remove(path),
+            None => Ok(()),
+        }
     }
 
     /// Returns `Some` if `path` is a stale socket. Does not follow symlinks.

@@ -79,6 +79,7 @@ impl Callers {
                 self.changed.wait(&mut list);
                 continue;
             }
+
             polled.clone_from(&list.callers);
             MutexGuard::unlocked(&mut list, || {
                 failpoint::hit("signals");
@@ -92,12 +93,16 @@ impl Callers {
                     }
                 });
             });
+
             let next = Instant::now() + POLL_INTERVAL;
             if !polled.is_empty() && !list.stop {
                 self.changed.wait_for(&mut list, RECHECK_DELAY);
                 MutexGuard::unlocked(&mut list, || {
-                    let interrupted = polled.iter().filter(|caller| caller.poll() != CallerState::Waiting);
-                    interrupted.for_each(|caller| cancel(caller.request));
+                    for caller in &polled {
+                        if caller.poll() != CallerState::Waiting {
+                            cancel(caller.request);
+                        }
+                    }
                 });
             }
             while !list.stop && !self.changed.wait_until(&mut list, next).timed_out() {}

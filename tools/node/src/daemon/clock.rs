@@ -104,6 +104,7 @@ impl Timer {
                 Err(Errno::INTR | Errno::AGAIN) => continue,
                 Err(errno) => panic!("the timer failed: {errno}"),
             }
+
             {
                 let mut state = self.state.lock();
                 if state.stop {

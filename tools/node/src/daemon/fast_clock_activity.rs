@@ -125,7 +125,8 @@ impl Activity {
     /// engine has handled an input and all resulting actions have been executed.
     pub(crate) fn after_input(&self, deadline: Option<Duration>, events: u64) {
         self.update(|state| {
-            (state.deadline, state.in_input) = (deadline, false);
+            state.deadline = deadline;
+            state.in_input = false;
             if std::mem::take(&mut state.changed) | (std::mem::replace(&mut state.events, events) != events) {
                 self.clock().announce_change();
             }
@@ -161,8 +162,8 @@ impl Activity {
         self.update(|state| {
             state.in_input = true;
             if let Some(work) = state.disks.get_mut(&disk) {
-                (work.pending, work.started) =
-                    (work.pending.saturating_sub(1), work.started.saturating_sub(1));
+                work.pending = work.pending.saturating_sub(1);
+                work.started = work.started.saturating_sub(1);
             }
         });
     }
@@ -250,6 +251,7 @@ impl Activity {
                 }
             };
             drop(state);
+
             // After the limit, the call continues to wait in real time.
             let _ = self.clock().wait_until(MAX_SKIP_PER_CALL, || {
                 let state = self.state.lock();

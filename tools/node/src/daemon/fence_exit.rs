@@ -119,30 +119,46 @@ pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
         // Another thread is carrying out a fence, or this thread has failed in the middle of one.
         block_if_fencing();
     }
+
     // These references to the hooks are never dropped. No hook's destructor can therefore run during the
     // fence, even if another thread drops its own reference.
     let all: Vec<_> = match HOOKS.try_lock_for(HOOKS_LOCK_TIMEOUT) {
         Some(all) => all.iter().rev().filter_map(Weak::upgrade).collect(),
         None => Vec::new(),
     };
-    all.iter().for_each(|hook| hook.cut_off());
+
+    for hook in &all {
+        hook.cut_off();
+    }
+
     let why = why.to_string();
-    all.iter().for_each(|hook| hook.report_reason(&why));
+    for hook in &all {
+        hook.report_reason(&why);
+    }
+
     let mut line = FinalMessage::new(&why);
     line.begin();
-    all.iter().for_each(|hook| hook.clean_up());
+    for hook in &all {
+        hook.clean_up();
+    }
     line.finish();
-    all.iter().for_each(|hook| hook.finish());
+    for hook in &all {
+        hook.finish();
+    }
 
     if let Err(error) = run_exit_hook() {
         let why = format!(
             "{why}; the host could not be rebooted ({error}), so power it off before other nodes recover it"
         );
-        all.iter().for_each(|hook| hook.report_failure(&why));
+        for hook in &all {
+            hook.report_failure(&why);
+        }
         let mut line = FinalMessage::new(&why);
         line.begin();
         line.finish();
-        all.iter().for_each(|hook| hook.finish());
+        for hook in &all {
+            hook.finish();
+        }
     }
     exit()
 }
@@ -196,7 +212,10 @@ pub(crate) fn set_exit_hook(hook: fn() -> io::Result<()>) {
 }
 
 fn run_exit_hook() -> io::Result<()> {
-    EXIT_HOOK.get().map_or(Ok(()), |hook| hook())
+    match EXIT_HOOK.get() {
+        Some(hook) => hook(),
+        None => Ok(()),
+    }
 }
 
 /// Exits without running destructors or exit handlers.

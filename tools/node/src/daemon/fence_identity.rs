@@ -85,7 +85,9 @@ impl IdentityUpdater {
         if is_same(&self.cluster, own.cluster) && is_same(&self.node, own.node) && self.num == own.num {
             return self.identity.update_flags(own);
         }
-        (self.cluster, self.node, self.num) = (own.cluster.cloned(), own.node.cloned(), own.num);
+        self.cluster = own.cluster.cloned();
+        self.node = own.node.cloned();
+        self.num = own.num;
         self.identity.update(own);
     }
 }

@@ -67,6 +67,7 @@ impl FenceRecordFile {
         if !file.metadata()?.is_file() {
             return Err(io::Error::other(format!("{} is not a regular file", escape_path(&path))));
         }
+
         let node_path = node_path.to_string_lossy().into_owned();
         let previous = read(&file, &node_path);
         if previous.is_none() {
@@ -83,13 +84,16 @@ impl FenceRecordFile {
         let writer = Worker::start("fence-record", threads::spawn_urgent, move |line| {
             // A single write suffices. The remainder of an older, longer record forms a second line, which is
             // never read.
-            let written = file.write_all_at(line.as_bytes(), 0);
-            let result = written.and_then(|()| if durable { file.sync_data() } else { Ok(()) });
+            let mut result = file.write_all_at(line.as_bytes(), 0);
+            if durable && result.is_ok() {
+                result = file.sync_data();
+            }
             if let Err(error) = &result {
                 log.warn(&format!("cannot write the fence record {shown_path}: {error}"));
             }
             result.is_ok()
         })?;
+
         let record = Arc::new(Self {
             path,
             node_path,
@@ -118,6 +122,7 @@ impl FenceRecordFile {
         let dir = if reboots { state_dir() } else { socket_dir.to_owned() };
         let created =
             if reboots { DirBuilder::new().recursive(true).mode(0o700).create(&dir) } else { Ok(()) };
+
         match created.and_then(|()| Self::open(&dir, node_path, reboots, log)) {
             Ok(record) => {
                 if let Some(Fenced { time, pid, why, .. }) = record.previous() {
@@ -203,8 +208,9 @@ fn hash(bytes: &[u8]) -> u64 {
 impl FenceHook for FenceRecordFile {
     fn report_reason(&self, why: &str) {
         self.fencing.store(true, Ordering::SeqCst);
-        let (pid, place, time) =
-            (std::process::id().into(), self.node_path.clone(), utc(unix_now(self.clock.as_ref())));
+        let pid = std::process::id().into();
+        let place = self.node_path.clone();
+        let time = utc(unix_now(self.clock.as_ref()));
         let record = json!(Fenced { place, time, pid, why: why.to_owned() });
         let _ = self.writer.submit(format!("{record}\n"));
     }

@@ -57,7 +57,8 @@ impl<'a> Tree<'a> {
     /// Creates `link` pointing to `target`, like symlink(2). Returns when every consumer has handled the
     /// event.
     pub fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> Result<(), Refusal> {
-        let (target, link) = (target.as_ref(), link.as_ref());
+        let target = target.as_ref();
+        let link = link.as_ref();
         last_failed_call::record("symlink", link, self.make_link(target, link))
     }
 
@@ -69,7 +70,8 @@ impl<'a> Tree<'a> {
             Refusal::NotADirectory => Refusal::TargetNotADirectory,
             other => other,
         });
-        self.call(Op::Symlink { dir, name, target: target.map_err(NoTarget::from) }).map(drop)
+        self.call(Op::Symlink { dir, name, target: target.map_err(NoTarget::from) })?;
+        Ok(())
     }
 
     /// Removes a symlink, like unlink(2). Returns when every consumer has handled the event.
@@ -219,8 +221,10 @@ impl<'a> Tree<'a> {
             while let Some(name) = names.next() {
                 let Object::Dir(dir) = at else { return Err(Refusal::NotADirectory) };
                 at = step(items, dir, name)?;
-                if let (Object::Link(link), true) = (at, follow || names.peek().is_some()) {
-                    at = Object::Dir(items.target(link).ok_or(Refusal::Gone)?);
+                if let Object::Link(link) = at {
+                    if follow || names.peek().is_some() {
+                        at = Object::Dir(items.target(link).ok_or(Refusal::Gone)?);
+                    }
                 }
             }
             Ok(at)
@@ -233,9 +237,11 @@ pub(super) fn wait_for_reply(
     clock: Option<&FastClock>,
     receiver: &Receiver<Result<Answer, Refusal>>,
 ) -> Result<Answer, Refusal> {
-    if let Some(clock) = clock.filter(|_| receiver.is_empty()) {
-        // Once `MAX_SKIP_PER_CALL` has been skipped, the wait continues in real time.
-        let _ = clock.wait_until(MAX_SKIP_PER_CALL, || !receiver.is_empty());
+    if let Some(clock) = clock {
+        if receiver.is_empty() {
+            // Once `MAX_SKIP_PER_CALL` has been skipped, the wait continues in real time.
+            let _ = clock.wait_until(MAX_SKIP_PER_CALL, || !receiver.is_empty());
+        }
     }
     receiver.recv().unwrap_or(Err(Refusal::ShuttingDown))
 }

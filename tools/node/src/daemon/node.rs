@@ -87,16 +87,19 @@ impl Node {
                 self.monitor.disks.prepare().map_err(Error::System)?;
             }
         }
+
         self.fence.attach(&self.monitor)?;
         if let Some(mode) = mode {
             self.write("cluster/heartbeat_mode", mode)?;
         }
+
         let failed = |error| Error::MountPoint(kernel_mirror::KERNEL_CLUSTER_DIR.into(), error);
         if kernel {
             let apply = |cluster: &Cluster, local: &str| cluster.apply(self, local);
             let mirror = KernelMirror::start(&self.monitor, &self.config(), apply, self.fence.reboots);
             self.mirror = Some(mirror.map_err(failed)?);
         }
+
         if let Some((socket, _)) = &control {
             let node_path = dirs.first().map_or(socket, |(.., prepared)| &prepared.handle.path);
             if let Some(record) =
@@ -105,6 +108,7 @@ impl Node {
                 let _ = self.monitor.record.set(record);
             }
         }
+
         let mut trees = Vec::new();
         for (view, dir, prepared) in &dirs {
             let tree = self.mount(*view, dir, prepared, allow_other)?;
@@ -112,16 +116,19 @@ impl Node {
             self.monitor.log.event("daemon", "mounted", &line);
             trees.push(tree);
         }
+
         let config = trees.iter().find(|tree| tree.view == View::Config);
         if let (Some(mirror), Some(tree)) = (&self.mirror, config) {
             mirror.cover(&tree.point).map_err(failed)?;
         }
         self.info.trees = trees;
+
         if let Some((socket, ack_timeout)) = control {
             let info = self.info.clone();
             let server = Server::start(&socket, &self.monitor, info, self.stop.clone(), ack_timeout);
             self.server = Some(server.map_err(Error::Control)?);
         }
+
         if !prefault::has_headroom() {
             return Err(Error::System(rustix::io::Errno::NOMEM.into()));
         }
@@ -146,7 +153,8 @@ impl Node {
     ) -> Result<control::MountedTree, Error> {
         let guard = fence::MountGuard::guard(&prepared.handle.path);
         self.mount_guards.push(Arc::clone(&guard));
-        let (stop, path) = (self.stop.clone(), prepared.handle.path.clone());
+        let stop = self.stop.clone();
+        let path = prepared.handle.path.clone();
         let on_exit = Box::new(move |end: uo2cb_fusefs::End| match end {
             None => stop.stop(format!("{} was unmounted", escape_path(&path))),
             // If a FUSE thread panicked, the panic hook has already terminated the process, unless the hook
@@ -156,13 +164,17 @@ impl Node {
                 escape_path(&path)
             )),
         });
+
         let service = Arc::clone(&self.monitor);
         let at = prepared.handle.fd.as_fd();
         let attached = |id, device| guard.mounted(id, device);
         let mounted =
             uo2cb_fusefs::mount_and_notify(at, view, service, &Options { allow_other }, attached, on_exit)
                 .map_err(|error| Error::Mount(dir.to_owned(), error))?;
-        let (id, device, point) = (mounted.id(), mounted.device(), mounted.path().to_owned());
+
+        let id = mounted.id();
+        let device = mounted.device();
+        let point = mounted.path().to_owned();
         self.stop.add_mount(id);
         self.monitor.add_view(view, mounted);
         // Check that `dir` leads to the new mount. The path may have been replaced during mounting.
@@ -230,7 +242,8 @@ impl Node {
         region: impl AsRef<Path>,
         device: impl AsRef<Path>,
     ) -> Result<Starting, Error> {
-        let (path, region) = (device.as_ref(), region.as_ref().join("dev"));
+        let path = device.as_ref();
+        let region = region.as_ref().join("dev");
         // Use `O_NONBLOCK`, because the path may be a FIFO or another file that blocks on open. The node
         // rejects such a file later, because it is not a disk.
         let device = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path);
@@ -307,12 +320,12 @@ impl Node {
     ) -> Result<Subscription, Error> {
         let options =
             SubscriptionOptions { region: region.map(str::as_bytes), priority, ..Default::default() };
-        in_process_consumers::register(&self.monitor, options, callback).inspect_err(|error| {
-            if let Error::Refused(refusal) = error {
-                let region = Path::new(region.unwrap_or_default());
-                let _ = last_failed_call::record(call, region, Err::<(), _>(*refusal));
-            }
-        })
+        let result = in_process_consumers::register(&self.monitor, options, callback);
+        if let Err(Error::Refused(refusal)) = &result {
+            let region = Path::new(region.unwrap_or_default());
+            let _ = last_failed_call::record(call, region, Err::<(), _>(*refusal));
+        }
+        result
     }
 
     /// The typed equivalent of `uo2cb status --json`: the cluster, its nodes and regions, which nodes are up
@@ -341,8 +354,10 @@ impl Node {
     pub fn set_faults(&self, faults: Script) -> Result<(), Error> {
         let text = if faults == Script::default() { "none".to_owned() } else { faults.to_string() };
         let why = "disk faults can be changed only on a node that was started with changeable_faults(true)";
-        let changed = self.monitor.disks.change_faults(faults, &text);
-        changed.then_some(()).ok_or_else(|| Error::System(io::Error::new(io::ErrorKind::Unsupported, why)))
+        if !self.monitor.disks.change_faults(faults, &text) {
+            return Err(Error::System(io::Error::new(io::ErrorKind::Unsupported, why)));
+        }
+        Ok(())
     }
 
     /// The node's fast clock, or `None` if it runs in real time.
@@ -425,8 +440,10 @@ pub struct Starting {
 impl Starting {
     /// Waits up to `timeout` on the node's clock for the result. Returns `None` if the region is still starting.
     pub fn wait(&self, mut timeout: Duration) -> Option<Result<(), Refusal>> {
-        if let Some(clock) = self.clock.as_ref().filter(|_| !timeout.is_zero()) {
-            let _ = clock.wait_until(std::mem::take(&mut timeout), || !self.answer.is_empty());
+        if let Some(clock) = &self.clock {
+            if !timeout.is_zero() {
+                let _ = clock.wait_until(std::mem::take(&mut timeout), || !self.answer.is_empty());
+            }
         }
         match self.answer.recv_timeout(timeout) {
             Ok(result) => Some(last_failed_call::record("write", &self.region, result.map(drop))),
@@ -442,8 +459,9 @@ impl Drop for Node {
             server.close();
         }
         self.mirror = None;
-        let clean = self.monitor.shut_down();
-        self.fence.close(clean);
+        let stop = if self.monitor.shut_down() { fence::StopKind::Clean } else { fence::StopKind::Unclean };
+        self.fence.close(stop);
+
         for (_, mounted) in self.monitor.take_views() {
             if let Err(error) = mounted.unmount() {
                 let dir = escape_path(mounted.path());
@@ -453,9 +471,11 @@ impl Drop for Node {
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
+
         if let Some(record) = self.monitor.record.get() {
             record.close();
         }
+
         self.monitor.log.event("daemon", "stopped", "stopped");
         self.monitor.log.flush(LOG_FLUSH_TIMEOUT);
         fence_exit::block_if_fencing();

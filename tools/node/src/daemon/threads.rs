@@ -72,7 +72,8 @@ pub(crate) fn spawn<T: Send + 'static>(
 }
 
 pub(crate) fn spawn_urgent(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-    spawn(name, ThreadKind::Urgent, body).map(drop)
+    spawn(name, ThreadKind::Urgent, body)?;
+    Ok(())
 }
 
 pub(crate) fn thread_id() -> u32 {
@@ -231,11 +232,16 @@ pub(crate) fn enable_realtime() -> Option<String> {
         .err()
         .map(|error| format!("cannot set real-time priority ({error})"));
     THREAD_PRIORITY.set(Priority::Raised);
+
     let mut locked = Ok(());
     LOCKED.call_once(|| locked = prefault::lock());
     let memory = locked.err().map(|why| format!("cannot lock memory ({why})"));
+
     let failed: Vec<_> = priority.into_iter().chain(memory).collect();
-    (!failed.is_empty()).then(|| format!("{}; heartbeats may be delayed under load", failed.join(", ")))
+    if failed.is_empty() {
+        return None;
+    }
+    Some(format!("{}; heartbeats may be delayed under load", failed.join(", ")))
 }
 
 #[cfg(test)]

@@ -92,16 +92,17 @@ pub(crate) fn check_heartbeats(
 ) -> Result<(), Refusal> {
     let foreign_blocks = || {
         // Treat an extent that is out of range or unreadable as empty. The engine reports that error itself.
-        let (Some(offset), slot_bytes) = (extent.offset(0), extent.block_bytes as usize) else {
-            return Vec::new();
-        };
+        let Some(offset) = extent.offset(0) else { return Vec::new() };
+        let slot_bytes = extent.block_bytes as usize;
         let mut slots = vec![0; slot_bytes * extent.blocks as usize];
         let count = read_any(device, offset, &mut slots).unwrap_or_default();
         let blocks = slots[..count].chunks(slot_bytes).map(Block::decode).filter(|found| found.good);
         let is_foreign = |block: &Block| block.generation != 0 && !clock.has_generation(block.generation);
         blocks.map(|found| found.block).filter(is_foreign).collect::<Vec<_>>()
     };
-    let (before, deadline) = (foreign_blocks(), Instant::now() + LIVENESS_WINDOW);
+
+    let before = foreign_blocks();
+    let deadline = Instant::now() + LIVENESS_WINDOW;
     while !before.is_empty() && Instant::now() < deadline {
         thread::sleep(POLL_INTERVAL);
         if foreign_blocks().iter().any(|block| !before.contains(block)) {

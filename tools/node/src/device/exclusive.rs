@@ -33,6 +33,7 @@ impl ExclusiveDevice {
         if path.is_dir() {
             return Err(CommandError::at(disk, "is a directory, not a disk"));
         }
+
         // Without `O_NONBLOCK`, the open could block if the path has been replaced by a FIFO.
         let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path);
         let file =
@@ -43,6 +44,7 @@ impl ExclusiveDevice {
             let reason = format!("disk is in use by {writer}; stop it or use a different disk");
             return Err(CommandError::at(disk, reason));
         }
+
         super::clock_claim::claim(&file, None).map_err(|refusal| CommandError::at(disk, refusal))?;
         if let Some(reason) = host_usage(&path) {
             return Err(CommandError::at(disk, reason));
@@ -62,6 +64,7 @@ fn host_usage(disk: &Path) -> Option<String> {
     if let Some(block) = all.iter().find(|block| is_disk(block) && read_attribute(block, "ro") == "1") {
         return Some(format!("{} is read-only", name(block)));
     }
+
     let mounts = Mounts::read().unwrap_or_default();
     let is_backed_by_disk =
         |block: &Path| identity(Path::new(&read_attribute(block, "loop/backing_file"))) == Some(own);
@@ -75,11 +78,12 @@ fn host_usage(disk: &Path) -> Option<String> {
         if let Some(holder) = dir_entries(&block.join("holders")).first() {
             return Some(format!("{} is in use by {}", name(&block), name(holder)));
         }
+
         // Open it exclusively, as mount(2) does, to detect a mount in another container.
         let open =
             OpenOptions::new().read(true).custom_flags(libc::O_EXCL | libc::O_NONBLOCK).open(device(&block));
         let is_busy = open.is_err_and(|error| error.raw_os_error() == Some(libc::EBUSY));
-        is_busy.then(|| format!("{} is in use by the host kernel", name(&block)))
+        if is_busy { Some(format!("{} is in use by the host kernel", name(&block))) } else { None }
     })
 }
 

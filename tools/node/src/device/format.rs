@@ -19,14 +19,18 @@ const MIN_BLOCK_BYTES: u32 = 512;
 pub fn create(path: &Path, slots: u32, block_bytes: Option<u32>) -> Result<u32, CommandError> {
     let failed = |error| CommandError::at(path, error);
     let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(failed)?;
+
     // Write zeros instead of using ftruncate(2) or fallocate(2), for two reasons. First, a full file system
     // is detected now and not at the first heartbeat. Second, QEMU cannot detect the sector size of a file
     // without data. It would assume 4096 bytes, and each heartbeat of a guest would overwrite the neighboring
     // slots with stale data.
     let mut write = |bytes: u32| {
         let length = (START_BLOCK + u64::from(slots)) * u64::from(bytes);
-        file.rewind().and_then(|()| file.write_all(&vec![0; length as usize])).and_then(|()| file.sync_all())
+        file.rewind()?;
+        file.write_all(&vec![0; length as usize])?;
+        file.sync_all()
     };
+
     let mut fill = || {
         write(block_bytes.unwrap_or(MIN_BLOCK_BYTES)).map_err(failed)?;
         // The alignment that direct I/O requires can be detected only after the file has data.
@@ -38,9 +42,17 @@ pub fn create(path: &Path, slots: u32, block_bytes: Option<u32>) -> Result<u32, 
                 escape_path(path)
             ))),
             Some(requested) => Ok(requested),
-            None if needed > MIN_BLOCK_BYTES => write(needed).map_err(failed).map(|()| needed),
+            None if needed > MIN_BLOCK_BYTES => {
+                write(needed).map_err(failed)?;
+                Ok(needed)
+            }
             None => Ok(MIN_BLOCK_BYTES),
         }
     };
-    fill().inspect_err(|_| drop(std::fs::remove_file(path)))
+
+    let result = fill();
+    if result.is_err() {
+        let _ = std::fs::remove_file(path);
+    }
+    result
 }

@@ -64,6 +64,7 @@ impl Slots<'_> {
         let others = || DiskWriter::find_all(self.path);
         let slot =
             self.area.start_block.saturating_add(own.into()).saturating_mul(self.area.block_bytes.into());
+
         // Skip the lock if this user cannot open the device for writing. The node may still have access to
         // the device. If the node has no access either, it reports the error itself.
         let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(self.path).ok();
@@ -76,6 +77,7 @@ impl Slots<'_> {
                 ));
             }
         }
+
         let occupied = self.occupied_slots()?;
         if occupied.is_empty() {
             return Ok(file);
@@ -84,13 +86,16 @@ impl Slots<'_> {
         if all.iter().any(|process| process.pid == pid) {
             return Ok(file);
         }
+
         if let Some(alive) = self.find_live_node(occupied, |slot| slot == usize::from(own))? {
             return reject(format!(
                 "this node's slot is in use by another {alive}; use a different node number or device"
             ));
         }
-        let other = all.iter().find_map(|process| self.other_cluster(process, nodes));
-        other.map_or(Ok(file), reject)
+        match all.iter().find_map(|process| self.other_cluster(process, nodes)) {
+            Some(reason) => reject(reason),
+            None => Ok(file),
+        }
     }
 
     /// Fails if any node is heartbeating in these slots.
@@ -153,9 +158,11 @@ impl Slots<'_> {
         if !status.regions.iter().filter_map(|region| region.disk.as_deref()).any(overlaps) {
             return None;
         }
+
         let cluster = status.cluster?;
         cluster.nodes.iter().find_map(|node| {
-            let (num, address) = (node.num?, format!("{}:{}", node.ipv4_address.as_ref()?, node.ipv4_port?));
+            let num = node.num?;
+            let address = format!("{}:{}", node.ipv4_address.as_ref()?, node.ipv4_port?);
             let (_, ours) =
                 nodes.iter().find(|(ours, _)| *ours == num).filter(|(_, ours)| *ours != address)?;
             Some(format!(

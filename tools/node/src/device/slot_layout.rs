@@ -100,6 +100,7 @@ impl SlotArea {
                 ));
             }
         }
+
         let mut bytes = vec![0; block_bytes as usize * blocks as usize];
         // An area beyond the end of the device is not an error here, because the node rejects it when the
         // region starts.
@@ -139,12 +140,14 @@ impl SlotHints {
 
     /// Locates the slots from the hints, and otherwise from the contents of the device.
     pub fn find(&self, device: &DirectFile) -> Result<SlotArea, String> {
-        let (size, sector) = (device.info().bytes, device.info().sector_bytes);
+        let size = device.info().bytes;
+        let sector = device.info().sector_bytes;
         let area_at = |start_block: u64, block_bytes| {
             let available = (size / u64::from(block_bytes)).saturating_sub(start_block);
             let available = u32::try_from(available).unwrap_or(MAX_SLOTS).clamp(1, MAX_SLOTS);
             SlotArea { start_block, block_bytes, blocks: self.blocks.unwrap_or(available), volume: None }
         };
+
         // When the OCFS2 tools start a region, the slot size is the sector size.
         let block_bytes = self.block_bytes.unwrap_or(sector);
         if let Some(start_block) = self.start_block {
@@ -153,10 +156,11 @@ impl SlotHints {
         if has_partitions(device) {
             return Err(PARTITIONED_DISK_ERROR.into());
         }
+
         match heartbeat_area(|offset, into| read_any(device, offset, into)) {
             Ok(area) => {
                 let is_file = device.info().kind == Kind::File;
-                let detected = || is_file.then(|| detect_volume_slot_size(device, &area)).flatten();
+                let detected = || if is_file { detect_volume_slot_size(device, &area) } else { None };
                 let block_bytes = self.block_bytes.or_else(detected).unwrap_or(block_bytes);
                 let (start_block, blocks) = area.slots(block_bytes);
                 let blocks = self.blocks.unwrap_or(blocks);
@@ -182,6 +186,7 @@ impl SlotHints {
         let smallest = if device.info().kind == Kind::File { SLOT_SIZES[0] } else { sector };
         let is_candidate =
             |size: &u32| self.block_bytes.map_or(*size >= smallest, |block_bytes| block_bytes == *size);
+
         let largest = self.block_bytes.unwrap_or(4096) as usize;
         let mut bytes = vec![0xff; largest * (self.blocks.unwrap_or(MAX_SLOTS) as usize + 1)];
         let count = read_any(device, 0, &mut bytes)?;
@@ -190,6 +195,7 @@ impl SlotHints {
             let (first, slots) = bytes[..count].split_at_checked(size as usize)?;
             is_zeroed(first).then_some(slots)
         };
+
         let fits =
             |size: &u32| slots(*size).is_some_and(|slots| SlotCounts::in_slots(slots, *size).other == 0);
         let sizes: Vec<_> = SLOT_SIZES.into_iter().filter(is_candidate).take_while(fits).collect();

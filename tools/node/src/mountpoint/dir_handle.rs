@@ -176,6 +176,7 @@ fn walk(path: &Path, how: Follow) -> Result<Place, Error> {
     if path.as_os_str().is_empty() {
         return Err(failed(Errno::NOENT));
     }
+
     let watcher = LinkWatcher::default();
     let mut resolver =
         Resolver { path, how, links: Vec::new(), watcher, bypassed_mounts: path.is_relative() };
@@ -185,6 +186,7 @@ fn walk(path: &Path, how: Follow) -> Result<Place, Error> {
     if bypassed_mounts {
         fd = topmost(fd);
     }
+
     let id = Id::of(&fd).map_err(|error| Error::MountPoint(path.to_owned(), error))?;
     let resolved = path_of(&fd).map_err(failed)?;
     if resolved.as_os_str().as_bytes().ends_with(b" (deleted)")
@@ -236,6 +238,7 @@ impl Walker for Resolver<'_> {
         if self.how == Follow::IntoTree && !leaves() && in_tree(&fd) {
             return Ok(Met::End(fd));
         }
+
         let failed = |errno: Errno| mount_point_error(self.path, errno.into());
         let next = open(&fd, name, OFlags::NOFOLLOW).map_err(failed)?;
         // If statx(2) fails, assume that `next` is not a symlink. The call fails on the root of another
@@ -247,10 +250,12 @@ impl Walker for Resolver<'_> {
             self.bypassed_mounts &= name == b".";
             return Ok(Met::Place(next));
         };
+
         let named = OsStr::from_bytes(name);
         if is_other_user(found.stx_uid) {
             return Err(Error::Link(self.path.to_owned(), named.into(), found.stx_uid));
         }
+
         self.watcher.add(&fd, named);
         // Check the symlink again, because it may have been replaced before its directory was watched.
         let next = open(&fd, name, OFlags::NOFOLLOW).map_err(failed)?;
@@ -258,6 +263,7 @@ impl Walker for Resolver<'_> {
         if (device_number(&again), again.stx_ino) != (device_number(&found), found.stx_ino) {
             return Err(Error::Replaced(self.path.to_owned()));
         }
+
         let ctime = (found.stx_ctime.tv_sec, found.stx_ctime.tv_nsec);
         self.links.push(Link { device: device_number(&found), inode: found.stx_ino, ctime });
         // Let the kernel follow a magic link in /proc, whose target may differ from its text.

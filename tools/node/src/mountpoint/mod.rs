@@ -55,12 +55,14 @@ pub fn may_mount(allow_other: bool) -> Result<(), Error> {
             _ => Error::NoFuse,
         });
     }
+
     if has_mount_right() {
         return Ok(());
     }
     if fusermount().is_none() {
         return Err(Error::NoFusermount);
     }
+
     // The setuid bit of fusermount3 grants no privileges if this process is already root or has
     // `no_new_privs` set.
     if geteuid().is_root() || no_new_privs().unwrap_or(false) {
@@ -150,6 +152,7 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
     if !handle.links_are_stable() {
         return Err(Error::Replaced(dir.to_owned()));
     }
+
     let path = fd_path(&handle.fd);
     let inspected = run_with_timeout(LOCK_TIMEOUT, move || {
         let mut names = fs::read_dir(&path)?;
@@ -164,11 +167,13 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
         }
         Err(error) => return Err(mount_point_error(dir, error)),
     };
+
     // Continue without the lock after the timeout, because an unrelated program may be holding it.
     let deadline = Instant::now() + LOCK_TIMEOUT;
     while flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(5));
     }
+
     // Another uo2cb process may have mounted on the directory before the lock was acquired.
     let reopened = Place::open(dir, Follow::All)?;
     ensure_not_mounted(dir, &reopened)?;

@@ -49,7 +49,9 @@ impl Conf {
         diagnostics.add_as_warnings(unknown);
 
         let name = chosen.stanza.required("name", &mut diagnostics, cluster_name);
-        let (mut members, mut regions, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut members = Vec::new();
+        let mut regions = Vec::new();
+        let mut seen = BTreeSet::new();
         for stanza in &stanzas {
             let Some(cluster) = cluster_of(stanza, &clusters, &mut diagnostics) else { continue };
             let is_selected = cluster == chosen.name;
@@ -58,8 +60,9 @@ impl Conf {
                 // These nodes skip the duplicate check of this loop, because `conflicts` checks them
                 // afterwards.
                 _ if is_selected => {
-                    members
-                        .extend(member(stanza, &mut diagnostics).map(|member| (Some(stanza.line), member)));
+                    if let Some(member) = member(stanza, &mut diagnostics) {
+                        members.push((Some(stanza.line), member));
+                    }
                     continue;
                 }
                 _ => ("node", other_member(stanza, &mut diagnostics)),
@@ -73,6 +76,7 @@ impl Conf {
         }
         diagnostics.errors.extend(conflicts(&members));
         diagnostics.check()?;
+
         let cluster = Cluster {
             name: name.unwrap_or_default(),
             members: members.into_iter().map(|(_, member)| member).collect(),
@@ -214,7 +218,8 @@ impl Cluster {
             let _ = write!(out, "heartbeat:\n\tcluster = {cluster}\n\tregion = {region}\n\n");
         }
         for Member { name, num, address } in members {
-            let (ip, port) = (address.ip(), address.port());
+            let ip = address.ip();
+            let port = address.port();
             let _ = write!(
                 out,
                 "node:\n\tcluster = {cluster}\n\tnumber = {num}\n\tip_port = {port}\n\tip_address = {ip}\n\tname = {name}\n\n"

@@ -88,10 +88,12 @@ pub(super) fn decode<'a>(file: &'a [u8], diagnostics: &mut Diagnostics) -> Cow<'
         let text = char::decode_utf16(units).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER));
         return text.skip_while(|char| *char == '\u{feff}').collect::<String>().into();
     }
+
     let text = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
     if text.len() < file.len() {
         diagnostics.tools_would_reject(1, "the file begins with a byte-order mark");
     }
+
     let end = text.iter().position(|byte| *byte == 0);
     if let Some(end) = end {
         let line = 1 + text[..end].iter().filter(|byte| **byte == b'\n').count();
@@ -111,6 +113,7 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
         let indented = text.starts_with(SPACES);
         let bare = text.trim_start_matches(SPACES).trim_end_matches(['\r', ' ', '\t']);
         let kind = bare.strip_suffix(':').filter(|kind| is_identifier(kind));
+
         // Warn about the line endings that ocfs2-tools rejects. A lone CR is rejected on every line. A CRLF
         // is rejected only on a blank line or a stanza header. After a parameter's value, the CR counts as
         // white space.
@@ -118,13 +121,15 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
             diagnostics
                 .tools_would_reject(line, "the line ends with a carriage return (Windows line ending)");
         }
+
+        let header = if indented { None } else { kind };
         if bare.is_empty() {
             open = false;
         } else if bare.starts_with('#') {
             if indented {
                 diagnostics.tools_would_reject(line, "the comment is indented");
             }
-        } else if let Some(kind) = kind.filter(|_| !indented) {
+        } else if let Some(kind) = header {
             stanzas.push(Stanza { line, kind, parameters: Vec::new() });
             open = true;
         } else if !indented && is_invalid_unknown_header(bare) {
@@ -135,9 +140,9 @@ pub(super) fn stanzas<'a>(text: &'a str, diagnostics: &mut Diagnostics) -> Vec<S
         {
             let name = name.trim_end_matches(SPACES);
             let value = value.trim_start_matches(SPACES).trim_ascii_end();
-            match stanzas.last_mut().filter(|_| open) {
-                Some(stanza) => stanza.add(Parameter { line, name, value }, diagnostics),
-                None => diagnostics
+            match stanzas.last_mut() {
+                Some(stanza) if open => stanza.add(Parameter { line, name, value }, diagnostics),
+                _ => diagnostics
                     .error(line, "parameter outside a stanza; an empty line ends the stanza".into()),
             }
         } else {

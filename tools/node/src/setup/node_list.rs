@@ -13,7 +13,8 @@ impl FromStr for Cluster {
     /// first node gets number 1 and each other node gets the previous node's number plus one. The default
     /// port is 7777. The cluster is named `c`.
     fn from_str(text: &str) -> Result<Self, Mistakes> {
-        let (mut members, mut errors) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut errors = Vec::new();
         let mut next = 1;
         for text in text.split(',').map(str::trim) {
             match member(text, next) {
@@ -24,6 +25,7 @@ impl FromStr for Cluster {
                 Err(what) => errors.push(Mistake { line: None, what }),
             }
         }
+
         errors.extend(conflicts(&members));
         Mistakes::check(errors)?;
         Ok(Self {
@@ -39,7 +41,9 @@ fn member(text: &str, next: u32) -> Result<Member, String> {
     let invalid = |why: String| format!("{text:?}: {why}");
     let (node, endpoint) =
         text.split_once('=').ok_or_else(|| invalid("expected NAME[:NUMBER]=ADDRESS[:PORT]".into()))?;
-    let (node, endpoint) = (node.trim_end(), endpoint.trim_start());
+    let node = node.trim_end();
+    let endpoint = endpoint.trim_start();
+
     let (name, num) = match node.split_once(':') {
         Some((name, num)) => (name, number(num)),
         None => (node, number(&next.to_string())),
@@ -49,6 +53,7 @@ fn member(text: &str, next: u32) -> Result<Member, String> {
         // Either no port is given, or this is an IPv6 address, which `ip` rejects below.
         _ => (endpoint, Ok(PORT)),
     };
+
     if let Some(why) = bad_name(name) {
         return Err(invalid(format!("the name {why}")));
     }

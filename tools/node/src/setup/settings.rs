@@ -91,6 +91,7 @@ impl FromStr for Settings {
                     ));
                 }
             };
+
             *field =
                 Some(value.parse().map_err(|_| format!("{name}: {value:?} is not a number below 2^32"))?);
         }

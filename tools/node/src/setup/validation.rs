@@ -100,6 +100,7 @@ fn merged(mut all: Vec<Mistake>) -> Vec<Mistake> {
             }
         }
     }
+
     let merged = merged.into_iter().map(|(Mistake { line, what }, more)| {
         let also = match &more[..] {
             [] => String::new(),
@@ -165,5 +166,8 @@ fn quote_if_needed(text: &str) -> Cow<'_, str> {
 
 /// Accepts only digits. `str::parse` would also accept a sign.
 fn decimal<T: FromStr>(text: &str) -> Option<T> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }

@@ -126,6 +126,7 @@ fn link_exists(engine: &Engine, path: &str) -> Result<bool, String> {
              cluster/c/heartbeat/R/n1"
         ));
     };
+
     let items = engine.tree(View::Config).items();
     let child = |dir: Object, name: &str| match dir {
         Object::Dir(dir) => items.child(dir, name.as_bytes()),
@@ -133,6 +134,7 @@ fn link_exists(engine: &Engine, path: &str) -> Result<bool, String> {
     };
     let dir = names[..4].iter().try_fold(Object::Dir(ItemId::ROOT), |dir, name| child(dir, name));
     let exists = matches!(dir.and_then(|dir| child(dir, node)), Some(Object::Link(_)));
+
     for (what, name, max_len) in
         [("cluster", cluster, Name::MAX), ("region", region, REGION_NAME_MAX), ("node", node, NODE_NAME_MAX)]
     {
@@ -143,17 +145,20 @@ fn link_exists(engine: &Engine, path: &str) -> Result<bool, String> {
             ));
         }
     }
+
     let status = engine.overview();
     if let Some(other) = status.cluster.filter(|other| other.name.as_bytes() != cluster.as_bytes()) {
         let cluster = escape_bytes(cluster.as_bytes());
         return Err(format!("cluster {cluster} does not exist; this node's cluster is {}", other.name));
     }
+
     let links = match dir {
         Some(Object::Dir(region)) => items.kind(region).is_some_and(|kind| kind.links),
         _ => status.method != Some("disk"),
     };
     if !links {
-        let (region, method) = (escape_bytes(region.as_bytes()), status.method.unwrap_or("none"));
+        let region = escape_bytes(region.as_bytes());
+        let method = status.method.unwrap_or("none");
         return Err(format!("region {region} does not accept symlinks in heartbeat mode {method}"));
     }
     Ok(exists)

@@ -55,7 +55,9 @@ impl Sessions {
     /// has been read.
     pub(super) fn kill_hung(&mut self, node: &Backend) {
         let now = Instant::now();
-        self.sessions.values_mut().for_each(|session| session.kill_if_hung(now, node));
+        for session in self.sessions.values_mut() {
+            session.kill_if_hung(now, node);
+        }
     }
 
     /// Processes buffered requests that were deferred because their sessions were not ready.
@@ -73,8 +75,8 @@ impl Sessions {
         self.sessions.values().filter(|session| session.is_persistent()).count() < MAX_PERSISTENT_CLIENTS
     }
 
-    pub(super) fn for_each(&mut self, work: impl FnMut(&mut Session)) {
-        self.sessions.values_mut().for_each(work);
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Session> {
+        self.sessions.values_mut()
     }
 
     pub(super) fn remove_closed(&mut self, node: &Backend) {

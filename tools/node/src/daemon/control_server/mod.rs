@@ -112,28 +112,35 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
         if phase != Phase::Open {
             listener = None;
         }
+
         sessions.resume(node);
         if phase == Phase::Draining {
-            drain_deadline = drain_deadline.or_else(|| Some(Instant::now() + DRAIN_TIMEOUT));
-            sessions.for_each(|session| {
+            if drain_deadline.is_none() {
+                drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);
+            }
+            for session in sessions.iter_mut() {
                 session.forget_links();
                 session.finish(node);
-            });
+            }
         }
         sessions.remove_closed(node);
         if drain_deadline.is_some_and(|deadline| sessions.is_empty() || Instant::now() >= deadline) {
             return;
         }
+
         pause = pause.filter(|until| *until > Instant::now());
-        let accepting = listener.as_ref().filter(|_| pause.is_none());
+        let accepting = if pause.is_none() { listener.as_ref() } else { None };
         let events = {
             let mut fds = vec![PollFd::new(&state.waker, PollFlags::IN)];
-            fds.extend(accepting.map(|listener| PollFd::new(listener, PollFlags::IN)));
+            if let Some(listener) = accepting {
+                fds.push(PollFd::new(listener, PollFlags::IN));
+            }
             let clients = fds.len();
             let waiting: Vec<_> = sessions.poll_events().collect();
             fds.extend(
                 waiting.iter().map(|(_, session, flags)| PollFd::from_borrowed_fd(session.as_fd(), *flags)),
             );
+
             let remaining = |moment: Instant| moment.saturating_duration_since(Instant::now());
             let timeout =
                 [drain_deadline, pause, sessions.next_deadline()].into_iter().flatten().min().map(remaining);
@@ -146,16 +153,20 @@ fn serve(listener: UnixListener, node: &Backend, state: &State) {
                     thread::sleep(ERROR_BACKOFF);
                 }
             }
+
             let events = waiting.iter().zip(&fds[clients..]);
             events.map(|((number, ..), fd)| (*number, fd.revents())).collect::<Vec<_>>()
         };
+
         state.waker.answer();
         for (number, event) in events {
             sessions.serve(number, event, node);
         }
         sessions.kill_hung(node);
-        if let Some(Err(_)) = accepting.map(|listener| accept(listener, &mut sessions, node, &state.waker)) {
-            pause = Some(Instant::now() + ERROR_BACKOFF);
+        if let Some(listener) = accepting {
+            if accept(listener, &mut sessions, node, &state.waker).is_err() {
+                pause = Some(Instant::now() + ERROR_BACKOFF);
+            }
         }
     }
 }

@@ -35,11 +35,14 @@ struct Queue {
 
 impl Queue {
     fn queue_deferred(&mut self) {
-        self.lines.extend(self.deferred.take().map(|(line, _)| line));
+        if let Some((line, _)) = self.deferred.take() {
+            self.lines.push_back(line);
+        }
     }
 
     fn write(&mut self, mut stream: &UnixStream) {
-        while let Some(line) = self.lines.front().filter(|_| !self.broken) {
+        while !self.broken {
+            let Some(line) = self.lines.front() else { return };
             match stream.write(&line[self.written..]) {
                 Ok(count) if self.written + count == line.len() => {
                     self.lines.pop_front();

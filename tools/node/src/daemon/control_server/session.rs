@@ -130,7 +130,8 @@ impl Session {
         }
         let gone = event.intersects(PollFlags::HUP | PollFlags::ERR);
         if event.contains(PollFlags::IN) && !self.finished {
-            (self.last_input, self.overdue_since) = (Instant::now(), None);
+            self.last_input = Instant::now();
+            self.overdue_since = None;
             self.read(node, has_room);
         } else if gone {
             // The client is gone. If lines are still queued, the flush fails, and that failure closes the
@@ -190,12 +191,14 @@ impl Session {
         let Ok(line) = serde_json::from_slice::<Value>(line) else {
             return Some(protocol_conversion::error("request is not valid JSON"));
         };
+
         if let Some(event) = line.get("delivered").and_then(Value::as_u64) {
             if let Some(subscription) = &self.subscription {
                 node.monitor.delivered(subscription.consumer, event);
             }
             return None;
         }
+
         let Ok(request) = Request::deserialize(&line) else {
             return Some(protocol_conversion::error(&usage(line.get("request"))));
         };
@@ -249,10 +252,13 @@ impl Session {
         if !has_room && !self.is_persistent() {
             return Some(too_many());
         }
-        let (out, waker) = (Arc::clone(&self.out), self.waker.clone());
+
+        let out = Arc::clone(&self.out);
+        let waker = self.waker.clone();
         let result = Arc::new(AtomicU8::new(PENDING));
         let region = region.map(|name| resolve_region_name(name, &node.monitor));
-        let (shared_result, name) = (Arc::clone(&result), region.as_deref().map(escape_bytes));
+        let shared_result = Arc::clone(&result);
+        let name = region.as_deref().map(escape_bytes);
         let options = SubscriptionOptions {
             region: region.as_deref(),
             priority,
@@ -260,6 +266,7 @@ impl Session {
             ..SubscriptionOptions::default()
         };
         let clock = node.monitor.fast_clock().cloned();
+
         let consumer = node.monitor.subscribe(
             options,
             Box::new(ClientConsumer {
@@ -307,9 +314,14 @@ impl Session {
     /// The time at which [`kill_if_hung`](Self::kill_if_hung) must be called, unless the client sends
     /// something first.
     pub(super) fn keepalive_deadline(&self) -> Option<Instant> {
-        let timeout = self.links.keepalive_timeout().filter(|_| !self.finished && !self.is_pending())?;
-        self.overdue_since
-            .map_or_else(|| self.last_input.checked_add(timeout), |late| Some(late + GRACE_PERIOD))
+        let timeout = self.links.keepalive_timeout()?;
+        if self.finished || self.is_pending() {
+            return None;
+        }
+        match self.overdue_since {
+            Some(late) => Some(late + GRACE_PERIOD),
+            None => self.last_input.checked_add(timeout),
+        }
     }
 
     /// Kills the client if it has missed its keepalive deadline and the grace period has passed as well.
@@ -350,7 +362,8 @@ fn too_many() -> Value {
 /// Converts a region name from a client to bytes. If a name is not valid UTF-8, the client sends it escaped,
 /// as it appears in the node's status.
 fn resolve_region_name(region: &str, monitor: &Monitor) -> Vec<u8> {
-    let (literal, escaped) = (region.as_bytes(), unescape_bytes(region));
+    let literal = region.as_bytes();
+    let escaped = unescape_bytes(region);
     let exists = |engine: &Engine| engine.status().regions.iter().any(|one| one.name.as_bytes() == literal);
     if std::str::from_utf8(&escaped).is_ok() || monitor.read(exists) { literal.to_vec() } else { escaped }
 }

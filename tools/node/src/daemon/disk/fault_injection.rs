@@ -52,7 +52,10 @@ impl DiskFaults {
     }
 
     pub(super) fn for_each(&self, action: impl Fn(&Faulty)) {
-        self.state.lock().disks.iter().filter_map(Weak::upgrade).for_each(|disk| action(&disk));
+        let state = self.state.lock();
+        for disk in state.disks.iter().filter_map(Weak::upgrade) {
+            action(&disk);
+        }
     }
 
     /// Replaces the fault script of all open and future disks. Returns false if the node was not started with

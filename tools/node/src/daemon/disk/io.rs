@@ -46,7 +46,10 @@ pub(super) fn run(
 ) {
     let best = match best() {
         Ok(best) => best,
-        Err(errno) => return ready.send(Err(to_core_errno(errno))).unwrap_or_default(),
+        Err(errno) => {
+            let _ = ready.send(Err(to_core_errno(errno)));
+            return;
+        }
     };
     match best.without_uring {
         None => log.info("disk I/O uses io_uring"),
@@ -55,6 +58,7 @@ pub(super) fn run(
             strip_errno(&errno.into())
         )),
     }
+
     let mut open = OpenDisks {
         queue: best.queue,
         disks: BTreeMap::new(),
@@ -66,6 +70,7 @@ pub(super) fn run(
     };
     jobs.attach(open.queue.waker());
     let _ = ready.send(Ok(()));
+
     let mut batch = Vec::with_capacity(BATCH_CAPACITY);
     let mut error_logged = false;
     while jobs.take(&mut batch) {
@@ -88,6 +93,7 @@ pub(super) fn run(
             // Check for newly queued jobs before waiting, so that the queue submits them all in one batch.
             continue;
         }
+
         let OpenDisks { queue, regions, .. } = &mut open;
         let waited = queue.complete(None, &mut |completion| {
             if let Some((disk, slot)) = regions.get(&completion.disk) {
@@ -162,7 +168,8 @@ impl OpenDisks {
 
     fn access(&mut self, disk: ItemId, op: OpId, access: Access) -> Result<(), Errno> {
         let (key, extent) = self.disks.get(&disk).ok_or(Errno::EIO)?;
-        let (key, bytes) = ((*key)?, extent.block_bytes as usize);
+        let key = (*key)?;
+        let bytes = extent.block_bytes as usize;
         let offset = |slot| extent.offset(slot).ok_or(Errno::EIO);
         let submitted = match access {
             Access::Read { first, count } => {

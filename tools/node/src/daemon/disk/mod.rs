@@ -115,19 +115,36 @@ impl Disks {
     ) -> Self {
         let jobs = Arc::default();
         fence_exit::register(&jobs);
-        let (devices, claims, running) = Default::default();
-        let (disk_faults, first_open) = (DiskFaults::new(&config), Once::new());
-        Self { config, disk_faults, log, activity, events, jobs, devices, claims, first_open, running }
+        let disk_faults = DiskFaults::new(&config);
+        Self {
+            config,
+            disk_faults,
+            log,
+            activity,
+            events,
+            jobs,
+            devices: Mutex::default(),
+            claims: Claims::default(),
+            first_open: Once::new(),
+            running: Mutex::default(),
+        }
     }
 
     /// Starts a request. Only `DiskRequest::Open` can fail synchronously.
     pub(crate) fn request(self: &Arc<Self>, disk: ItemId, request: DiskRequest) -> Result<(), Refusal> {
-        let track =
-            |record: fn(&Activity, ItemId)| self.activity.iter().for_each(|activity| record(activity, disk));
+        let track = |record: fn(&Activity, ItemId)| {
+            if let Some(activity) = &self.activity {
+                record(activity, disk);
+            }
+        };
+
         match request {
             DiskRequest::Open(open_request) => {
                 track(Activity::disk_opening);
-                return self.open(disk, open_request).inspect_err(|_| track(Activity::disk_closed));
+                if let Err(refusal) = self.open(disk, open_request) {
+                    track(Activity::disk_closed);
+                    return Err(refusal);
+                }
             }
             DiskRequest::Slots(op, access) => {
                 track(Activity::disk_request_queued);
@@ -158,9 +175,10 @@ impl Disks {
             drop((events, disks));
             task.run();
         };
-        threads::spawn("open", ThreadKind::Monitor, work)
-            .map(drop)
-            .map_err(|error| Refusal::System(errno(&error)))
+        match threads::spawn("open", ThreadKind::Monitor, work) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(Refusal::System(errno(&error))),
+        }
     }
 
     fn open_blocking(
@@ -174,6 +192,7 @@ impl Disks {
         let generation = open::generation()?;
         let claim = self.claims.claim(disk, &request.extent, &*device, generation)?;
         self.claim_for_clock(&*device, &request.extent, generation)?;
+
         if let Some(script) = self.disk_faults.script() {
             let line = format!("{}: injecting faults: {script}", open::name(device.info()));
             self.log.event("fault", &script.to_string(), &line);
@@ -181,11 +200,13 @@ impl Disks {
         let device =
             self.disk_faults.wrap(device, self.activity.as_ref().map(|activity| activity.fault_clock(disk)));
         let device = self.with_running(|running| running.closer.wrap(device)).map_err(Refusal::System)?;
+
         self.first_open.call_once(|| {
             if let Some(line) = threads::enable_realtime() {
                 self.log.info(&line);
             }
         });
+
         let id = threads::thread_id();
         let info = open::info(device.info(), generation, id);
         self.devices.lock().insert(disk, RegionDisk { device: Arc::downgrade(&device), _claim: claim, task });
@@ -224,7 +245,8 @@ impl Disks {
     fn start(&self) -> Result<DiskThreads, Errno> {
         let closer = Closer::start().map_err(|error| errno(&error))?;
         let (ready, started) = bounded(1);
-        let (jobs, events) = (Arc::clone(&self.jobs), Weak::clone(&self.events));
+        let jobs = Arc::clone(&self.jobs);
+        let events = Weak::clone(&self.events);
         let log = self.log.clone();
         let work = move || io::run(&jobs, &events, &log, &ready);
         let thread = threads::spawn("beats", ThreadKind::Heartbeat, work).map_err(|error| errno(&error))?;

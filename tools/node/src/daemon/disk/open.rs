@@ -32,10 +32,13 @@ pub(super) fn device(
 ) -> Result<(Arc<dyn Device>, OpenPermit<'static>), Refusal> {
     let OpenRequest { caller, descriptor, .. } = *request;
     let refused = |refusal: Refusal, why: &dyn std::fmt::Display| {
-        let (pid, uid, errno) = (caller.pid, caller.uid, refusal.errno());
+        let pid = caller.pid;
+        let uid = caller.uid;
+        let errno = refusal.errno();
         log.warn(&format!("dev: descriptor {descriptor} of pid {pid} uid {uid}: {why} ({errno})"));
         refusal
     };
+
     let access_denied = Refusal::System(Errno::EACCES);
     if caller.pid == 0 {
         return Err(refused(access_denied, &"the caller is outside the daemon's PID namespace"));
@@ -49,6 +52,7 @@ pub(super) fn device(
         );
         return Err(refused(Refusal::System(Errno::EBUSY), &why));
     };
+
     let holder = Holder { thread: caller.pid, uid: caller.uid };
     let file = DirectFile::open_descriptor(holder, descriptor, strict).map_err(|why| {
         let refusal = match why.error {
@@ -59,6 +63,7 @@ pub(super) fn device(
         };
         refused(refusal, &why)
     })?;
+
     if !file.info().direct {
         log.warn(&format!(
             "{}: direct I/O is not supported for this file, so nodes on other hosts may not see \

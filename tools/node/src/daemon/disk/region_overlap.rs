@@ -79,6 +79,7 @@ impl Claim {
             Err(Errno::INVAL) => 0,
             count => count?,
         };
+
         let mut found =
             bytes[..count].chunks(MIN_SLOT_BYTES as usize).zip((from..).step_by(MIN_SLOT_BYTES as usize));
         Ok(found.find_map(|(block, at)| {
@@ -112,6 +113,7 @@ impl Claims {
         let disk = DiskId::of(device).map_err(failed)?;
         let slot_bytes = extent.block_bytes.into();
         let claim = Arc::new(Claim { region, disk, bytes, slot_bytes, generation });
+
         let others = |claims: &[Weak<Claim>]| {
             let others = claims.iter().filter_map(Weak::upgrade);
             others.filter(|other| other.region != claim.region).collect::<Vec<_>>()
@@ -121,6 +123,7 @@ impl Claims {
         if let Some(other) = claim.find_overlap_on_disk(device, &possible_aliases).map_err(failed)? {
             return Err(Refusal::SlotsTaken(other));
         }
+
         let mut claims = self.0.lock();
         let same = |other: &&Arc<Claim>| other.disk == claim.disk && claim.overlaps(&other.bytes);
         if let Some(other) = others(&claims).iter().find(same) {

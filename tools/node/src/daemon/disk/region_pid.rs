@@ -47,7 +47,9 @@ impl Task {
     pub(super) fn new(region: &Name, runtime_dir: Option<PathBuf>, log: Log) -> (Self, Sender<PidRead>) {
         let mut name = [0; NAME_BYTES];
         let bytes = b"o2hb-".iter().chain(region.as_bytes()).take(NAME_BYTES - 1);
-        name.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
+        for (to, from) in name.iter_mut().zip(bytes) {
+            *to = *from;
+        }
         let (queue, reads) = bounded(MAX_PENDING_READS);
         (Self { name, reads, runtime_dir, proxies: HashMap::new(), log }, queue)
     }
@@ -58,9 +60,10 @@ impl Task {
 
     pub(super) fn run(mut self) {
         loop {
-            let read = match self.proxies.is_empty() {
-                true => self.reads.recv().map_err(RecvTimeoutError::from),
-                false => self.reads.recv_timeout(SYNC_INTERVAL),
+            let read = if self.proxies.is_empty() {
+                self.reads.recv().map_err(RecvTimeoutError::from)
+            } else {
+                self.reads.recv_timeout(SYNC_INTERVAL)
             };
             self.sync_priority();
             match read {

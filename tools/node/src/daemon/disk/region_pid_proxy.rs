@@ -60,7 +60,8 @@ pub(super) struct Connection {
 impl Connection {
     /// Asks the sandbox that listens on `socket` for a proxy of the calling thread.
     pub(super) fn request(socket: &Path, name: &[u8; NAME_BYTES]) -> io::Result<Self> {
-        let (mut stream, priority) = (connect_with_timeout(socket, REPLY_TIMEOUT)?, IoPriority::current());
+        let mut stream = connect_with_timeout(socket, REPLY_TIMEOUT)?;
+        let priority = IoPriority::current();
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         stream.write_all(&[&name[..], &priority.0.to_ne_bytes()].concat())?;
         let thread = u32::from_ne_bytes(read_array(&stream)?);
@@ -71,7 +72,8 @@ impl Connection {
     /// Turns the calling thread into a proxy, with the name and priority that the daemon sends.
     fn accept(mut stream: UnixStream) -> io::Result<Self> {
         rename_thread(&read_array(&stream)?);
-        let (priority, thread) = (adopt(IoPriority(u16::from_ne_bytes(read_array(&stream)?))), thread_id());
+        let priority = adopt(IoPriority(u16::from_ne_bytes(read_array(&stream)?)));
+        let thread = thread_id();
         stream.write_all(&thread.to_ne_bytes())?;
         stream.set_nonblocking(true)?;
         Ok(Self { stream, thread, priority })
@@ -99,7 +101,8 @@ impl Connection {
 
 fn read_array<const BYTES: usize>(mut stream: &UnixStream) -> io::Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
-    stream.read_exact(&mut bytes).map(|()| bytes)
+    stream.read_exact(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Applies `priority` to the calling proxy thread, and returns the priority that the thread really has. The
@@ -108,7 +111,10 @@ fn read_array<const BYTES: usize>(mut stream: &UnixStream) -> io::Result<[u8; BY
 /// The proxy must remember the returned value. If it remembered `priority`, it would report the difference to
 /// the daemon as a change.
 fn adopt(priority: IoPriority) -> IoPriority {
-    priority.apply().map_or_else(|_| IoPriority::current(), |()| priority)
+    match priority.apply() {
+        Ok(()) => priority,
+        Err(_) => IoPriority::current(),
+    }
 }
 
 fn run_proxy(stream: UnixStream) -> io::Result<()> {
@@ -154,6 +160,7 @@ impl HeartbeatProxies {
         // The daemon must be able to connect regardless of this process's umask. Mode 0666 is safe, because
         // other users cannot enter the directory.
         fs::set_permissions(&server.socket, fs::Permissions::from_mode(0o666))?;
+
         let proxies = Arc::clone(&server.proxies);
         thread::Builder::new().name("proxies".into()).spawn(move || {
             loop {

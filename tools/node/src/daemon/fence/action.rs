@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::exec_action::Exec;
 use super::reboot_action::Reboot;
-use super::watchdog::Watchdog;
+use super::watchdog::{StopKind, Watchdog};
 use crate::daemon::fence_identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::monitor::Monitor;
@@ -108,16 +108,21 @@ impl PreparedAction {
     /// watchdog fence reboots the host immediately instead of waiting for the device.
     pub(crate) fn new(action: &FenceAction, kernel_mirror: bool, log: &Log) -> Result<Self, Error> {
         let identity = Arc::default();
-        let (mut watchdog, mut exec, mut reboot) = (None, None, None);
+        let mut watchdog = None;
+        let mut exec = None;
+        let mut reboot = None;
         match action {
             FenceAction::Exit => {}
             FenceAction::Exec(path) => exec = Some(Exec::prepare(path, &identity, log)?),
             FenceAction::Watchdog(path) => {
                 watchdog = Some(Watchdog::prepare(path, log)?);
-                reboot = kernel_mirror.then(|| Reboot::prepare(&identity)).transpose()?;
+                if kernel_mirror {
+                    reboot = Some(Reboot::prepare(&identity)?);
+                }
             }
             FenceAction::Machine => reboot = Some(Reboot::prepare(&identity)?),
         }
+
         let reboots = watchdog.is_some() || reboot.is_some();
         if kernel_mirror && !reboots {
             log.warn(
@@ -136,14 +141,16 @@ impl PreparedAction {
         if self.exec.is_some() || self.reboot.is_some() {
             monitor.track_identity(Arc::clone(&self.identity));
         }
-        self.watchdog.as_ref().map_or(Ok(()), |watchdog| watchdog.start(monitor))
+        if let Some(watchdog) = &self.watchdog {
+            watchdog.start(monitor)?;
+        }
+        Ok(())
     }
 
-    /// Called when the node has stopped without a fence. `clean` is true if the other nodes see a clean
-    /// departure and not a failure.
-    pub(crate) fn close(&self, clean: bool) {
+    /// Called when the node has stopped without a fence.
+    pub(crate) fn close(&self, stop: StopKind) {
         if let Some(watchdog) = &self.watchdog {
-            watchdog.close(clean);
+            watchdog.close(stop);
         }
     }
 }

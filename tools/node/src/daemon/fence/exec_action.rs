@@ -56,7 +56,9 @@ impl Exec {
         let opened = mountpoint::run_with_timeout(LOOKUP_TIMEOUT, move || find(&name))
             .unwrap_or_else(|| Err(io::Error::other("a file system in its path is not responding")));
         let mut launcher = Launcher::new(program, opened.map_err(failed)?).map_err(failed)?;
-        let (identity, log) = (Arc::clone(identity), log.clone());
+
+        let identity = Arc::clone(identity);
+        let log = log.clone();
         let start = move |why: String| {
             if let Err(error) = launcher.start(&identity, &why) {
                 log.warn(&format!("cannot start the fence program: {}", strip_errno(&error)));
@@ -65,6 +67,7 @@ impl Exec {
             // for.
             true
         };
+
         let worker = Worker::start("fence-exec", threads::spawn_urgent, start).map_err(Error::System)?;
         let exec = Arc::new(Self { worker });
         register(&exec);
@@ -122,9 +125,13 @@ impl Launcher {
     fn new(name: &Path, program: OwnedFd) -> io::Result<Self> {
         let null = openat(CWD, "/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?;
         let environment = env::vars_os().filter_map(|(name, value)| {
-            let (name, value) = (name.into_vec(), value.into_vec());
+            let name = name.into_vec();
+            let value = value.into_vec();
             let ours = name.starts_with(VARIABLE_PREFIX);
-            (!ours).then(|| CString::new([&name, &b"="[..], &value].concat()).ok()).flatten()
+            if ours {
+                return None;
+            }
+            CString::new([&name, &b"="[..], &value].concat()).ok()
         });
         Ok(Self {
             program,
@@ -150,9 +157,11 @@ impl Launcher {
             let value: Vec<u8> = value.iter().copied().filter(|byte| *byte != 0).collect();
             CString::new([VARIABLE_PREFIX, name.as_bytes(), b"=", &value].concat()).unwrap_or_default()
         });
+
         let pointers = self.environment.iter().chain(&fence_variables).map(|variable| variable.as_ptr());
         let environment: Vec<_> = pointers.chain([ptr::null()]).collect();
         let arguments = [self.name.as_ptr(), ptr::null()];
+
         let mut context = ChildContext {
             program: self.program.as_raw_fd(),
             null: self.null.as_raw_fd(),
@@ -182,12 +191,14 @@ impl ChildContext {
         let top = top.wrapping_sub(top.addr() % 16).cast::<c_void>();
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
         let context = ptr::from_mut(self).cast::<c_void>();
+
         // SAFETY: the signal sets are initialized by `sigfillset` and the first `pthread_sigmask`.
         // `CLONE_VFORK` suspends this thread until the child has called exec or exited, so the child has
         // exclusive access to `self` and to the stack, which is large enough. All signals are blocked, so
         // none of this process's handlers runs in the child.
         let (child, error) = unsafe {
-            let (mut all, mut before) = (std::mem::zeroed(), std::mem::zeroed());
+            let mut all = std::mem::zeroed();
+            let mut before = std::mem::zeroed();
             libc::sigfillset(&mut all);
             libc::pthread_sigmask(libc::SIG_SETMASK, &all, &mut before);
             let child = libc::clone(child_main, top, flags, context);
@@ -195,6 +206,7 @@ impl ChildContext {
             libc::pthread_sigmask(libc::SIG_SETMASK, &before, ptr::null_mut());
             (child, error)
         };
+
         // Read the field as volatile, because the child writes it without the compiler knowing.
         // SAFETY: `self.exec_errno` is valid for reads.
         match unsafe { ptr::read_volatile(&self.exec_errno) } {
@@ -219,6 +231,7 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
         // Close the inherited descriptors before execveat(2), which may hang on the program's disk. A hung
         // child must not keep the node's mounts and sockets open.
         libc::syscall(libc::SYS_close_range, PROGRAM_FD + 1, libc::c_uint::MAX, 0);
+
         let mut default: libc::sigaction = std::mem::zeroed();
         default.sa_sigaction = libc::SIG_DFL;
         for signal in 1..=64 {
@@ -227,7 +240,9 @@ extern "C" fn child_main(context: *mut c_void) -> c_int {
         let mut none = std::mem::zeroed();
         libc::sigemptyset(&mut none);
         libc::sigprocmask(libc::SIG_SETMASK, &none, ptr::null_mut());
-        let (arguments, environment) = (context.arguments, context.environment);
+
+        let arguments = context.arguments;
+        let environment = context.environment;
         libc::syscall(
             libc::SYS_execveat,
             PROGRAM_FD,

@@ -12,3 +12,4 @@ mod watchdog;
 pub use action::FenceAction;
 pub(crate) use action::PreparedAction;
 pub(crate) use unmount_hook::MountGuard;
+pub(crate) use watchdog::StopKind;

@@ -43,8 +43,10 @@ impl Reboot {
         }
         let opened = open_sysrq_trigger();
         let may_reboot = may_reboot();
-        if let (Err(error), false) = (&opened, may_reboot) {
-            return Err(Error::FenceMachine(with_context(SYSRQ_TRIGGER, error)));
+        if !may_reboot {
+            if let Err(error) = &opened {
+                return Err(Error::FenceMachine(with_context(SYSRQ_TRIGGER, error)));
+            }
         }
 
         MAY_REBOOT.store(may_reboot, Ordering::SeqCst);

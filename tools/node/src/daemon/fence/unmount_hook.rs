@@ -84,7 +84,7 @@ impl MountGuard {
         let root = statx::open(CWD, &self.dir, OFlags::NOFOLLOW).ok()?;
         let device = (known.device.major, known.device.minor);
         let is_same = Id::of(&root).ok()? == known.id && FileId::of(&root).ok()?.dev == device;
-        is_same.then(|| (root, self.dir.clone()))
+        if is_same { Some((root, self.dir.clone())) } else { None }
     }
 
     /// Finds the root and the current path of the mount in the mount table. Returns `None` if the mount is
@@ -98,7 +98,10 @@ impl MountGuard {
         let mount = mount.filter(|mount| mount.ours && mounts.cover(mount).is_none())?;
         let (root, id) = mount.open().ok()?;
         // Another mount may have covered this one since the table was read.
-        self.connection.get().is_none_or(|known| known.id == id).then(|| (root, mount.point.clone()))
+        if self.connection.get().is_some_and(|known| known.id != id) {
+            return None;
+        }
+        Some((root, mount.point.clone()))
     }
 
     /// Detaches the mount, or starts fusermount3 to do so. Returns `None` if the mount was not found.
@@ -106,9 +109,11 @@ impl MountGuard {
         let (root, point) = self.open_in_place().or_else(|| self.open_from_table())?;
         let detached = unmount(mountpoint::fd_path(&root), UnmountFlags::DETACH);
         drop(root);
-        let Some(fusermount) = self.fusermount.as_ref().filter(|_| detached == Err(Errno::PERM)) else {
+        if detached != Err(Errno::PERM) {
             return Some(Removal::Finished);
-        };
+        }
+        let Some(fusermount) = &self.fusermount else { return Some(Removal::Finished) };
+
         let child = Command::new(fusermount)
             .args(["-u", "-z", "-q", "--"])
             .arg(point)

@@ -39,6 +39,7 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
     if *started {
         return Ok(());
     }
+
     // A separate thread performs the fence, because the faulting thread may hold any lock and cannot
     // continue.
     let wait = || {
@@ -53,6 +54,7 @@ pub(crate) fn install_handlers(spawn: SpawnFn) -> io::Result<()> {
         fence_exit::self_fence(format_args!("internal error or external signal: received {name}"))
     };
     spawn("fatal-signals", Box::new(wait))?;
+
     for signal in signals() {
         // SAFETY: all zeros is a valid `sigaction`, and the handler is async-signal-safe: it uses only
         // atomics and system calls.

@@ -56,14 +56,19 @@ impl FinalMessage {
     }
 
     pub(super) fn finish(&mut self) {
-        if let Some(writer) = WRITER.get().filter(|_| self.submitted) {
-            writer.wait(WRITE_TIMEOUT);
+        if self.submitted {
+            if let Some(writer) = WRITER.get() {
+                writer.wait(WRITE_TIMEOUT);
+            }
         }
         self.write();
     }
 
     fn write(&mut self) {
-        if let Some(line) = self.pending.take_if(|_| is_writable()) {
+        if self.pending.is_none() || !is_writable() {
+            return;
+        }
+        if let Some(line) = self.pending.take() {
             write_stderr(&line);
         }
     }

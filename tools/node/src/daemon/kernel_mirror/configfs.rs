@@ -61,10 +61,12 @@ impl KernelStack {
         if !geteuid().is_root() {
             return fail("only root can mirror a node into the kernel".into());
         }
+
         // Detach stale mounts that a killed daemon has left over the kernel's tree.
         while statfs(KERNEL_CLUSTER_DIR).is_err_and(|errno| errno == Errno::NOTCONN) {
             unmount(KERNEL_CLUSTER_DIR, UnmountFlags::DETACH)?;
         }
+
         let Ok(config) = open(KERNEL_CLUSTER_DIR) else {
             return fail(
                 "not found; run `modprobe -a ocfs2 ocfs2_stack_o2cb loop` and `mount -t configfs \
@@ -79,6 +81,7 @@ impl KernelStack {
                     .into(),
             );
         }
+
         let stack = fs::read_to_string(CLUSTER_STACK_FILE).unwrap_or_default();
         if stack.trim() != "o2cb" {
             return fail(format!(
@@ -86,6 +89,7 @@ impl KernelStack {
                 stack.trim()
             ));
         }
+
         private_disk::open_loop_control()?;
         let Ok(debug) = open(O2HB_DEBUG_DIR) else {
             return fail(format!(
@@ -104,6 +108,7 @@ impl KernelStack {
         for region in directories(&dir.join(REGIONS_DIR))? {
             regions.push((name_of(&region), read(&region, "dev")?));
         }
+
         let ours = || read(&dir, THRESHOLD_FILE).is_ok_and(|value| value == DEAD_THRESHOLD.to_string());
         if regions.iter().all(|(_, device)| device.is_empty()) && ours() {
             // The daemon was killed while no region was active, so there is nothing to take over.
@@ -113,6 +118,7 @@ impl KernelStack {
             self.clear()?;
             return Ok(None);
         }
+
         let name = name_of(&dir);
         if !regions.iter().any(|(_, device)| private_disk::is_from_earlier_daemon(device)) {
             return Err(io::Error::other(format!(
@@ -120,9 +126,11 @@ impl KernelStack {
                  example with `o2cb unregister-cluster {name}`"
             )));
         }
+
         let invalid =
             |_| io::Error::other(format!("cluster {name} in the kernel has an invalid attribute value"));
-        let (mut members, mut local) = (Vec::new(), None);
+        let mut members = Vec::new();
+        let mut local = None;
         for dir in directories(&dir.join("node"))? {
             let port = read(&dir, "ipv4_port")?.parse().map_err(invalid)?;
             let num = read(&dir, "num")?.parse().map_err(invalid)?;
@@ -134,6 +142,7 @@ impl KernelStack {
             }
             members.push(member);
         }
+
         let number = |file| read(&dir, file)?.parse().map(Some).map_err(invalid);
         let settings = Settings {
             idle_timeout_ms: number("idle_timeout_ms")?,
@@ -202,11 +211,18 @@ impl KernelStack {
                     ("ipv4_address", address.to_string()),
                     ("num", num.to_string()),
                 ];
-                set.extend(local.then(|| ("local", "1".into())));
-                let set = set.iter().try_for_each(|(file, value)| write(&dir, file, value));
-                // If a write failed, remove the partly configured node. If the node stayed, later calls would
-                // skip it as already added.
-                set.inspect_err(|_| drop(fs::remove_dir(&dir)))?;
+                if *local {
+                    set.push(("local", "1".into()));
+                }
+
+                for (file, value) in &set {
+                    if let Err(error) = write(&dir, file, value) {
+                        // Remove the partly configured node. If the node stayed, later calls would skip it as
+                        // already added.
+                        let _ = fs::remove_dir(&dir);
+                        return Err(error);
+                    }
+                }
             }
         }
         Ok(())
@@ -235,8 +251,10 @@ impl KernelStack {
     /// Removes a region from the kernel. A missing region is not an error. Fails with EBUSY while the
     /// region's volume is mounted.
     pub(super) fn remove_region(&self, name: &str) -> io::Result<()> {
-        let removed = self.region(name).and_then(fs::remove_dir);
-        removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+        match self.region(name).and_then(fs::remove_dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
     }
 
     fn region(&self, name: &str) -> io::Result<PathBuf> {

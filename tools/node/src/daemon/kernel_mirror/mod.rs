@@ -106,11 +106,13 @@ impl State {
     /// the region, which keeps ocfs2-tools from removing it.
     fn members(&mut self, region: &str, linked: bool, log: &Log) -> &mut NodeSet {
         self.up.entry(region.to_owned()).or_insert_with(|| {
-            if let Some(error) = linked.then(|| ocfs2_tools_refcount::add_reference(region).err()).flatten() {
-                log.warn(&format!(
-                    "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
-                     after a failed mount: {error}"
-                ));
+            if linked {
+                if let Err(error) = ocfs2_tools_refcount::add_reference(region) {
+                    log.warn(&format!(
+                        "region {region}: cannot take a reference, so ocfs2-tools will remove the region \
+                         after a failed mount: {error}"
+                    ));
+                }
             }
             NodeSet::EMPTY
         })
@@ -151,13 +153,17 @@ impl KernelMirror {
                 "{PANIC_ON_OOPS} is 0, so a DLM crash in this kernel would block all other nodes; set it to 1"
             ));
         }
-        let mirrored = stack
-            .existing_cluster()?
-            .map_or_else(|| Ok(BTreeMap::new()), |found| restore(monitor, config, apply, &stack, found))?;
+
+        let mirrored = match stack.existing_cluster()? {
+            Some(found) => restore(monitor, config, apply, &stack, found)?,
+            None => BTreeMap::new(),
+        };
         let state = Mutex::new(State { mirrored, ..State::default() });
-        let (stepped, observations) = (Condvar::new(), Mutex::default());
+        let stepped = Condvar::new();
+        let observations = Mutex::default();
         let shared =
             Arc::new(Shared { monitor: Arc::clone(monitor), stack, reboots, state, stepped, observations });
+
         let thread_shared = Arc::clone(&shared);
         let heartbeat_thread =
             threads::spawn("mirror-beats", ThreadKind::Ordinary, move || thread_shared.write_heartbeats())?;
@@ -166,6 +172,7 @@ impl KernelMirror {
         let thread_shared = Arc::clone(&mirror.shared);
         mirror.poll_thread =
             Some(threads::spawn("mirror-poll", ThreadKind::Monitor, move || thread_shared.poll_loop())?);
+
         let thread_shared = Arc::clone(&mirror.shared);
         let options =
             SubscriptionOptions { priority: PRIORITY, each_region: true, ..SubscriptionOptions::default() };
@@ -175,6 +182,7 @@ impl KernelMirror {
             thread_shared.on_event(event);
         });
         let events = events.map_err(|error| io::Error::other(error.to_string()))?;
+
         let mut state = mirror.shared.state.lock();
         for up in events.present() {
             if let (Some(region), Some(node)) = (&up.region, NodeNum::new(up.node.num.into())) {
@@ -182,6 +190,7 @@ impl KernelMirror {
             }
         }
         drop(state);
+
         mirror.events = Some(events);
         let shared: Arc<dyn MirrorHandle> = mirror.shared.clone();
         let _ = monitor.mirror.set(Arc::downgrade(&shared));
@@ -220,10 +229,12 @@ fn restore(
         stack.clear()?;
         return Ok(BTreeMap::new());
     }
+
     let failed =
         |error: Error| io::Error::other(format!("cannot take over the cluster left in the kernel: {error}"));
     apply(&cluster, &local.name).map_err(failed)?;
     let local_node = NodeNum::new(local.num.into()).ok_or(io::ErrorKind::InvalidData)?;
+
     let mut mirrored = BTreeMap::new();
     for (name, device) in regions {
         if device.is_empty() {
@@ -231,16 +242,20 @@ fn restore(
             stack.remove_region(&name)?;
             continue;
         }
+
         let disk = Disk::reopen(&device, local_node)?;
         let kernel = Kernel { live: stack.live(&name)?, seq: disk.local_seq()? };
         let synthetic = SyntheticHeartbeat::resume(disk.slots()?, local_node, kernel);
-        let presence = name.parse().ok().map(|volume| Presence::resume(volume, local_node, monitor));
-        let presence = presence.transpose().unwrap_or_else(|error| {
-            monitor
-                .log
-                .warn(&format!("region {name}: cannot mark this node as active on the volume: {error}"));
-            None
-        });
+        let mut presence = None;
+        if let Ok(volume) = name.parse() {
+            match Presence::resume(volume, local_node, monitor) {
+                Ok(resumed) => presence = Some(resumed),
+                Err(error) => monitor
+                    .log
+                    .warn(&format!("region {name}: cannot mark this node as active on the volume: {error}")),
+            }
+        }
+
         let region = format!("cluster/{}/heartbeat/{name}", cluster.name);
         config.mkdir(&region).map_err(|refusal| failed(refusal.into()))?;
         let up = |member: &&Member| {
@@ -278,8 +293,10 @@ impl Shared {
         };
         let Some(cluster) = self.monitor.read(Engine::overview).cluster else { return };
         let local_node = cluster.nodes.iter().find(|node| node.local).and_then(|node| node.num);
-        let (node, up) = (event.node.num, event.edge == Edge::Up);
+        let node = event.node.num;
+        let up = event.edge == Edge::Up;
         let linked = matches!(event.cause, Cause::Linked(_));
+
         let mut state = self.state.lock();
         let members = state.members(&region, linked, self.log());
         if up {
@@ -289,12 +306,14 @@ impl Shared {
         };
         let members = *members;
         let known = state.mirrored.get(&region);
-        let presence = known.and_then(|known| known.presence.as_ref());
-        if let Some(presence) = presence.filter(|_| !up && Some(node) != local_node) {
-            presence.mark_stopped(node);
+        if !up && Some(node) != local_node {
+            if let Some(presence) = known.and_then(|known| known.presence.as_ref()) {
+                presence.mark_stopped(node);
+            }
         }
         let is_known = known.is_some();
         drop(state);
+
         let result = match local_node.filter(|local_node| members.contains(*local_node)) {
             // The local node is up, but the kernel does not have the region yet. Joining fails while a node
             // that uses the volume has no symlink. This event may be for that node, so try again on every up
@@ -306,6 +325,7 @@ impl Shared {
             None if local_node == Some(node) => self.on_local_node_down(&region),
             Some(_) | None => Ok(()),
         };
+
         if let Err(error) = result {
             let line = format!("cannot mirror region {region} into the kernel: {}", strip_errno(&error));
             self.log().warn(&line);
@@ -329,11 +349,13 @@ impl Shared {
         volume: Option<Uuid>,
     ) -> io::Result<()> {
         let known = self.state.lock().up.get(name).copied().unwrap_or_default();
-        let mut presence = volume
-            .map(|volume| Presence::begin(volume, local_node, known, cluster, &self.monitor))
-            .transpose()?;
+        let mut presence = match volume {
+            Some(volume) => Some(Presence::begin(volume, local_node, known, cluster, &self.monitor)?),
+            None => None,
+        };
+
         let result = self.start_mirroring(cluster, local_node, name, &mut presence);
-        result.inspect_err(|_| {
+        if result.is_err() {
             let region = self.state.lock().mirrored.remove(name);
             // `remove_region` succeeds even if the region was never created.
             if let Err(error) = self.stack.remove_region(name) {
@@ -341,7 +363,8 @@ impl Shared {
                     .warn(&format!("cannot remove region {name} from the kernel: {}", strip_errno(&error)));
             }
             self.clean_up_region(presence.or(region.and_then(|region| region.presence)));
-        })
+        }
+        result
     }
 
     /// Creates and starts a region in the kernel. Also creates the cluster if the kernel does not have it
@@ -359,19 +382,24 @@ impl Shared {
         let mode =
             Tree::new(&self.monitor, View::Config).read(format!("cluster/{}/heartbeat/mode", cluster.name));
         self.stack.set_up(cluster, mode.ok().as_deref())?;
+
         let disk_heartbeat = presence.is_none();
         let disk = Disk::new(name, local_node, disk_heartbeat)?;
         let device = disk.device.try_clone()?;
         let synthetic = SyntheticHeartbeat::resume([], local_node, Kernel::default());
-        let guard = (disk_heartbeat && self.reboots)
-            .then(|| self.stack.guard(name, &self.monitor.log))
-            .transpose()?;
+        let guard = if disk_heartbeat && self.reboots {
+            Some(self.stack.guard(name, &self.monitor.log)?)
+        } else {
+            None
+        };
+
         let mut state = self.state.lock();
         self.stack.create_region(name)?;
         let presence = presence.take();
         let region = Region { disk, synthetic, presence, pin: None, failed: false, _guard: guard };
         state.mirrored.insert(name.to_owned(), region);
         drop(state);
+
         // Blocks until the region is steady. Meanwhile, the kernel sees the other nodes come up.
         self.stack.start_region(name, &device)
     }
@@ -434,10 +462,12 @@ impl Shared {
             let State { up, mirrored, .. } = &mut *state;
             for (name, region) in mirrored {
                 let failed = self.step(name, region, up.get(name).copied().unwrap_or_default()).err();
-                if let Some(error) = failed.as_ref().filter(|_| !region.failed) {
-                    self.log().warn(&format!(
-                        "region {name}: cannot write synthetic heartbeats for the kernel: {error}"
-                    ));
+                if let Some(error) = &failed {
+                    if !region.failed {
+                        self.log().warn(&format!(
+                            "region {name}: cannot write synthetic heartbeats for the kernel: {error}"
+                        ));
+                    }
                 }
                 region.failed = failed.is_some();
             }
@@ -484,6 +514,7 @@ impl Shared {
                 true
             }
         });
+
         if state.mirrored.is_empty() {
             // The kernel has no regions left, so its configfs tree can be made visible again. While regions
             // remain, that tree stays covered, because ocfs2-tools would remove them.
@@ -518,12 +549,14 @@ impl MirrorHandle for Shared {
     fn pin_mounted_regions(&self) {
         let mut state = self.state.lock();
         for region in self.monitor.read(|engine| engine.regions_after(state.newest, REGION_BATCH_SIZE)) {
-            let (name, linked) = (region.name.to_string(), region.method == "user");
+            let name = region.name.to_string();
+            let linked = region.method == "user";
             if name.parse::<Uuid>().is_ok() {
                 state.members(&name, linked, self.log());
             }
             state.newest = Some(region.id);
         }
+
         for (name, region) in &mut state.mirrored {
             let options =
                 SubscriptionOptions { region: Some(name.as_bytes()), ..SubscriptionOptions::default() };

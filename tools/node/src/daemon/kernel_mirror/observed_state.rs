@@ -154,9 +154,12 @@ impl KernelState {
             self.mounted = mounted.then_some(now.unix);
             changes.push(if mounted { Change::Mounted } else { Change::Unmounted });
         }
+
         self.live.retain(|node, _| {
             let stays = live.contains(*node);
-            changes.extend((!stays).then_some(Change::Dead(*node)));
+            if !stays {
+                changes.push(Change::Dead(*node));
+            }
             stays
         });
         for node in live.iter() {
@@ -165,6 +168,7 @@ impl KernelState {
                 now.unix
             });
         }
+
         for RecoveryNotice { node, region } in dead {
             if self.recoveries.get(node).is_none_or(|recovery| recovery.took.is_some())
                 && (region.is_some() || thread_exists(RECOVERY_THREAD))
@@ -173,10 +177,12 @@ impl KernelState {
                 changes.push(Change::Recovering(*node));
             }
         }
+
         let mut changes: Vec<_> = changes.into_iter().map(|change| (now.unix, change)).collect();
         if !self.is_recovering() {
             return changes;
         }
+
         let thread_exists = thread_exists(RECOVERY_THREAD);
         for (node, recovery) in self.recoveries.iter_mut().filter(|(_, recovery)| recovery.took.is_none()) {
             let missing = *recovery.thread_absent_since.get_or_insert(now);
@@ -223,6 +229,7 @@ impl Shared {
             }
             stays
         });
+
         for name in names {
             let now = self.monitor.timestamp();
             let Ok(live) = self.stack.live(&name) else { continue };
@@ -258,6 +265,7 @@ fn log_record(at: Duration, region: String, change: Change, cluster: Option<&Clu
         Change::Recovering(node) => ("recovering", Some(node), None),
         Change::Recovered(node, took) => ("recovered", Some(node), Some(took)),
     };
+
     let peer = cluster.zip(node).and_then(|(cluster, node)| {
         Some(cluster.nodes.iter().find(|one| one.num == Some(node))?.name.to_string())
     });
@@ -273,6 +281,7 @@ fn log_record(at: Duration, region: String, change: Change, cluster: Option<&Clu
             format!("recovered {named} in {:.1} s; I/O has resumed", took.as_secs_f64())
         }
     };
+
     make!(Note {
         about: "kernel".into(),
         facts: make!(Facts {

@@ -144,12 +144,15 @@ impl Presence {
             )),
             None => Ok(()),
         };
-        let (begin, mut now) = (Instant::now(), before.clone());
+
+        let begin = Instant::now();
+        let mut now = before.clone();
         while !now.is_empty() && begin.elapsed() < INACTIVITY_TIMEOUT {
             thread::sleep(POLL_INTERVAL);
             now = slots.others(known)?;
             check(&now)?;
         }
+
         // A node that has stopped writing its slot may still use the volume. Its daemon may have been killed
         // while its kernel keeps running. So refuse to join if that kernel still accepts connections.
         if let Some((node, _)) =
@@ -160,6 +163,7 @@ impl Presence {
                  it rejoin and leave cleanly"
             ));
         }
+
         let first = next_block(&block(local_node));
         slots.write(&first)?;
         // Check again after writing, so that at least one of two concurrently joining nodes sees the other.
@@ -168,9 +172,13 @@ impl Presence {
             slots.write(&final_block(&first))?;
             return Err(error);
         }
+
         let slots = Arc::new(slots);
-        Self::start_writer(slots.clone(), first, monitor)
-            .inspect_err(|_| slots.write_last(&first, &monitor.log))
+        let result = Self::start_writer(slots.clone(), first, monitor);
+        if result.is_err() {
+            slots.write_last(&first, &monitor.log);
+        }
+        result
     }
 
     /// Starts marking the local node as present on a volume that is already mounted.
@@ -180,20 +188,24 @@ impl Presence {
 
     fn start_writer(slots: Arc<Slots>, mut block: Block, monitor: &Arc<Monitor>) -> io::Result<Self> {
         let (commands, receiver) = unbounded();
-        let (monitor, log) = (Arc::clone(monitor), monitor.log.clone());
+        let monitor = Arc::clone(monitor);
+        let log = monitor.log.clone();
         threads::spawn("presence", ThreadKind::Ordinary, move || {
             let mut failed = false;
             loop {
                 block = next_block(&block);
                 let result = slots.write(&block);
-                if let Some(error) = result.as_ref().err().filter(|_| !failed) {
-                    monitor.log.warn(&format!(
-                        "{}: cannot mark this node as active on the volume: {}",
-                        slots.device.info().name,
-                        strip_errno(error)
-                    ));
+                if let Err(error) = &result {
+                    if !failed {
+                        monitor.log.warn(&format!(
+                            "{}: cannot mark this node as active on the volume: {}",
+                            slots.device.info().name,
+                            strip_errno(error)
+                        ));
+                    }
                 }
                 failed = result.is_err();
+
                 match receiver.recv_timeout(PERIOD) {
                     Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => return,

@@ -56,8 +56,12 @@ impl Write for LogCallback {
             return Err(io::ErrorKind::Other.into());
         }
         let result = catch_unwind(AssertUnwindSafe(|| (self.callback)(line)));
-        self.panicked = result.is_err().then(Instant::now);
-        result.unwrap_or_else(|_| Err(io::ErrorKind::Other.into())).map(|()| line.len())
+        self.panicked = if result.is_err() { Some(Instant::now()) } else { None };
+        match result {
+            Ok(Ok(())) => Ok(line.len()),
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(io::ErrorKind::Other.into()),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {

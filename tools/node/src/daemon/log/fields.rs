@@ -19,7 +19,8 @@ pub(crate) fn fields(record: &Note) -> Facts {
         Note::Quorum(record) => quorum(record),
         Note::Disk { region, device, note: record } => {
             let mut facts = disk(record);
-            (facts.region, facts.device) = (Some(region.to_string()), Some(device.clone()));
+            facts.region = Some(region.to_string());
+            facts.device = Some(device.clone());
             facts
         }
         Note::Fence(reason) => {
@@ -94,6 +95,7 @@ fn net(record: &NetNote) -> Facts {
         facts.silent_ms = ms(time);
         facts
     };
+
     match record {
         NetNote::Connected(node, port) => with_port("connected", node, *port),
         NetNote::Accepted(node, port) => with_port("accepted", node, *port),
@@ -189,7 +191,9 @@ pub(super) fn details(record: &Note) -> Details {
             return make!(Details { about: about.map(str::to_owned), facts: fields(record) });
         }
     };
-    (details.pid, details.uid) = (Some(caller.pid), Some(caller.uid));
+
+    details.pid = Some(caller.pid);
+    details.uid = Some(caller.uid);
     details
 }
 

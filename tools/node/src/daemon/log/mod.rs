@@ -146,6 +146,7 @@ impl Log {
                 (Some(Output::File(Arc::clone(&file))), LogSink::File(file))
             }
         };
+
         let mut queues = Vec::new();
         if let Some(out) = out {
             queues.push(Queue::open(out, format, ThreadKind::Ordinary, clock.clone())?);
@@ -154,10 +155,16 @@ impl Log {
             let out = Output::Stream(Box::new(callback));
             queues.push(Queue::open(out, LogFormat::Json, ThreadKind::Callback, clock.clone())?);
         }
+
         // A log without a destination stores `None`, so that it spends no time on formatting lines or waking
         // threads.
-        let queues = (!queues.is_empty()).then(|| Arc::new(Queues { all: queues, sink }));
-        queues.iter().for_each(fence_exit::register);
+        let queues = if queues.is_empty() {
+            None
+        } else {
+            let queues = Arc::new(Queues { all: queues, sink });
+            fence_exit::register(&queues);
+            Some(queues)
+        };
         Ok(Self { queues, recent_errors: Arc::default(), clock })
     }
 
@@ -234,7 +241,9 @@ impl Log {
 
     fn line(&self, level: Level, limit: Limit, line: &str, details: impl Fn() -> Details) {
         if let Some(queues) = &self.queues {
-            queues.all.iter().for_each(|queue| queue.line(level, limit, "", line.to_owned(), &details));
+            for queue in &queues.all {
+                queue.line(level, limit, "", line.to_owned(), &details);
+            }
         }
     }
 
@@ -259,16 +268,21 @@ impl Log {
             let has_room = log.state.skip_backlog.load(Ordering::Relaxed);
             is_flushed = has_room && log.flush_unless_stalled(NOTICE_TIMEOUT);
         }
-        let error = log.state.error.lock().clone().filter(|_| is_flushed);
-        let why = error.map_or_else(|| "blocked".into(), |error| format!("not writable: {error}"));
+        let error = log.state.error.lock().clone();
+        let why = match error {
+            Some(error) if is_flushed => format!("not writable: {error}"),
+            _ => "blocked".into(),
+        };
         Some(format!("{} log messages were dropped because {} is {why}", unwritten()?, self.location()?))
     }
 }
 
 /// Returns the text by which repetitions of a record are recognized, or an empty string to use the message.
 fn repetition_tag(record: &Note) -> String {
-    if let (Note::Refused { value: Some(target), .. }, true) = (record, record.is_ln_retry()) {
-        return format!("ln -sf {}", escape_bytes(target));
+    if let Note::Refused { value: Some(target), .. } = record {
+        if record.is_ln_retry() {
+            return format!("ln -sf {}", escape_bytes(target));
+        }
     }
 
     // Lines that differ only in the caller's PID count as repetitions. A shell loop that retries a call has a
@@ -296,7 +310,8 @@ impl Queue {
     fn open(out: Output, format: LogFormat, kind: ThreadKind, clock: Option<FastClock>) -> io::Result<Self> {
         let (jobs, receiver) = bounded(QUEUE_CAPACITY);
         let state = Arc::new(WriterState { clock, ..WriterState::default() });
-        let (hasher, identity) = (RandomState::new(), NodeIdentity::default());
+        let hasher = RandomState::new();
+        let identity = NodeIdentity::default();
         let queue = Self { jobs, format, state: Arc::clone(&state), hasher, identity };
         let is_callback = matches!(kind, ThreadKind::Callback);
         threads::spawn(if is_callback { "logger" } else { "log" }, kind, move || {
@@ -323,13 +338,17 @@ impl Queue {
         // timestamp.
         let skipped = self.state.clock.as_ref().map(FastClock::skipped);
         let key = self.hasher.hash_one((level as u8, skipped, if tag.is_empty() { &message } else { tag }));
+
         let mut line = make!(LogLine { message });
         if self.format == LogFormat::Json {
             let Names { cluster, node, num } = self.identity.names();
-            let name = |name: Vec<u8>| (!name.is_empty()).then(|| escape_bytes(&name));
-            (line.cluster, line.node, line.node_num) = (name(cluster), name(node), num);
+            let name = |name: Vec<u8>| if name.is_empty() { None } else { Some(escape_bytes(&name)) };
+            line.cluster = name(cluster);
+            line.node = name(node);
+            line.node_num = num;
             line.details = details();
         }
+
         let text = format_line(self.format, self.state.clock.as_ref(), level, &mut line);
         let line = Line { key, level, limit, at: self.state.now(), text, fields: Box::new(line) };
         self.state.unwritten.fetch_add(1, Ordering::Relaxed);
@@ -342,19 +361,24 @@ impl Queue {
     /// Returns `None` if the queue stays full until `deadline`.
     fn request_flush(&self, deadline: Instant) -> Option<Receiver<()>> {
         let (done, flushed) = bounded(1);
-        self.jobs.send_deadline(Job::Flush(done), deadline).ok().map(|()| flushed)
+        self.jobs.send_deadline(Job::Flush(done), deadline).ok()?;
+        Some(flushed)
     }
 
     /// Waits until the queued lines have been written. Gives up and returns false if the writer makes no
     /// progress for the duration `stall`.
     fn flush_unless_stalled(&self, stall: Duration) -> bool {
         let progress = || self.state.progress.load(Ordering::Relaxed);
-        let (mut flushed, mut last, mut stalled) = (None, progress(), Duration::ZERO);
+        let mut flushed = None;
+        let mut last = progress();
+        let mut stalled = Duration::ZERO;
         // Count the expired wait intervals instead of reading a clock. A long pause of this whole process is
         // then not mistaken for a stalled writer.
         while stalled <= stall {
             let deadline = Instant::now() + PROGRESS_INTERVAL;
-            flushed = flushed.or_else(|| self.request_flush(deadline));
+            if flushed.is_none() {
+                flushed = self.request_flush(deadline);
+            }
             if flushed.as_ref().is_some_and(|flushed| flushed.recv_deadline(deadline).is_ok()) {
                 return true;
             }
@@ -382,7 +406,9 @@ impl Queues {
             LogSink::Stream(_, stream) => file::enlarge_full_pipe(*stream, skip),
             LogSink::File(log) => {
                 let log = log.try_lock().map(|log| Arc::clone(&log));
-                log.inspect(|log| file::enlarge_full_pipe(log.as_fd(), skip));
+                if let Some(log) = log {
+                    file::enlarge_full_pipe(log.as_fd(), skip);
+                }
             }
             LogSink::Program => {}
         }

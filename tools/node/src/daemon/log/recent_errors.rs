@@ -31,10 +31,14 @@ impl RecentErrors {
             Note::NotSubscribed { .. } => None,
             _ => return,
         };
+
         let call = with_caller(note, |caller| *caller = Caller::default());
         let call = call.unwrap_or_else(|| note.clone());
-        let (details, line, time) = (details(note), note.to_string(), unix_now().into());
+        let details = details(note);
+        let line = note.to_string();
+        let time = unix_now().into();
         let mut refused = make!(Refusal { details, line, time, times: 1, why });
+
         let History { last, count } = &mut *self.0.lock();
         *count += 1;
         if last.back().is_some_and(|(before, _)| *before == call) {
@@ -54,8 +58,10 @@ impl RecentErrors {
 
 /// A copy of the record with a modified caller, or `None` if the record has no caller.
 pub(super) fn with_caller(record: &Note, change: impl FnOnce(&mut Caller)) -> Option<Note> {
-    let named = matches!(record, Note::Refused { .. } | Note::Ignored { .. });
-    let mut record = named.then(|| record.clone())?;
+    if !matches!(record, Note::Refused { .. } | Note::Ignored { .. }) {
+        return None;
+    }
+    let mut record = record.clone();
     if let Note::Refused { caller, .. } | Note::Ignored { caller, .. } = &mut record {
         change(caller);
     }

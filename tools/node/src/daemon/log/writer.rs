@@ -125,7 +125,8 @@ pub(super) fn format_line(
             format!("{} {level:<5} {}\n", utc(now), escape_control_chars(&line.message).replace('\n', "\\n"))
         }
         LogFormat::Json => {
-            (line.time, line.level) = (now.into(), level.into());
+            line.time = now.into();
+            line.level = level.into();
             escape_control_chars_json(&json!(line).to_string()).into_owned() + "\n"
         }
     }
@@ -140,6 +141,7 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
         }
     };
     let mut writer = Writer { out, file, format, state, limiter: Limiter::default(), suppressing: None };
+
     // The newest line that arrived while `skip_backlog` was set. This line is not dropped, because it says
     // why the process exits.
     let mut newest: Option<String> = None;
@@ -160,14 +162,19 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             Job::Flush(done) => {
                 writer.summarize_all();
                 writer.report_dropped();
-                newest.take().inspect(|text| writer.write(text, 1));
+                if let Some(text) = newest.take() {
+                    writer.write(&text, 1);
+                }
                 writer.out.flush();
                 let _ = done.send(());
             }
             Job::Reopen(path) => writer.reopen(&path),
         }
+
         let deferred_reopen = state.reopen.lock().take();
-        deferred_reopen.inspect(|path| writer.reopen(path));
+        if let Some(path) = deferred_reopen {
+            writer.reopen(&path);
+        }
         jobs.summary_due = writer.limiter.next_timeout().map(|due| Instant::now() + due.since(state.now()));
     }
     writer.summarize_all();
@@ -291,15 +298,16 @@ impl Writer<'_> {
 /// a magic link such as /dev/stdout, which cannot have been rotated.
 fn reopen(file: &Mutex<Arc<File>>, path: &Path) -> Result<Option<Arc<File>>, String> {
     let new = file::reopen(path).map_err(|error| {
-        let (path, why) = (escape_path(path), strip_errno(&error));
+        let path = escape_path(path);
+        let why = strip_errno(&error);
         format!("cannot reopen log file {path}: {why}; continuing with the old file")
     })?;
-    Ok(new.map(|new| {
-        let new = Arc::new(new);
-        let old = std::mem::replace(&mut *file.lock(), Arc::clone(&new));
-        file::redirect_stderr(&old, &new);
-        new
-    }))
+    let Some(new) = new else { return Ok(None) };
+
+    let new = Arc::new(new);
+    let old = std::mem::replace(&mut *file.lock(), Arc::clone(&new));
+    file::redirect_stderr(&old, &new);
+    Ok(Some(new))
 }
 
 /// How long to wait for another repetition of a line. If none arrives in this time, the repeat count is
@@ -348,7 +356,10 @@ impl<'a> Deduplicator<'a> {
 
     fn count(&mut self) -> Option<Job> {
         let repeats = std::mem::take(&mut self.repeats);
-        self.last.filter(|_| repeats > 0).map(|(_, level)| Job::Count(level, repeats))
+        if repeats == 0 {
+            return None;
+        }
+        self.last.map(|(_, level)| Job::Count(level, repeats))
     }
 }
 
@@ -359,6 +370,7 @@ impl Iterator for Deduplicator<'_> {
         if let Some(job) = self.held.take() {
             return Some(job);
         }
+
         loop {
             let job = if self.repeats == 0 {
                 self.receive()?
@@ -369,6 +381,7 @@ impl Iterator for Deduplicator<'_> {
                     Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return self.count(),
                 }
             };
+
             match &job {
                 Job::Line(line)
                     if Some(line.key) == self.last.map(|(key, _)| key)
@@ -386,6 +399,7 @@ impl Iterator for Deduplicator<'_> {
                 }
                 Job::Line(_) | Job::Flush(_) | Job::Count(..) | Job::Summarize | Job::Reopen(_) => {}
             }
+
             let count = self.count();
             if let Job::Line(line) = &job {
                 self.last = Some((line.key, line.level));

@@ -25,11 +25,14 @@ impl LockedState {
             if let Some(identity) = &mut self.identity {
                 identity.update(self.engine.own());
             }
+
             loop {
                 // Handle replies and changes inline, because most calls cause nothing else. This avoids
                 // moving the large `Action` value into `run_action`.
                 let action = self.engine.poll_action();
-                monitor.track(|activity| action.iter().for_each(|action| activity.before_action(action)));
+                if let Some(action) = &action {
+                    monitor.track(|activity| activity.before_action(action));
+                }
                 match action {
                     None => break,
                     Some(Action::Reply { request, result }) => {
@@ -45,9 +48,14 @@ impl LockedState {
                         };
                         self.notify_mounts(view, through, &change);
                     }
-                    Some(action) => failures.extend(self.run_action(action, monitor)),
+                    Some(action) => {
+                        if let Some(failure) = self.run_action(action, monitor) {
+                            failures.push(failure);
+                        }
+                    }
                 }
             }
+
             if failures.is_empty() {
                 return;
             }
@@ -69,7 +77,9 @@ impl LockedState {
         let mounts = || self.views.iter().filter(|(mounted, _)| *mounted == view);
         // If the tree has several mounts, the originating mount is unknown.
         let via_mount = through == Some(view) && mounts().count() == 1;
-        mounts().for_each(|(_, mounted)| mounted.changed(change, via_mount));
+        for (_, mounted) in mounts() {
+            mounted.changed(change, via_mount);
+        }
     }
 
     #[inline(never)]
@@ -115,7 +125,9 @@ impl LockedState {
             Action::Fence { method: _, reason } => monitor.fence(&reason),
             Action::Note(note) => monitor.log.engine_record(&note, self.engine.own()),
             Action::Watched(topic, note) => {
-                self.consumers.values().for_each(|consumer| consumer.on_engine_record(topic, &note));
+                for consumer in self.consumers.values() {
+                    consumer.on_engine_record(topic, &note);
+                }
             }
             Action::Stopped => self.stop(monitor),
         }

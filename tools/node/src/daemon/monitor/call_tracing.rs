@@ -39,8 +39,10 @@ pub(super) fn traced(
     // Resolve the path now, because the call may remove it.
     let Some((call, path, value)) = op.described(engine.tree(view).items()) else { return respond };
     let read_only = op.looks();
-    let (clock, log) = (monitor.clock.clone(), monitor.log.clone());
+    let clock = monitor.clock.clone();
+    let log = monitor.log.clone();
     let begin = clock.mono();
+
     Box::new(move |result| {
         let answer = match &result {
             Ok(Answer::Text(text)) => Ok(Some(text.clone())),

@@ -123,7 +123,9 @@ impl Monitor {
     pub(crate) fn publish(&self, record: &protocol::Note) {
         self.log.daemon_record(record);
         self.enter(|state, _| {
-            state.consumers.values().for_each(|consumer| consumer.on_daemon_record(record))
+            for consumer in state.consumers.values() {
+                consumer.on_daemon_record(record);
+            }
         });
     }
 

@@ -143,6 +143,7 @@ impl Monitor {
         let activity = clock.as_ref().map(Activity::join).transpose()?;
         let clock = Clock::start(clock);
         let timer = Timer::new(clock.clone())?;
+
         let state = LockedState {
             engine: Engine::new(config, methods, clock.now()),
             deadline: None,
@@ -153,6 +154,7 @@ impl Monitor {
             views: Vec::new(),
             identity: None,
         };
+
         Ok(Arc::new_cyclic(|me: &Weak<Self>| Self {
             state: Mutex::new(state),
             clock,
@@ -207,6 +209,7 @@ impl Monitor {
             _ => None,
         };
         let traced = if self.traces { TracedCaller::of(caller, &op) } else { None };
+
         self.with_lock(|state| {
             let now = self.begin_input(state);
             let mut wrapped;
@@ -221,13 +224,17 @@ impl Monitor {
             } else {
                 responder
             };
+
             let request = state.new_request_id();
             state.engine.handle(now, Input::Tree { request, caller, view, op });
             let mut current = Some(CurrentCall { request, through, responder });
             state.run_actions(self, &mut current);
+
             if let Some(blocked) = current {
                 state.pending.insert(request, PendingRequest::Call(through, blocked.responder.defer()));
-                interrupt_on.inspect(|on| self.callers.add(request, caller.pid, *on));
+                if let Some(on) = interrupt_on {
+                    self.callers.add(request, caller.pid, on);
+                }
                 self.track(|activity| activity.call_blocked(request, through.is_some()));
             }
             self.end_input(state);
@@ -279,9 +286,11 @@ impl Monitor {
         let Some(activity) = &self.activity else { return self.timer.run(handle_timeout) };
         let mut has_warned = false;
         activity.run_timer(|| {
-            if let Some(damage) = activity.clock().damage().filter(|_| !has_warned) {
-                self.log.warn(&damage);
-                has_warned = true;
+            if let Some(damage) = activity.clock().damage() {
+                if !has_warned {
+                    self.log.warn(&damage);
+                    has_warned = true;
+                }
             }
             self.disks.clock_jumped();
             handle_timeout();
@@ -453,7 +462,9 @@ impl Service for Monitor {
             failpoint::hit("fuse");
         }
         if matches!(op, Op::Rmdir { .. }) {
-            self.kernel_mirror().inspect(|mirror| mirror.pin_mounted_regions());
+            if let Some(mirror) = self.kernel_mirror() {
+                mirror.pin_mounted_regions();
+            }
         }
         self.submit(Some(view), view, caller, op, responder);
     }
@@ -470,6 +481,7 @@ impl Service for Monitor {
             // Do not answer the read on this fast path. It then arrives as a regular call, which is traced.
             return;
         }
+
         self.with_lock(|state| {
             // If the engine's deadline has passed, do not answer the read on this fast path. The engine must
             // handle its timeout first, because that may reveal that the node was paused for too long.

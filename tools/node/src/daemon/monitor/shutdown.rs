@@ -55,6 +55,7 @@ impl Monitor {
             );
             self.enter(|state, _| state.stop(self));
         }
+
         self.disks.stop();
         self.sockets.stop();
         self.callers.stop();

@@ -84,7 +84,8 @@ impl Connection {
         let SocketAddr::V4(local) = stream.local_addr()? else {
             return Err(io::ErrorKind::Unsupported.into());
         };
-        let (interest, flow) = (EventFlags::empty(), Flow { local, peer, sent: 0, received: 0, connecting });
+        let interest = EventFlags::empty();
+        let flow = Flow { local, peer, sent: 0, received: 0, connecting };
         Ok(Self {
             id,
             stream: Arc::new(stream),
@@ -197,12 +198,16 @@ impl Connection {
                     // Save the error, so that the next read reports it. Do not save EPIPE, which adds
                     // nothing. It means that the peer closed its side before the reset, or that the reset was
                     // already detected.
-                    self.reset = self.reset.or(Some(errno(&error)).filter(|errno| errno.0 != libc::EPIPE));
+                    let errno = errno(&error);
+                    if self.reset.is_none() && errno.0 != libc::EPIPE {
+                        self.reset = Some(errno);
+                    }
                     self.sent = self.out.len();
                     break;
                 }
             }
         }
+
         if self.unsent_bytes() == 0 {
             self.out.clear();
             self.sent = 0;
@@ -252,7 +257,9 @@ impl fence_exit::FenceHook for OpenConnections {
         // Other threads hold the lock only briefly, to add or remove a connection. Use `try_lock` anyway,
         // because a fence must never wait.
         if let Some(all) = self.0.try_lock() {
-            all.values().for_each(|stream| silence(stream.as_raw_fd()));
+            for stream in all.values() {
+                silence(stream.as_raw_fd());
+            }
         }
     }
 }

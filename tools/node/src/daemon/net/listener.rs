@@ -26,11 +26,18 @@ impl ListenSocket {
     pub(super) fn bind(&self, address: Address, port: u16) -> io::Result<Arc<TcpListener>> {
         self.shut_down();
         let address = Ipv4Addr::from(address.0);
-        let socket = TcpListener::bind((address, port)).or_else(|error| {
-            let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
-            let is_added = is_missing && ADD_ADDRESS.get().is_some_and(|add| add(address));
-            if is_added { TcpListener::bind((address, port)) } else { Err(error) }
-        })?;
+        let socket = match TcpListener::bind((address, port)) {
+            Ok(socket) => socket,
+            Err(error) => {
+                let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
+                let is_added = is_missing && ADD_ADDRESS.get().is_some_and(|add| add(address));
+                if !is_added {
+                    return Err(error);
+                }
+                TcpListener::bind((address, port))?
+            }
+        };
+
         socket.set_nonblocking(true)?;
         let socket = Arc::new(socket);
         *self.0.lock() = Some(Arc::clone(&socket));

@@ -85,7 +85,9 @@ impl Sockets {
         owner: Weak<dyn NetEvents>,
     ) -> Self {
         let loopback_only = activity.is_some() && !private_network;
-        let (jobs, listening, open) = (Arc::default(), Arc::default(), Arc::default());
+        let jobs = Arc::default();
+        let listening = Arc::default();
+        let open = Arc::default();
         fence_exit::register(&jobs);
         fence_exit::register(&open);
         fence_exit::register(&listening);
@@ -104,12 +106,15 @@ impl Sockets {
             self.log.warn(&format!("o2net: cannot listen on {address}: {LOOPBACK_ONLY}"));
             return Err(Errno(libc::EADDRNOTAVAIL));
         }
+
         let mut running = self.running.lock();
         if running.is_none() {
             *running = Some(self.start().map_err(|error| errno(&error))?);
             // Tell the fast clock that the new thread is busy. This may overwrite the thread's first idle
             // report. That is harmless, because the thread reports again after the job below.
-            self.activity.iter().for_each(|activity| activity.net_busy());
+            if let Some(activity) = &self.activity {
+                activity.net_busy();
+            }
         }
         self.push(Job::Listen(request));
         Ok(())
@@ -126,7 +131,9 @@ impl Sockets {
     }
 
     fn push(&self, job: Job) {
-        self.activity.iter().for_each(|activity| activity.net_job_queued());
+        if let Some(activity) = &self.activity {
+            activity.net_job_queued();
+        }
         self.jobs.push(job);
     }
 

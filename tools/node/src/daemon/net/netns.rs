@@ -15,7 +15,11 @@ use uo2cb_sys::procfs::is_capable;
 pub(super) fn enter(thread: u32) -> io::Result<()> {
     // A switch is needed even to get this process's own namespace, because an earlier call may have left the
     // calling thread in another one.
-    switch_to(if thread == 0 { std::process::id() } else { thread }).inspect_err(|_| leave())
+    let result = switch_to(if thread == 0 { std::process::id() } else { thread });
+    if result.is_err() {
+        leave();
+    }
+    result
 }
 
 /// Moves the calling thread back into this process's network namespace. The namespace that the thread leaves

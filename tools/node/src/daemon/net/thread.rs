@@ -81,8 +81,11 @@ impl NetThread {
     /// Runs until the mailbox is closed. Fails if an epoll call fails, after which the thread cannot wait for
     /// its sockets.
     pub(super) fn run(mut self) -> io::Result<()> {
-        let (mut batch, mut events) = (Vec::new(), Vec::with_capacity(MAX_EVENTS));
-        let (jobs, mut finished_jobs) = (Arc::clone(&self.jobs), 0);
+        let mut batch = Vec::new();
+        let mut events = Vec::with_capacity(MAX_EVENTS);
+        let jobs = Arc::clone(&self.jobs);
+        let mut finished_jobs = 0;
+
         while jobs.take(&mut batch) {
             if !batch.is_empty() {
                 finished_jobs += batch.len();
@@ -91,23 +94,29 @@ impl NetThread {
                 }
                 continue;
             }
+
             events.clear();
             self.resume_accepting_if_due()?;
             self.retransmit_if_due()?;
             let remaining =
                 self.accept_paused_until.map(|until| until.saturating_duration_since(Instant::now()));
             let timeout = remaining.and_then(|remaining| Timespec::try_from(remaining).ok());
+
             self.report_idle(std::mem::take(&mut finished_jobs));
             match epoll::wait(&self.epoll, spare_capacity(&mut events), timeout.as_ref()) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(errno) => return Err(errno.into()),
             }
-            self.activity.iter().for_each(|activity| activity.net_busy());
+            if let Some(activity) = &self.activity {
+                activity.net_busy();
+            }
             if !events.is_empty() {
                 jobs.mark_awake();
             }
+
             for event in &events {
-                let (token, flags) = (event.data.u64(), event.flags);
+                let token = event.data.u64();
+                let flags = event.flags;
                 match token {
                     WAKER_TOKEN => {
                         self.waker.answer();
@@ -156,7 +165,10 @@ impl NetThread {
     fn run_job(&mut self, job: Job) -> io::Result<()> {
         match job {
             Job::Listen(request) => {
-                let result = self.listen(&request).inspect_err(|_| netns::leave());
+                let result = self.listen(&request);
+                if result.is_err() {
+                    netns::leave();
+                }
                 if let Some(owner) = self.owner.upgrade() {
                     owner.listening(request.request, result);
                 }
@@ -207,18 +219,21 @@ impl NetThread {
                 strip_errno(&error)
             ));
         }
+
         // The kernel's o2net binds with the privileges of the process that writes to the configfs attribute
         // `local`, so check that process's privileges.
         if !netns::may_listen(caller.pid, port) {
             return Err(Errno(libc::EACCES));
         }
+
         let socket = self.listening.bind(address, port).map_err(|error| errno(&error))?;
         let data = epoll::EventData::new_u64(LISTENER_TOKEN);
         if let Err(errno) = epoll::add(&self.epoll, &*socket, data, epoll::EventFlags::IN) {
             self.listening.shut_down();
             return Err(Errno(errno.raw_os_error()));
         }
-        (self.listener, self.accept_paused_until) = (Some(socket), None);
+        self.listener = Some(socket);
+        self.accept_paused_until = None;
         self.address = Some(address.0.into());
         Ok(())
     }
@@ -301,9 +316,11 @@ impl NetThread {
             }
             return self.update_interest(token);
         }
+
         if flags.contains(epoll::EventFlags::OUT) {
             conn.flush();
         }
+
         // epoll always reports errors and hangups. A read returns the cause.
         if flags.intersects(epoll::EventFlags::IN | epoll::EventFlags::HUP | epoll::EventFlags::ERR) {
             let mut buffer = std::mem::take(&mut self.read_buffer);

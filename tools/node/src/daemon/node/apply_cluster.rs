@@ -23,18 +23,21 @@ impl Cluster {
         if let Some(Member { name, address, .. }) = self.members.iter().find(is_remote) {
             return Err(invalid(format!("node {name} is at {address}, but {LOOPBACK_ONLY}")));
         }
+
         let tree = Writer { node, dir: format!("cluster/{}", self.name) };
         tree.mkdir("")?;
         for (file, value) in self.settings.network_timeouts() {
             tree.write(file, value)?;
         }
         self.heartbeat(&tree)?;
+
         for Member { name, num, address } in &self.members {
             tree.mkdir(&format!("/node/{name}"))?;
             tree.write(&format!("node/{name}/ipv4_port"), address.port())?;
             tree.write(&format!("node/{name}/ipv4_address"), address.ip())?;
             tree.write(&format!("node/{name}/num"), num)?;
         }
+
         tree.write(&format!("node/{}/local", local.name), 1).map_err(|error| match error {
             Error::Setup(_, refusal @ Refusal::System(errno)) => {
                 let why = not_bound(errno, &local.address.ip().to_string(), local.address.port());
@@ -60,6 +63,7 @@ impl Cluster {
                 }
                 other => other?,
             }
+
             // Read the value back, because a threshold that is too low is silently ignored, as in the kernel.
             if tree.node.read(format!("{}/{path}", tree.dir))?.trim_end() != value {
                 return Err(invalid(format!("{file} must be at least 3, not {value}")));
@@ -87,7 +91,8 @@ impl Writer<'_> {
     }
 
     fn write(&self, file: &str, value: impl ToString) -> Result<(), Error> {
-        let (path, value) = (format!("{}/{file}", self.dir), value.to_string());
+        let path = format!("{}/{file}", self.dir);
+        let value = value.to_string();
         let written = self.node.write(&path, &value);
         written.map(drop).map_err(|refusal| Error::Setup(format!("cannot write {value} to {path}"), refusal))
     }

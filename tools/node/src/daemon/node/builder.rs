@@ -211,7 +211,7 @@ impl Builder {
     /// the node still terminates the process.
     #[must_use]
     pub fn stop_on_fence(mut self, stop: bool) -> Self {
-        self.monitor.stop_on_fence = stop.then(|| self.stop.clone());
+        self.monitor.stop_on_fence = if stop { Some(self.stop.clone()) } else { None };
         self
     }
 
@@ -233,7 +233,8 @@ impl Builder {
     #[doc(hidden)]
     #[must_use]
     pub fn private(mut self, network: bool, loop_devices: bool) -> Self {
-        (self.monitor.private_network, self.monitor.disks.private_loop_devices) = (network, loop_devices);
+        self.monitor.private_network = network;
+        self.monitor.disks.private_loop_devices = loop_devices;
         self
     }
 
@@ -288,10 +289,16 @@ impl Builder {
     }
 
     fn check(&self) -> Result<(), Error> {
-        let fast = self.monitor.clock.as_ref().and_then(|_| self.fence.fast_clock_conflict(self.kernel));
-        let stop = (self.monitor.stop_on_fence.is_some() && (self.kernel || self.fence != FenceAction::Exit))
-            .then_some("stop_on_fence cannot be used with another fence action or with a real kernel");
-        fast.or(stop).map_or(Ok(()), |why| Err(Error::Cluster(Mistakes::one(why.to_owned()))))
+        let conflict = |why: &str| Err(Error::Cluster(Mistakes::one(why.to_owned())));
+        if self.monitor.clock.is_some() {
+            if let Some(why) = self.fence.fast_clock_conflict(self.kernel) {
+                return conflict(why);
+            }
+        }
+        if self.monitor.stop_on_fence.is_some() && (self.kernel || self.fence != FenceAction::Exit) {
+            return conflict("stop_on_fence cannot be used with another fence action or with a real kernel");
+        }
+        Ok(())
     }
 
     /// Starts the node. Its mounts are usable when this returns. On failure, nothing is left behind.
@@ -301,6 +308,7 @@ impl Builder {
         if threads::is_dedicated() {
             fatal_signals::install_handlers(threads::spawn_urgent).map_err(Error::System)?;
         }
+
         let log_watched = self.format == LogFormat::Json || !self.log_callbacks.is_empty();
         let log = Log::open(self.log, self.format, self.log_callbacks, self.monitor.clock.clone())
             .map_err(Error::System)?;
@@ -309,6 +317,7 @@ impl Builder {
         if !self.views.is_empty() {
             mountpoint::may_mount(self.allow_other)?;
         }
+
         let mut dirs: Vec<(View, PathBuf, Prepared)> = Vec::new();
         let mut identities = self.dir_identities.into_iter();
         for (view, dir) in self.views {
@@ -321,6 +330,7 @@ impl Builder {
             if dirs.iter().any(|(.., other)| other.handle.path == path) {
                 return Err(Error::SameMountPoint(path));
             }
+
             let prepared = mountpoint::prepare(&dir).map_err(|error| match error {
                 Error::Mounted(dir, device, None) => {
                     Error::Mounted(dir, device, control::serving_pid(device))
@@ -332,9 +342,11 @@ impl Builder {
             }
             dirs.push((view, dir, prepared));
         }
+
         let fast = if log.clock().is_some() { ", on a fast clock that skips idle time" } else { "" };
         let line = format!("uo2cb {} started, pid {}{fast}", crate::version(), std::process::id());
         log.event("daemon", "started", &line);
+
         let owner =
             Owner { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() };
         let config = Config { owner, mainline: self.mainline, log_watched, like: self.like };
@@ -345,6 +357,7 @@ impl Builder {
             let failed = |refusal| Error::System(io::Error::other(format!("{name}: {refusal}")));
             monitor.add_subsystem_dir(name).map_err(failed)?;
         }
+
         let since = unix_now(monitor.fast_clock()).into();
         let mut node = Node {
             monitor,

@@ -31,12 +31,15 @@ pub(crate) fn line(monitor: &Monitor, about: About) -> Vec<u8> {
 pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
     let (overview, cluster, events) =
         monitor.read(|engine| (engine.overview(), cluster(engine), engine.events()));
-    let (now, of) = (monitor.timestamp(), cluster.as_ref());
-    let (net, quorum) = (net(&overview, of, now), quorum(&overview, of, now));
+    let now = monitor.timestamp();
+    let of = cluster.as_ref();
+    let net = net(&overview, of, now);
+    let quorum = quorum(&overview, of, now);
     let kernel = monitor.kernel_mirror().map(|mirror| {
         let regions = mirror.regions().into_iter();
         regions.map(|(region, state)| kernel_region(region, &state, of)).collect()
     });
+
     let Status { method, methods, stopping, consumers, .. } = overview;
     let (refusals, refused) = monitor.log.recent_errors();
     let About { commit, devices, hidden, mounts, pid, protocol, since, version, .. } = about;
@@ -69,7 +72,8 @@ pub(crate) fn status(monitor: &Monitor, about: About) -> protocol::Status {
 }
 
 fn cluster(engine: &Engine) -> Option<protocol::Cluster> {
-    let (cluster, up) = (engine.cluster()?, engine.up());
+    let cluster = engine.cluster()?;
+    let up = engine.up();
     let local = cluster.local().map(|local| local.id);
     let node = |node: &Node| {
         make!(protocol::Node {
@@ -81,6 +85,7 @@ fn cluster(engine: &Engine) -> Option<protocol::Cluster> {
             up: node.num.is_some_and(|num| up.contains(num)),
         })
     };
+
     Some(make!(protocol::Cluster {
         fence_method: cluster.fence_method.word().to_owned(),
         idle_timeout_ms: cluster.idle_timeout_ms.into(),
@@ -108,6 +113,7 @@ fn kernel_region(
             took_ms: recovery.took.map(ms),
         })
     };
+
     make!(protocol::Followed {
         live: state.live.iter().map(live).collect(),
         mounted: state.mounted.map(Time::from),
@@ -163,10 +169,12 @@ fn peer(peer: &PeerStatus, cluster: Option<&protocol::Cluster>, now: Now) -> Pee
 fn warning(peer: &PeerStatus, idle: Option<Duration>, silent: Option<Duration>) -> Option<String> {
     match peer.phase {
         PeerPhase::Silent | PeerPhase::Connected => {
-            let (idle, silent) = (idle?, silent?);
-            (silent > idle / 2).then(|| {
-                format!("silent for {} ms (idle timeout {} ms)", silent.as_millis(), idle.as_millis())
-            })
+            let idle = idle?;
+            let silent = silent?;
+            if silent <= idle / 2 {
+                return None;
+            }
+            Some(format!("silent for {} ms (idle timeout {} ms)", silent.as_millis(), idle.as_millis()))
         }
         PeerPhase::Lost => Some("the connection was lost or refused".to_owned()),
         PeerPhase::None | PeerPhase::Connecting | PeerPhase::Handshake => None,
@@ -204,6 +212,7 @@ fn quorum(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Opt
     let decided = decided.as_ref().map(|(at, decision)| {
         make!(Decided { fences: decision.fences(), text: decision.to_string(), time: time(*at, now) })
     });
+
     Some(make!(Quorum {
         connected: numbers(connected),
         decided,

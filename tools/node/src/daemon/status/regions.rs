@@ -16,7 +16,8 @@ use crate::daemon::monitor::Monitor;
 const BATCH_SIZE: usize = 16;
 
 pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let batch = monitor.read(|engine| {
             let batch = engine.regions_after(after, BATCH_SIZE).into_iter();
@@ -26,7 +27,7 @@ pub(super) fn all(monitor: &Monitor) -> Vec<Region> {
         after = Some(last.id);
         let now = monitor.now();
         all.extend(batch.iter().map(|(count, one)| {
-            let device_path = one.disk.as_ref().and_then(|_| monitor.disks.device_path(one.id));
+            let device_path = if one.disk.is_some() { monitor.disks.device_path(one.id) } else { None };
             region(one, *count, device_path.as_deref(), now)
         }));
     }
@@ -82,6 +83,7 @@ fn disk(disk: &DiskStatus, count: BeatCount, device_path: Option<&Path>, now: In
     let (least, most) = disk.start_takes(now).unzip();
     let Findings { own_slot, failed, dead_ms, strangers } = &disk.findings;
     let other_dead_time = |&(num, dead_ms): &(NodeNum, u32)| make!(OtherDeadTime { num: num.get(), dead_ms });
+
     make!(Disk {
         device: disk.device.clone(),
         path,
@@ -134,6 +136,7 @@ fn warnings(disk: &DiskStatus) -> Vec<String> {
             disk.beats_left, disk.beats_limit
         ));
     }
+
     if let Some(slot) = &disk.findings.own_slot {
         let found = slot.found;
         warnings.push(format!(
@@ -147,12 +150,14 @@ fn warnings(disk: &DiskStatus) -> Vec<String> {
             found.seq
         ));
     }
+
     if let Some((at, errno)) = &disk.findings.failed {
         warnings.push(format!("a heartbeat failed, most recently at {} ({errno})", utc(*at)));
     }
     for num in disk.findings.strangers.iter() {
         warnings.push(format!("node {num} is heartbeating in this region but is not configured"));
     }
+
     let timeout = ms(disk.write_timeout);
     for (num, theirs) in &disk.findings.dead_ms {
         let danger = if u64::from(*theirs) <= timeout {

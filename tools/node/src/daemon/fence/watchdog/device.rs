@@ -50,6 +50,7 @@ impl Device {
             return Err("not a watchdog device".into());
         }
         driver_checks::can_be_disarmed(found.rdev())?;
+
         let opened = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOCTTY).open(path);
         let file = opened.map_err(|error| match Errno::from_io_error(&error) {
             Some(Errno::BUSY) => "the watchdog is in use by another program or node".into(),
@@ -58,15 +59,18 @@ impl Device {
         let watchdog = WatchdogFile(file);
         // From here on, an early return drops `watchdog`, which disarms the device.
         watchdog.disarm().map_err(|errno| format!("cannot disarm the watchdog: {errno}"))?;
+
         let info = watchdog.info().map_err(|errno| errno.to_string())?;
         let identity = info.identity.split(|byte| *byte == 0).next().unwrap_or_default();
         let identity = String::from_utf8_lossy(identity).into_owned();
         driver_checks::can_reboot(&identity, info.options)?;
+
         let timeouts = Timeouts::probe(&identity, |seconds| watchdog.set_timeout(seconds));
         let timeouts = timeouts.ok_or("the watchdog does not accept a timeout of 60 s or less")?;
         if let Some(why) = timeouts.range().unsuitable_reason(write_timeout) {
             return Err(why);
         }
+
         // Test that the device can be armed and disarmed. This also stops a device that is already running,
         // because some drivers start the device when its timeout is set. The kernel can stop such a device
         // only after an explicit `arm`.
@@ -95,7 +99,8 @@ impl Device {
     pub(super) fn ping(&mut self, time: Duration) -> Result<Option<Duration>, Errno> {
         let timeout = self.timeouts.within(time);
         if self.armed == Some(timeout) {
-            return self.keep_alive().map(|()| None);
+            self.keep_alive()?;
+            return Ok(None);
         }
         // Setting the timeout also pings the device.
         self.file.set_timeout(timeout.seconds)?;
@@ -110,7 +115,8 @@ impl Device {
     pub(super) fn keep_alive(&self) -> Result<(), Errno> {
         // Any byte pings the device. The byte must not be `V`, because closing the device would then disarm
         // it (magic close).
-        rustix::io::write(&self.file.0, b"\0").map(drop)
+        rustix::io::write(&self.file.0, b"\0")?;
+        Ok(())
     }
 
     /// Sets the shortest timeout, so that an armed device reboots the host as soon as possible.

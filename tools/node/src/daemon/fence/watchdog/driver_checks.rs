@@ -26,7 +26,8 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
         vec![sysfs_dir.join("nowayout")]
     } else if numbers == LEGACY_DEVICE_NUMBER {
         let first = Path::new(WATCHDOG0_DIR);
-        let first = (parent_device(first) == parent_device(&sysfs_dir)).then(|| first.join("nowayout"));
+        let is_same_device = parent_device(first) == parent_device(&sysfs_dir);
+        let first = if is_same_device { Some(first.join("nowayout")) } else { None };
         let ipmi = Path::new(IPMI_PARAMETERS_DIR).join("nowayout");
         first.into_iter().chain([ipmi]).filter(|path| path.exists()).collect()
     } else {
@@ -35,6 +36,7 @@ pub(super) fn can_be_disarmed(device: u64) -> Result<(), String> {
     if settings.is_empty() {
         return Err("the legacy driver does not report whether the watchdog can be disarmed".into());
     }
+
     for path in settings {
         match read(&path)?.as_str() {
             "0" | "N" => {}
@@ -62,6 +64,7 @@ pub(super) fn can_reboot(identity: &str, options: u32) -> Result<(), String> {
             (_, time) => Err(format!("ipmi_watchdog has a pretimeout of {time} s; it must be 0")),
         };
     }
+
     if options & ALARM_ONLY != 0 {
         return Err("the watchdog only raises an alarm and does not reboot the host".into());
     }

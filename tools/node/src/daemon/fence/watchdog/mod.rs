@@ -39,6 +39,15 @@ const EXPIRE_ACK_TIMEOUT: Duration = Duration::from_millis(150);
 /// The heartbeat write timeout that a node has at startup.
 const INITIAL_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How the other nodes see a stop without a fence.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StopKind {
+    /// They see a clean departure. The watchdog is disarmed.
+    Clean,
+    /// They see a failure. An armed watchdog stays armed and reboots the host.
+    Unclean,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Command {
     /// The node is self-fencing.
@@ -68,6 +77,7 @@ impl Watchdog {
             mountpoint::run_with_timeout(OPEN_TIMEOUT, move || Device::open(&owned, INITIAL_WRITE_TIMEOUT))
                 .unwrap_or_else(|| Err("the watchdog is not responding".into()))
                 .map_err(failed)?;
+
         let (commands, command_receiver) = bounded(4);
         let (ack_sender, expire_ack) = bounded(1);
         let fenced = Arc::new(AtomicBool::new(false));
@@ -80,6 +90,7 @@ impl Watchdog {
             warned: false,
         };
         let unstarted = Mutex::new(Some(state));
+
         let watchdog = Arc::new(Self { fenced, commands, expire_ack, unstarted, thread: Mutex::new(None) });
         register(&watchdog);
         Ok(watchdog)
@@ -103,8 +114,13 @@ impl Watchdog {
     /// After an unclean stop, the device stays armed and reboots the host. The reboot discards writes that
     /// are stuck on a hung disk. Those writes must not complete after the other nodes have declared this node
     /// dead.
-    pub(crate) fn close(&self, clean: bool) {
-        let _ = self.commands.try_send(if clean { Command::CleanStop } else { Command::UncleanStop });
+    pub(crate) fn close(&self, stop: StopKind) {
+        let command = match stop {
+            StopKind::Clean => Command::CleanStop,
+            StopKind::Unclean => Command::UncleanStop,
+        };
+        let _ = self.commands.try_send(command);
+
         if let Some(thread) = self.thread.lock().take() {
             let _ = thread.join();
         }
@@ -162,6 +178,7 @@ impl WatchdogThread {
                     return;
                 }
             }
+
             if let Some((beats, now)) = read_beats(MONITOR_LOCK_TIMEOUT) {
                 self.act(ping_policy::step(beats, now, self.device.range()));
             }
@@ -173,6 +190,7 @@ impl WatchdogThread {
         if self.fenced.load(Ordering::SeqCst) {
             return;
         }
+
         match step {
             Step::Disarm if self.device.armed() => match self.device.disarm() {
                 Ok(()) => self.log_info("disarmed: no steady regions remain"),
@@ -211,7 +229,10 @@ impl WatchdogThread {
         match self.device.ping(time) {
             Ok(reboot_after) => {
                 self.warned = false;
-                if let Some(reboot_after) = reboot_after.filter(|_| !was_armed) {
+                if was_armed {
+                    return;
+                }
+                if let Some(reboot_after) = reboot_after {
                     let reboot_after = reboot_after.as_secs_f64();
                     self.log_info(&format!("armed: reboots the host {reboot_after} s after the last ping"));
                 }

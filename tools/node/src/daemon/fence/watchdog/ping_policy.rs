@@ -48,20 +48,24 @@ impl RebootRange {
     pub(super) fn unsuitable_reason(self, write_timeout: Duration) -> Option<String> {
         let seconds = |time: Duration| time.as_secs_f64();
         if self.longest < MIN_USEFUL_TIMEOUT {
-            let (longest, required) = (seconds(self.longest), seconds(MIN_USEFUL_TIMEOUT));
+            let longest = seconds(self.longest);
+            let required = seconds(MIN_USEFUL_TIMEOUT);
             return Some(format!(
                 "the watchdog's maximum timeout is {longest} s, but at least {required} s is required"
             ));
         }
+
         // The shortest timeout must fit twice into the write timeout. A stalled process may be killed just
         // before the watchdog fires, and the kill restarts the timeout.
-        (self.shortest > write_timeout / 2).then(|| {
-            let (shortest, half) = (seconds(self.shortest), seconds(write_timeout / 2));
-            format!(
+        if self.shortest > write_timeout / 2 {
+            let shortest = seconds(self.shortest);
+            let half = seconds(write_timeout / 2);
+            return Some(format!(
                 "the watchdog needs up to {shortest} s to reboot the host, but peers allow only \
                  {half} s (half of the write timeout)"
-            )
-        })
+            ));
+        }
+        None
     }
 
     /// The minimum time between a self-fence and the moment when the other nodes declare this node dead.
