@@ -55,11 +55,15 @@ impl LabConfig {
             }
             user_disk => user_disk,
         };
-        let volume =
-            user_disk.as_ref().filter(|_| self.is_vm()).and_then(|user_disk| user_disk.volume.as_ref());
+
+        let volume = match &user_disk {
+            Some(user_disk) if self.is_vm() => user_disk.volume.as_ref(),
+            _ => None,
+        };
         if let Some((user_disk, volume)) = user_disk.as_ref().zip(volume) {
             user_disk.check(volume, self)?;
         }
+
         let cluster = volume.and_then(user_disk::cluster_of);
         let global = cluster.is_some_and(|(_, global)| global && self.heartbeat_mode == "disk");
         let regions = match (&user_disk, volume) {
@@ -77,6 +81,7 @@ impl LabConfig {
                 .map(|number| self.prepare_region(lab_dir, number, user_disk.as_ref()))
                 .collect::<Result<_, _>>()?,
         };
+
         let name =
             |num: u8| self.node_names.get(usize::from(num) - 1).cloned().unwrap_or_else(|| format!("n{num}"));
         let member = |num| Member { name: name(num), num, address: address(num) };
@@ -85,6 +90,7 @@ impl LabConfig {
         let local = volume.is_some_and(|volume| volume.users != Users::Nobody) && !global;
         let names = regions.iter().map(|(name, _)| name.clone());
         let global_regions = if global { names.collect() } else { Vec::new() };
+
         let settings = Settings { global: settings.global.or(global.then_some(true)), ..settings };
         let mut layout = LabLayout {
             cluster: Cluster { name, members, settings: Settings::default(), regions: global_regions },
@@ -94,12 +100,13 @@ impl LabConfig {
             log_format: self.log_format,
             release: self.release,
             trace: self.trace,
-            clock_file: self.fast.then(|| lab_dir.clock_file()),
+            clock_file: if self.fast { Some(lab_dir.clock_file()) } else { None },
             regions,
             explicit_settings: settings,
             user_disk,
             extra_disks: others,
         };
+
         layout.apply_default_timeouts(false);
         Ok(layout)
     }
@@ -150,22 +157,29 @@ impl LabLayout {
             // Pass name and value as one argument, because a cluster or node name may start with a dash.
             options.push(format!("{name}={value}").into());
         }
+
         options.extend(["--own-disks".into(), "--report-log-errors".into()]);
-        options.extend(self.trace.then(|| "--trace".into()));
+        if self.trace {
+            options.push("--trace".into());
+        }
         if let Some(file) = &self.clock_file {
             let mut option = OsString::from("--fast=");
             option.push(file);
             options.extend([option, "--private-network".into()]);
         }
+
         if self.heartbeat_on_mount {
             return options;
         }
+
         let vm = self.net == NetworkMode::Vms;
         for (index, (name, disk)) in self.regions.iter().enumerate() {
             let mut region = OsString::from(name);
-            if let Some(disk) = disk.as_ref().filter(|_| self.mode == "disk") {
-                region.push("=");
-                region.push(if vm { volume::device(index) } else { disk.clone() });
+            if self.mode == "disk" {
+                if let Some(disk) = disk {
+                    region.push("=");
+                    region.push(if vm { volume::device(index) } else { disk.clone() });
+                }
             }
             options.extend(["--region".into(), region]);
         }

@@ -32,12 +32,14 @@ pub fn check_agreement(
     if all.is_empty() {
         return Err("no node is running".into());
     }
+
     for NodeReport { node, status } in running.into_iter().filter(|report| is_selected(&report.node)) {
         let name = &node.name;
         let status = status.as_ref().ok_or_else(|| match &node.state {
             LabNodeState::Up => format!("{name} is not responding"),
             state => format!("{name} is {state}"),
         })?;
+
         let found = escaped_names::find_by_name(&status.regions, |one| &one.name, region);
         let up: Vec<_> = found.iter().flat_map(|region| &region.up).map(|node| node.name.clone()).collect();
         if up != all {
@@ -46,6 +48,7 @@ pub fn check_agreement(
             return Err(format!("{name} sees {up} as up in region {region}; the running nodes are: {all}"));
         }
     }
+
     Ok(format!("{} are up in region {region}", format_node_ranges(all)))
 }
 

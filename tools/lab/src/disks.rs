@@ -33,13 +33,18 @@ impl LabConfig {
         if self.heartbeat_mode != "disk" {
             return Ok((name, None));
         }
+
         if let Some(user_disk) = user_disk {
             // If the nodes are VMs, fail now if the disk has no heartbeat slots. Nodes that are processes
             // report this error themselves at startup.
-            let why = user_disk.slots_error.as_ref().filter(|_| self.is_vm());
-            let why = why.map(|why| Err(CommandError::at(&user_disk.disk.path, why)));
-            return why.unwrap_or_else(|| Ok((name, Some(user_disk.disk.path.clone()))));
+            if self.is_vm() {
+                if let Some(why) = &user_disk.slots_error {
+                    return Err(CommandError::at(&user_disk.disk.path, why));
+                }
+            }
+            return Ok((name, Some(user_disk.disk.path.clone())));
         }
+
         let disk = lab_dir.disk(&name);
         let slot_bytes = format::create(&disk, 255, None)?;
         mark_slots_used(&disk, self.nodes, slot_bytes).map_err(|error| CommandError::at(&disk, error))?;

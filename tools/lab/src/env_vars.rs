@@ -22,12 +22,15 @@ pub fn for_node(lab_dir: &LabDir, lab: &Lab, node: u8) -> io::Result<Environment
     let nodes: Vec<_> = lab.nodes.iter().map(|node| node.name.as_str()).collect();
     let region = env::var_os(REGION_VAR).filter(|region| !region.is_empty());
     let first_region = || lab.regions.first().map(|region| region.name.clone()).unwrap_or_default().into();
+
     // Stacks fence a node with `uo2cb lab kill NODE`, so this executable's directory is appended to `PATH`
     // below.
     let path = which::path();
+
     // The data directory acts as the node's local disk, and survives every crash of the node.
     let data = lab_dir.node_path(node, "data");
     fs::create_dir_all(&data)?;
+
     let extended_path = env::join_paths(env::split_paths(&path).chain([exe_dir()?]));
     Ok(vec![
         ("UO2CB_DATA", data.into()),

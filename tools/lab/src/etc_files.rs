@@ -19,17 +19,20 @@ pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Res
         for subdir in ["ocfs2", "default"] {
             fs::create_dir(new.path().join(subdir))?;
         }
+
         // Copy the host's /etc/default, so that programs other than o2cb keep their settings.
         for entry in fs::read_dir("/etc/default").into_iter().flatten().flatten() {
             // Subdirectories and unreadable files are skipped.
             let _ = fs::copy(entry.path(), new.path().join("default").join(entry.file_name()));
         }
+
         let conf = fs::read_to_string(lab_dir.cluster_conf())?;
         let identity_files = identity(lab_dir, node).into_iter();
         let files = identity_files.chain(cluster_files(conf, &node_entry.settings, &node_entry.hosts));
         for (path, content) in files {
             fs::write(new.path().join(path), content)?;
         }
+
         match fs::rename(new.path(), &etc) {
             Err(_) if etc.exists() => {}
             other => other?,

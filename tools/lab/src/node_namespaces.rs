@@ -41,14 +41,20 @@ pub fn enter(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
     let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));
     let namespaces: Vec<_> =
         [entry.network, entry.ipc].into_iter().flatten().map(open).collect::<io::Result<_>>()?;
-    let shm = entry.shm.filter(|_| !plain).map(|fd| shm::clone_mount(&open(fd)?)).transpose()?;
+    let shm = match entry.shm {
+        Some(fd) if !plain => Some(shm::clone_mount(&open(fd)?)?),
+        _ => None,
+    };
+
     if entry.in_user_namespace {
         let supervisor = process_tree::to_pid(entry.supervisor_pid).ok_or(io::ErrorKind::NotFound)?;
         let supervisor = pidfd_open(supervisor, PidfdFlags::empty())?;
         let types = ThreadNameSpaceType::USER | ThreadNameSpaceType::MOUNT;
         move_into_thread_name_spaces(supervisor.as_fd(), types)?;
     }
-    namespaces.iter().try_for_each(|namespace| move_into_link_name_space(namespace.as_fd(), None))?;
+    for namespace in &namespaces {
+        move_into_link_name_space(namespace.as_fd(), None)?;
+    }
     Ok(shm)
 }
 
@@ -58,15 +64,19 @@ pub fn join(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
     let name = format!("{daemon}.shared");
     let socket = lab_dir.runtime_dir().join(&name);
     let holder = || Client::connect(&socket).ok()?.pid().and_then(process_tree::to_pid);
+
     // Only one of several concurrent commands may start the holder.
     let lock = File::open(lab_dir.runtime_dir())?;
     flock(&lock, FlockOperation::LockExclusive)?;
     let holder = match holder() {
         Some(holder) => holder,
-        None => start_holder(lab_dir, node, &name)
-            .and_then(|()| holder().ok_or(io::ErrorKind::NotFound.into()))?,
+        None => {
+            start_holder(lab_dir, node, &name)?;
+            holder().ok_or(io::ErrorKind::NotFound)?
+        }
     };
     drop(lock);
+
     let mut differing = ThreadNameSpaceType::empty();
     for (name, kind) in NAMESPACES {
         // setns(2) fails for a user namespace that the caller is already in, so enter only the namespaces
@@ -78,6 +88,7 @@ pub fn join(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
             (own, theirs) => differing.set(kind, own? != theirs?),
         }
     }
+
     Ok(move_into_thread_name_spaces(pidfd_open(holder, PidfdFlags::empty())?.as_fd(), differing)?)
 }
 
@@ -90,9 +101,12 @@ fn start_holder(lab_dir: &LabDir, node: u8, name: &str) -> io::Result<()> {
     // Make the holder a session leader, so that it outlives the process that started it.
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
+
     let mut child = command.spawn()?;
     let mut line = String::new();
-    child.stdout.take().map_or(Ok(0), |out| BufReader::new(out).read_line(&mut line))?;
+    if let Some(output) = child.stdout.take() {
+        BufReader::new(output).read_line(&mut line)?;
+    }
     if !line.is_empty() {
         return Ok(());
     }

@@ -24,9 +24,14 @@ pub fn query_all<S: Clone + Default + Send + 'static>(
     query: impl Fn(&mut Client) -> Option<S> + Clone + Send + 'static,
 ) -> Lab<NodeReport<S>> {
     let nodes = parallel_map(std::mem::take(&mut lab.nodes), move |node| {
-        let client = (node.state == LabNodeState::Up)
-            .then(|| Client::connect(&lab_dir.control_socket(node.pid.unwrap_or_default())).ok());
-        NodeReport { status: client.flatten().and_then(|mut client| query(&mut client)), node }
+        let mut status = None;
+        if node.state == LabNodeState::Up {
+            let socket = lab_dir.control_socket(node.pid.unwrap_or_default());
+            if let Ok(mut client) = Client::connect(&socket) {
+                status = query(&mut client);
+            }
+        }
+        NodeReport { status, node }
     });
     lab.of(nodes)
 }

@@ -56,10 +56,12 @@ pub fn run_all(commands: Vec<(u8, Command)>) -> Result<i32, CommandError> {
     let mut first_failure = None;
     for running in &all {
         let mut status = running.status.unwrap_or_default();
-        if let Some(error) = running.write_error.as_ref().filter(|_| status.success()) {
-            CommandError::new(format!("n{}: cannot write the command's output: {error}", running.node))
-                .report();
-            status = ExitStatus::from_raw(WRAPPER_FAILED << 8);
+        if status.success() {
+            if let Some(error) = &running.write_error {
+                CommandError::new(format!("n{}: cannot write the command's output: {error}", running.node))
+                    .report();
+                status = ExitStatus::from_raw(WRAPPER_FAILED << 8);
+            }
         }
         if !status.success() {
             first_failure.get_or_insert(status);

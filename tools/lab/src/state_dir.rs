@@ -47,7 +47,8 @@ impl LabDir {
         let found = fs::canonicalize(dir).map(Self).ok().filter(Self::is_lab);
         let why = "no lab found; start one with `uo2cb lab up`, or select a lab directory with --dir";
         let lab_dir = found.ok_or_else(|| CommandError::at(dir, why))?;
-        lab_dir.check_owner().map(|()| lab_dir)
+        lab_dir.check_owner()?;
+        Ok(lab_dir)
     }
 
     /// Fails unless the current user owns the lab. Other users could neither connect to the nodes nor read
@@ -78,24 +79,31 @@ impl LabDir {
             Err(error) => return Err(failed(error)),
         };
         let lab_dir = Self(fs::canonicalize(dir).map_err(failed)?);
+
         if created {
             // Write `lab.json` immediately, so that the directory is recognized as a lab even if this process
             // is killed. Do not write it if a concurrent `lab up` holds the lock, because that would
             // overwrite the other lab's file.
-            let described = lab_dir.lock(Duration::ZERO).and_then(|lock| match lock {
-                Some(_lock) if !lab_dir.is_lab() => lab_dir.write_description(true, &FileNames::new(), None),
-                _ => Ok(()),
-            });
-            described.inspect_err(|_| {
+            let described = match lab_dir.lock(Duration::ZERO) {
+                Ok(Some(_lock)) if !lab_dir.is_lab() => {
+                    lab_dir.write_description(true, &FileNames::new(), None)
+                }
+                Ok(_) => Ok(()),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = described {
                 let _ = fs::remove_dir(&lab_dir.0);
-            })?;
+                return Err(error);
+            }
         }
+
         // Ignore an incomplete `lab.json` that a killed process has left under its temporary name.
         let is_content = |entry: fs::DirEntry| !entry.file_name().to_str().is_some_and(is_temp_description);
         let used = fs::read_dir(&lab_dir.0).map_err(failed)?.flatten().any(is_content);
         if used && !lab_dir.is_lab() {
             return Err(CommandError::at(dir, "directory is not empty; choose an empty one with --dir"));
         }
+
         if !created {
             let owner = fs::metadata(&lab_dir.0).map_err(failed)?.uid();
             if owner != geteuid().as_raw() {
@@ -239,13 +247,17 @@ impl LabDir {
             }),
         };
         text[FILES_KEY] = json!(files);
+
         let failed = |error: io::Error| CommandError::at(&self.0, error);
         if !created {
             let previous = self.read::<Description>().ok().and_then(Result::ok);
-            let previous = previous.and_then(|description| description.mode);
-            let mode = previous.map_or_else(|| fs::metadata(&self.0).map(|found| found.mode() & 0o7777), Ok);
-            text[MODE_KEY] = mode.map_err(failed)?.into();
+            let mode = match previous.and_then(|description| description.mode) {
+                Some(mode) => mode,
+                None => fs::metadata(&self.0).map_err(failed)?.mode() & 0o7777,
+            };
+            text[MODE_KEY] = mode.into();
         }
+
         self.write(&text)?;
         fs::set_permissions(&self.0, Permissions::from_mode(0o700)).map_err(failed)
     }
@@ -259,7 +271,9 @@ impl LabDir {
             let restored = fs::set_permissions(&self.0, Permissions::from_mode(mode & 0o7777));
             // Remove the saved mode from `lab.json`. The next lab must save the mode again, because the user
             // may change the permissions before that lab starts.
-            let _ = restored.map(|()| self.write(&text));
+            if restored.is_ok() {
+                let _ = self.write(&text);
+            }
         }
     }
 
@@ -298,9 +312,14 @@ impl LabDir {
     fn write(&self, text: &Value) -> Result<(), CommandError> {
         // Write a temporary file and rename it. `lab.json` determines which files may be removed, so it must
         // never be incomplete.
-        let (path, temp) = (self.description(), self.temp_description());
+        let path = self.description();
+        let temp = self.temp_description();
         let written = fs::write(&temp, format!("{text}\n")).and_then(|()| fs::rename(&temp, &path));
-        written.map_err(|error| CommandError::at(&path, error)).inspect_err(|_| drop(fs::remove_file(&temp)))
+        if let Err(error) = written {
+            let _ = fs::remove_file(&temp);
+            return Err(CommandError::at(&path, error));
+        }
+        Ok(())
     }
 
     fn read<T: DeserializeOwned>(&self) -> io::Result<serde_json::Result<T>> {

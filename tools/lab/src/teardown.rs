@@ -70,7 +70,9 @@ fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
         // The supervisor is gone, so its nodes exit on their own.
         _ => (ORPHAN_EXIT_TIMEOUT, None),
     };
-    let (deadline, old_pid) = (Instant::now() + timeout, supervisor.as_ref().and_then(Client::pid));
+
+    let deadline = Instant::now() + timeout;
+    let old_pid = supervisor.as_ref().and_then(Client::pid);
     let lock = loop {
         if let Some(lock) = lab_dir.lock(LOCK_POLL_INTERVAL)? {
             break lock;
@@ -86,6 +88,7 @@ fn shut_down(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
             break kill(lab_dir)?;
         }
     };
+
     // The supervisor has exited, so everything that it sent is in the socket buffer.
     let mut errors = ShutdownErrors { log, crash: None };
     while let Some(supervisor) = &mut supervisor {
@@ -112,6 +115,7 @@ pub(crate) fn take_over(lab_dir: &LabDir) -> Result<File, CommandError> {
         if let Some(lock) = lab_dir.lock(LOCK_POLL_INTERVAL)? {
             return Ok(lock);
         }
+
         let timed_out = Instant::now() >= deadline;
         // A starting supervisor holds the lock but does not listen on its socket yet. On a busy host, it may
         // stay in that state beyond the deadline, so also look for its process.
@@ -142,7 +146,7 @@ pub(crate) fn check_unused(lab_dir: &LabDir, needed: &FileNames) -> Result<(), C
 /// Removes all of the lab's files, and also the directory if the lab created it.
 pub fn remove(lab_dir: &LabDir) -> Result<(), CommandError> {
     let created_by_lab = lab_dir.was_created_by_lab();
-    remove_files(lab_dir, lab_dir.files()?.as_ref(), false)?;
+    remove_files(lab_dir, lab_dir.files()?.as_ref(), Removal::Everything)?;
     lab_dir.restore_mode();
     // Remove `lab.json` last, because it records which files belong to the lab.
     match fs::remove_file(lab_dir.description()) {
@@ -160,27 +164,35 @@ pub fn remove(lab_dir: &LabDir) -> Result<(), CommandError> {
 
 /// Removes the files of a stopped lab, except for `lab.json`, logs, disks and node data.
 pub fn remove_runtime_files(lab_dir: &LabDir) -> Result<(), CommandError> {
-    remove_files(lab_dir, lab_dir.files()?.as_ref(), true)
+    remove_files(lab_dir, lab_dir.files()?.as_ref(), Removal::RuntimeFiles)
 }
 
 fn cannot_remove(path: &Path, error: io::Error) -> CommandError {
     CommandError::at(path, format!("cannot remove: {error}"))
 }
 
+/// Selects the files that [`remove_files`] removes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Removal {
+    /// Removes all of the lab's files, including the logs, disks and node data.
+    Everything,
+    /// Leaves the logs, disks and node data in place, and restores the original permissions of the lab
+    /// directory.
+    RuntimeFiles,
+}
+
 /// Removes the lab's files and subdirectories, except for `lab.json`. `files` lists the entries that belong
 /// to the lab, as returned by [`LabDir::files`].
-///
-/// With `keep`, this leaves the logs, disks and node data in place, and restores the original permissions of
-/// the lab directory.
 pub(crate) fn remove_files(
     lab_dir: &LabDir,
     files: Option<&FileNames>,
-    keep: bool,
+    removal: Removal,
 ) -> Result<(), CommandError> {
     let entries = fs::read_dir(lab_dir.path()).and_then(Iterator::collect::<io::Result<Vec<_>>>);
     let mut kept = FileNames::new();
     for entry in entries.map_err(|error| cannot_remove(lab_dir.path(), error))? {
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let name = name.to_str().unwrap_or_default();
         let removed = match owned_kind(files, name) {
             Some(EntryKind::MountPoint) => {
@@ -188,7 +200,7 @@ pub(crate) fn remove_files(
                 fs::remove_dir(&path)
             }
             None => Ok(()),
-            Some(EntryKind::Artifact | EntryKind::Data) if keep => {
+            Some(EntryKind::Artifact | EntryKind::Data) if removal == Removal::RuntimeFiles => {
                 kept.insert(name.into());
                 Ok(())
             }
@@ -209,7 +221,8 @@ pub(crate) fn remove_files(
         };
         removed.map_err(|error| cannot_remove(&path, error))?;
     }
-    if keep {
+
+    if removal == Removal::RuntimeFiles {
         // Drop the removed names from the lab's file list, so that the lab leaves alone any file that the
         // user later creates under such a name. On a full disk, the update fails and the old list stays.
         let _ = lab_dir.set_files(&kept);
@@ -276,6 +289,7 @@ fn entry_kind(name: &str) -> Option<EntryKind> {
     let node = |name: &str| name.strip_prefix('n').is_some_and(number);
     let region = |name: &str| name.strip_prefix('R').is_some_and(|rest| rest.is_empty() || number(rest));
     let temporary = |prefix: &str| name.strip_prefix(prefix).is_some_and(|random| random.len() == 6);
+
     match name {
         "run" => Some(EntryKind::Dir),
         "keeper" | "cluster.conf" => Some(EntryKind::File),

@@ -29,6 +29,7 @@ impl UserDisk {
         if slot_layout::has_partitions(&device) {
             return Err(CommandError::at(disk, slot_layout::PARTITIONED_DISK_ERROR));
         }
+
         let volume = match superblock(|offset, into| read_any(&device, offset, into)) {
             Ok(volume) => Some(volume),
             Err(AreaError::NotOcfs2) => None,
@@ -41,18 +42,21 @@ impl UserDisk {
             }
             Err(why) => Some(why),
         };
+
         Ok(Self { bytes: device.info().bytes, disk: exclusive, volume, slots_error })
     }
 
     /// Fails if the nodes could not mount the volume, or would damage it.
     pub(crate) fn check(&self, volume: &Superblock, config: &LabConfig) -> Result<(), CommandError> {
-        let (nodes, global) = (config.nodes, config.settings.global);
+        let nodes = config.nodes;
+        let global = config.settings.global;
         let path = format!("'{}'", escape_path(&self.disk.path).replace('\'', r"'\''"));
         let tunefs = |args: &str| {
             format!("uo2cb run --nodes n1=127.0.0.1 --local n1 -- tunefs.ocfs2 -y {args} {path}")
         };
         let restamp = |mode: &str| format!("o2cluster -y --update=o2cb,c,{mode} {path}");
         let refuse = |why: String| Err(CommandError::at(&self.disk.path, why));
+
         if volume.users == Users::OneMachine && nodes > 1 {
             return refuse(format!(
                 "the volume is not clustered (mkfs.ocfs2 -M local), and several nodes would corrupt it; \
@@ -60,6 +64,7 @@ impl UserDisk {
                 tunefs(&format!("--fs-features=nolocal -N {nodes}"))
             ));
         }
+
         if !config.mount {
             return Ok(());
         }
@@ -74,6 +79,7 @@ impl UserDisk {
                 self.bytes, volume.bytes
             ));
         }
+
         match &volume.users {
             Users::Nobody => refuse("cannot mount a heartbeat-only volume (mkfs.ocfs2 -H)".into()),
             Users::Cluster { stack, name, .. } if stack != "o2cb" => refuse(format!(

@@ -47,14 +47,18 @@ pub fn create(disk: PathBuf, spec: &VolumeSpec<'_>) -> Result<PathBuf, CommandEr
     let failed = |error: io::Error| CommandError::at(&disk, error);
     let bytes = spec.bytes.unwrap_or(DEFAULT_VOLUME_BYTES);
     File::create(&disk).and_then(|file| file.set_len(bytes)).map_err(failed)?;
+
     let slots = spec.nodes.max(2).to_string();
     // Without this option, mkfs.ocfs2 would use the name of the host's own cluster, if it has one.
     let cluster = format!("--cluster-name={NAME}");
     let mut options =
         vec!["-q", "-x", "-F", "-J", "size=16M", "-N", &slots, "--cluster-stack=o2cb", &cluster];
-    options.extend(spec.global.then_some("--global-heartbeat"));
+    if spec.global {
+        options.push("--global-heartbeat");
+    }
     // The user's options come last, so that they override the defaults.
     options.extend(spec.options.split_whitespace());
+
     let output = run_tool("mkfs.ocfs2", &options, &disk, Path::new("."))?;
     if output.status.success() {
         return Ok(disk);
@@ -72,7 +76,7 @@ pub fn recover(disk: &Path) -> Result<Option<String>, CommandError> {
     let stdout = String::from_utf8_lossy(&checked.stdout);
     // Each problem that fsck.ocfs2 reports starts with its code, such as `[INODE_SIZE]`.
     let first = stdout.lines().find(|line| line.starts_with('[')).unwrap_or(stdout.trim());
-    Ok((!checked.status.success()).then(|| first.to_owned()))
+    if checked.status.success() { Ok(None) } else { Ok(Some(first.to_owned())) }
 }
 
 /// Copies the directory `from` of an unmounted volume into the host directory `to`. Copies nothing if `from`
@@ -87,11 +91,14 @@ pub fn copy(disk: &Path, from: &str, to: &Path) -> Result<(), CommandError> {
         let why = format!("debugfs.ocfs2 failed ({}): {}", copied.status, stderr.trim());
         return Err(CommandError::new(why));
     }
+
     // debugfs.ocfs2 exits with status 0 even if its command fails.
     let is_error =
         |line: &&str| line.starts_with("rdump: ") && !line.ends_with(&format!("translating {from}"));
-    let error = stderr.lines().find(is_error);
-    error.map_or(Ok(()), |why| Err(CommandError::new(format!("debugfs.ocfs2: {why}"))))
+    if let Some(why) = stderr.lines().find(is_error) {
+        return Err(CommandError::new(format!("debugfs.ocfs2: {why}")));
+    }
+    Ok(())
 }
 
 /// Runs one of the ocfs2-tools in `dir`, and answers its confirmation prompt with "y".
@@ -121,7 +128,12 @@ pub fn mount_all(dir: &Path) -> Result<(), CommandError> {
         let _ = send_request(&interrupted, LabRequest::Down);
         std::process::exit(128 + libc::SIGINT);
     })?;
-    link_and_mount(&lab_dir).inspect_err(|_| drop(send_request(&lab_dir, LabRequest::Down)))
+
+    let mounted = link_and_mount(&lab_dir);
+    if mounted.is_err() {
+        let _ = send_request(&lab_dir, LabRequest::Down);
+    }
+    mounted
 }
 
 fn link_and_mount(lab_dir: &LabDir) -> Result<(), CommandError> {
@@ -130,6 +142,7 @@ fn link_and_mount(lab_dir: &LabDir) -> Result<(), CommandError> {
     let region = lab.regions.first().map(|region| region.name.clone()).unwrap_or_default();
     let cluster = &lab.cluster;
     let progress = Progress::show("mounting the volume");
+
     if lab.heartbeat_mode == "user" {
         // Each node creates its own symlink last, after the symlinks of the other nodes. That last symlink(2)
         // call blocks until the node's kernel knows all nodes, so the mount can follow immediately.
@@ -143,8 +156,10 @@ fn link_and_mount(lab_dir: &LabDir) -> Result<(), CommandError> {
         };
         run_on_all(lab_dir, &names, link)?;
     }
+
     run_on_all(lab_dir, &names, |_| format!("mount -t ocfs2 /dev/vda {MOUNT_POINT}"))?;
     drop(progress);
+
     print_text(&format!(
         "the volume is mounted at {MOUNT_POINT} on all nodes; try: \
          uo2cb lab run 1 -- touch {MOUNT_POINT}/hello; uo2cb lab run 2 -- ls {MOUNT_POINT}\n"

@@ -50,7 +50,8 @@ impl LabClock {
     /// Lets the clock skip ahead while `client` waits for a delayed kill of `node`. A background thread skips
     /// at most `time`. The thread stops early if the client disconnects or the node's process exits.
     pub(super) fn skip_for(&self, client: &UnixStream, node: u8, time: Duration) {
-        let (mut waiter, clock) = (Waiter::new(Some(self.clock())), self.clock().clone());
+        let mut waiter = Waiter::new(Some(self.clock()));
+        let clock = self.clock().clone();
         // Errors in this function are harmless. Without the thread, the delay just passes in real time.
         let Ok(client) = client.try_clone() else { return };
         let is_over = move || {

@@ -49,10 +49,14 @@ impl FaultSchedule {
             }
             // If the fault kept a node down, reboot that node immediately. A delayed fence is a kill with a
             // duration of zero. After such a fault, the node waits for the normal reboot delay instead.
-            self.reboot_times
-                .extend(downed_node(&fault).filter(|_| !duration.is_zero()).map(|node| (node, now)));
+            if !duration.is_zero() {
+                if let Some(node) = downed_node(&fault) {
+                    self.reboot_times.insert(node, now);
+                }
+            }
             return Some(Step::Heal(fault));
         }
+
         if let Some(at) = self.pending.iter().position(|(start, _)| *start <= now) {
             let scheduled = self.pending.remove(at).1;
             let time = unix_now(None).into();
@@ -61,6 +65,7 @@ impl FaultSchedule {
             self.active.push((now + scheduled.duration, scheduled));
             return Some(Step::Inject(fault));
         }
+
         let delay = self.reboot_delay?;
         self.reboot_times.retain(|node, _| down.contains(node));
         for node in down {
@@ -113,7 +118,10 @@ fn can_heal(fault: &Fault, down: &BTreeSet<u8>) -> bool {
 
 /// The node that stays down while `fault` is active, if any.
 fn downed_node(fault: &Fault) -> Option<u8> {
-    fault.cables.node.filter(|_| matches!(fault.kind, FaultKind::Kill | FaultKind::Stop))
+    match fault.kind {
+        FaultKind::Kill | FaultKind::Stop => fault.cables.node,
+        _ => None,
+    }
 }
 
 #[cfg(test)]

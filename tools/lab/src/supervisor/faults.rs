@@ -8,7 +8,7 @@ use uo2cb_protocol::{Cables, Fault, FaultKind, LabNodeState, make};
 use super::active_faults::Links;
 use super::fault_schedule::Step;
 use super::network::is_impaired;
-use super::node::{Incarnation, Node};
+use super::node::Incarnation;
 use super::{Supervisor, find_node};
 use crate::rpc::{self, LabAnswer};
 
@@ -50,13 +50,16 @@ impl Supervisor {
             self.update_switch();
         } else if fault.kind == FaultKind::Pause && !self.schedule.active_faults().any(is_same) {
             let node = fault.cables.node.and_then(|num| find_node(&mut self.nodes, num).ok());
-            node.into_iter().for_each(Node::resume);
+            if let Some(node) = node {
+                node.resume();
+            }
         }
     }
 
     /// Updates the switch after a scheduled network fault has started or ended.
     fn update_switch(&mut self) {
-        let (schedule, ports) = (Vec::from_iter(self.schedule.active()), self.ports());
+        let schedule = Vec::from_iter(self.schedule.active());
+        let ports = self.ports();
         self.network_faults.sync_schedule(&schedule, ports);
         if let Err(why) = self.network.set_link_table(self.network_faults.link_table()) {
             self.journal.log_line(&why);
@@ -69,8 +72,11 @@ impl Supervisor {
 
     /// Logs the faults that are no longer in effect as healed.
     pub(super) fn log_healed_faults(&mut self) {
-        let (nodes, link_table, ports) = (&self.nodes, self.network.link_table(), self.ports());
+        let nodes = &self.nodes;
+        let link_table = self.network.link_table();
+        let ports = self.ports();
         let schedule = &self.schedule;
+
         self.journal.record_healed(|fault, incarnation| {
             let node = nodes.iter().find(|node| Some(node.num) == fault.cables.node);
             let is_in_state = |state| node.is_some_and(|node| node.state == state);
@@ -94,12 +100,17 @@ impl Supervisor {
         let num = incarnation.0;
         // Unplug the node first. Its peers must not receive the packets that the kernel sends when it closes
         // the killed process's sockets.
-        self.network.switch().iter().for_each(|switch| switch.unplug(num));
+        if let Some(switch) = self.network.switch() {
+            switch.unplug(num);
+        }
         if let Ok(node) = find_node(&mut self.nodes, num) {
             node.kill();
             node.fenced_by = node.fenced_by.or(by);
         }
-        self.observer.iter().for_each(|observer| observer.record_kill(by, num));
+
+        if let Some(observer) = &self.observer {
+            observer.record_kill(by, num);
+        }
         let cables = make!(Cables { node: Some(num) });
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, cables }), incarnation);
     }
@@ -110,9 +121,10 @@ impl Supervisor {
         self.network_faults.inject(&fault, links);
         self.network.set_link_table(self.network_faults.link_table())?;
         // A loss or delay of zero only heals an earlier fault, so it is not recorded as a new one.
-        match is_impaired(Wire::default(), &fault) {
-            true => self.journal.log_line(&fault.to_string()),
-            false => self.journal.record_unscheduled_fault(fault, (0, 0)),
+        if is_impaired(Wire::default(), &fault) {
+            self.journal.log_line(&fault.to_string());
+        } else {
+            self.journal.record_unscheduled_fault(fault, (0, 0));
         }
         Ok(LabAnswer::Done("impaired".into()))
     }

@@ -91,14 +91,17 @@ impl Journal {
             |(scheduled, _): &(ScheduledFault, Time)| schedule.scheduled().any(|active| active == scheduled);
         let (active, ended) = std::mem::take(&mut self.scheduled).into_iter().partition(is_active);
         self.scheduled = active;
+
         for (scheduled, started) in ended {
             let time = if scheduled.duration.is_zero() { started } else { self.now() };
             let healed = Some(self.format_fault(&scheduled.fault));
             self.write_at(time, FaultLine { healed, ..scheduled_entry(&scheduled) });
         }
+
         for scheduled in schedule.scheduled() {
             if !self.scheduled.iter().any(|(recorded, _)| recorded == scheduled) {
-                let (text, time) = (self.format_fault(&scheduled.fault), self.now());
+                let text = self.format_fault(&scheduled.fault);
+                let time = self.now();
                 self.log_line(&text);
                 self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(scheduled) });
                 self.scheduled.push((scheduled.clone(), time));

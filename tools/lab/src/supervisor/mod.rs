@@ -123,6 +123,7 @@ impl Supervisor {
                 self.begin_shutdown("the lab directory was removed");
             }
         }
+
         self.journal.log_line("lab stopped");
         // Reply again, because a log write may have failed during the shutdown.
         for client in &self.shutdown_clients {
@@ -138,7 +139,7 @@ impl Supervisor {
         if self.lab_dir.is_lab() {
             Ok(())
         } else {
-            teardown::remove_files(&self.lab_dir, Some(&self.files), false)
+            teardown::remove_files(&self.lab_dir, Some(&self.files), teardown::Removal::Everything)
         }
     }
 
@@ -147,15 +148,23 @@ impl Supervisor {
         let until_kill = self
             .shutdown_started
             .map(|since| SHUTDOWN_TIMEOUT.saturating_sub(since.elapsed()).max(Duration::from_millis(100)));
-        let observer = self.observer.as_deref().filter(|_| !self.subscribers.is_empty());
-        let until_check = observer.and_then(Observer::next_timeout);
+        let until_check = match &self.observer {
+            Some(observer) if !self.subscribers.is_empty() => observer.next_timeout(),
+            _ => None,
+        };
         let now = self.now();
         let scheduled =
-            self.schedule.due(now, &self.nodes_down()).filter(|_| self.shutdown_started.is_none());
-        self.clock.iter().for_each(|clock| clock.set_idle(&self.nodes, scheduled.map(|time| now + time)));
+            if self.shutdown_started.is_none() { self.schedule.due(now, &self.nodes_down()) } else { None };
         let due = [until_kill, scheduled, until_check].into_iter().flatten().min();
+
+        if let Some(clock) = &self.clock {
+            clock.set_idle(&self.nodes, scheduled.map(|time| now + time));
+        }
         let event = self.events.recv_timeout(due.map_or(timeout, |due| due.min(timeout)));
-        self.clock.iter().for_each(LabClock::set_busy);
+        if let Some(clock) = &self.clock {
+            clock.set_busy();
+        }
+
         match event {
             Ok(Event::Node(incarnation, state, why)) => {
                 self.set_node_state(incarnation, state, why);
@@ -163,7 +172,9 @@ impl Supervisor {
             Ok(Event::KernelCrashed(incarnation, why)) => {
                 let message = error(&format!("n{} failed: {why}", incarnation.0));
                 if self.set_node_state(incarnation, LabNodeState::Failed, why) {
-                    self.shutdown_clients.iter().for_each(|client| reply(client, &message));
+                    for client in &self.shutdown_clients {
+                        reply(client, &message);
+                    }
                 }
             }
             Ok(Event::LogFailed(num, why)) => self.journal.record_error(&format!("n{num}.log"), &why),
@@ -177,12 +188,16 @@ impl Supervisor {
             Ok(Event::Shutdown(why)) => self.begin_shutdown(&why),
             Ok(Event::Observed | Event::WorkDone | Event::Due) | Err(_) => {}
         }
+
         self.run_schedule();
         self.log_healed_faults();
         self.reply_to_finished_actions();
         self.notify_subscribers();
+
         if self.shutdown_started.is_some_and(|since| since.elapsed() >= SHUTDOWN_TIMEOUT) {
-            self.nodes.iter_mut().for_each(Node::kill);
+            for node in &mut self.nodes {
+                node.kill();
+            }
         }
     }
 
@@ -199,15 +214,22 @@ impl Supervisor {
     }
 
     fn begin_shutdown(&mut self, why: &str) {
-        if self.shutdown_started.is_none() {
-            self.journal.log_line(&format!("stopping the lab: {why}"));
-            // If the directory was moved, another lab may now be using its path.
-            if self.lab_dir.is_locked_by(std::io::stdin()) {
-                let _ = self.lab_dir.set_stop_reason(why);
-            }
-            self.shutdown_started = Some(Instant::now());
-            self.observer.iter().for_each(|observer| observer.close());
-            self.nodes.iter_mut().for_each(Node::stop);
+        if self.shutdown_started.is_some() {
+            return;
+        }
+
+        self.journal.log_line(&format!("stopping the lab: {why}"));
+        // If the directory was moved, another lab may now be using its path.
+        if self.lab_dir.is_locked_by(std::io::stdin()) {
+            let _ = self.lab_dir.set_stop_reason(why);
+        }
+
+        self.shutdown_started = Some(Instant::now());
+        if let Some(observer) = &self.observer {
+            observer.close();
+        }
+        for node in &mut self.nodes {
+            node.stop();
         }
     }
 
@@ -231,33 +253,43 @@ impl Supervisor {
         let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, .. } = self;
         let options = layout.mount_options(num);
         find_node(nodes, num).map_err(CommandError::new)?.start(|incarnation| {
-            let (events, observer, dir) = (sender.clone(), observer.clone(), lab_dir.clone());
+            let events = sender.clone();
+            let observer = observer.clone();
+            let dir = lab_dir.clone();
             let on_change = Box::new(move |change| {
                 let (state, why) = match change {
                     StateChange::Up(pid) => {
-                        let socket = dir.control_socket(pid);
-                        observer.iter().for_each(|observer| observer.observe(num, pid, &socket));
+                        if let Some(observer) = &observer {
+                            observer.observe(num, pid, &dir.control_socket(pid));
+                        }
                         (LabNodeState::Up, String::new())
                     }
                     StateChange::Down(state, why) => (state, why),
-                    StateChange::LogFailed(why) => return drop(events.send(Event::LogFailed(num, why))),
+                    StateChange::LogFailed(why) => {
+                        let _ = events.send(Event::LogFailed(num, why));
+                        return;
+                    }
                     StateChange::Crashed(why) => {
                         let violation = kernel_crash_violation(num, &why);
-                        match &observer {
-                            Some(observer) => observer.record_violation(violation),
-                            None => drop(events.send(Event::Violation(violation))),
+                        if let Some(observer) = &observer {
+                            observer.record_violation(violation);
+                        } else {
+                            let _ = events.send(Event::Violation(violation));
                         }
                         let why = format!("kernel crashed: {why}");
-                        return drop(events.send(Event::KernelCrashed(incarnation, why)));
+                        let _ = events.send(Event::KernelCrashed(incarnation, why));
+                        return;
                     }
                 };
-                drop(events.send(Event::Node(incarnation, state, why)));
+                let _ = events.send(Event::Node(incarnation, state, why));
             });
+
             // Each incarnation gets a new network stack, because a rebooted host keeps no connection state.
             let Some(vm_snapshot) = vm_snapshot else {
                 let network = network.create_netns(num).map_err(|error| node::start_error(num, &error))?;
                 return Ok(Box::new(ProcessNode::start(lab_dir, num, options, network, on_change)?));
             };
+
             let identity_files = etc_files::identity(lab_dir, num)
                 .map(|(path, content)| (Path::new("/etc").join(path), content));
             let files = layout.guest_files(lab_dir).into_iter().chain(identity_files).collect();

@@ -136,13 +136,17 @@ impl Node {
     ) -> Result<(), CommandError> {
         let backend = start((self.num, self.starts + 1))?;
         self.starts += 1;
-        (self.state, self.reason) = (LabNodeState::Starting, String::new());
-        (self.backend, self.stopping, self.fenced_by) = (Some(backend), false, None);
+        self.state = LabNodeState::Starting;
+        self.reason = String::new();
+        self.backend = Some(backend);
+        self.stopping = false;
+        self.fenced_by = None;
         Ok(())
     }
 
     pub(super) fn set_state(&mut self, state: LabNodeState, reason: String) {
-        (self.state, self.reason) = (state, reason);
+        self.state = state;
+        self.reason = reason;
         if self.is_down() {
             self.backend = None;
         }
@@ -153,7 +157,9 @@ impl Node {
     }
 
     fn signal(&mut self, signal: Signal) {
-        self.backend.iter_mut().for_each(|backend| backend.signal(signal));
+        if let Some(backend) = &mut self.backend {
+            backend.signal(signal);
+        }
     }
 
     pub(super) fn kill(&mut self) {
@@ -161,7 +167,8 @@ impl Node {
     }
 
     pub(super) fn stop(&mut self) {
-        if !std::mem::replace(&mut self.stopping, true) {
+        if !self.stopping {
+            self.stopping = true;
             self.signal(Signal::TERM);
         }
         self.resume();
@@ -195,9 +202,10 @@ impl Node {
 
     pub(super) fn describe(&self, lab_dir: &LabDir, address: SocketAddrV4) -> LabNode {
         let num = self.num;
+        let fenced_by = if self.is_down() { self.fenced_by } else { None };
         make!(LabNode {
             address: address.to_string(),
-            fenced_by: self.fenced_by.filter(|_| self.is_down()).map(|by| format!("n{by}")),
+            fenced_by: fenced_by.map(|by| format!("n{by}")),
             log: escape_path(&lab_dir.node_path(num, "log")),
             mount: escape_path(&lab_dir.mount_point(num)),
             name: format!("n{num}"),

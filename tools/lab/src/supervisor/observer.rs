@@ -115,7 +115,8 @@ type Links = Vec<(Name, NodeNum)>;
 
 impl Observer {
     pub(super) fn new(notify: impl Fn(Option<Broken>) + Send + Sync + 'static) -> Arc<Self> {
-        let (started_unix, started) = (unix_now(None), Instant::now());
+        let started_unix = unix_now(None);
+        let started = Instant::now();
         Arc::new(Self { started, started_unix, state: Mutex::default(), notify: Box::new(notify) })
     }
 
@@ -136,6 +137,7 @@ impl Observer {
         if state.checker.expects() {
             state.extend_deadline(now);
         }
+
         let exited = state.running.iter().filter(|(_, (_, process))| has_exited(process, Duration::ZERO));
         for num in exited.map(|(num, _)| *num).collect::<Vec<_>>() {
             state.running.remove(&num);
@@ -144,7 +146,9 @@ impl Observer {
                 state.checker.handle(now, Event::Ended(node));
             }
         }
+
         let result = action(state, now);
+
         state.checker.handle_timeout(now);
         while let Some(verdict) = state.checker.poll_verdict() {
             if !state.closed && state.unobserved.is_empty() {
@@ -192,7 +196,7 @@ impl Observer {
         LabSnapshot {
             running: state.running.iter().map(|(num, (process, _))| (*num, *process)).collect(),
             members: members.unwrap_or_default().iter().map(NodeNum::get).collect(),
-            decided: state.goal.filter(|_| !checker.expects()),
+            decided: if checker.expects() { None } else { state.goal },
             reached: checker.reached().map(|at| self.time(at)),
             ..state.snapshot.clone()
         }
@@ -207,7 +211,8 @@ impl Observer {
     pub(super) fn expect(&self, goal: Goal, region: &str, limit: Duration) {
         if let Some((aim, region)) = goal.to_aim().zip(parse_region(region)) {
             self.update(|state, now| {
-                (state.goal, state.last_poll) = (Some(goal), (now, cpu_stall_time()));
+                state.goal = Some(goal);
+                state.last_poll = (now, cpu_stall_time());
                 state.checker.expect(now, aim, region, limit);
             });
         }
@@ -247,6 +252,7 @@ impl Observer {
         });
         let Some(process) = process else { return Ok(()) };
         let process = process.map_err(|error| CommandError::new(error.to_string()))?;
+
         let observer = Arc::clone(self);
         spawn("stack-exit", move || {
             // Report the stack's exit only if the node keeps running. When a node goes down, its stack exits
@@ -274,12 +280,15 @@ impl Observer {
             Err(errno) => return Err(CommandError::new(errno.to_string())),
         };
         let num = NodeNum::new(node.into()).ok_or_else(|| CommandError::new("no such node"))?;
+
         self.update(|state, now| {
             state.running.insert(node, (pid, process));
             state.dying.remove(&node);
             state.checker.handle(now, Event::Started(num));
         });
-        let (observer, socket) = (Arc::clone(self), socket.to_owned());
+
+        let observer = Arc::clone(self);
+        let socket = socket.to_owned();
         let mut watching = watch(&socket);
         spawn("observer", move || {
             loop {
@@ -293,11 +302,13 @@ impl Observer {
                     }
                     Err(_) => None,
                 };
+
                 // The connection may have closed because the node is exiting, so wait for the exit before
                 // recording an observation gap.
                 if since.is_none() && has_exited(&thread_pidfd, EXIT_TIMEOUT) {
                     return (observer.notify)(None);
                 }
+
                 let now = || observer.current_time();
                 observer.update(|state, _| state.mark_unobserved(node, since.unwrap_or_else(now)));
                 watching = watch(&socket);
@@ -320,10 +331,12 @@ impl Observer {
             while let Ok(Some(line)) = client.receive_line_within(Duration::ZERO) {
                 lines.push(line);
             }
+
             if lines.iter().any(|line| line.what.as_deref() == Some("expelled")) {
                 let missed = lines.into_iter().find_map(|line| line.event);
                 return Some(missed.map_or_else(|| self.current_time(), |event| event.time));
             }
+
             for event in lines.into_iter().filter_map(|line| line.event) {
                 if let Some((region, of)) = parse_link(event.region.as_deref(), &event.node) {
                     uo2cb_node::fault_point("observer");

@@ -53,10 +53,15 @@ impl ProcessNode {
         let failed = |error: io::Error| start_error(num, &error);
         let trees =
             [lab_dir.mount_point(num), lab_dir.node_path(num, "sys"), lab_dir.node_path(num, "debug")];
-        trees.iter().try_for_each(|tree| remove_stale_mount(tree))?;
-        trees.iter().try_for_each(|tree| create_mount_point(tree)).map_err(failed)?;
+        for tree in &trees {
+            remove_stale_mount(tree)?;
+        }
+        for tree in &trees {
+            create_mount_point(tree).map_err(failed)?;
+        }
         let identities =
             trees.iter().map(|tree| mountpoint::identity(tree)).collect::<Result<Vec<_>, _>>()?;
+
         // The node's standard error goes to the supervisor's log. The node also writes its final error to its
         // own log.
         let errors =
@@ -71,11 +76,13 @@ impl ProcessNode {
             // host's other users are still kept out by the permissions of the lab directory.
             command.arg("--allow-other");
         }
+
         command.env("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir()).env_remove("UO2CB_MOUNT");
         // The node inherits standard input, which is the descriptor that locks the lab directory. The
         // directory thus stays locked while any node runs.
         parent_death::own_daemons(&mut command).stdout(Stdio::piped()).stderr(errors);
         close_inherited(&mut command);
+
         let netns = network.as_ref().map(File::try_clone).transpose().map_err(failed)?;
         let setup_child = move || {
             if let Some(network) = &netns {
@@ -86,14 +93,24 @@ impl ProcessNode {
         };
         // SAFETY: between fork and exec this makes system calls only, and allocates nothing.
         unsafe { command.pre_exec(setup_child) };
+
         let mut child = command.spawn().map_err(failed)?;
         // The child has not been reaped yet, so its pid cannot have been reused.
-        let pidfd = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).map_err(|errno| {
-            let _ = child.kill().and_then(|()| child.wait());
-            failed(errno.into())
-        })?;
-        let (pid, ipc, sockets) = (child.id(), namespaces::create_ipc().ok(), lab_dir.runtime_dir());
+        let pidfd = match pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
+            Ok(pidfd) => pidfd,
+            Err(errno) => {
+                if child.kill().is_ok() {
+                    let _ = child.wait();
+                }
+                return Err(failed(errno.into()));
+            }
+        };
+
+        let pid = child.id();
+        let ipc = namespaces::create_ipc().ok();
+        let sockets = lab_dir.runtime_dir();
         let daemon = Self { pid, pidfd, network, ipc, shm: None, processes: NodeProcesses::default() };
+
         let monitor = move || {
             let (state, why) = wait_for_exit(child, &sockets, &on_change);
             for tree in &trees {

@@ -22,15 +22,17 @@ impl Supervisor {
     /// Sends a new snapshot to each subscriber whose last one is out of date. A subscriber is dropped if the
     /// write fails or would block.
     pub(super) fn notify_subscribers(&mut self) {
-        let (Some(observer), schedule) = (&self.observer, &self.schedule) else { return };
+        let Some(observer) = &self.observer else { return };
         self.subscribers.retain_mut(|subscriber| {
             let mut snapshot = observer.snapshot(&subscriber.region);
-            snapshot.injected = schedule.injected().to_vec();
-            subscriber.last_sent.as_ref() == Some(&snapshot) || {
-                let line = format!("{}\n", to_json(&snapshot));
-                subscriber.last_sent = Some(snapshot);
-                (&subscriber.client).write_all(line.as_bytes()).is_ok()
+            snapshot.injected = self.schedule.injected().to_vec();
+            if subscriber.last_sent.as_ref() == Some(&snapshot) {
+                return true;
             }
+
+            let line = format!("{}\n", to_json(&snapshot));
+            subscriber.last_sent = Some(snapshot);
+            (&subscriber.client).write_all(line.as_bytes()).is_ok()
         });
     }
 
@@ -61,7 +63,9 @@ impl Supervisor {
             LabRequest::Status => Ok(LabAnswer::Lab(self.describe())),
             LabRequest::Down => {
                 self.begin_shutdown("shutdown was requested");
-                self.shutdown_clients.extend(client.try_clone());
+                if let Ok(client) = client.try_clone() {
+                    self.shutdown_clients.push(client);
+                }
                 return self.reply_to_shutdown(&client);
             }
             LabRequest::Cut(cables) => self.impair(make!(Fault { kind: FaultKind::Cut, cables })),
@@ -90,19 +94,26 @@ impl Supervisor {
                 self.schedule.add(self.now(), faults);
                 Ok(LabAnswer::Done("planned".into()))
             }
-            LabRequest::Expect { goal, region, ms } => self.require_observer().map(|observer| {
-                observer.expect(goal, &region, Duration::from_millis(ms));
-                LabAnswer::Done("expected".into())
-            }),
-            LabRequest::StackExited { node, process } => self.require_observer().map(|observer| {
-                observer.stack_exited(node, process);
-                LabAnswer::Done("ended".into())
-            }),
+            LabRequest::Expect { goal, region, ms } => match self.require_observer() {
+                Ok(observer) => {
+                    observer.expect(goal, &region, Duration::from_millis(ms));
+                    Ok(LabAnswer::Done("expected".into()))
+                }
+                Err(why) => Err(why),
+            },
+            LabRequest::StackExited { node, process } => match self.require_observer() {
+                Ok(observer) => {
+                    observer.stack_exited(node, process);
+                    Ok(LabAnswer::Done("ended".into()))
+                }
+                Err(why) => Err(why),
+            },
             LabRequest::RecordViolation { violation } => {
                 self.journal.record_violation(violation);
                 Ok(LabAnswer::Done("written".into()))
             }
         };
+
         reply(&client, &to_response(answer));
     }
 
@@ -124,8 +135,10 @@ impl Supervisor {
         after_ms: Option<u64>,
         client: &UnixStream,
     ) -> Result<(), String> {
-        let (shutting_down, by) = (self.shutdown_started.is_some(), self.fencing_node(action, client));
+        let shutting_down = self.shutdown_started.is_some();
+        let by = self.fencing_node(action, client);
         let node = find_node(&mut self.nodes, num)?;
+
         match action {
             NodeAction::Start if !node.is_down() => return Err(format!("n{num} is already running")),
             NodeAction::Start if shutting_down => return Err("the lab is shutting down".into()),
@@ -139,7 +152,9 @@ impl Supervisor {
                 self.journal.log_line(&format!("{fault} in {at:?}"));
                 self.schedule
                     .add(self.now(), vec![ScheduledFault { number: 0, fault, at, duration: Duration::ZERO }]);
-                self.clock.iter().for_each(|clock| clock.skip_for(client, num, at));
+                if let Some(clock) = &self.clock {
+                    clock.skip_for(client, num, at);
+                }
             }
             NodeAction::Kill => {
                 let incarnation = node.incarnation();
@@ -154,7 +169,8 @@ impl Supervisor {
             }
             NodeAction::Pause => {
                 node.running()?.pause();
-                let (incarnation, cables) = (node.incarnation(), make!(Cables { node: Some(num) }));
+                let incarnation = node.incarnation();
+                let cables = make!(Cables { node: Some(num) });
                 self.journal.record_fault(make!(Fault { kind: FaultKind::Pause, cables }), incarnation);
             }
             NodeAction::Resume => node.running()?.resume(),
@@ -164,7 +180,10 @@ impl Supervisor {
 
     /// For a kill request, returns the node on which the requesting client runs.
     fn fencing_node(&self, action: NodeAction, client: &UnixStream) -> Option<u8> {
-        let pid = peer_pid(client).filter(|_| action == NodeAction::Kill).and_then(process_tree::to_pid)?;
+        if action != NodeAction::Kill {
+            return None;
+        }
+        let pid = peer_pid(client).and_then(process_tree::to_pid)?;
         let node = self.nodes.iter().find(|node| node.has_process(pid) || node.has_forwarded(client))?;
         Some(node.num)
     }
@@ -188,6 +207,7 @@ impl Supervisor {
                 (NodeAction::Resume, _) => Ok("resume".into()),
                 (_, state) => Ok(state.to_string()),
             };
+
             reply(client, &to_response(done.map(LabAnswer::Done)));
             false
         });
@@ -211,18 +231,28 @@ impl Supervisor {
     fn describe(&self) -> Lab {
         let mut lab = self.layout.describe();
         let snapshot = self.observer.as_ref().map(|observer| observer.snapshot("")).unwrap_or_default();
-        (lab.blind, lab.broken) =
-            (snapshot.observation_gaps, [snapshot.violations, self.crashes.clone()].concat());
+        lab.blind = snapshot.observation_gaps;
+        lab.broken = [snapshot.violations, self.crashes.clone()].concat();
+
         let links = self.network.link_table().into_iter();
         for ((from, to), wire) in links.filter(|(pair, _)| is_between_nodes(pair)) {
-            let (ms, jitter_ms) = (wire.delay.as_millis() as u64, wire.jitter.as_millis() as u64);
-            lab.cut.extend(wire.cut.then_some((from, to)));
-            lab.late.extend(wire.is_late().then(|| make!(Late { from, jitter_ms, ms, to })));
-            lab.lost.extend((wire.loss > 0).then(|| make!(Lost { from, ppm: wire.loss, to })));
+            let ms = wire.delay.as_millis() as u64;
+            let jitter_ms = wire.jitter.as_millis() as u64;
+            if wire.cut {
+                lab.cut.push((from, to));
+            }
+            if wire.is_late() {
+                lab.late.push(make!(Late { from, jitter_ms, ms, to }));
+            }
+            if wire.loss > 0 {
+                lab.lost.push(make!(Lost { from, ppm: wire.loss, to }));
+            }
         }
+
         lab.clock = self.fast_clock().map(describe_clock);
         lab.log_error = self.journal.error();
-        (lab.pid, lab.private) = (std::process::id(), self.in_user_namespace);
+        lab.pid = std::process::id();
+        lab.private = self.in_user_namespace;
         let describe = |node: &Node| node.describe(&self.lab_dir, self.network.address(node.num));
         lab.nodes = self.nodes.iter().map(describe).collect();
         lab
@@ -233,10 +263,9 @@ fn proxy_to_guest(client: UnixStream, forward: node::Forwarder) {
     reply(&client, &to_response(Ok(LabAnswer::Done("reached".into()))));
     // Clear the socket timeouts, which were meant only for reading and answering the request. If forwarding
     // fails, the client sees its connection closed.
-    let _ = client
-        .set_read_timeout(None)
-        .and_then(|()| client.set_write_timeout(None))
-        .and_then(|()| forward(client));
+    if client.set_read_timeout(None).is_ok() && client.set_write_timeout(None).is_ok() {
+        let _ = forward(client);
+    }
 }
 
 fn to_response(answer: Result<LabAnswer, String>) -> Value {

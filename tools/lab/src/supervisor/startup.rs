@@ -50,29 +50,47 @@ impl Supervisor {
         // The supervisor holds several file descriptors per node.
         let files = getrlimit(Resource::Nofile);
         let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
+
         let in_user_namespace = needs_user_namespace(config.network_mode)?;
-        let (lab_dir, created) = LabDir::create(dir)?;
+        let (lab_dir, is_new) = LabDir::create(dir)?;
         let lock = teardown::take_over(&lab_dir)?;
-        let (is_new, created) = (created, created || lab_dir.was_created_by_lab());
+        let created = is_new || lab_dir.was_created_by_lab();
         // The nodes inherit the lock from this process, as their standard input.
         rustix::stdio::dup2_stdin(&lock).map_err(|errno| {
             CommandError::new(format!("cannot hold the lock on the lab directory: {errno}"))
         })?;
         drop(lock);
-        // Errors are ignored, because the next lab in this directory removes any leftovers.
-        let remove = || drop(teardown::remove(&lab_dir));
+
         // The order matters in two ways:
         // - Validate before removing old files. A rejected `lab up` must not delete the logs of the previous
         //   lab.
         // - Lock the disks before creating the namespaces. From inside the namespaces, this process cannot
         //   see whether another lab uses the disks.
-        let disks = teardown::check_unused(&lab_dir, &config.files()).and_then(|()| config.reserve_disks());
-        let disks = disks.inspect_err(|_| is_new.then(remove).unwrap_or_default())?;
-        teardown::remove_files(&lab_dir, lab_dir.files()?.as_ref(), false)?;
+        let disks = match check_and_reserve_disks(&lab_dir, config) {
+            Ok(disks) => disks,
+            Err(error) => {
+                if is_new {
+                    discard_lab(&lab_dir);
+                }
+                return Err(error);
+            }
+        };
+
+        teardown::remove_files(&lab_dir, lab_dir.files()?.as_ref(), teardown::Removal::Everything)?;
         lab_dir.write_description(created, &config.files(), None)?;
-        let mut supervisor =
-            Self::prepare(&lab_dir, created, in_user_namespace, config, disks).inspect_err(|_| remove())?;
-        supervisor.start_nodes(config, vm_config).inspect_err(|_| supervisor.abort_startup())?;
+
+        let mut supervisor = match Self::prepare(&lab_dir, created, in_user_namespace, config, disks) {
+            Ok(supervisor) => supervisor,
+            Err(error) => {
+                discard_lab(&lab_dir);
+                return Err(error);
+            }
+        };
+        if let Err(error) = supervisor.start_nodes(config, vm_config) {
+            supervisor.abort_startup();
+            return Err(error);
+        }
+
         Ok(Ready {
             text: supervisor.ready_message(),
             log: supervisor.journal.log.try_clone().ok(),
@@ -91,6 +109,7 @@ impl Supervisor {
         let failed = |error: std::io::Error| CommandError::at(lab_dir.path(), error);
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
         let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
+
         if in_user_namespace {
             // unshare(2) can create a user namespace only in a single-threaded process. Threads that
             // inspected the mounts of an earlier lab may still be running.
@@ -105,38 +124,54 @@ impl Supervisor {
             // /proc.
             let _ = set_dumpable_behavior(DumpableBehavior::Dumpable);
         }
+
         let (sender, events) = unbounded();
         let stop = sender.clone();
-        signals::on_termination(move || drop(stop.send(Event::Shutdown("received a signal".into()))))?;
+        signals::on_termination(move || {
+            let _ = stop.send(Event::Shutdown("received a signal".into()));
+        })?;
         let listener = uo2cb_node::control::listen(&lab_dir.supervisor_socket()).map_err(failed)?;
         let request_sender = sender.clone();
         json_server::serve(listener, move |request, client| {
-            drop(request_sender.send(Event::Request(request, client)))
+            let _ = request_sender.send(Event::Request(request, client));
         })?;
+
         if let Some(owner) = parent_death::owner() {
             let events = sender.clone();
-            let stop = move |why| drop(events.send(Event::Shutdown(why)));
+            let stop = move |why| {
+                let _ = events.send(Event::Shutdown(why));
+            };
             if config.implicit_owner {
                 parent_death::watch_job(owner, stop)?;
             } else {
                 parent_death::watch(owner, stop)?;
             }
         }
+
         let timer_sender = sender.clone();
-        let wake = move || drop(timer_sender.send(Event::Due));
-        let clock = config.fast.then(|| LabClock::create(&lab_dir.clock_file(), wake)).transpose()?;
+        let wake = move || {
+            let _ = timer_sender.send(Event::Due);
+        };
+        let clock = if config.fast { Some(LabClock::create(&lab_dir.clock_file(), wake)?) } else { None };
         journal.clock = clock.as_ref().map(|clock| clock.clock().clone());
+
         let network =
             Network::new(config.network_mode, lab_dir.path(), config.nodes, journal.clock.as_ref())?;
         let layout = config.create_layout(lab_dir, disks, |node| network.address(node))?;
         lab_dir.write_description(created, &config.files(), Some(layout.describe()))?;
         fs::write(lab_dir.cluster_conf(), layout.cluster.to_conf()).map_err(failed)?;
+
         let observer_sender = sender.clone();
         let notify = move |violation: Option<Broken>| {
-            drop(observer_sender.send(violation.map_or(Event::Observed, Event::Violation)))
+            let _ = observer_sender.send(violation.map_or(Event::Observed, Event::Violation));
         };
-        let observer = layout.uses_user_heartbeat().then(|| Observer::new(notify));
-        observer.iter().filter(|_| !config.check_links).for_each(|observer| observer.close());
+        let observer = if layout.uses_user_heartbeat() { Some(Observer::new(notify)) } else { None };
+        if !config.check_links {
+            if let Some(observer) = &observer {
+                observer.close();
+            }
+        }
+
         Ok(Self {
             lab_dir: lab_dir.clone(),
             files: config.files(),
@@ -170,18 +205,22 @@ impl Supervisor {
             self.layout.apply_default_timeouts(snapshot.is_emulated());
             self.vm_snapshot = Some(snapshot);
         }
+
         for num in 1..=self.nodes.len() as u8 {
             self.start_node(num)?;
         }
+
         while self.nodes.iter().any(|node| node.state == LabNodeState::Starting) {
             self.step(STARTUP_POLL_INTERVAL);
             self.check_startup()?;
         }
+
         // Verify that the supervisor can serve a request. It may have run out of file descriptors or threads.
         let lab_dir = self.lab_dir.clone();
         self.run_while_serving(move || {
             let connected = Client::connect(&lab_dir.supervisor_socket());
-            connected.map_err(CommandError::from).and(query_status(&lab_dir))
+            let status = query_status(&lab_dir);
+            connected.map_err(CommandError::from).and(status)
         })??;
         self.check_startup()
     }
@@ -194,7 +233,8 @@ impl Supervisor {
         vm_node::check_memory(self.nodes.len())?;
         let (mut config, hardware) = vm_config()?;
         config.folders.push(self.lab_dir.path().into());
-        (config.disks, config.network) = (self.layout.disks(), true);
+        config.disks = self.layout.disks();
+        config.network = true;
         let snapshot =
             self.run_while_serving(move || Booted::with(config, hardware).and_then(Booted::freeze))?;
         snapshot.map_err(|error| CommandError::new(error.to_string()))
@@ -205,12 +245,14 @@ impl Supervisor {
         &mut self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, CommandError> {
-        let ((sender, done), events) = (bounded(1), self.sender.clone());
+        let (sender, done) = bounded(1);
+        let events = self.sender.clone();
         spawn("start", move || {
             // The sends fail only if startup was aborted.
             let _ = sender.send(work());
             let _ = events.send(Event::WorkDone);
         })?;
+
         loop {
             match done.try_recv() {
                 Ok(done) => return Ok(done),
@@ -232,7 +274,8 @@ impl Supervisor {
     /// Fails if a node has gone down or startup was canceled.
     fn check_startup(&self) -> Result<(), CommandError> {
         if let Some(node) = self.nodes.iter().find(|node| node.is_down()) {
-            let (num, why) = (node.num, &node.reason);
+            let num = node.num;
+            let why = &node.reason;
             let outcome = match &node.state {
                 LabNodeState::Failed => "failed to start".into(),
                 state => format!("was {state} during startup"),
@@ -256,11 +299,10 @@ impl Supervisor {
         let dir = escape_path(self.lab_dir.path());
         let count = self.nodes.len();
         let up = if count == 1 { "1 node is up".to_owned() } else { format!("{count} nodes are up") };
-        match self.in_user_namespace || self.vm_snapshot.is_some() {
-            true => format!(
-                "{up}; logs are in {dir}; to access a node's tree, use: uo2cb lab run NODE -- COMMAND\n"
-            ),
-            false => format!("{up}; logs and trees are in {dir}\n"),
+        if self.in_user_namespace || self.vm_snapshot.is_some() {
+            format!("{up}; logs are in {dir}; to access a node's tree, use: uo2cb lab run NODE -- COMMAND\n")
+        } else {
+            format!("{up}; logs and trees are in {dir}\n")
         }
     }
 }
@@ -273,7 +315,20 @@ fn needs_user_namespace(net: NetworkMode) -> Result<bool, CommandError> {
         NetworkMode::Loopback => match mountpoint::may_mount(false) {
             Err(Error::NoFusermount | Error::NoMountRight) => Ok(true),
             Ok(()) if !mountpoint::may_unmount() => Ok(true),
-            other => Ok(other.map(|()| false)?),
+            Ok(()) => Ok(false),
+            Err(error) => Err(error.into()),
         },
     }
+}
+
+/// Checks that the lab would overwrite none of the user's files, and then locks the lab's disks.
+fn check_and_reserve_disks(lab_dir: &LabDir, config: &LabConfig) -> Result<ReservedDisks, CommandError> {
+    teardown::check_unused(lab_dir, &config.files())?;
+    config.reserve_disks()
+}
+
+/// Removes a lab that failed to start.
+fn discard_lab(lab_dir: &LabDir) {
+    // Errors are ignored, because the next lab in this directory removes any leftovers.
+    let _ = teardown::remove(lab_dir);
 }

@@ -82,15 +82,17 @@ impl VmNode {
         let tree = lab_dir.mount_point(num);
         create_mount_point(&tree).map_err(failed)?;
         let append = |path| File::options().create(true).append(true).open(path).map_err(failed);
-        let (console, journal) =
-            (append(lab_dir.node_path(num, "console"))?, append(lab_dir.supervisor_log())?);
+        let console = append(lab_dir.node_path(num, "console"))?;
+        let journal = append(lab_dir.supervisor_log())?;
         let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
         fs::create_dir_all(&data.0).map_err(failed)?;
         let console_name = escape_path(&lab_dir.node_path(num, "console"));
+
         let (vm, net_socket) =
             snapshot.copy_for(num, Some(console)).map_err(|error| start_error(num, &error))?;
         let pid = vm.pid();
         let agent_socket = lab_dir.runtime_dir().join(format!("{pid}.agent"));
+
         let mut task = Task::new(GUEST_EXE, ["mount", "--report", ""]);
         task.words.extend([tree.into(), "--log".into(), lab_dir.node_path(num, "log").into()]);
         task.words.extend(options);
@@ -102,6 +104,7 @@ impl VmNode {
         task.environment.push(("UO2CB_STATE_DIR".into(), lab_dir.node_path(num, "state").into()));
         task.folder = "/".into();
         task.stay = KillScope::System;
+
         let identity = Identity {
             hostname: Some(format!("n{num}")),
             node: Some(num),
@@ -111,11 +114,14 @@ impl VmNode {
             sockets: vec![lab_dir.supervisor_socket()],
             files,
         };
-        let (daemon, kill_reason) = (OnceLock::new(), Mutex::new(None));
+
+        let daemon = OnceLock::new();
+        let kill_reason = Mutex::new(None);
         let session = Arc::new(VmSession { vm, agent_socket, data, daemon, kill_reason });
         let vm_node = Self(session.clone());
-        let (records, mount_path) =
-            (lab_dir.node_path(num, "state"), lab_dir.mount_point(num).to_string_lossy().into_owned());
+
+        let records = lab_dir.node_path(num, "state");
+        let mount_path = lab_dir.mount_point(num).to_string_lossy().into_owned();
         spawn(&format!("n{num}"), move || {
             // List the existing fence records, to recognize a new record after the daemon exits. Timestamps
             // cannot be used for that, because the guest's clock may be wrong.
@@ -237,17 +243,20 @@ impl VmSession {
         let (data, mount_point) = &self.data;
         let mounted = self.vm.agent().share_exclusive(data, mount_point);
         mounted.map_err(|error| format!("cannot mount {} in the VM: {error}", escape_path(data)))?;
+
         let failed = |error: io::Error| error.to_string();
         let (output, daemon_stdout) = UnixStream::pair().map_err(failed)?;
         let null = File::open("/dev/null").map_err(failed)?;
         let daemon = self.vm.agent().run(daemon, [null.into(), daemon_stdout.into(), journal.into()]);
         let daemon = daemon.map_err(failed)?;
+
         let mut reports = BufReader::new(&output);
         let pid = match read_report(&mut reports, on_change) {
             Some(Report::Ready { pid, .. }) => pid,
             Some(Report::Failed { error, .. }) => return Err(error),
             _ => return Ok(daemon.wait()),
         };
+
         let _ = self.daemon.set(daemon.control());
         let session = self.clone();
         let guest_socket = self.agent_socket.with_file_name(format!("{pid}.sock"));
@@ -257,6 +266,7 @@ impl VmSession {
         let session = self.clone();
         let commands = SocketProxy::open(&self.agent_socket, move |client| session.vm.agent().relay(client));
         let _proxies = (control.map_err(failed)?, commands.map_err(failed)?);
+
         std::thread::scope(|scope| {
             let read_log_errors = || read_report(&mut reports, on_change);
             std::thread::Builder::new().spawn_scoped(scope, read_log_errors).map_err(failed)?;
