@@ -18,9 +18,9 @@ impl Cancel {
     }
 
     pub(crate) fn check(&self) -> Result<(), CommandError> {
-        match self.0.load(Ordering::Relaxed) {
-            true => Err(CommandError::new("interrupted by a signal")),
-            false => Ok(()),
+        if self.0.load(Ordering::Relaxed) {
+            return Err(CommandError::new("interrupted by a signal"));
         }
+        Ok(())
     }
 }

@@ -52,13 +52,20 @@ pub fn run_check(
         // on the cluster.
         (Ok(_), Target::Pacemaker(_)) => Ok(()),
     };
-    let ready = started.and(usage_error.map_or(Ok(()), Err)).and(cleared);
+    let usage = match usage_error {
+        Some(error) => Err(error),
+        None => Ok(()),
+    };
+    let ready = started.and(usage).and(cleared);
 
     let mut summary = Summary::default();
-    let result = ready.and_then(|()| match target {
+    if let Err(error) = ready {
+        return reporter.conclude(summary, Some(error));
+    }
+    let result = match target {
         Target::Stack(config) => campaign::run(&common, config, cancel, &reporter, &mut summary),
         Target::Pacemaker(config) => pacemaker::run(&common, config, cancel, &reporter, &mut summary),
-    });
+    };
     reporter.conclude(summary, result.err())
 }
 

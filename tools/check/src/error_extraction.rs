@@ -20,12 +20,14 @@ fn find_last_error(text: &str) -> String {
         let line = line.to_lowercase();
         !line.starts_with("note: ") && ERROR_KEYWORDS.iter().any(|word| line.contains(word))
     };
+
     // A Python exception can have any name, and is printed after the traceback.
     let python_error = lines.iter().rposition(|line| line.starts_with("Traceback (most recent call last)"));
     let python_error =
         python_error.and_then(|from| Some(from + 1 + lines[from + 1..].iter().position(is_unindented)?));
     let found = python_error.or_else(|| lines.iter().rposition(|line| is_unindented(line) && is_error(line)));
     let Some(index) = found.or(lines.len().checked_sub(1)) else { return String::new() };
+
     // The first line of a Rust panic has only the location. The message is on the next line.
     let continuation =
         if lines[index].ends_with(':') { lines.get(index + 1).copied().unwrap_or_default() } else { "" };

@@ -25,6 +25,7 @@ pub(crate) fn record_scenario(
     injected: Duration,
 ) -> Result<(), CommandError> {
     append(lab_dir, injected, FaultLine { time_zero: Some(TimeZero::Fault), ..FaultLine::default() })?;
+
     let healed = match scenario {
         Scenario::CorosyncCrash => injected,
         Scenario::StopFailure => unix_now(None),
@@ -34,6 +35,7 @@ pub(crate) fn record_scenario(
             return Ok(());
         }
     };
+
     append(lab_dir, injected, FaultLine { fault: Some(title.into()), ..FaultLine::default() })?;
     append(lab_dir, healed, FaultLine { healed: Some(title.into()), ..FaultLine::default() })
 }

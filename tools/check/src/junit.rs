@@ -28,9 +28,11 @@ fn format_failure(worst: &BrokenRule, others: &[BrokenRule]) -> String {
     let causes = |violation: &BrokenRule| -> String {
         violation.why.iter().flatten().map(|cause| format!("cause: {}\n", escape_xml(cause))).collect()
     };
+
     let others: String =
         others.iter().map(|other| format!("{}\n{}", message(other), causes(other))).collect();
-    let (rule, dir) = (&worst.rule, escape_xml(&worst.folder));
+    let rule = &worst.rule;
+    let dir = escape_xml(&worst.folder);
     format!(
         "<failure type=\"{rule}\" message=\"{}\">{}{others}timeline: {dir}/{TIMELINE_FILE}</failure>",
         message(worst),
@@ -48,10 +50,13 @@ pub(crate) fn format_junit(tests: &[TestCase], duration: Duration, error: Option
             }
             (None, None) => String::new(),
         };
-        let (name, duration) = (escape_xml(&test.name), test.duration.as_secs_f64());
+        let name = escape_xml(&test.name);
+        let duration = test.duration.as_secs_f64();
         format!("<testcase classname=\"stack\" name=\"{name}\" time=\"{duration:.1}\">{result}</testcase>\n")
     };
-    let (count, time) = (tests.len() + usize::from(error.is_some()), duration.as_secs_f64());
+
+    let count = tests.len() + usize::from(error.is_some());
+    let time = duration.as_secs_f64();
     let failures = tests.iter().filter(|test| !test.violations.is_empty()).count();
     let errors =
         tests.iter().filter(|test| test.inconclusive_reason.is_some()).count() + usize::from(error.is_some());
@@ -59,6 +64,7 @@ pub(crate) fn format_junit(tests: &[TestCase], duration: Duration, error: Option
         let error = escape_xml(error);
         format!("<testcase classname=\"stack\" name=\"check\"><error message=\"{error}\"/></testcase>\n")
     });
+
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"uo2cb lab check\" tests=\"{count}\" failures=\"{failures}\" errors=\"{errors}\" time=\"{time:.1}\">\n{}{error}</testsuite>\n",
         tests.iter().map(test).collect::<String>()

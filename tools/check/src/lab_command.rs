@@ -31,7 +31,10 @@ pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<
 }
 
 pub(crate) fn check_logs(lab_dir: &LabDir) -> Result<(), CommandError> {
-    query_status(lab_dir)?.log_error.map_or(Ok(()), |why| Err(CommandError::new(why)))
+    match query_status(lab_dir)?.log_error {
+        Some(why) => Err(CommandError::new(why)),
+        None => Ok(()),
+    }
 }
 
 /// Stops the lab of the run in `dir`, keeps its logs, and writes its timeline.
@@ -39,9 +42,14 @@ pub(crate) fn stop_with_timeline(dir: &Path, title: &str, options: &[&str]) -> R
     let mut arguments: Vec<OsString> = ["down", "--keep"].iter().chain(options).map(Into::into).collect();
     arguments.extend([format!("--run={title}").into(), "--timeline".into(), dir.join(TIMELINE_FILE).into()]);
     let lab = dir.join(LAB_SUBDIR);
+
     // `lab down` leaves the lab running if it cannot create the timeline. In that case, stop the lab without
     // a timeline, and report the original error.
-    run_lab_command(&lab, &arguments).inspect_err(|_| drop(run_lab_command(&lab, &["down", "--keep"])))
+    let stopped = run_lab_command(&lab, &arguments);
+    if stopped.is_err() {
+        let _ = run_lab_command(&lab, &["down", "--keep"]);
+    }
+    stopped
 }
 
 /// Fails if this host cannot start a lab with the network mode `net`.

@@ -42,6 +42,7 @@ impl OutputLock {
     fn try_acquire(path: &Path) -> io::Result<Option<Self>> {
         let created = !path.exists();
         fs::create_dir_all(path)?;
+
         // The directory may disappear between any two of the following calls, because a check removes an
         // empty output directory when it releases the lock.
         let directory = match File::open(path) {
@@ -52,10 +53,14 @@ impl OutputLock {
             Err(Errno::WOULDBLOCK) => return Ok(None),
             locked => locked?,
         }
+
         let locked = directory.metadata()?;
         let is_current =
             fs::metadata(path).is_ok_and(|now| (now.dev(), now.ino()) == (locked.dev(), locked.ino()));
-        Ok(is_current.then(|| Self { path: path.into(), created, _directory: directory }))
+        if !is_current {
+            return Ok(None);
+        }
+        Ok(Some(Self { path: path.into(), created, _directory: directory }))
     }
 }
 

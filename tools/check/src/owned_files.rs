@@ -61,9 +61,11 @@ impl Layout {
     /// Returns the relative paths of the existing entries in `dir` that the run might overwrite. Symbolic
     /// links are listed but not followed.
     fn entries(self, dir: &Path) -> Vec<String> {
-        let (mut paths, subdirectory) = (vec![dir.join(TIMELINE_FILE)], dir.join(self.subdirectory()));
+        let mut paths = vec![dir.join(TIMELINE_FILE)];
+        let subdirectory = dir.join(self.subdirectory());
         let (Self::Stack { nodes, .. } | Self::Pacemaker { nodes }) = self;
         paths.extend((1..=nodes).flat_map(|node| [output_path(dir, node), failure_path(dir, node)]));
+
         let inner: Vec<_> = match self {
             Self::Stack { vm: true, .. } => {
                 paths.extend((1..=nodes).map(|node| write_log_path(dir, node)));
@@ -86,6 +88,7 @@ impl Layout {
             }
         };
         paths.extend(if is_directory(&subdirectory) { inner } else { vec![subdirectory] });
+
         let existing = paths.iter().filter(|path| path.symlink_metadata().is_ok());
         existing.filter_map(|path| Some(path.strip_prefix(dir).ok()?.to_str()?.to_owned())).collect()
     }
@@ -140,12 +143,14 @@ impl Manifest {
         if !is_directory(dir) || dir.join(MANIFEST).symlink_metadata().is_ok() {
             return None;
         }
+
         let has = |name, text| read_regular(&dir.join(name)).is_some_and(|(_, start)| contains(&start, text));
         let lab = lab_in(dir);
         let has_node = |node: &u8| {
             lab.as_ref().map_or_else(|| output_path(dir, *node), |lab| lab.node_path(*node, "log")).exists()
         };
         let nodes = (1..=u8::MAX).take_while(has_node).last().unwrap_or(0);
+
         let layout = if has("node.sh", "LAB_RUN") {
             Layout::Pacemaker { nodes }
         } else if lab.is_some() || has(TIMELINE_FILE, "<title>uo2cb: lab check, ") {
@@ -189,6 +194,7 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     let stored = Manifest::read(dir);
     let is_unfinished = stored.as_ref().is_some_and(|manifest| manifest.checksums.is_none());
     let Some(manifest) = stored.or_else(|| Manifest::infer_legacy(dir)) else { return Ok(()) };
+
     if let Some(lab) = lab_in(dir) {
         // A running lab may belong to an older uo2cb that does not take the output lock, so leave it alone.
         // The exception is a manifest without checksums. Its check was killed, so its lab may still be
@@ -199,10 +205,17 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
         }
         run_lab_command(lab.path(), &["down"])?;
     }
-    let stored = dir.join(MANIFEST).exists().then(|| MANIFEST.to_owned());
-    for path in manifest.owned_files(dir).into_keys().chain(stored).map(|name| dir.join(name)) {
+
+    let has_manifest = dir.join(MANIFEST).exists();
+    let mut names: Vec<_> = manifest.owned_files(dir).into_keys().collect();
+    if has_manifest {
+        names.push(MANIFEST.to_owned());
+    }
+    for name in names {
+        let path = dir.join(name);
         fs::remove_file(&path).map_err(|error| CommandError::at(&path, format!("cannot remove: {error}")))?;
     }
+
     // A directory that still contains the user's files is kept.
     let _ = fs::remove_dir(dir.join(manifest.layout.subdirectory()));
     if manifest.created {
@@ -219,16 +232,21 @@ pub(crate) fn vacate(dir: &Path, layout: Layout) -> Result<(), CommandError> {
     if is_directory(dir) {
         obstacles.extend(layout.entries(dir).iter().map(|name| dir.join(name)).chain([dir.join(MANIFEST)]));
         // `lab up` needs an empty directory.
-        match fs::read_dir(&lab).ok().filter(|_| is_directory(&lab)) {
-            Some(entries) => obstacles.extend(entries.flatten().map(|entry| entry.path())),
-            None => obstacles.push(lab),
+        match fs::read_dir(&lab) {
+            Ok(entries) if is_directory(&lab) => {
+                obstacles.extend(entries.flatten().map(|entry| entry.path()))
+            }
+            _ => obstacles.push(lab),
         }
     } else {
         obstacles.push(dir.into());
     }
+
     let why = "not created by a check, or modified since; move it, or choose another directory with --output";
-    let existing = obstacles.iter().find(|path| path.symlink_metadata().is_ok());
-    existing.map_or(Ok(()), |path| Err(CommandError::at(path, why)))
+    if let Some(path) = obstacles.iter().find(|path| path.symlink_metadata().is_ok()) {
+        return Err(CommandError::at(path, why));
+    }
+    Ok(())
 }
 
 pub(crate) fn claim(dir: &Path, layout: Layout) -> Result<(), CommandError> {
@@ -249,7 +267,7 @@ pub(crate) fn seal(dir: &Path) {
 
 fn lab_in(dir: &Path) -> Option<LabDir> {
     let lab = dir.join(LAB_SUBDIR);
-    LabDir::open(&lab).ok().filter(|_| is_directory(&lab))
+    if is_directory(&lab) { LabDir::open(&lab).ok() } else { None }
 }
 
 fn name_of(dir: &Path) -> String {

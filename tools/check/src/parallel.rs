@@ -23,36 +23,51 @@ pub(crate) fn run_parallel<I: Send, T: Send>(
 ) -> Result<(), CommandError> {
     let jobs = jobs.min(items.size_hint().1.unwrap_or(usize::MAX)).max(1);
     let items = Mutex::new(Some(items));
-    let cancel = |_: &CommandError| drop(items.lock().take());
+    let cancel = || drop(items.lock().take());
     let work_on_next = || {
         let item = items.lock().as_mut().and_then(Iterator::next)?;
         // The panic hook has already printed the message.
         let panicked =
             |_| Err(CommandError::new("internal error: a run panicked; please report this as a bug"));
-        Some(catch_unwind(AssertUnwindSafe(|| work(item))).unwrap_or_else(panicked).inspect_err(cancel))
+        let result = catch_unwind(AssertUnwindSafe(|| work(item))).unwrap_or_else(panicked);
+        if result.is_err() {
+            cancel();
+        }
+        Some(result)
     };
+
     thread::scope(|scope| {
         let (sender, results) = mpsc::channel();
-        let started = (0..jobs).try_for_each(|_| {
+        let mut first = Ok(());
+        for _ in 0..jobs {
             let sender = sender.clone();
             let worker = move || {
-                while let Some(result) =
-                    admission.map_or_else(work_on_next, |admission| admission.run(work_on_next))
-                {
+                loop {
+                    let result = match admission {
+                        Some(admission) => admission.run(work_on_next),
+                        None => work_on_next(),
+                    };
+                    let Some(result) = result else { break };
                     if sender.send(result).is_err() {
                         break;
                     }
                 }
             };
-            let failed = |error| {
-                CommandError::new(format!("cannot start {jobs} threads: {error}; try a lower --jobs"))
-            };
-            Builder::new().spawn_scoped(scope, worker).map(drop).map_err(failed)
-        });
+            if let Err(error) = Builder::new().spawn_scoped(scope, worker) {
+                let why = format!("cannot start {jobs} threads: {error}; try a lower --jobs");
+                first = Err(CommandError::new(why));
+                cancel();
+                break;
+            }
+        }
         drop(sender);
-        let mut first = started.inspect_err(cancel);
+
         for result in results {
-            first = first.and(result.and_then(&mut collect).inspect_err(cancel));
+            let collected = result.and_then(&mut collect);
+            if collected.is_err() {
+                cancel();
+            }
+            first = first.and(collected);
         }
         first
     })

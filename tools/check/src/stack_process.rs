@@ -133,7 +133,8 @@ impl StackProcess {
     /// The exit status of a stack that exited by itself. `None` if the stack is still running or the check
     /// has signaled it to exit.
     pub(crate) fn own_exit_status(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().ok()?.filter(|_| self.killed.is_none())
+        let status = self.child.try_wait().ok()?;
+        if self.killed.is_some() { None } else { status }
     }
 
     pub(crate) fn terminate(&mut self) {

@@ -105,7 +105,10 @@ impl Reporter {
         if !summary.tests.is_empty() {
             self.print(&summary.notes);
         }
-        error = error.or_else(|| check_stdout().err());
+
+        if error.is_none() {
+            error = check_stdout().err();
+        }
         if let Err(write_error) = self.write_junit(&summary, error.as_ref().map(|error| &*error.message)) {
             match &mut error {
                 Some(earlier) if earlier.message == write_error.message => {}
@@ -116,23 +119,31 @@ impl Reporter {
         if let Some(usage) = error.take_if(|error| error.code != 1) {
             return Err(usage);
         }
-        let (violations, totals) =
-            (summary.tests.iter().filter(|test| !test.violations.is_empty()).count(), &summary.totals);
+
+        let violations = summary.tests.iter().filter(|test| !test.violations.is_empty()).count();
+        let totals = &summary.totals;
         let reasons: Vec<_> =
             summary.tests.iter().filter_map(|test| test.inconclusive_reason.as_ref()).collect();
         let inconclusive =
             reasons.first().map(|why| format!("no verdict in {} of {totals}: {why}", reasons.len()));
         summary.json.error = error.as_ref().map(|error| error.message.clone()).or(inconclusive.clone());
+
         if self.json {
             print_text(&json_line(&summary.json));
         } else if violations == 0 && !summary.tests.is_empty() && inconclusive.is_none() {
             let verdict = if error.is_none() { "PASS " } else { "stopped early:" };
             self.print(&format!("{verdict} no violations in {totals}\n"));
         }
-        if let (None, Err(write_error)) = (&error, check_stdout()) {
-            error = Some(self.update_junit(&summary, false).err().unwrap_or(write_error));
+        if let Err(write_error) = check_stdout() {
+            if error.is_none() {
+                error = Some(self.update_junit(&summary, false).err().unwrap_or(write_error));
+            }
         }
-        match error.or(inconclusive.filter(|_| violations == 0).map(CommandError::new)) {
+
+        if error.is_none() && violations == 0 {
+            error = inconclusive.map(CommandError::new);
+        }
+        match error {
             None if violations == 0 => Ok(()),
             Some(error) if violations == 0 => Err(CommandError {
                 code: INCONCLUSIVE_STATUS,

@@ -40,12 +40,16 @@ impl<'a> HistoryFile<'a> {
         let path = self.dir.join(EVENTS_FILE);
         let text = fs::read_to_string(&path).map_err(|error| CommandError::at(&path, error))?;
         check_writable(self.dir)?;
-        let Some(new) = text.strip_prefix(&self.text).filter(|_| self.dir.join(INTACT_MARKER).exists())
-        else {
+
+        let is_intact = self.dir.join(INTACT_MARKER).exists();
+        if !is_intact || !text.starts_with(&self.text) {
             let why = "the history is incomplete because a write failed; is the disk full?";
             return Err(CommandError::at(&path, why));
-        };
+        }
+
+        let new = &text[self.text.len()..];
         let new = &new[..new.rfind('\n').map_or(0, |end| end + 1)];
+
         self.history.append(new).map_err(|line| CommandError::at(&path, format!("invalid event: {line}")))?;
         self.text += new;
         Ok(!new.is_empty())

@@ -77,9 +77,13 @@ pub(crate) fn run(
         let why = "--root requires root privileges; omit it to use this host's Pacemaker";
         return Err(CommandError::new(why));
     }
-    let root =
-        config.root.map(|root| fs::canonicalize(&root).map_err(|error| CommandError::at(&root, error)));
-    let (tools, progress) = (Tools { root: root.transpose()? }, ProgressLine::new());
+
+    let root = match config.root {
+        Some(root) => Some(fs::canonicalize(&root).map_err(|error| CommandError::at(&root, error))?),
+        None => None,
+    };
+    let tools = Tools { root };
+    let progress = ProgressLine::new();
     let corosync = config.corosync.unwrap_or_else(|| tools.path(COROSYNC_CONF_PATH));
     let files = ClusterFiles::read(&corosync, &config.cib.unwrap_or_else(|| tools.path(CIB_PATH)), &tools)?;
     let mut model = ClusterModel::new(&files, &tools)?;
@@ -96,8 +100,11 @@ pub(crate) fn run(
         }
         owned_files::clear(&common.output.join(earlier.name))?;
     }
+
     let runs: Vec<_> = scenarios.flat_map(|scenario| plan_runs(scenario, &model.targets(scenario))).collect();
-    runs.iter().try_for_each(|run| owned_files::vacate(&common.output.join(&run.name), layout(&model)))?;
+    for run in &runs {
+        owned_files::vacate(&common.output.join(&run.name), layout(&model))?;
+    }
     model.check_testable()?;
 
     progress.add_runs(runs.len());
@@ -115,6 +122,7 @@ pub(crate) fn run(
         progress,
         results,
     };
+
     check.print(&format!("{}\n", check.model.header()));
     let jobs = common.jobs_or_per_cpu(LABS_PER_CPU);
     let result = run_parallel(jobs, None, 0..check.runs.len(), |index| check.run_and_verify(index), Ok);
@@ -156,7 +164,9 @@ impl PacemakerCheck<'_> {
         name: &str,
     ) -> Result<ScenarioOutcome, CommandError> {
         let Self { common, cancel, progress, .. } = self;
-        let (root, scenario, target) = (self.tools.root.as_deref(), run.scenario, run.target);
+        let root = self.tools.root.as_deref();
+        let scenario = run.scenario;
+        let target = run.target;
         let outcome = ScenarioRun { common, root, cancel, progress, model, scenario, target, name }.run();
         progress.finish_run();
         outcome
@@ -166,9 +176,11 @@ impl PacemakerCheck<'_> {
     /// but only once for each rule and cause. The re-run starts immediately on the same worker thread, so it
     /// stays within `--jobs`.
     fn run_and_verify(&self, index: usize) -> Result<(), CommandError> {
-        let (run, model) = (&self.runs[index], &self.model);
+        let run = &self.runs[index];
+        let model = &self.model;
         let mut outcome = self.run_scenario(model, run, &run.name)?;
-        let (error, verdict) = (outcome.error.take(), &outcome.verdict);
+        let error = outcome.error.take();
+        let verdict = &outcome.verdict;
         let diagnoses: Vec<_> =
             verdict.violations.iter().map(|violation| model.diagnose(verdict, violation, &[])).collect();
         let causes =
@@ -184,28 +196,43 @@ impl PacemakerCheck<'_> {
         let mut results = self.results.lock();
         results.finished.insert(index, result);
         let has_room = self.verify_fixes && results.verified.len() < MAX_VERIFICATIONS;
-        let fix = worst.and_then(|(rule, diagnosis)| {
-            diagnosis.fix.filter(|_| has_room && results.verified.insert((rule, diagnosis.cause)))
-        });
+        let mut fix = None;
+        if let Some((rule, diagnosis)) = worst {
+            if has_room && diagnosis.fix.is_some() {
+                let is_new = results.verified.insert((rule, diagnosis.cause));
+                if is_new {
+                    fix = diagnosis.fix;
+                }
+            }
+        }
         let is_complete = results.finished.len() == self.runs.len() && error.is_none();
         let saved = self.reporter.update_junit(&self.summarize(&results), is_complete);
         drop(results);
-        error.map_or(saved, Err)?;
+
+        if let Some(error) = error {
+            return Err(error);
+        }
+        saved?;
 
         if let Some(fix) = fix {
             let verification = self.rerun_with_fixes(run, fix);
             self.print(&verification.text(&title));
-            self.results.lock().finished.entry(index).and_modify(|result| result.verification = verification);
+            if let Some(result) = self.results.lock().finished.get_mut(&index) {
+                result.verification = verification;
+            }
         }
         Ok(())
     }
 
     /// Repeats a failed run, adding one suggested fix at a time, until it passes or no further fix can be tried.
     fn rerun_with_fixes(&self, run: &PlannedRun, first: Fix) -> Verification {
-        let (mut verification, mut next) = (Verification::default(), Some(first));
-        while let Some(Fix { text, files }) =
-            next.take().filter(|_| verification.fixes.len() < MAX_VERIFICATIONS)
-        {
+        let mut verification = Verification::default();
+        let mut next = Some(first);
+        while let Some(Fix { text, files }) = next.take() {
+            if verification.fixes.len() >= MAX_VERIFICATIONS {
+                break;
+            }
+
             verification.fixes.push(text);
             self.progress.add_runs(1);
             let name = run.rerun_name(verification.fixes.len());
@@ -213,6 +240,7 @@ impl PacemakerCheck<'_> {
                 model.allow_stop(&self.may_stop)?;
                 Ok((self.run_scenario(&model, run, &name)?.verdict, model))
             });
+
             verification.failure = match rerun {
                 Ok((verdict, model)) => {
                     let diagnose = |worst| model.diagnose(&verdict, worst, &verification.fixes);
@@ -230,11 +258,14 @@ impl PacemakerCheck<'_> {
     }
 
     fn summarize(&self, results: &Results) -> Summary {
-        let (model, start) = (&self.model, self.progress.start_time);
+        let model = &self.model;
+        let start = self.progress.start_time;
         let results: Vec<_> = results.finished.values().collect();
-        let (warnings, untested) = (model.warnings(), model.untested());
+        let warnings = model.warnings();
+        let untested = model.untested();
         let mut notes: String = warnings.iter().map(|text| format!("warning: {text}\n")).collect();
         notes.extend(untested.iter().map(|text| format!("not tested: {text}\n")));
+
         let mut violations: Vec<_> = results
             .iter()
             .flat_map(|one| one.outcome.verdict.violations.iter().zip(one.violation_records(model)))
@@ -242,6 +273,7 @@ impl PacemakerCheck<'_> {
         violations.sort_by_key(|(violation, _)| violation.rule);
         let worst_dir = violations.first().map(|(_, worst)| &worst.folder);
         let see = worst_dir.map(|dir| format!("; see {dir}/{TIMELINE_FILE}")).unwrap_or_default();
+
         let race_warnings =
             results.iter().filter_map(|one| Some(format!("{}: {}", one.title(model), one.race_warning()?)));
         let json = make!(Checked {
@@ -254,6 +286,7 @@ impl PacemakerCheck<'_> {
             scenarios: Some(results.iter().map(|one| one.record(model)).collect()),
             untested: Some(untested),
         });
+
         let totals = format!("{} ({}){see}", plural(results.len(), "scenario"), format_elapsed(start));
         Summary { json, tests: results.iter().map(|one| one.test_case(model)).collect(), notes, totals }
     }

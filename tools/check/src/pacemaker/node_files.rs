@@ -31,13 +31,15 @@ pub(super) fn write_scenario_files(
     ] {
         fs::write(dir.join(name), text).map_err(|error| CommandError::at(&dir.join(name), error))?;
     }
+
     // The node scripts call uo2cb in the run's directory. A symbolic link would not do, because its target
     // may not exist in the root file system given with `--root`.
     let program = std::env::current_exe().map_err(|error| CommandError::new(error.to_string()))?;
     let destination = dir.join("uo2cb");
     // If the hard link fails, copy /proc/self/exe. Unlike the path `program`, it stays valid after an upgrade
     // has replaced the executable.
-    let linked =
-        fs::hard_link(&program, &destination).or_else(|_| fs::copy("/proc/self/exe", &destination).map(drop));
-    linked.map_err(|error| CommandError::at(&destination, error))
+    if fs::hard_link(&program, &destination).is_err() {
+        fs::copy("/proc/self/exe", &destination).map_err(|error| CommandError::at(&destination, error))?;
+    }
+    Ok(())
 }

@@ -42,11 +42,13 @@ impl ScenarioResult {
         let events =
             if verdict.injection.is_some() { &verdict.event_summary } else { "the fault was not injected" };
         let summary = format!("{}: {events}", self.title(model));
+
         let failure = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
             let summary = if index == 0 { format!("{INDENT}scenario: {summary}\n") } else { String::new() };
             let cause = cause.as_deref().unwrap_or("unknown (no known setting explains this violation)");
             format!("FAIL  {}\n{summary}{INDENT}cause: {cause}\n", format_violation(violation))
         };
+
         let result = match verdict.downtime.as_secs() {
             _ if !verdict.violations.is_empty() => {
                 verdict.violations.iter().zip(&self.causes).enumerate().map(failure).collect()
@@ -64,7 +66,8 @@ impl ScenarioResult {
 
     /// Returns the JSON records of the violations, the worst first.
     pub(super) fn violation_records(&self, model: &ClusterModel) -> Vec<BrokenRule> {
-        let (outcome, none) = (&self.outcome, Verification::default());
+        let outcome = &self.outcome;
+        let none = Verification::default();
         let record = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
             let verification = if index == 0 { &self.verification } else { &none };
             let others = violation.nodes.iter().copied().filter(|node| *node != outcome.target);
@@ -83,6 +86,7 @@ impl ScenarioResult {
                 why: Some(cause.iter().chain(&verification.further_causes).cloned().collect()),
             })
         };
+
         outcome.verdict.violations.iter().zip(&self.causes).enumerate().map(record).collect()
     }
 
@@ -114,14 +118,15 @@ impl ScenarioResult {
             name: self.title(model),
             duration: self.outcome.duration,
             violations: self.violation_records(model),
-            inconclusive_reason: (!reasons.is_empty()).then(|| reasons.join("; ")),
+            inconclusive_reason: if reasons.is_empty() { None } else { Some(reasons.join("; ")) },
         }
     }
 }
 
 impl Verification {
     pub(super) fn text(&self, title: &str) -> String {
-        let (fixes, result) = (join_with_and(&self.fixes), self.failure.as_deref().unwrap_or("PASS"));
+        let fixes = join_with_and(&self.fixes);
+        let result = self.failure.as_deref().unwrap_or("PASS");
         let causes: String =
             self.further_causes.iter().map(|why| format!("{INDENT}further cause: {why}\n")).collect();
         format!("re-run {fixes}: {result}\n{INDENT}scenario: {title}\n{causes}")

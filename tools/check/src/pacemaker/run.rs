@@ -36,20 +36,26 @@ impl ScenarioRun<'_> {
     fn attempt(self, is_last: bool) -> Result<Option<ScenarioOutcome>, CommandError> {
         let Self { common, cancel, model, scenario, .. } = self;
         cancel.check()?;
+
         let run_dir = common.output.join(self.name);
         let failed = |error: std::io::Error| CommandError::at(&run_dir, error);
         claim(&run_dir, layout(model))?;
         fs::create_dir_all(run_dir.join(FAULT_MARKERS)).map_err(failed)?;
         let dir = fs::canonicalize(&run_dir).map_err(failed)?;
         write_scenario_files(model, scenario, &dir)?;
-        let (lab, mut names) = (dir.join(LAB_SUBDIR), model.nodes().to_vec());
-        names.extend(model.network().quorum_device.then(|| "quorum-device".to_owned()));
+
+        let lab = dir.join(LAB_SUBDIR);
+        let mut names = model.nodes().to_vec();
+        if model.network().quorum_device {
+            names.push("quorum-device".to_owned());
+        }
         let up = format!(
             "up --mode user --net namespaces --die-with-parent --no-link-check --nodes {} --names {}",
             names.len(),
             names.join(",")
         );
         run_lab_command(&lab, &up.split(' ').collect::<Vec<_>>())?;
+
         // Keep the driver alive until the lab has stopped. The stack processes must exit together with the
         // lab, and dropping the driver would kill them earlier.
         let mut driver = Driver::new(self, &dir, &lab);
@@ -57,9 +63,11 @@ impl ScenarioRun<'_> {
             Ok(driver) => driver.run(),
             Err(error) => Err(CommandError::new(&error.message)),
         };
+
         if let Some(why) = driver.as_ref().ok().and_then(|driver| driver.disturbance) {
             if !is_last {
-                return clear(&dir).map(|()| None);
+                clear(&dir)?;
+                return Ok(None);
             }
             let mut outcome = result
                 .unwrap_or_else(|_| ScenarioOutcome { target: self.target, ..ScenarioOutcome::default() });
@@ -72,15 +80,18 @@ impl ScenarioRun<'_> {
             outcome.verdict.inconclusive_reasons.insert(0, reason);
             result = Ok(outcome);
         }
+
         let passed = result.as_ref().is_ok_and(|outcome| outcome.verdict.passed());
         let cleaned = if !common.keep && (passed || result.is_err() && cancel.check().is_err()) {
             clear(&dir)
         } else {
             let run_title =
                 result.as_ref().map_or_else(|_| self.name.into(), |one| one.title(model, scenario));
-            stop_with_timeline(&dir, &run_title, &["--resources"])
-                .and(fs::remove_file(dir.join("uo2cb")).map_err(failed))
+            let stopped = stop_with_timeline(&dir, &run_title, &["--resources"]);
+            let removed = fs::remove_file(dir.join("uo2cb")).map_err(failed);
+            stopped.and(removed)
         };
+
         let mut outcome = result?;
         match outcome.error.take().or(cleaned.err()) {
             Some(error) if outcome.verdict.violations.is_empty() => Err(error),

@@ -36,6 +36,7 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
     let (seeds, repetitions) = if config.only.is_some() { (1, runs) } else { (runs, 1) };
     let number = |text: &str| text.parse::<u64>().ok().filter(|number| number.to_string() == text);
     let failed = |error| CommandError::at(&common.output, error);
+
     let mut result = Ok(());
     for entry in fs::read_dir(&common.output).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -47,11 +48,13 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
         if number(seed).is_none_or(|seed| seed.wrapping_sub(first) >= seeds) {
             continue;
         }
-        result = result.and(match suffix.map(number) {
+
+        let cleared = match suffix.map(number) {
             Some(None) => Ok(()),
             Some(Some(suffix)) if !(2..=repetitions).contains(&suffix) => owned_files::clear(&entry.path()),
             _ => owned_files::vacate(&entry.path(), config.layout()),
-        });
+        };
+        result = result.and(cleared);
     }
     result
 }
@@ -83,24 +86,30 @@ impl Campaign<'_> {
         if !self.check.config.vm {
             self.choose_network()?;
         }
+
         let needs_measurement = self.check.config.detection_time.is_none()
             && self.check.config.only.as_ref().is_none_or(|only| !only.is_empty());
         let proceed = !needs_measurement || self.measure_detection_time(first, report)?;
         report.detection_time = self.check.config.detection_time;
+
         let result = if proceed { self.run_seeds(first, count, report) } else { Ok(()) };
         set_progress_line("");
         result?;
-        if let Some((run, rule)) = report.first_failure.take().filter(|_| self.check.config.minimizes()) {
-            // Save the results now, because the user or a CI timeout may interrupt the minimization.
-            self.reporter.update_junit(&report.summary(), true)?;
-            match self.shrink(&run, &rule) {
-                Ok(Some(minimal)) => report.set_reproducer(run.seed, minimal),
-                Ok(None) => {}
-                // The violation still counts if the minimization fails.
-                Err(error) => {
-                    clear_minimal(&run.dir, self.check.config.nodes);
-                    CommandError::new(format!("minimization stopped: {}", error.message)).report();
-                }
+
+        let Some((run, rule)) = report.first_failure.take() else { return Ok(()) };
+        if !self.check.config.minimizes() {
+            return Ok(());
+        }
+
+        // Save the results now, because the user or a CI timeout may interrupt the minimization.
+        self.reporter.update_junit(&report.summary(), true)?;
+        match self.shrink(&run, &rule) {
+            Ok(Some(minimal)) => report.set_reproducer(run.seed, minimal),
+            Ok(None) => {}
+            // The violation still counts if the minimization fails.
+            Err(error) => {
+                clear_minimal(&run.dir, self.check.config.nodes);
+                CommandError::new(format!("minimization stopped: {}", error.message)).report();
             }
         }
         Ok(())
@@ -112,12 +121,14 @@ impl Campaign<'_> {
         set_progress_line("measuring the stack's failure detection time");
         let dir = self.check.common.output.join(first_seed.to_string());
         let run = Run { seed: first_seed, faults: Vec::new(), dir, trial: false, keep: true };
-        let (mut detection_time, mut violated) = (None, false);
+        let mut detection_time = None;
+        let mut violated = false;
         execute_runs(&self.check, [run].into_iter(), |run, outcome| {
             detection_time = outcome.detection_time;
             violated = !outcome.violations.is_empty();
             if violated { self.record_outcome(&run, &outcome, report) } else { Ok(()) }
         })?;
+
         // Round up to tenths of a second, so that the value in use equals the printed value.
         self.check.config.detection_time =
             detection_time.map(|time| Duration::from_millis((time.as_millis() as u64).next_multiple_of(100)));
@@ -154,9 +165,11 @@ impl Campaign<'_> {
             self.reporter.print_if_noninteractive(&pass_line(run, outcome));
             return self.reporter.update_junit(&report.summary(), false);
         };
+
         let saved = self.save_violation(run, outcome, &violation, page);
         self.reporter.print(&text);
-        saved.and(self.reporter.update_junit(&report.summary(), false))
+        let updated = self.reporter.update_junit(&report.summary(), false);
+        saved.and(updated)
     }
 
     /// Saves a violation in the run's directory. For process nodes, also writes a script that reproduces the
@@ -172,8 +185,10 @@ impl Campaign<'_> {
             let copy = run.dir.join(FULL_TIMELINE_FILE);
             fs::copy(run.dir.join(TIMELINE_FILE), &copy).map_err(|error| CommandError::at(&copy, error))?;
         }
+
         let path = run.dir.join(VIOLATION_FILE);
         fs::write(&path, json_line(violation)).map_err(|error| CommandError::at(&path, error))?;
+
         if self.check.config.vm {
             return Ok(());
         }
@@ -193,7 +208,8 @@ impl Campaign<'_> {
         }
         let supported = FaultType::all(false).into_iter().filter(|kind| !kind.is_network_fault());
         let supported: Vec<_> = supported.map(FaultType::name).collect();
-        let (why, supported) = (error.message, supported.join(","));
+        let why = error.message;
+        let supported = supported.join(",");
         Err(CommandError::new(format!(
             "cannot inject network faults: {why}; to skip them, use --faults {supported}"
         )))
@@ -227,24 +243,28 @@ impl Campaign<'_> {
 
     /// Writes the script that replays `run`. Unless `run` is a trial, the script ends with the permanent kill.
     fn write_script(&self, run: &Run, title: &str) -> Result<(), CommandError> {
-        let (path, config) = (run.dir.join(REPRO_SCRIPT_FILE), &self.check.config);
+        let path = run.dir.join(REPRO_SCRIPT_FILE);
+        let config = &self.check.config;
         let node = run.final_kill_target(config.nodes);
-        let final_kill =
-            (!run.trial).then(|| FinalKill { node, timeout: self.check.timeout_for(Goal::Dead(node)) });
+        let final_kill = if run.trial {
+            None
+        } else {
+            Some(FinalKill { node, timeout: self.check.timeout_for(Goal::Dead(node)) })
+        };
         let text =
             script(title, config.nodes, self.check.boot_time(), &config.command, &run.faults, final_kill);
-        let written = text.and_then(|text| {
-            fs::write(&path, text)?;
-            fs::set_permissions(&path, Permissions::from_mode(0o755))
-        });
-        written.map_err(|error| CommandError::at(&path, error))
+
+        let failed = |error: std::io::Error| CommandError::at(&path, error);
+        fs::write(&path, text.map_err(failed)?).map_err(failed)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(failed)
     }
 
     /// Searches for a minimal set of faults that violates `rule`, and reports it. `run` contains the faults
     /// that preceded the violation.
     fn shrink(&self, run: &Run, rule: &str) -> Result<Option<Enough>, CommandError> {
         let Some(reproducer) = shrink(&self.check, run, rule)? else {
-            let (seed, rerun) = (run.seed, rerun_line(run.seed, None, self.check.config.detection_time));
+            let seed = run.seed;
+            let rerun = rerun_line(run.seed, None, self.check.config.detection_time);
             self.reporter.print(&format!(
                 "no minimal reproducer for seed {seed}: the violation did not recur; it depends on timing, or the host \
                  was overloaded\n{rerun}"

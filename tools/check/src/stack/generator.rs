@@ -152,8 +152,10 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
     let nodes = select(&[FaultType::Kill, FaultType::Stop, FaultType::Pause, FaultType::Clock]);
     let stacks = select(&[FaultType::KillStack, FaultType::HangStack, FaultType::Slow]);
     let networks: Vec<_> = kinds.iter().copied().filter(|kind| kind.is_network_fault()).collect();
-    let (kill, restart, one) =
-        (select(&[FaultType::Kill]), select(&[FaultType::KillStack]), vec![*random.pick(kinds)]);
+    let kill = select(&[FaultType::Kill]);
+    let restart = select(&[FaultType::KillStack]);
+    let one = vec![*random.pick(kinds)];
+
     let mut groups = match seed % 6 {
         0 => vec![nodes, stacks],
         1 => vec![nodes, stacks, networks],
@@ -164,6 +166,7 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
         4 => vec![kill, networks],
         _ => vec![kill, restart],
     };
+
     groups.retain(|group| !group.is_empty());
     if groups.is_empty() { vec![kinds.to_vec()] } else { groups }
 }
@@ -179,6 +182,7 @@ pub(super) fn schedule(
     let mut random = Random(seed);
     let groups = choose_fault_mix(seed, kinds, &mut random);
     let length = MIN_SCHEDULE_LENGTH.max(detection_time * SCHEDULE_LENGTH_FACTOR);
+
     let mut faults = Vec::<ScheduledFault>::new();
     let mut at = Duration::ZERO;
     loop {
@@ -188,6 +192,7 @@ pub(super) fn schedule(
         if at > length {
             return faults;
         }
+
         let node = 1 + random.below(nodes.into()) as u8;
         let other = 1 + (u64::from(node) + random.below(u64::from(nodes) - 1)) % u64::from(nodes);
         let severity = *random.pick(&SEVERITIES);
@@ -199,6 +204,7 @@ pub(super) fn schedule(
         let kind = *random.pick(group);
         // A killed stack is restarted automatically, so this fault has no duration.
         let duration = if kind == FaultType::KillStack { Duration::ZERO } else { duration };
+
         if faults.iter().filter(|planned| planned.at + planned.duration > at).count() < max_concurrent {
             let fault = kind.to_fault(node, other as u8, severity);
             faults.push(ScheduledFault { number: faults.len() + 1, fault, at, duration });
@@ -208,7 +214,9 @@ pub(super) fn schedule(
 
 pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
     let first = faults.iter().map(|fault| fault.at).min().unwrap_or_default();
-    faults.iter_mut().for_each(|fault| fault.at = fault.at - first + FIRST_FAULT_DELAY);
+    for fault in &mut faults {
+        fault.at = fault.at - first + FIRST_FAULT_DELAY;
+    }
     faults
 }
 

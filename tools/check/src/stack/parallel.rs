@@ -21,14 +21,22 @@ pub(super) fn execute_runs(
     } else {
         check.common.jobs_or_per_cpu(LABS_PER_CPU)
     };
+
     let work = |run| {
         // Retry once, because an overloaded host may have caused the check to miss events.
-        let outcome = execute_run(check, &run).or_else(|_| execute_run(check, &run))?;
+        let outcome = match execute_run(check, &run) {
+            Ok(outcome) => outcome,
+            Err(_) => execute_run(check, &run)?,
+        };
         Ok((run, outcome))
     };
+
     run_parallel(jobs, Some(&AdmissionControl::new()), runs, work, |(run, mut outcome)| {
         let error = outcome.error.take();
         let collected = on_result(run, outcome);
-        error.map_or(collected, Err)
+        match error {
+            Some(error) => Err(error),
+            None => collected,
+        }
     })
 }

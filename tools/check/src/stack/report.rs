@@ -70,20 +70,26 @@ impl Report {
         };
         self.long_faults += outcome.faults.iter().filter(is_longer).count();
         let activity = [outcome.links, outcome.unlinks, outcome.fences, outcome.delayed_calls];
-        self.activity.iter_mut().zip(activity).for_each(|(sum, new)| *sum += new);
+        for (sum, new) in self.activity.iter_mut().zip(activity) {
+            *sum += new;
+        }
         self.hints.extend(outcome.unprovoked_fences.iter().map(|(at, Fence { by, node, .. })| {
             let text = format!("n{by} fenced healthy node n{node}");
             make!(Hint { at_ms: at.as_millis() as u64, seed: run.seed, text })
         }));
-        let violation = outcome.violations.first().map(|violation| {
+
+        let mut failure = None;
+        if let Some(violation) = outcome.violations.first() {
             let offset = violation.time.unix().saturating_sub(outcome.start_time);
-            self.first_failure.get_or_insert_with(|| {
+            if self.first_failure.is_none() {
                 let faults = outcome.faults.iter().filter(|(begin, _)| *begin <= offset);
                 let faults = faults.map(|(_, fault)| fault.clone()).collect();
                 // The last phase of a full run kills one node permanently, and trial runs omit that phase. So
                 // if this run reached the phase, reproduce its violation with full runs.
-                (Run { faults, trial: !outcome.killed_permanently, ..run.clone() }, violation.rule.clone())
-            });
+                let rerun = Run { faults, trial: !outcome.killed_permanently, ..run.clone() };
+                self.first_failure = Some((rerun, violation.rule.clone()));
+            }
+
             let Broken { nodes, region, rule, text, .. } = violation.clone();
             let record = make!(BrokenRule {
                 at_ms: offset.as_millis() as u64,
@@ -95,12 +101,13 @@ impl Report {
                 text,
                 why: Some(causes(violation, run, outcome)).filter(|causes| !causes.is_empty()),
             });
-            (failure_text(violation, run, outcome, page), record)
-        });
+            failure = Some((failure_text(violation, run, outcome, page), record));
+        }
+
         let name = format!("seed {}", run.seed);
-        let violations = violation.iter().map(|(_, record)| record.clone()).collect();
+        let violations = failure.iter().map(|(_, record)| record.clone()).collect();
         self.runs.push(TestCase { name, duration: outcome.duration, violations, inconclusive_reason: None });
-        violation
+        failure
     }
 
     pub(super) fn set_reproducer(&mut self, seed: u64, record: Enough) {
@@ -124,13 +131,16 @@ impl Report {
     /// nothing.
     fn activity_summary(&self) -> String {
         let [links, unlinks, fences, delayed_calls] = self.activity;
-        let (links, fences, delayed_calls) =
-            (plural(links, "symlink"), plural(fences, "node"), plural(delayed_calls, "call"));
+        let links = plural(links, "symlink");
+        let fences = plural(fences, "node");
+        let delayed_calls = plural(delayed_calls, "call");
         let mut text = format!(
             "stack activity: {links} created, {unlinks} removed, {fences} fenced, {delayed_calls} delayed by a slow file system\n"
         );
         if let Some(time) = self.detection_time {
-            let (time, longer, faults) = (time.as_secs_f64(), self.long_faults, plural(self.faults, "fault"));
+            let time = time.as_secs_f64();
+            let longer = self.long_faults;
+            let faults = plural(self.faults, "fault");
             text += &format!("failure detection time: {time:.1} s ({longer} of {faults} lasted longer)\n");
         }
         text
@@ -237,7 +247,8 @@ fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str)
     let exits = causes(violation, run, outcome).into_iter().map(|cause| format!("{INDENT}cause: {cause}\n"));
     let headline = headline(&violation.rule, &violation.text);
     let at = seconds_since(outcome.start_time, violation.time.unix());
-    let (more, page) = (exits.chain(last).chain(lost).collect::<String>(), escape_path(&run.dir.join(page)));
+    let more = exits.chain(last).chain(lost).collect::<String>();
+    let page = escape_path(&run.dir.join(page));
     format!("FAIL  {headline}\n{INDENT}seed {}, at {at}\n{more}{INDENT}timeline: {page}\n", run.seed)
 }
 

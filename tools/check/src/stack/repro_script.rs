@@ -33,9 +33,12 @@ pub(super) fn script(
     final_kill: Option<FinalKill>,
 ) -> io::Result<String> {
     let names: Vec<_> = (1..=nodes).map(|node| format!("n{node}")).collect();
-    let (names, command) = (names.join(" "), shell_quote(command));
-    let (boot, restart_delay) = (boot.as_secs_f64(), RESTART_DELAY.as_secs_f64());
+    let names = names.join(" ");
+    let command = shell_quote(command);
+    let boot = boot.as_secs_f64();
+    let restart_delay = RESTART_DELAY.as_secs_f64();
     let path = shell_quote([exe_dir()?]);
+
     let mut text = format!(
         r#"#!/bin/sh
 # {title}
@@ -60,6 +63,7 @@ for node in $UO2CB_NODES; do node $node & eval $node=$!; done
 for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
 "#
     );
+
     let mut steps: Vec<_> = faults.iter().flat_map(|fault| steps(fault, faults, nodes)).collect();
     steps.sort_by_key(|(at, _)| *at);
     let mut last = Duration::ZERO;
@@ -85,8 +89,9 @@ uo2cb lab wait down n{node} {REGION} --timeout {timeout}s && sleep {timeout}
 /// Returns the shell commands that inject and heal one fault, each with its time.
 fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Duration, String); 2] {
     let ScheduledFault { fault, at, duration, .. } = planned;
-    let (name, heal_at) =
-        (fault.cables.node.map(|node| format!("n{node}")).unwrap_or_default(), *at + *duration);
+    let name = fault.cables.node.map(|node| format!("n{node}")).unwrap_or_default();
+    let heal_at = *at + *duration;
+
     let (begin, end) = match fault.kind {
         // Also stop the node's restart loop, which would treat the kill as a fence and reboot the node.
         FaultKind::Kill => (
@@ -139,9 +144,14 @@ fn link_commands(action: &str, links: &BTreeSet<(u8, u8)>, nodes: u8) -> String 
     if let Some(node) = (1..=nodes).find(is_all) {
         return format!("uo2cb lab {action} n{node}");
     }
-    let command_for = |(from, to): &(u8, u8)| match links.contains(&(*to, *from)) {
-        true => (from < to).then(|| format!("uo2cb lab {action} n{from} n{to}")),
-        false => Some(format!("uo2cb lab {action} --one-way n{from} n{to}")),
+    let command_for = |(from, to): &(u8, u8)| {
+        if !links.contains(&(*to, *from)) {
+            Some(format!("uo2cb lab {action} --one-way n{from} n{to}"))
+        } else if from < to {
+            Some(format!("uo2cb lab {action} n{from} n{to}"))
+        } else {
+            None
+        }
     };
     links.iter().filter_map(command_for).collect::<Vec<_>>().join("; ")
 }

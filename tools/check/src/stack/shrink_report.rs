@@ -43,9 +43,12 @@ pub(super) fn save_sample(
         let copy = minimal.join(file.file_name().unwrap_or_default());
         fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
     }
-    let (start, time) = (outcome.start_time, violation.time.unix());
+
+    let start = outcome.start_time;
+    let time = violation.time.unix();
     let faults: String = faults_before(outcome, time).map(|fault| fault_line(fault, start)).collect();
-    let (at, headline) = (seconds_since(start, time), headline(&violation.rule, &violation.text));
+    let at = seconds_since(start, time);
+    let headline = headline(&violation.rule, &violation.text);
     Ok(format!("{faults}{INDENT}violation at {at}: {headline}\n"))
 }
 
@@ -61,11 +64,13 @@ impl Reproducer {
 
     pub(super) fn text(&self, original: &Run, detection_time: Option<Duration>) -> String {
         let numbers: Vec<_> = self.record.faults.iter().map(usize::to_string).collect();
-        let rerun = match numbers.is_empty() {
-            true => rerun_line(original.seed, Some("none"), None),
-            false => rerun_line(original.seed, Some(&numbers.join(",")), detection_time),
+        let rerun = if numbers.is_empty() {
+            rerun_line(original.seed, Some("none"), None)
+        } else {
+            rerun_line(original.seed, Some(&numbers.join(",")), detection_time)
         };
-        let (title, page) = (self.title(original), escape_path(&original.dir.join(TIMELINE_FILE)));
+        let title = self.title(original);
+        let page = escape_path(&original.dir.join(TIMELINE_FILE));
         format!("{title}\n{}{INDENT}timeline: {page}\n{rerun}", self.sample)
     }
 }

@@ -34,8 +34,11 @@ impl Consumer {
         delayed_calls: Arc<AtomicUsize>,
     ) -> Result<Self, Failure> {
         let client = Client::connect(socket)?;
-        let (stream, slow) = (client.sender()?, Arc::new(AtomicBool::new(slow)));
-        let (connection, is_slow) = (client.sender()?, Arc::clone(&slow));
+        let stream = client.sender()?;
+        let slow = Arc::new(AtomicBool::new(slow));
+
+        let connection = client.sender()?;
+        let is_slow = Arc::clone(&slow);
         let hold = move || {
             let _ = hold(node, client, &is_slow, &delayed_calls);
             // Shut the socket down explicitly. The duplicate in `stream` would otherwise keep the connection
@@ -72,6 +75,7 @@ fn hold(node: u8, mut client: Client, slow: &AtomicBool, delayed_calls: &AtomicU
     if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.num == node)) {
         return Ok(());
     }
+
     client.disable_timeout()?;
     loop {
         let Some(event) = client.receive_line()?.event else { continue };

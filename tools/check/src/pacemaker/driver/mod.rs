@@ -76,6 +76,7 @@ impl<'a> Driver<'a> {
         let root = params.root.filter(|root| *root != Path::new("/")).map(Path::to_path_buf);
         let shared_dirs = [dir.into()].into_iter().chain(root).collect();
         let history = HistoryFile::new(dir, params.model);
+
         let mut driver = Self {
             params,
             dir,
@@ -104,7 +105,9 @@ impl<'a> Driver<'a> {
                 ..ScenarioOutcome::default()
             },
         };
-        driver.update().map(|_| driver)
+
+        driver.update()?;
+        Ok(driver)
     }
 
     fn all_nodes(&self) -> Group {
@@ -121,15 +124,24 @@ impl<'a> Driver<'a> {
 
     /// Runs the scenario. A violation that occurred before an error is still reported.
     pub(super) fn run(&mut self) -> Result<ScenarioOutcome, CommandError> {
-        let (model, clock) = (self.params.model, Instant::now());
-        let executed = self.execute();
+        let model = self.params.model;
+        let clock = Instant::now();
+        let mut executed = self.execute();
         let verdict = Replay::new(model, &self.history.history).verdict();
+
         // Report a violation only if `update` finds the history complete. A lost line can cause a false
         // violation: if a resource's stop is missing, the resource seems to be active on two nodes.
-        let executed = executed.and_then(|()| self.update().map(drop));
-        if executed.is_err() && (verdict.violations.is_empty() || self.update().is_err()) {
-            return executed.map(|()| ScenarioOutcome::default());
+        if executed.is_ok() {
+            executed = self.update().map(drop);
         }
+        let mut run_error = None;
+        if let Err(error) = executed {
+            if verdict.violations.is_empty() || self.update().is_err() {
+                return Err(error);
+            }
+            run_error = Some(error);
+        }
+
         // An overloaded host cannot cause the most severe violations, so those always count. Clusters with
         // sbd are the exception, because load can delay the mock sbd.
         let is_certain = model.sbd.is_none()
@@ -139,17 +151,24 @@ impl<'a> Driver<'a> {
         } else if verdict.passed() && self.expects_race && verdict.fences > 0 {
             self.disturbance = Some("one node won a fencing race although the delays favor neither");
         }
-        let record = |one| self.send(LabRequest::RecordViolation { violation: self.journal_entry(one) });
-        let recorded =
-            verdict.violations.iter().try_for_each(record).and_then(|()| check_logs(&self.lab_dir));
-        let race_percent = self.outcome.race_percent.filter(|_| verdict.fences > 0);
+
+        let recorded = self.record_violations(&verdict.violations);
+        let race_percent = if verdict.fences > 0 { self.outcome.race_percent } else { None };
         Ok(ScenarioOutcome {
             verdict,
             race_percent,
             duration: clock.elapsed(),
-            error: executed.and(recorded).err(),
+            error: run_error.or(recorded.err()),
             ..self.outcome
         })
+    }
+
+    /// Writes the violations to the lab's journal, and checks that no write to the lab's logs has failed.
+    fn record_violations(&self, violations: &[Violation]) -> Result<(), CommandError> {
+        for violation in violations {
+            self.send(LabRequest::RecordViolation { violation: self.journal_entry(violation) })?;
+        }
+        check_logs(&self.lab_dir)
     }
 
     fn execute(&mut self) -> Result<(), CommandError> {
@@ -174,16 +193,20 @@ impl<'a> Driver<'a> {
                 self.poll()?;
             }
         }
+
         if self.stabilize()? && self.keeps_nodes_off && !self.off_since.is_empty() {
             self.keeps_nodes_off = false;
             self.record("released")?;
             // Shorten the reboots. They were slow only to let the other nodes detect the failure, which has
             // now happened.
-            self.off_since.values_mut().for_each(|(_, boot_time)| *boot_time = MIN_BOOT_TIME);
+            for (_, boot_time) in self.off_since.values_mut() {
+                *boot_time = MIN_BOOT_TIME;
+            }
             if self.off_since.keys().any(|node| !self.stays_off(*node)) {
                 self.stabilize()?;
             }
         }
+
         self.keeps_nodes_off = false;
         let is_decided = self.replay.is_decided();
         if !is_decided {
@@ -193,6 +216,7 @@ impl<'a> Driver<'a> {
             let title = model.scenario_title(scenario, fault.target, fault.resource);
             record_scenario(&self.lab_dir, scenario, &title, fault.time)?;
         }
+
         // After a partitioned start, the cluster forms only now that the partition has healed. Grant the
         // tickets at this point, as a ticket manager would.
         let needs_tickets = scenario == Scenario::PartitionedStart && !model.tickets().is_empty();
@@ -233,7 +257,10 @@ impl<'a> Driver<'a> {
     /// Starts all nodes, beginning with the host of the quorum device.
     fn boot_all(&mut self) -> Result<(), CommandError> {
         let count = self.all_nodes().len() + usize::from(self.params.model.network().quorum_device);
-        (0..count).rev().try_for_each(|node| self.boot(node))
+        for node in (0..count).rev() {
+            self.boot(node)?;
+        }
+        Ok(())
     }
 
     fn boot(&mut self, node: usize) -> Result<(), CommandError> {
@@ -263,16 +290,19 @@ impl<'a> Driver<'a> {
         // stop of a resource.
         let snapshot = Subscription::open(&self.lab_dir, NO_REGION, None)?.next(SNAPSHOT_TIMEOUT)?;
         let snapshot = snapshot.ok_or_else(|| CommandError::new("the lab supervisor is not responding"))?;
+
         for fence in snapshot.fences.iter().skip(self.snapshot.fences.len()) {
             let node = usize::from(fence.node) - 1;
             self.history.append(fence.time.unix(), node, &format!("off n{}", fence.by))?;
         }
         let nodes_changed = snapshot.running != self.snapshot.running;
         self.snapshot = snapshot;
+
         let history_changed = self.history.update()?;
         if history_changed {
             self.replay = Replay::new(self.params.model, &self.history.history);
         }
+
         let groups = self.groups();
         if groups != self.announced_groups {
             for group in &groups {
@@ -292,9 +322,11 @@ impl<'a> Driver<'a> {
         thread::sleep(POLL_INTERVAL);
         let has_changed = self.update()?;
         self.check_boot_scripts()?;
-        let latest = self.history.history.entries().last().filter(|_| has_changed);
+
+        let latest = if has_changed { self.history.history.entries().last() } else { None };
         progress
             .show(latest.and_then(|entry| model.describe_entry(entry)).map(|text| format!("{name}: {text}")));
+
         // By default, keep the node off for longer than Corosync needs to detect the failure, as a real reboot would.
         let boot_time = common
             .boot
@@ -307,6 +339,7 @@ impl<'a> Driver<'a> {
                 }
                 continue;
             }
+
             let (since, needed) = *self.off_since.entry(node).or_insert_with(|| (Instant::now(), boot_time));
             if since.elapsed() >= needed && !self.stays_off(node) {
                 self.off_since.insert(node, (Instant::now(), boot_time));

@@ -19,17 +19,20 @@ impl Driver<'_> {
     fn choose_fence_delays(&mut self) -> Result<(), CommandError> {
         let model = self.params.model;
         let Some(race) = model.race else { return Ok(()) };
+
         // Ask the scheduler which `priority-fencing-delay` applies if a given node fails. Before the first
         // boot the delay is 0, because no resource is running.
-        let priority_delay = |node: usize| match self.is_up {
-            true => self
-                .transition_graph(&self.all_nodes(), &["--node-fail", &model.nodes()[node]])
-                .map(|graph| status_parser::priority_fencing_delay(&graph)),
-            false => Some(0.0),
+        let priority_delay = |node: usize| {
+            if !self.is_up {
+                return Some(0.0);
+            }
+            let graph = self.transition_graph(&self.all_nodes(), &["--node-fail", &model.nodes()[node]])?;
+            Some(status_parser::priority_fencing_delay(&graph))
         };
         let [Some(first), Some(second)] = [0, 1].map(priority_delay) else {
             return Err(CommandError::new("cannot query the fencing delays in the lab: crm_simulate failed"));
         };
+
         // Each node is the target of one run, so these runs try both winners.
         let sample = race.sample_delays([first, second], self.outcome.target);
         let random = sample.map_or([0.0; 2], |sample| sample.seconds);
@@ -37,6 +40,7 @@ impl Driver<'_> {
         // amounts.
         self.expects_race =
             race.is_certain([first + random[0], second + random[1]]) && !model.network().quorum_device;
+
         let Some(sample) = sample else { return Ok(()) };
         self.outcome.race_percent = Some(sample.percent);
         for (time, node) in sample.seconds.iter().zip(1..) {
@@ -50,19 +54,25 @@ impl Driver<'_> {
     }
 
     pub(super) fn inject(&mut self) -> Result<(), CommandError> {
-        let (scenario, target) = (self.params.scenario, self.outcome.target);
-        let (number, fault) = (lab_number(target), format!("fault {}", scenario.name()));
+        let scenario = self.params.scenario;
+        let target = self.outcome.target;
+        let number = lab_number(target);
+        let fault = format!("fault {}", scenario.name());
         let cables = make!(Cables { node: Some(number) });
+
         self.keeps_nodes_off = self.params.common.boot.is_none();
         self.earlier_stalls = self.count_stalls();
+
         match scenario {
             Scenario::NodeCrash => {
                 self.write_marker(&format!("fail/power.n{number}"), "")?;
-                self.record(&fault).and_then(|()| self.record("off"))?;
+                self.record(&fault)?;
+                self.record("off")?;
                 self.request_on_target(NodeAction::Kill)
             }
             Scenario::NodeHang => {
-                self.record(&fault).and_then(|()| self.request_on_target(NodeAction::Pause))?;
+                self.record(&fault)?;
+                self.request_on_target(NodeAction::Pause)?;
                 self.record("paused")?;
                 let sbd = self.params.model.sbd.as_ref();
                 let Some(sbd) = sbd.filter(|sbd| sbd.nodes.contains(&target)) else { return Ok(()) };
@@ -74,13 +84,17 @@ impl Driver<'_> {
             }
             Scenario::Partition | Scenario::PartitionedStart => {
                 self.choose_fence_delays()?;
-                self.write_marker(&format!("fail/cut.n{number}"), "").and_then(|()| self.record(&fault))?;
+                self.write_marker(&format!("fail/cut.n{number}"), "")?;
+                self.record(&fault)?;
                 self.send(LabRequest::Cut(cables))
             }
             Scenario::CorosyncCrash => {
                 self.record(&fault)?;
                 let killed = self.run_on_node(target, &["sh", "-c", "kill -9 $(cat /run/corosync.pid)"]);
-                killed.map(drop).ok_or_else(|| CommandError::new("cannot kill Corosync in the lab"))
+                if killed.is_none() {
+                    return Err(CommandError::new("cannot kill Corosync in the lab"));
+                }
+                Ok(())
             }
             Scenario::StopFailure => self.inject_stop_failure(&fault),
         }
@@ -89,12 +103,14 @@ impl Driver<'_> {
     /// Makes a resource on the target node fail both its monitor and its stop action. Chooses the resource that is
     /// most likely to cause a violation.
     fn inject_stop_failure(&mut self, fault: &str) -> Result<(), CommandError> {
-        let (model, target) = (self.params.model, self.outcome.target);
+        let model = self.params.model;
+        let target = self.outcome.target;
         let running = self.replay.roles().into_iter().filter(|(_, nodes)| nodes.contains(&target));
         let sort_key = |index: &usize| (Reverse(model.resources[*index].stop_failure_risk()), *index);
         let Some(index) = running.map(|(role, _)| role.resource).min_by_key(sort_key) else {
             return self.record(fault);
         };
+
         let name = &model.resources[index].name;
         let started = self.history.history.entries().iter().rev().find_map(|entry| match entry.event {
             Event::Started(instance) if entry.node == target && instance.service == index => {
@@ -102,6 +118,7 @@ impl Driver<'_> {
             }
             _ => None,
         });
+
         // The instances of a globally unique clone have their number as a suffix.
         let instance = format!("{name}:{}", started.unwrap_or(0));
         let script = "[ -e \"/run/resource.$2\" ] || set -- \"$1\" \"$1\" \"$3\"; : >\"/run/broken.$1\" && crm_resource --fail -r \"$2\" -N \"$3\"";
@@ -113,7 +130,9 @@ impl Driver<'_> {
     }
 
     pub(super) fn heal(&mut self) -> Result<(), CommandError> {
-        self.record("healed").and_then(|()| self.write_marker("healed", ""))?;
+        self.record("healed")?;
+        self.write_marker("healed", "")?;
+
         let powered_off =
             self.all_nodes().into_iter().map(|node| self.dir.join(format!("off.n{}", lab_number(node))));
         for marker in fault_markers(self.dir).into_iter().chain(powered_off) {
@@ -124,6 +143,7 @@ impl Driver<'_> {
                 _ => {}
             }
         }
+
         let is_hang = self.params.scenario == Scenario::NodeHang;
         if is_hang && self.is_running(self.outcome.target) && self.replay.is_paused() {
             self.record("resumed")?;

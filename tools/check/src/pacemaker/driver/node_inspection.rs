@@ -20,7 +20,10 @@ impl Driver<'_> {
         let argv: Vec<_> = ["sh", "-c", enter, "in"].iter().chain(args).map(Into::into).collect();
         let mut command = self.launcher.command(lab_number(node), &[], &argv).ok()?;
         let output = clear_cib_env(&mut command).stderr(Stdio::null()).output().ok()?;
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        if !output.status.success() {
+            return None;
+        }
+        Some(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Returns the node of a group on which to query Pacemaker. The target of the fault is the last choice, because
@@ -84,7 +87,8 @@ impl Driver<'_> {
         };
         let Some((node, code)) = self.stacks.iter_mut().find_map(exit) else { return Ok(()) };
         let log = output_path(&self.params.common.output.join(self.params.name), node);
-        let (why, log) = (last_error_in(&log), escape_path(&log));
+        let why = last_error_in(&log);
+        let log = escape_path(&log);
         Err(CommandError::new(format!(
             "the cluster did not start in the lab: the boot script of n{node} exited with status {code}: {why}; see {log}"
         )))

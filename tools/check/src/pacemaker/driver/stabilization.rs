@@ -42,7 +42,8 @@ impl Driver<'_> {
     }
 
     fn time_limit(&self) -> Duration {
-        let (model, network) = (self.params.model, self.params.model.network());
+        let model = self.params.model;
+        let network = self.params.model.network();
         let work = TIME_PER_INSTANCE * (model.resources.len() * model.nodes().len()) as u32;
         self.params.common.within.unwrap_or(
             SETTLE_TIMEOUT + work + model.configured_delay + network.detection_time + network.sync_timeout,
@@ -52,20 +53,28 @@ impl Driver<'_> {
     /// How long a state must last to count as stable. During this time, the sbd watchdog or a vote of the
     /// quorum device could still change the state.
     fn min_stable_time(&self) -> Duration {
+        if !self.replay.is_fault_active() {
+            return Duration::ZERO;
+        }
+
         let model = self.params.model;
         let sbd = model.sbd.as_ref().filter(|sbd| sbd.resets_running_nodes());
         let watchdog = sbd.map(|sbd| sbd.timeout + Duration::from_secs(2));
         let vote = (self.params.scenario == Scenario::PartitionedStart && model.network().quorum_device)
             .then_some(FIRST_VOTE_PERIOD);
-        watchdog.max(vote).filter(|_| self.replay.is_fault_active()).unwrap_or_default()
+        watchdog.max(vote).unwrap_or_default()
     }
 
     /// Waits until the cluster is stable, and records the outcome in the history. Returns false on a timeout,
     /// or if the verdict is already decided.
     pub(super) fn stabilize(&mut self) -> Result<bool, CommandError> {
         let Some(states) = self.wait_until_stable()? else {
-            return if self.replay.is_decided() { Ok(false) } else { self.record("timeout").map(|()| false) };
+            if !self.replay.is_decided() {
+                self.record("timeout")?;
+            }
+            return Ok(false);
         };
+
         let has_failure = states.iter().any(|state| state.has_failure);
         let is_first_state = self.replay.injection.is_none_or(|fault| {
             fault.scenario == Scenario::PartitionedStart && self.replay.is_fault_active()
@@ -73,15 +82,18 @@ impl Driver<'_> {
         if has_failure && is_first_state {
             self.record("failure")?;
         }
+
         // Record that Pacemaker has detected the fault. For a stop failure, that requires a failed action in
         // its status. In the other scenarios, a stable state implies that Pacemaker has seen the target leave.
         if self.replay.is_fault_active() && (self.params.scenario != Scenario::StopFailure || has_failure) {
             self.record("noticed")?;
         }
+
         for node in self.unclean_nodes(&states) {
             self.history.append(unix_now(None), node, "unclean")?;
         }
-        self.record("stable").map(|()| true)
+        self.record("stable")?;
+        Ok(true)
     }
 
     /// The nodes that the cluster has failed to fence.
@@ -106,8 +118,12 @@ impl Driver<'_> {
 
     /// Returns the state of each group once all of them are stable.
     pub(super) fn wait_until_stable(&mut self) -> Result<Option<Vec<StableState>>, CommandError> {
-        let (limit, start, stalled_before) = (self.time_limit(), Instant::now(), cpu_stall_time());
-        let (mut last_query, mut stable) = (Instant::now(), None::<(Vec<StableState>, Instant)>);
+        let limit = self.time_limit();
+        let start = Instant::now();
+        let stalled_before = cpu_stall_time();
+        let mut last_query = Instant::now();
+        let mut stable = None::<(Vec<StableState>, Instant)>;
+
         while start.elapsed()
             < limit + cpu_stall_time().saturating_sub(stalled_before).min(limit * (MAX_TIMEOUT_FACTOR - 1))
         {
@@ -118,6 +134,7 @@ impl Driver<'_> {
                 self.disturbance = Some("Corosync lost a node before the fault was injected");
                 return Err(CommandError::new("the lab was disturbed"));
             }
+
             let entries = self.history.history.entries();
             let exits = entries.iter().filter(|entry| matches!(entry.event, Event::DaemonExited { .. }));
             if self.replay.is_decided()
@@ -127,24 +144,29 @@ impl Driver<'_> {
             } else if self.replay.is_fault_active() && self.replay.failed_stops >= MAX_STOP_ATTEMPTS {
                 return Ok(Some(Vec::new()));
             } else if has_changed || self.off_since.keys().any(|node| !self.stays_off(*node)) {
-                (last_query, stable) = (Instant::now(), None);
+                last_query = Instant::now();
+                stable = None;
             }
+
             if last_query.elapsed() < QUERY_INTERVAL {
                 continue;
             }
+
             let mut groups = self.groups();
             groups.retain(|group| {
                 !self.replay.is_fault_active()
                     || !group.iter().all(|node| self.replay.has_lost_storage_race(*node))
             });
-            let states = groups
-                .iter()
-                .map(|group| self.stable_state(group).filter(|_| !self.is_in_transition(group)))
-                .collect::<Option<Vec<_>>>();
+            let settled_state = |group| {
+                let state = self.stable_state(group)?;
+                if self.is_in_transition(group) { None } else { Some(state) }
+            };
+            let states = groups.iter().map(settled_state).collect::<Option<Vec<_>>>();
             let unchanged = stable.take().filter(|(before, _)| Some(before) == states.as_ref());
             let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
             last_query = Instant::now();
             let Some(states) = states else { continue };
+
             self.is_up = true;
             let has_no_work = |group| {
                 self.transition_graph(group, &[]).is_some_and(|graph| !status_parser::has_actions(&graph))
@@ -157,6 +179,7 @@ impl Driver<'_> {
                 return Ok(Some(states));
             }
         }
+
         let has_acted = self.replay.has_fenced() || !self.replay.roles().is_empty();
         if self.is_up || has_acted { Ok(None) } else { Err(self.startup_error()) }
     }

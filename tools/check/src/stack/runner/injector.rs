@@ -11,8 +11,6 @@ use uo2cb_protocol::{Fault, FaultKind};
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
-use crate::stack::simulated_mount::Consumer;
-use crate::stack_process::StackProcess;
 
 /// How long a stack may take to exit when its node is shut down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,15 +28,32 @@ impl Runner<'_> {
     pub(super) fn inject(&mut self, fault: &Fault) {
         let Some(num) = fault.cables.node else { return };
         let Some(node) = self.nodes.get_mut(&num) else { return };
+
         match fault.kind {
             FaultKind::Stop => {
                 node.shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
-                node.consumer.iter().for_each(Consumer::release);
-                node.stack.iter_mut().for_each(StackProcess::terminate);
+                if let Some(consumer) = &node.consumer {
+                    consumer.release();
+                }
+                if let Some(stack) = &mut node.stack {
+                    stack.terminate();
+                }
             }
-            FaultKind::KillStack => node.stack.iter_mut().for_each(StackProcess::kill),
-            FaultKind::HangStack => node.stack.iter_mut().for_each(|stack| stack.set_paused(true)),
-            FaultKind::Slow => node.consumer.iter().for_each(|consumer| consumer.set_slow(true)),
+            FaultKind::KillStack => {
+                if let Some(stack) = &mut node.stack {
+                    stack.kill();
+                }
+            }
+            FaultKind::HangStack => {
+                if let Some(stack) = &mut node.stack {
+                    stack.set_paused(true);
+                }
+            }
+            FaultKind::Slow => {
+                if let Some(consumer) = &node.consumer {
+                    consumer.set_slow(true);
+                }
+            }
             FaultKind::Clock => self.set_clock(num, fault.seconds.unwrap_or_default()),
             _ => {}
         }
@@ -46,11 +61,22 @@ impl Runner<'_> {
 
     pub(super) fn heal(&mut self, fault: &Fault) {
         let Some(num) = fault.cables.node else { return };
-        let still_active = self.has_active_fault(num, &fault.kind);
-        let Some(node) = self.nodes.get_mut(&num).filter(|_| !still_active) else { return };
+        if self.has_active_fault(num, &fault.kind) {
+            return;
+        }
+        let Some(node) = self.nodes.get_mut(&num) else { return };
+
         match fault.kind {
-            FaultKind::HangStack => node.stack.iter_mut().for_each(|stack| stack.set_paused(false)),
-            FaultKind::Slow => node.consumer.iter().for_each(|consumer| consumer.set_slow(false)),
+            FaultKind::HangStack => {
+                if let Some(stack) = &mut node.stack {
+                    stack.set_paused(false);
+                }
+            }
+            FaultKind::Slow => {
+                if let Some(consumer) = &node.consumer {
+                    consumer.set_slow(false);
+                }
+            }
             FaultKind::Clock => self.set_clock(num, 0),
             _ => {}
         }
@@ -61,7 +87,10 @@ impl Runner<'_> {
     fn set_clock(&self, num: u8, offset_secs: i64) {
         let time = format!("@{}", unix_now(None).as_secs() as i64 + offset_secs);
         let error = Arc::clone(&self.clock_error);
-        let report = move |why: String| drop(error.set(format!("cannot set the clock of n{num}: {why}")));
+        let report = move |why: String| {
+            let _ = error.set(format!("cannot set the clock of n{num}: {why}"));
+        };
+
         let date = self.launcher.command(num, &[], &["date", "-s", &time].map(Into::into));
         let report_in_thread = report.clone();
         let started = spawn("clock", move || {
@@ -75,6 +104,8 @@ impl Runner<'_> {
                 Err(error) => report_in_thread(error.to_string()),
             }
         });
-        started.unwrap_or_else(|error| report(error.message));
+        if let Err(error) = started {
+            report(error.message);
+        }
     }
 }

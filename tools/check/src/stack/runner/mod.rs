@@ -79,6 +79,7 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
     let dir = &run.dir;
     check.cancel.check()?;
     claim(dir, check.config.layout())?;
+
     let lab = dir.join(LAB_SUBDIR);
     let nodes = check.config.nodes.to_string();
     let mut up =
@@ -91,6 +92,7 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
         up.extend(["--net", if check.loopback { "loopback" } else { "namespaces" }].map(Into::into));
     }
     run_lab_command(&lab, &up)?;
+
     // Keep `_stacks` until the lab is down. Dropping it earlier would kill the stacks, and the checker would
     // report their exits.
     let (mut outcome, _stacks) = match Runner::new(check, &lab, run) {
@@ -100,6 +102,7 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
         }
         Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, BTreeMap::new()),
     };
+
     let cleaned = clean_up(check, run, &mut outcome);
     match outcome.error.take().or(cleaned.err()) {
         Some(error) if outcome.violations.is_empty() => Err(error),
@@ -108,7 +111,8 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
 }
 
 fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Result<(), CommandError> {
-    let (lab, failed) = (run.dir.join(LAB_SUBDIR), !outcome.violations.is_empty());
+    let lab = run.dir.join(LAB_SUBDIR);
+    let failed = !outcome.violations.is_empty();
     if run.keep && (check.common.keep || failed || outcome.error.is_some()) {
         stop_with_timeline(&run.dir, &format!("lab check, seed {}", run.seed), &[])?;
     } else if failed {
@@ -163,7 +167,8 @@ struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     fn new(check: &'a StackContext<'a>, lab_path: &Path, run: &'a Run) -> Result<Self, CommandError> {
-        let (lab_dir, dir) = (LabDir::open(lab_path)?, &run.dir);
+        let lab_dir = LabDir::open(lab_path)?;
+        let dir = &run.dir;
         let lab = query_status(&lab_dir)?;
         let region = lab.regions.first().map(|region| region.name.clone()).unwrap_or_default();
         let subscription = Subscription::open(&lab_dir, &region, Some(check.boot_time()))?;
@@ -174,13 +179,16 @@ impl<'a> Runner<'a> {
             vm: check.config.vm,
             shared_dirs: Vec::new(),
         };
+
         for node in &lab.nodes {
             File::create(output_path(dir, node.num)).map_err(|error| CommandError::at(dir, error))?;
         }
+
         // Use whole milliseconds, as the journal does, so that the console and the timeline show the same
         // rounded times.
         let start_time = Time::from(unix_now(None)).unix();
         record_run_start(&lab_dir, start_time)?;
+
         Ok(Self {
             check,
             run,
@@ -190,7 +198,7 @@ impl<'a> Runner<'a> {
             subscription,
             snapshot: LabSnapshot::default(),
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
-            workload: check.config.vm.then(|| Workload::new(dir)),
+            workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
             delayed_calls: Arc::default(),
             crash_loops: None,
             clock_error: Arc::default(),
@@ -200,13 +208,19 @@ impl<'a> Runner<'a> {
     }
 
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
-        self.run().or_else(|error| error.map_or(Ok(()), Err))?;
+        if let Err(Some(error)) = self.run() {
+            return Err(error);
+        }
+
         let verified = self.verify_volume();
         // An earlier violation still counts even if the volume cannot be read.
         if self.outcome.violations.is_empty() {
             verified?;
         }
-        check_logs(&self.lab_dir).and(check_writable(&self.run.dir))
+
+        let logs = check_logs(&self.lab_dir);
+        let writable = check_writable(&self.run.dir);
+        logs.and(writable)
     }
 
     /// Returns `Err(None)` if a violation ended the run early.
@@ -215,27 +229,32 @@ impl<'a> Runner<'a> {
         self.create_sandboxes()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
+
         send_request(&self.lab_dir, LabRequest::Schedule { faults: faults.clone() })?;
         let is_healed = |runner: &Self| {
             runner.snapshot.injected.len() == faults.len()
                 && runner.snapshot.injected.iter().all(|fault| fault.healed)
         };
         self.run_until(is_healed)?;
+
         if *trial {
             let deadline = self.start_time.elapsed() + TRIAL_TAIL_TIME;
             return self.run_until(|runner| runner.start_time.elapsed() >= deadline);
         }
         self.await_goal(Goal::Recovery)?;
+
         let target = self.run.final_kill_target(self.check.config.nodes);
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT_DOWNTIME };
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
         self.await_goal(Goal::Dead(target))?;
+
         let killed_at = self.snapshot.injected.last().map(|fault| fault.time.unix());
         let detected_at = self.snapshot.reached.map(Time::unix);
         self.outcome.detection_time =
             detected_at.zip(killed_at).map(|(detected_at, killed_at)| detected_at.saturating_sub(killed_at));
+
         if self.check.config.ignored_rules.contains(&"survivors".to_owned()) {
             return Ok(());
         }
@@ -248,10 +267,13 @@ impl<'a> Runner<'a> {
     fn finish(mut self) -> (RunOutcome, BTreeMap<u8, Node>) {
         for (num, node) in &self.nodes {
             let is_current = node.stack_incarnation == self.snapshot.running.get(num).copied();
-            if let Some(status) = node.exit.filter(|_| is_current) {
-                self.outcome.exits.entry(*num).or_default().add(status);
+            if is_current {
+                if let Some(status) = node.exit {
+                    self.outcome.exits.entry(*num).or_default().add(status);
+                }
             }
         }
+
         let LabSnapshot { fences, links, unlinks, .. } = self.snapshot;
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
         self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);
@@ -263,24 +285,31 @@ impl<'a> Runner<'a> {
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
     fn await_goal(&mut self, goal: Goal) -> Result<(), Option<CommandError>> {
         let timeout = self.check.timeout_for(goal);
-        let (region, ms) = (self.launcher.region.clone(), timeout.as_millis() as u64);
+        let region = self.launcher.region.clone();
+        let ms = timeout.as_millis() as u64;
         send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms })?;
+
         let rule = match goal {
             Goal::Start => Some(Rule::Start),
             Goal::Recovery => Some(Rule::Rest),
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
-        let rule = rule.filter(|rule| !self.check.config.ignored_rules.contains(&rule.to_string()));
-        self.crash_loops = rule.map(|_| (goal, self.check.crash_loops()));
+        let is_enforced =
+            rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule.to_string()));
+        self.crash_loops = if is_enforced { Some((goal, self.check.crash_loops())) } else { None };
         self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
         self.crash_loops = None;
+
         // If there is a workload, each member must write at least one more file before the run continues.
-        let (written, deadline) = (self.synced_counts(), self.start_time.elapsed() + timeout);
+        let written = self.synced_counts();
+        let deadline = self.start_time.elapsed() + timeout;
         let stalled_writer =
             |runner: &Self| runner.synced_counts().into_iter().find(|count| written.contains(count));
         self.run_until(|runner| stalled_writer(runner).is_none() || runner.start_time.elapsed() >= deadline)?;
+
         let Some((node, _)) = stalled_writer(self) else { return Ok(()) };
-        let (timeout, console) = (timeout.as_secs(), escape_path(&self.lab_dir.node_path(node, "console")));
+        let timeout = timeout.as_secs();
+        let console = escape_path(&self.lab_dir.node_path(node, "console"));
         Err(Some(CommandError::new(format!(
             "n{node} did not write a file to the volume within {timeout} s; see {console}"
         ))))
@@ -301,7 +330,8 @@ impl<'a> Runner<'a> {
         run_lab_command(self.lab_dir.path(), &["kill", &nodes.join(",")])?;
         let Some(text) = workload.find_data_loss()? else { return Ok(()) };
         // The supervisor cannot detect data loss itself, so report the violation to it.
-        let (region, rule) = (self.launcher.region.clone(), DATA_RULE.into());
+        let region = self.launcher.region.clone();
+        let rule = DATA_RULE.into();
         let violation = make!(Broken { region, rule, text, time: unix_now(None).into() });
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
@@ -317,6 +347,7 @@ impl<'a> Runner<'a> {
             self.check.cancel.check()?;
             self.supervise_stacks()?;
             self.cut_crash_loop_short()?;
+
             let now = Instant::now();
             if !self.outcome.violations.is_empty() {
                 if now >= *deadline.get_or_insert(now + post_violation_time) {
@@ -331,6 +362,7 @@ impl<'a> Runner<'a> {
             } else if done(self) {
                 return Ok(());
             }
+
             self.wait(deadline)?;
         }
     }
@@ -338,11 +370,15 @@ impl<'a> Runner<'a> {
     /// If a node is in a crash loop, tells the supervisor that the time for joining is up, so that the run
     /// fails immediately.
     fn cut_crash_loop_short(&mut self) -> Result<(), CommandError> {
-        let Some((goal, _)) = self.crash_loops.take_if(|(_, loops)| loops.detect(&self.snapshot)) else {
+        let Some((goal, loops)) = &mut self.crash_loops else { return Ok(()) };
+        if !loops.detect(&self.snapshot) {
             return Ok(());
-        };
-        send_request(&self.lab_dir, LabRequest::Expect { goal, region: self.launcher.region.clone(), ms: 0 })
-            .map(drop)
+        }
+
+        let request = LabRequest::Expect { goal: *goal, region: self.launcher.region.clone(), ms: 0 };
+        self.crash_loops = None;
+        send_request(&self.lab_dir, request)?;
+        Ok(())
     }
 
     fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
@@ -350,6 +386,7 @@ impl<'a> Runner<'a> {
         let due = timers.chain([deadline]).flatten().min();
         let timeout =
             due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
+
         let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_pidfd());
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
@@ -357,6 +394,7 @@ impl<'a> Runner<'a> {
         let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
         let has_update = fds.pop().is_some_and(|socket| !socket.revents().is_empty());
         drop(fds);
+
         if has_update {
             let mut newest = None;
             while let Some(snapshot) = self.subscription.next(Duration::from_millis(1))? {
@@ -365,7 +403,9 @@ impl<'a> Runner<'a> {
             // Check for cancellation before applying the snapshot. Ctrl-C also reaches the stacks, so the
             // snapshot may contain violations that the signal caused.
             self.check.cancel.check()?;
-            newest.into_iter().for_each(|snapshot| self.apply_snapshot(snapshot));
+            if let Some(snapshot) = newest {
+                self.apply_snapshot(snapshot);
+            }
         }
         Ok(())
     }
@@ -375,6 +415,7 @@ impl<'a> Runner<'a> {
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
         let is_enforced = |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.rule);
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
+
         let injected = self.snapshot.injected.clone();
         for (index, InjectedFault { number, time, healed }) in injected.iter().enumerate() {
             let Some(planned) = self.run.faults.iter().find(|planned| planned.number == *number) else {

@@ -36,12 +36,14 @@ impl Runner<'_> {
     pub(super) fn supervise_stacks(&mut self) -> Result<(), CommandError> {
         let now = Instant::now();
         self.ensure_consumers()?;
+
         for num in 1..=self.check.config.nodes {
             let path = output_path(&self.run.dir, num);
             if fs::metadata(&path).is_ok_and(|file| file.len() > MAX_OUTPUT_BYTES) {
                 // Truncate the file. The stack writes with `O_APPEND`, so its output continues at the start.
                 File::create(&path).map_err(|error| CommandError::at(&path, error))?;
             }
+
             let is_paused = self.has_active_fault(num, &FaultKind::Pause);
             let Some(node) = self.nodes.get_mut(&num) else { continue };
             match node.stack.as_mut().and_then(StackProcess::poll_exit) {
@@ -57,12 +59,15 @@ impl Runner<'_> {
                     }
                 }
             }
+
             let incarnation = self.snapshot.running.get(&num).copied();
             if node.shutdown_deadline.is_some_and(|at| node.stack.is_none() || now >= at) {
-                (node.shutdown_deadline, node.stopped_incarnation) = (None, incarnation);
+                node.shutdown_deadline = None;
+                node.stopped_incarnation = incarnation;
                 let stop = LabRequest::Node { request: NodeAction::Stop, node: num, after_ms: None };
                 send_without_reply(&self.lab_dir, &stop);
             }
+
             let Some(incarnation) = incarnation.filter(|incarnation| {
                 node.stopped_incarnation != Some(*incarnation) && node.shutdown_deadline.is_none()
             }) else {
@@ -77,6 +82,7 @@ impl Runner<'_> {
                 continue;
             }
             node.start_at = None;
+
             // Creating the sandbox fails if the node has gone down again.
             if node.sandbox_incarnation != Some(incarnation) && self.launcher.create_namespaces(num).is_err()
             {
@@ -85,10 +91,17 @@ impl Runner<'_> {
             }
             node.sandbox_incarnation = Some(incarnation);
             node.stack_incarnation = Some(incarnation);
-            if let Some(status) = node.exit.take().filter(|_| !is_new) {
-                self.outcome.exits.entry(num).or_default().add(status);
-                self.crash_loops.iter_mut().for_each(|(_, loops)| loops.record_exit(num, now));
+
+            let exit = node.exit.take();
+            if !is_new {
+                if let Some(status) = exit {
+                    self.outcome.exits.entry(num).or_default().add(status);
+                    if let Some((_, loops)) = &mut self.crash_loops {
+                        loops.record_exit(num, now);
+                    }
+                }
             }
+
             let started = self.launcher.spawn(num, incarnation, &self.run.dir);
             node.stack = Some(started.map_err(|error| CommandError::at(&path, error))?);
         }
@@ -104,11 +117,14 @@ impl Runner<'_> {
             if node.shutdown_deadline.is_some() || node.stopped_incarnation == Some(*incarnation) {
                 continue;
             }
+
             if let Some(workload) = &mut self.workload {
                 let started = workload.ensure_writer(num, &self.launcher);
                 started.map_err(|error| CommandError::at(&self.run.dir, error))?;
             } else if node.consumer.as_ref().is_none_or(Consumer::has_exited) {
-                node.consumer.take().map_or(Ok(()), Consumer::join)?;
+                if let Some(consumer) = node.consumer.take() {
+                    consumer.join()?;
+                }
                 // Starting the consumer fails if the node has just gone down.
                 let socket = self.lab_dir.control_socket(*incarnation);
                 node.consumer = Consumer::start(num, &socket, slow, Arc::clone(&self.delayed_calls)).ok();
