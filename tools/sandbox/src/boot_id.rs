@@ -41,7 +41,8 @@ impl BootIdentity {
     pub(super) fn unshare_time_namespace(&self) {
         if unshare(UnshareFlags::NEWTIME).is_ok() {
             let offset = |clock| self.start_time_secs.min(clock_gettime(clock).tv_sec);
-            let (monotonic, boot) = (offset(ClockId::Monotonic), offset(ClockId::Boottime));
+            let monotonic = offset(ClockId::Monotonic);
+            let boot = offset(ClockId::Boottime);
             let offsets = format!("monotonic -{monotonic} 0\nboottime -{boot} 0\n");
             let _ = fs::write("/proc/self/timens_offsets", offsets);
         }

@@ -37,7 +37,8 @@ pub(super) fn names() -> Vec<String> {
 
 /// Bind-mounts the named subsystems into the node's tree, which has a directory for each.
 pub(super) fn bind_subsystems(names: &[String]) -> io::Result<()> {
-    names.iter().try_for_each(|name| {
-        Ok(mount_bind_recursive(Path::new(HOST_CONFIGFS).join(name), Path::new(CONFIG).join(name))?)
-    })
+    for name in names {
+        mount_bind_recursive(Path::new(HOST_CONFIGFS).join(name), Path::new(CONFIG).join(name))?;
+    }
+    Ok(())
 }

@@ -18,6 +18,7 @@ use crate::config::sandbox_error;
 pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<Pid, CommandError> {
     let mount_identities = [CONFIG, SYSFS, DEBUGFS].iter().map(|dir| mountpoint::identity(Path::new(dir)));
     let mount_identities = mount_identities.collect::<Result<Vec<_>, _>>()?.join(",");
+
     let mut command = Command::new(daemonize::runnable_exe(program.to_owned()));
     command.args(["mount", "--report", &mount_identities, CONFIG, "--allow-other"]);
     command.args(["--sysfs", SYSFS, "--debugfs", DEBUGFS]);
@@ -29,6 +30,7 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     let mut log_option = OsString::from("--log=");
     log_option.push(log);
     command.arg(log_option).args(options).envs([RUNTIME_DIR_ENV]);
+
     // Make the daemon exit with this process, even if the caller's `UO2CB_BELONGS_TO` names another owner.
     // That owner has no PID in the sandbox's PID namespace.
     let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))

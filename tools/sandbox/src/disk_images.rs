@@ -42,7 +42,8 @@ impl Device {
             Some(at) => (&bytes[..at], &bytes[at + 1..]),
             None => (bytes, Path::new(text).file_name().unwrap_or_default().as_bytes()),
         };
-        let (path, name) = (Path::new(OsStr::from_bytes(path)), String::from_utf8_lossy(name).into_owned());
+        let path = Path::new(OsStr::from_bytes(path));
+        let name = String::from_utf8_lossy(name).into_owned();
         if path.as_os_str().is_empty() || name.is_empty() || name.contains('/') || name.starts_with('.') {
             return Err("expected PATH or PATH=NAME, where NAME is a file name for /dev".into());
         }
@@ -132,6 +133,7 @@ impl Disk {
                 let links = ["block", "class/block"].map(Path::new);
                 sys.names.extend(links.map(|links| (links.join(name), links.join(loop_name))));
                 sys.names.push((dir.with_file_name(name), dir.clone()));
+
                 let uevent =
                     fs::read_to_string(Path::new("/sys").join(dir).join("uevent")).unwrap_or_default();
                 let devname = format!("DEVNAME={}\n", loop_name.to_string_lossy());
@@ -145,6 +147,7 @@ impl Disk {
                     let name = if links == "dev/block" { &number } else { name };
                     sys.links.insert(Path::new(links).join(name), Path::new(up).join(&dir));
                 }
+
                 let uevent =
                     format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", self.name);
                 for (file, text) in [
@@ -168,7 +171,8 @@ pub(super) fn rename(list: &str, disks: &[(String, String)]) -> String {
     let new_name = |word: &str| {
         disks.iter().find_map(|(old, new)| match partition_number(old, word) {
             Some(number) => Some(partition_name(new, number)),
-            None => (old == word).then(|| new.clone()),
+            None if old == word => Some(new.clone()),
+            None => None,
         })
     };
     let is_shadowed = |word: &str| {
@@ -206,12 +210,14 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         _loop_device: None,
         unpartitioned: None,
     };
+
     if found.file_type().is_block_device() {
         return Ok(disk);
     }
     if !found.is_file() {
         return Err(io::Error::other("not a regular file or a block device"));
     }
+
     let image = File::options().read(true).write(true).open(&disk.source)?;
     match attach(&image) {
         Ok((source, loop_device)) => {
@@ -220,7 +226,8 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
                 source.file_name().and_then(|name| fs::canonicalize(Path::new("/sys/block").join(name)).ok());
             let dir = dir.and_then(|dir| dir.strip_prefix("/sys").ok().map(Path::to_owned));
             disk.backing = dir.map_or(Backing::HostDevice, Backing::Loop);
-            (disk.source, disk._loop_device) = (source, Some(loop_device));
+            disk.source = source;
+            disk._loop_device = Some(loop_device);
         }
         // This user may not create loop devices.
         Err(_) => {

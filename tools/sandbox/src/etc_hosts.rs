@@ -15,6 +15,7 @@ pub(super) fn entries(
     };
     let nodes = nodes.iter().filter(|(name, _)| is_valid(name));
     let mut lines: String = nodes.map(|(name, address)| format!("{address} {name}\n")).collect();
+
     let is_new = |name: &str| {
         let entries = lines.lines().chain(existing.lines()).filter_map(|line| line.split('#').next());
         let mut names = entries.flat_map(|entry| entry.split_whitespace().skip(1));
@@ -32,6 +33,7 @@ pub(super) fn entries(
 pub fn merge(nodes: &str, host: &str) -> String {
     let names = |line: &str| line.split_whitespace().skip(1).map(str::to_lowercase).collect::<Vec<_>>();
     let taken: Vec<_> = nodes.lines().flat_map(names).collect();
+
     let mut out = nodes.to_owned();
     for line in host.lines() {
         let (entry, comment) = line.split_at(line.find('#').unwrap_or(line.len()));
@@ -48,6 +50,7 @@ pub fn merge(nodes: &str, host: &str) -> String {
         }
         out.push('\n');
     }
+
     if !host.lines().any(|line| names(line).contains(&"localhost".to_owned())) {
         out += "127.0.0.1 localhost\n";
     }

@@ -44,13 +44,15 @@ pub(super) fn install(persistent: bool) -> io::Result<()> {
 /// copies leads to the host's files.
 fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
     for name in O2CB_DIRS {
-        let (stored, target) = (store.join(name), Path::new("/etc").join(name));
+        let stored = store.join(name);
+        let target = Path::new("/etc").join(name);
         if stored.is_dir() || O2CB_DIRS[..2].contains(&name) {
             fs::create_dir_all(&target).map_err(with_path(&target))?;
         }
         if !target.is_dir() {
             continue;
         }
+
         if !stored.is_dir() {
             // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be
             // starting at the same time and using the same `store` directory.
@@ -67,6 +69,7 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
                 renamed => renamed?,
             }
         }
+
         mount_bind(&stored, &target).map_err(with_path(&target))?;
     }
     Ok(())

@@ -48,23 +48,27 @@ pub(super) fn install(sandbox: &Sandbox) -> io::Result<()> {
             replace(&path, &fs::read(&path).map_err(with_path(&path))?)?;
         }
     }
+
     if sandbox.persistent_etc.is_none() {
         return add_hosts(sandbox);
     }
+
     fs::create_dir(baseline())?;
     for name in NAMES {
         let Some(content) = read(Path::new(PERSISTENT_ETC), name) else { continue };
         replace_mounted(&etc.join(name), &content)?;
         fs::write(baseline().join(name), content)?;
     }
+
     // D-Bus's machine ID is usually a symlink to /etc/machine-id. If it is a regular file, it must be
     // replaced too.
     let dbus = Path::new("/var/lib/dbus/machine-id");
-    if let Some(id) = read(Path::new(PERSISTENT_ETC), MACHINE_ID)
-        .filter(|_| dbus.symlink_metadata().is_ok_and(|found| found.is_file()))
-    {
-        // Fall back on a bind mount, because /var is read-only without root.
-        replace(dbus, &id).or_else(|_| mount_bind(etc.join(MACHINE_ID), dbus).map_err(with_path(dbus)))?;
+    if let Some(id) = read(Path::new(PERSISTENT_ETC), MACHINE_ID) {
+        let is_file = dbus.symlink_metadata().is_ok_and(|found| found.is_file());
+        if is_file && replace(dbus, &id).is_err() {
+            // Fall back on a bind mount, because /var is read-only without root.
+            mount_bind(etc.join(MACHINE_ID), dbus).map_err(with_path(dbus))?;
+        }
     }
     Ok(())
 }
@@ -78,10 +82,15 @@ fn add_hosts(sandbox: &Sandbox) -> io::Result<()> {
         Net::Private => network::address(sandbox),
         _ => sandbox.local_address.unwrap_or(FALLBACK_ADDRESS),
     };
+
     // If the sandbox uses the host's network and the host's name, that name needs no entry in /etc/hosts. It
     // resolves as it does outside the sandbox, perhaps through DNS.
-    let inherited = || rustix::system::uname().nodename().to_str().ok().map(str::to_owned);
-    let hostname = sandbox.hostname.clone().or_else(|| inherited().filter(|_| sandbox.net != Net::Host));
+    let hostname = match &sandbox.hostname {
+        Some(name) => Some(name.clone()),
+        None if sandbox.net == Net::Host => None,
+        None => rustix::system::uname().nodename().to_str().ok().map(str::to_owned),
+    };
+
     let entries =
         etc_hosts::entries(&sandbox.nodes, hostname.as_deref().map(|name| (name, address)), &existing);
     if entries.is_empty() {
@@ -97,13 +106,16 @@ pub(super) fn synchronize() -> io::Result<()> {
     let Ok(lock) = File::open(baseline()) else { return Ok(()) };
     // With `--join`, several processes synchronize the files of the same sandbox.
     rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
+
     for name in NAMES {
-        let (etc, master_dir) = (Path::new("/etc"), Path::new(PERSISTENT_ETC));
+        let etc = Path::new("/etc");
+        let master_dir = Path::new(PERSISTENT_ETC);
         let [Some(local), Some(master), Some(before)] =
             [etc, master_dir, &baseline()].map(|dir| read(dir, name))
         else {
             continue;
         };
+
         let (content, outdated) = if local != before { (local, master_dir) } else { (master, etc) };
         if content != before {
             replace(&outdated.join(name), &content)?;
@@ -124,12 +136,17 @@ pub(super) fn synchronize_periodically() {
 /// Reads an identity file. Returns `None` if it is too large, or if the command has replaced it with a
 /// symlink or a mount point.
 fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
-    let (flags, resolve) =
-        (OFlags::NONBLOCK | OFlags::CLOEXEC, ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS);
+    let flags = OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
     let file = File::from(openat2(File::open(dir).ok()?, name, flags, Mode::empty(), resolve).ok()?);
-    file.metadata().ok().filter(|found| found.is_file() && found.len() <= MAX_FILE_BYTES)?;
+    let found = file.metadata().ok()?;
+    if !found.is_file() || found.len() > MAX_FILE_BYTES {
+        return None;
+    }
+
     let mut content = Vec::new();
-    file.take(MAX_FILE_BYTES).read_to_end(&mut content).ok().map(|_| content)
+    file.take(MAX_FILE_BYTES).read_to_end(&mut content).ok()?;
+    Some(content)
 }
 
 /// Like [`replace`], but first removes any bind mount on `path`. The sandbox bind-mounts a file that is a

@@ -91,6 +91,7 @@ fn supervise(
     if is_peer_closed(parent) {
         std::process::exit(0);
     }
+
     // The loop devices stay attached as long as `disks` is alive.
     let Resources { disks, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
@@ -99,25 +100,33 @@ fn supervise(
     // `uo2cb run --net host` may reconfigure it, because the user has explicitly asked for the host's
     // network.
     let protect_network = sandbox.net == Net::Host && !matches!(sandbox.trees, TreeSource::Start { .. });
+
     let synchronize = || {
         host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
     };
     synchronize()?;
     send(parent, &Message::Starting)?;
+
     let environment = std::mem::take(&mut sandbox.environment);
     // If the command cannot be started, shut the daemon down cleanly, so that other nodes see this node
     // leave.
-    let (child, syscall_thread) = capabilities::restrict(protect_network)
-        .map_err(|error| sandbox_error("cannot drop the command's capabilities", error))
-        .and_then(|()| user_command::start(argv, environment, partition_devices::handler(&disks)))
-        .inspect_err(|_| {
-            let _ = daemon.and_then(stop);
-        })?;
+    let started = match capabilities::restrict(protect_network) {
+        Ok(()) => user_command::start(argv, environment, partition_devices::handler(&disks)),
+        Err(error) => Err(sandbox_error("cannot drop the command's capabilities", error)),
+    };
+    if started.is_err() {
+        if let Some(daemon) = daemon {
+            stop(daemon);
+        }
+    }
+    let (child, syscall_thread) = started?;
+
     if sandbox.persistent_etc.is_some() {
         spawn("etc-sync", host_identity::synchronize_periodically)?;
     }
     // Leave the parent's process group, so that terminal signals reach the command but not this process.
     let _ = setpgid(None, None);
+
     let mut signals = parent.try_clone().map_err(parent_error)?;
     let command = pidfd_open(child, PidfdFlags::empty())
         .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
@@ -133,6 +142,7 @@ fn supervise(
         }
     };
     spawn("signals", forward_signals)?;
+
     let status = loop {
         match wait(WaitOptions::empty()) {
             Ok(Some((pid, status))) if pid == child => break status,
@@ -144,6 +154,7 @@ fn supervise(
             Err(errno) => return Err(sandbox_error("cannot wait for the command", errno)),
         }
     };
+
     let reason = match synchronize().map_err(CommandError::for_wrapper) {
         Ok(()) => ExitReason::of(status),
         Err(fail) => ExitReason::Failed(fail.code, fail.message),
@@ -155,6 +166,7 @@ fn supervise(
              `lab up --net namespaces` gives each node its own"
         );
     }
+
     if joined {
         detach_from_caller();
     }
@@ -166,17 +178,20 @@ fn supervise(
         let _ = syscall_thread.join();
         return Ok(());
     }
-    match daemon.and_then(|daemon| Some((daemon, stop(daemon)?))) {
-        // The daemon has self-fenced and its trees are gone, which probably made the command fail. Report the
-        // fence instead of the command's status.
-        Some((pid, status)) if status.exit_status() == Some(CRASH_STATUS) => {
-            Err(daemon_process::exit_error(pid, status))
-        }
-        _ => {
-            syslog.into_iter().for_each(syslog::Forwarder::finish);
-            Ok(())
+
+    if let Some(daemon) = daemon {
+        if let Some(status) = stop(daemon) {
+            if status.exit_status() == Some(CRASH_STATUS) {
+                // The daemon has self-fenced and its trees are gone, which probably made the command fail.
+                // Report the fence instead of the command's status.
+                return Err(daemon_process::exit_error(daemon, status));
+            }
         }
     }
+    if let Some(syslog) = syslog {
+        syslog.finish();
+    }
+    Ok(())
 }
 
 #[derive(Default)]
@@ -192,6 +207,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     namespaces::enter(sandbox, net, ipc).map_err(|error| namespaces::creation_error(&error))?;
     // Fail early if mounting is not permitted, because all further steps need it.
     mountpoint::may_mount(true)?;
+
     let program =
         std::env::current_exe().map_err(|error| sandbox_error("cannot find the uo2cb executable", error))?;
     if sandbox.log.persistent {
@@ -200,17 +216,21 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
         sandbox.log.path = std::fs::canonicalize(&sandbox.log.path)
             .map_err(|error| sandbox_error("cannot resolve the path of the log", error))?;
     }
+
     let disks = disk_images::open(&sandbox.devices).map_err(|error| sandbox_error("--device", error))?;
     let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(&device.path).ok());
     sandbox.shared_paths.extend(images.filter(|image| image.is_file()));
+
     // The new directories must be accessible to all users, regardless of the caller's umask.
     let mask = umask(Mode::from_raw_mode(0o022));
     let built = rootfs::build(sandbox, &disks, &program);
     umask(mask);
     built.map_err(|error| sandbox_error("cannot set up the sandbox's file systems", error))?;
+
     let log = open_log(&sandbox.log.path)?;
     let syslog = syslog::start(log, sandbox.log.json)
         .map_err(|error| sandbox_error("cannot create /dev/log", error))?;
+
     let (daemon, proxies) = if let TreeSource::Start { options, .. } = &sandbox.trees {
         (Some(daemon_process::start(&program, options, &sandbox.log.path)?), None)
     } else {
@@ -228,6 +248,7 @@ fn detach_from_caller() {
         let _ = rustix::stdio::dup2_stdout(&null);
         let _ = rustix::stdio::dup2_stderr(&null);
     }
+
     let number = |entry: std::io::Result<DirEntry>| entry.ok()?.file_name().to_str()?.parse().ok();
     let open: Vec<RawFd> =
         std::fs::read_dir("/proc/self/fd").into_iter().flatten().filter_map(number).collect();
@@ -241,6 +262,7 @@ fn detach_from_caller() {
             }
         }
     }
+
     let _ = std::env::set_current_dir("/");
 }
 

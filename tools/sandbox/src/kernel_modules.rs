@@ -106,17 +106,22 @@ pub(super) fn mount_dlmfs(root: &Path, online: bool) -> io::Result<()> {
 pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {
     let directory = |name: &str| Path::new("module").join(name);
     for module in MODULES {
-        let (module_dir, count) = (directory(module.name), module.reference_count().to_string());
+        let module_dir = directory(module.name);
+        let count = module.reference_count().to_string();
         for (file, text) in [("initstate", "live"), ("coresize", "0"), ("refcnt", &count)] {
             sys.texts.get_mut().insert(module_dir.join(file), format!("{text}\n").into());
         }
+
         sys.directories.push(module_dir.join("holders"));
         for holder in module.holders() {
             let link = module_dir.join("holders").join(holder.name);
-            sys.hidden_if.extend((holder.name == OCFS2).then(|| (link.clone(), removed_marker())));
+            if holder.name == OCFS2 {
+                sys.hidden_if.push((link.clone(), removed_marker()));
+            }
             sys.links.insert(link, Path::new("../..").join(holder.name));
         }
     }
+
     sys.hidden_if.push((directory(OCFS2), removed_marker()));
     sys.texts.get_mut().insert(directory(DLMFS).join("parameters/capabilities"), "bast stackglue\n".into());
 }

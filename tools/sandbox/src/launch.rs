@@ -40,6 +40,7 @@ impl Sandbox {
                 "cannot share {CLUSTER_CONF}, because the sandbox generates it from the cluster options"
             )));
         }
+
         if std::fs::read_to_string(PTRACE_SCOPE).is_ok_and(|scope| scope.trim() == "3") {
             let _ = writeln!(
                 std::io::stderr(),
@@ -47,11 +48,13 @@ impl Sandbox {
                  configfs in the sandbox; lowering this setting requires a reboot"
             );
         }
+
         check_single_threaded()?;
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let parent = parent_process::Parent::new(ours).map_err(failed)?;
         let joined = matches!(self.trees, TreeSource::Joined);
         let net = if joined { None } else { namespaces::prepare(&self.net, &self.boot)? };
+
         // SAFETY: the process has only one thread, as checked above. No other thread can hold a lock that
         // the child needs.
         match unsafe { libc::fork() } {

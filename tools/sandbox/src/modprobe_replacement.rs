@@ -34,7 +34,8 @@ fn unsupported(option: &str) -> CommandError {
 
 /// Splits a command line into options and operands. Combined short options such as `-rs` are separated.
 fn split(arguments: &[String]) -> (Vec<String>, Vec<&str>) {
-    let (mut options, mut operands) = (Vec::new(), Vec::new());
+    let mut options = Vec::new();
+    let mut operands = Vec::new();
     for arg in arguments.iter().filter(|arg| *arg != "--") {
         match arg.strip_prefix('-') {
             Some(rest) if rest.starts_with('-') => options.push(arg.clone()),
@@ -65,15 +66,18 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
         // Only the first operand names a module. The remaining operands are its parameters.
         operands.truncate(1);
     }
+
     let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|arg| is_emulated(arg));
     if emulated.is_empty() {
         return change_on_host("modprobe", arguments.iter());
     }
+
     let supported = "-r --remove -a --all -n --dry-run --first-time -q --quiet -s --syslog -v --verbose \
                      -b --use-blacklist -f --force -i --ignore-install --ignore-remove";
     if let Some(option) = options.iter().find(|option| !supported.split(' ').any(|known| known == *option)) {
         return Err(unsupported(option));
     }
+
     for arg in emulated {
         let module = find(arg)?;
         if module.is_loaded() != remove {
@@ -85,6 +89,7 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
             module.set_loaded(!remove)?;
         }
     }
+
     if others.is_empty() {
         return Ok(0);
     }
@@ -126,7 +131,10 @@ pub(super) fn modinfo(arguments: &[String]) -> Result<u8, CommandError> {
     if !arguments.iter().any(|arg| is_emulated(arg)) {
         return run_host_program(host_program("modinfo")?.args(arguments));
     }
-    let (mut field, mut names, mut args) = (None, Vec::new(), arguments.iter().map(String::as_str));
+
+    let mut field = None;
+    let mut names = Vec::new();
+    let mut args = arguments.iter().map(String::as_str);
     while let Some(arg) = args.next() {
         match arg {
             "-F" | "--field" => field = args.next(),
@@ -137,6 +145,7 @@ pub(super) fn modinfo(arguments: &[String]) -> Result<u8, CommandError> {
             _ => names.push(arg),
         }
     }
+
     let mut status = 0;
     for name in names {
         if !is_emulated(name) {
@@ -144,6 +153,7 @@ pub(super) fn modinfo(arguments: &[String]) -> Result<u8, CommandError> {
             status = status.max(run_host_program(host_program("modinfo")?.args(option).arg(name))?);
             continue;
         }
+
         let module = find(name)?;
         for (key, value) in [
             ("filename", "(emulated by uo2cb)"),

@@ -55,7 +55,8 @@ pub(super) fn restrict(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
     let path = CString::new(point.as_os_str().as_bytes())?;
     // `struct mount_attr`: flags to set, flags to clear, propagation, user namespace.
     let attributes = [u64::from(flags.bits()), 0, 0, 0];
-    let (at_flags, size) = (libc::AT_RECURSIVE | libc::AT_NO_AUTOMOUNT, size_of_val(&attributes));
+    let at_flags = libc::AT_RECURSIVE | libc::AT_NO_AUTOMOUNT;
+    let size = size_of_val(&attributes);
     // SAFETY: the kernel only reads the path and the attributes, whose size is passed.
     let result = unsafe {
         libc::syscall(libc::SYS_mount_setattr, libc::AT_FDCWD, path.as_ptr(), at_flags, &attributes, size)
@@ -79,9 +80,12 @@ fn remount_all(point: &Path, flags: MountAttrFlags) -> io::Result<()> {
         let current = MountFlags::from_bits_retain(statvfs(point)?.f_flag.bits() as u32);
         mount_remount(point, flags | (current & locked), c"")
     };
+
     // During setup, the new root directory is mounted on /proc. The sandbox's procfs is then at /proc/proc.
-    let mounts = Mounts::read()
-        .or_else(|_| fs::read("/proc/proc/self/mountinfo").map(|table| Mounts::parse(&table)))?;
+    let mounts = match Mounts::read() {
+        Ok(mounts) => mounts,
+        Err(_) => Mounts::parse(&fs::read("/proc/proc/self/mountinfo")?),
+    };
     for inner in mounts.iter().filter(|inner| inner.point.starts_with(point)) {
         // A hidden or inaccessible mount cannot be remounted.
         if inner.open().is_ok() && statvfs(&inner.point).is_ok() {
@@ -100,11 +104,13 @@ pub(super) fn bind_entries(from: &Path, to: &Path, excluded: &[&OsStr]) -> io::R
         if excluded.contains(&name.as_os_str()) {
             continue;
         }
-        let (source, destination) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let destination = to.join(&name);
         let kind = entry.file_type()?;
-        let result = match kind.is_symlink() {
-            true => fs::read_link(&source).and_then(|target| symlink(target, &destination)),
-            false => bind(&source, &destination, kind.is_dir()),
+        let result = if kind.is_symlink() {
+            fs::read_link(&source).and_then(|target| symlink(target, &destination))
+        } else {
+            bind(&source, &destination, kind.is_dir())
         };
         ignore_missing(result).map_err(with_path(&source))?;
     }
@@ -131,9 +137,12 @@ pub(super) fn copy_tree(from: &Path, to: &Path, follow: bool) -> io::Result<()> 
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from).into_iter().flatten() {
         let entry = entry?;
-        let (source, destination) = (entry.path(), to.join(entry.file_name()));
-        let (kind, found) = (entry.file_type()?, fs::metadata(&source));
+        let source = entry.path();
+        let destination = to.join(entry.file_name());
+        let kind = entry.file_type()?;
+        let found = fs::metadata(&source);
         let is_file = found.as_ref().is_ok_and(fs::Metadata::is_file);
+
         if kind.is_symlink() && !(follow && is_file) {
             symlink(fs::read_link(&source)?, &destination)?;
         } else if kind.is_dir() {
@@ -194,15 +203,21 @@ fn is_copy_on_write(dir: &Path) -> bool {
 }
 
 pub(super) fn mount_overlay(lower: &Path, target: &Path, scratch: &Path) -> io::Result<()> {
-    let (upper, work) = (scratch.join("upper"), scratch.join("work"));
+    let upper = scratch.join("upper");
+    let work = scratch.join("work");
     fs::create_dir_all(&upper)?;
     fs::create_dir_all(&work)?;
     copy_owner_and_mode(lower, &upper)?;
+
     let mut options =
         format!("upperdir={},workdir={},lowerdir=", upper.display(), work.display()).into_bytes();
     for byte in lower.as_os_str().as_bytes() {
-        options.extend(b",:\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]));
+        if b",:\\".contains(byte) {
+            options.push(b'\\');
+        }
+        options.push(*byte);
     }
+
     mount("overlay", target, "overlay", MountFlags::empty(), CString::new(options)?.as_c_str())
         .map_err(with_path(lower))?;
     OVERLAYS.lock().push(fs::metadata(target)?.dev());

@@ -34,7 +34,8 @@ pub(crate) fn unshare(flags: UnshareFlags) -> Result<(), Errno> {
 /// Enters a new user namespace, in which this process is root. The same unshare(2) call also creates the
 /// namespaces in `others`. Must be called while the process is single-threaded.
 pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
     started_by_root();
     unshare(UnshareFlags::NEWUSER | others)?;
     fs::write("/proc/self/setgroups", "deny")?;
@@ -60,6 +61,7 @@ pub(super) fn prepare(net: &Net, boot: &BootIdentity) -> Result<Option<File>, Co
         Net::OfProcess(pid) => Some(open_namespaces(*pid)?),
         Net::Private | Net::Host | Net::Entered => None,
     };
+
     let result = match unshare(UnshareFlags::NEWPID) {
         Err(Errno::PERM) => match &other {
             // A network namespace can be joined only from the user namespace that owns it.
@@ -71,6 +73,7 @@ pub(super) fn prepare(net: &Net, boot: &BootIdentity) -> Result<Option<File>, Co
         other => other.map_err(io::Error::from),
     };
     result.map_err(|error| creation_error(&error))?;
+
     boot.unshare_time_namespace();
     Ok(other.map(|(_, net)| net))
 }
@@ -99,7 +102,11 @@ fn open_namespaces(pid: u32) -> Result<(File, File), CommandError> {
 fn find_init(parent: u32) -> u32 {
     let mount_ns = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
     let deadline = Instant::now() + JOIN_TIMEOUT;
-    while let Some(outside) = mount_ns(parent).filter(|_| Instant::now() < deadline) {
+    while let Some(outside) = mount_ns(parent) {
+        if Instant::now() >= deadline {
+            break;
+        }
+
         // The parent process is outside the sandbox, and its only child is inside.
         let children =
             fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();

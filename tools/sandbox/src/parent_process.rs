@@ -54,11 +54,17 @@ impl Parent {
             }
             OwnedFd::from_raw_fd(fd)
         };
+
         // Under nohup(1) or setsid(1), the command must outlive the caller, so do not watch the caller.
         // SAFETY: the calls take no pointers.
         let leader = unsafe { libc::getsid(0) == libc::getpid() };
-        let caller = getppid().filter(|_| !leader && !is_ignored(libc::SIGHUP));
-        let caller = caller.and_then(|caller| pidfd_open(caller, PidfdFlags::empty()).ok());
+        let caller = match getppid() {
+            Some(caller) if !leader && !is_ignored(libc::SIGHUP) => {
+                pidfd_open(caller, PidfdFlags::empty()).ok()
+            }
+            _ => None,
+        };
+
         let streams = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
         // Use libc, because rustix does not expect the 0 that getpgrp(2) returns for a process group in
         // another PID namespace.
@@ -83,7 +89,10 @@ impl Parent {
         let init = Pid::from_raw(init)
             .ok_or_else(|| sandbox_error("cannot start the sandbox's init process", "invalid pid"))?;
         let reason = self.event_loop(init, joined);
-        while !joined && matches!(waitpid(Some(init), WaitOptions::empty()), Err(rustix::io::Errno::INTR)) {}
+        if !joined {
+            while matches!(waitpid(Some(init), WaitOptions::empty()), Err(rustix::io::Errno::INTR)) {}
+        }
+
         if let Some(terminal) = self.terminal.filter(is_abandoned) {
             // SAFETY: no handler is installed. SIGTTOU is ignored, because tcsetpgrp(3) would otherwise stop
             // this process if it is in the background.
@@ -92,6 +101,7 @@ impl Parent {
                 libc::tcsetpgrp(terminal.as_raw_fd(), libc::getpgrp());
             }
         }
+
         match reason {
             ExitReason::Exited(code) => std::process::exit(code),
             ExitReason::Killed(signal) => reraise_signal(signal),
@@ -110,19 +120,24 @@ impl Parent {
                 let _ = kill_process(init, Signal::KILL);
             }
         };
+
         let mut status = InitStatus::default();
         let mut deadline: Option<Instant> = None;
         loop {
             let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            if deadline.take_if(|_| remaining == Some(Duration::ZERO)).is_some() {
+            if remaining == Some(Duration::ZERO) {
+                deadline = None;
                 status.exit_reason.get_or_insert_with(|| terminated("the process that started it exited"));
                 kill_sandbox();
             }
             // In a joined sandbox, return without waiting for init to exit. The command cannot be left
             // running, because init kills it as soon as this process exits.
-            if let Some(reason) = status.exit_reason.take_if(|_| joined) {
-                return reason;
+            if joined {
+                if let Some(reason) = status.exit_reason.take() {
+                    return reason;
+                }
             }
+
             let timeout = deadline.and(remaining).and_then(|remaining| Timespec::try_from(remaining).ok());
             let watched = [
                 Some(self.init_socket.as_fd()),
@@ -133,6 +148,7 @@ impl Parent {
             if poll(&mut fds, timeout.as_ref()).is_err() {
                 continue;
             }
+
             let ready: Vec<_> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
             if ready[0] {
                 let mut buffer = [0; 4096];
@@ -141,7 +157,9 @@ impl Parent {
                     _ => return status.exit_reason.unwrap_or(terminated("its init process was killed")),
                 }
             }
-            if let Some((signal, from_terminal)) = ready[1].then(|| self.read_signal()).flatten() {
+
+            let signal = if ready[1] { self.read_signal() } else { None };
+            if let Some((signal, from_terminal)) = signal {
                 if status.exited_at.is_some_and(|ended| ended.elapsed() < COALESCE_WINDOW) {
                     // Ignore a signal that arrives just after the command has exited. It was probably sent to
                     // the whole process group, and is the one that terminated the command.
@@ -153,6 +171,7 @@ impl Parent {
                     self.forward(signal);
                 }
             }
+
             if ready.get(2) == Some(&true) {
                 self.forward(libc::SIGTERM);
                 self.caller = None;
@@ -165,7 +184,9 @@ impl Parent {
     fn read_signal(&self) -> Option<(libc::c_int, bool)> {
         // `struct signalfd_siginfo` starts with `ssi_signo`, `ssi_errno` and `ssi_code`.
         let mut info = [0; 128];
-        (rustix::io::read(self.signals.as_fd(), &mut info) == Ok(info.len())).then_some(())?;
+        if rustix::io::read(self.signals.as_fd(), &mut info) != Ok(info.len()) {
+            return None;
+        }
         let word = |at: usize| i32::from_ne_bytes([info[at], info[at + 1], info[at + 2], info[at + 3]]);
         Some((word(0), word(8) == libc::SI_KERNEL))
     }

@@ -52,28 +52,38 @@ pub(super) fn publish(disks: &[Disk]) -> io::Result<()> {
 
 /// Returns the handler for the ioctl requests that change the kernel's partition list.
 pub(super) fn handler(disks: &[Disk]) -> IoctlHandler {
-    let (disks, serial) = (Disks::of(disks), Mutex::new(()));
+    let disks = Disks::of(disks);
+    let serial = Mutex::new(());
     Box::new(move |call| {
         let [fd, request, argument, ..] = call.arguments;
         let path = format!("/proc/{}/fd/{}", call.thread, fd as i32);
         let device = block_device(Path::new(&path))?;
         let (name, _) = disks.0.iter().find(|(_, number)| **number == Some(device))?;
+
         // Prefer the caller's own descriptor. If the caller has opened the disk with `O_EXCL`, BLKRRPART
         // works only on that descriptor.
         let file = call.copy_descriptor(fd as i32).or_else(|_| File::open(&path).map(OwnedFd::from)).ok()?;
+
         let _serial = serial.lock();
         let result = match request as u32 {
-            BLKRRPART => ioctl(&file, BLKRRPART, &mut []).inspect(|()| disks.scan(name)),
+            BLKRRPART => {
+                let reread = ioctl(&file, BLKRRPART, &mut []);
+                if reread.is_ok() {
+                    disks.scan(name);
+                }
+                reread
+            }
             BLKPG => edit_partition(&file, call.thread, argument),
             _ => return None,
         };
-        let updated = disks.update(name).map_err(|error| {
+
+        if let Err(error) = disks.update(name) {
             warn_verbatim(&format!(
                 "cannot create the device nodes for the partitions of /dev/{name}: {error}"
             ));
-            Errno::IO
-        });
-        Some(result.and(updated))
+            return Some(result.and(Err(Errno::IO)));
+        }
+        Some(result)
     })
 }
 
@@ -107,11 +117,14 @@ impl Disks {
         {
             return;
         }
+
         let mut partx = which::command("partx");
         partx.args(["--add", "-", &path]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         match partx.spawn() {
             // Ignore a failed wait. It only means that init's main thread has already reaped partx.
-            Ok(mut child) => drop(child.wait()),
+            Ok(mut child) => {
+                let _ = child.wait();
+            }
             Err(error) => warn_verbatim(&format!(
                 "the kernel cannot read the partition table of {path}, and partx cannot be run ({error}); \
                  install util-linux"
@@ -124,12 +137,14 @@ impl Disks {
     fn update(&self, disk: &str) -> io::Result<()> {
         let mut missing = self.partitions(disk);
         missing.retain(|name, _| !self.0.contains_key(name));
+
         for entry in fs::read_dir("/dev")? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if partition_number(disk, &name).is_none() || self.0.contains_key(&*name) {
                 continue;
             }
+
             let device = block_device(&path);
             if device.is_some() && missing.get(&*name) == device.as_ref() {
                 missing.remove(&*name);
@@ -139,6 +154,7 @@ impl Disks {
                 fs::remove_file(&path).map_err(with_path(&path))?;
             }
         }
+
         for (name, device) in missing {
             let node = Path::new("/dev").join(name);
             mknodat(CWD, &node, FileType::BlockDevice, Mode::from_raw_mode(0o600), device)
@@ -155,7 +171,8 @@ fn block_device(path: &Path) -> Option<u64> {
 /// Performs a BLKPG request whose argument is at `address` in the memory of `thread`.
 fn edit_partition(disk: &OwnedFd, thread: u32, address: u64) -> Result<(), Errno> {
     let memory = File::open(format!("/proc/{thread}/mem")).map_err(|_| Errno::PERM)?;
-    let (mut argument, mut partition) = ([0; BLKPG_ARG_SIZE], [0; BLKPG_PARTITION_SIZE]);
+    let mut argument = [0; BLKPG_ARG_SIZE];
+    let mut partition = [0; BLKPG_PARTITION_SIZE];
     memory.read_exact_at(&mut argument, address).map_err(|_| Errno::FAULT)?;
     let pointer = argument[BLKPG_DATA_OFFSET..].first_chunk_mut().ok_or(Errno::FAULT)?;
     memory.read_exact_at(&mut partition, u64::from_ne_bytes(*pointer)).map_err(|_| Errno::FAULT)?;

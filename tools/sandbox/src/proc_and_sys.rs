@@ -54,7 +54,9 @@ pub(super) fn set_up_sys(
     sandbox: &Sandbox,
     mounts: &Mounts,
 ) -> io::Result<()> {
-    let (host_sys, kernel, new_sys) = (Path::new("/sys"), in_root(root, KERNEL_SYSFS), root.join("sys"));
+    let host_sys = Path::new("/sys");
+    let kernel = in_root(root, KERNEL_SYSFS);
+    let new_sys = root.join("sys");
     fs::create_dir_all(&kernel)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     // A new sysfs instance shows the devices of this network namespace. If mounting one is refused, use the
@@ -62,13 +64,19 @@ pub(super) fn set_up_sys(
     if mount("sysfs", &kernel, "sysfs", flags, None).is_err() && host_sys.is_dir() {
         mount_bind_recursive(host_sys, &kernel)?;
     }
+
     let mut overlay = SysctlOverlay { kept: boot_state_dir(sandbox, "sys"), ..SysctlOverlay::default() };
-    disks.iter().zip(0..).for_each(|(disk, number)| disk.add_to_sysfs(number, &mut overlay));
+    for (disk, number) in disks.iter().zip(0..) {
+        disk.add_to_sysfs(number, &mut overlay);
+    }
     kernel_modules::add_to_sysfs(&mut overlay);
-    if let Some(uuid) = sandbox.boot.product_uuid().filter(|_| kernel.join(PRODUCT_UUID).exists()) {
-        overlay.texts.get_mut().insert(PRODUCT_UUID.into(), (uuid + "\n").into());
+    if let Some(uuid) = sandbox.boot.product_uuid() {
+        if kernel.join(PRODUCT_UUID).exists() {
+            overlay.texts.get_mut().insert(PRODUCT_UUID.into(), (uuid + "\n").into());
+        }
     }
     sysctl_overlay::mount(&kernel, overlay).map_err(with_path(host_sys))?;
+
     mount_tmpfs(&new_sys, "0755")?;
     for (dir, excluded) in
         [("", &["fs", "kernel", "o2cb"][..]), ("fs", &["o2cb", "ocfs2"]), ("kernel", &["config", "debug"])]
@@ -77,7 +85,12 @@ pub(super) fn set_up_sys(
         let excluded: Vec<_> = excluded.iter().map(std::ffi::OsStr::new).collect();
         ignore_missing(bind_entries(&kernel.join(dir), &new_sys.join(dir), &excluded))?;
     }
-    for link in ["fs/o2cb", "fs/ocfs2"].into_iter().chain(has_legacy_link.then_some("o2cb")) {
+
+    let mut links = vec!["fs/o2cb", "fs/ocfs2"];
+    if has_legacy_link {
+        links.push("o2cb");
+    }
+    for link in links {
         std::os::unix::fs::symlink(Path::new(SYSFS).join(link), new_sys.join(link))?;
     }
     fs::create_dir(new_sys.join("kernel/config"))?;
@@ -96,6 +109,7 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
             && !ours.iter().any(|ours| point.starts_with(ours) || ours.starts_with(point))
     };
     let all: Vec<_> = mounts.iter().map(|mount| &*mount.point).filter(is_other).collect();
+
     for point in &all {
         let to = |point: &Path| new_sys.join(point.strip_prefix(host_sys).unwrap_or(point));
         let is_inner = all.iter().any(|outer| outer != point && point.starts_with(outer));
@@ -103,9 +117,15 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
         if is_inner || !to(point).is_dir() || mount_bind_recursive(*point, to(point)).is_err() {
             continue;
         }
+
         let inside =
             all.iter().filter(|inner| inner.starts_with(point) && **inner != Path::new(FUSE_CONNECTIONS));
-        inside.map(|inner| to(inner)).filter(|to| to.is_dir()).try_for_each(|to| remount_read_only(&to))?;
+        for inner in inside {
+            let target = to(inner);
+            if target.is_dir() {
+                remount_read_only(&target)?;
+            }
+        }
     }
     Ok(())
 }
@@ -155,7 +175,9 @@ pub(super) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
 /// Makes the settings in /proc/sys private to the sandbox. `sysctls` comes from [`protect_proc`].
 pub(super) fn emulate_sysctls(sandbox: &Sandbox, sysctls: &OwnedFd) -> io::Result<()> {
     let mut own: Vec<PathBuf> = NAMESPACED_SYSCTLS.map(Into::into).into();
-    own.extend((sandbox.net != Net::Host).then(|| "net".into()));
+    if sandbox.net != Net::Host {
+        own.push("net".into());
+    }
     let mut overlay =
         SysctlOverlay { own, kept: boot_state_dir(sandbox, "proc"), ..SysctlOverlay::default() };
     let texts = [
@@ -163,8 +185,10 @@ pub(super) fn emulate_sysctls(sandbox: &Sandbox, sysctls: &OwnedFd) -> io::Resul
         ("kernel/random/boot_id", format!("{}\n", sandbox.boot.boot_id())),
     ];
     overlay.texts.get_mut().extend(texts.map(|(path, text)| (path.into(), text.into())));
+
     // The real /proc/sys is read-only, so it stays protected even if `umount -a` removes the emulated one.
-    let (proc_sys, emulated) = (Path::new("/proc/sys"), Path::new(INTERNAL_DIR).join("sysctl"));
+    let proc_sys = Path::new("/proc/sys");
+    let emulated = Path::new(INTERNAL_DIR).join("sysctl");
     fs::create_dir(&emulated)?;
     attach(sysctls, &emulated)?;
     sysctl_overlay::mount(&emulated, overlay).map_err(with_path(proc_sys))?;

@@ -35,7 +35,8 @@ pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
 /// Passes the text of a file in /proc through `filter` each time the file is opened. Does nothing if the kernel lacks
 /// the file, because no file can be added to /proc.
 fn filter_list(name: &str, filter: impl Fn(&str) -> String + Send + Sync + 'static) -> io::Result<()> {
-    let (list, original) = (Path::new("/proc").join(name), Path::new(INTERNAL_DIR).join(name));
+    let list = Path::new("/proc").join(name);
+    let original = Path::new(INTERNAL_DIR).join(name);
     if !list.exists() {
         return Ok(());
     }

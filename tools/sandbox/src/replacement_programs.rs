@@ -65,11 +65,13 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         let _ = fs::remove_file(target);
         fs::create_dir(target).map_err(with_path(target))?;
     }
+
     let sbin = fs::canonicalize(target).map_err(with_path(target))?;
     let mut others: Vec<_> =
         ["/usr/sbin", "/usr/bin", "/bin"].into_iter().filter_map(|dir| fs::canonicalize(dir).ok()).collect();
     others.dedup();
     others.retain(|dir| *dir != sbin);
+
     let mount = |target: &str| {
         let source = backup_mount(target);
         let source = if source.is_dir() { &*source.to_string_lossy() } else { target };
@@ -90,6 +92,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         }
         scripts.push((name, format!("#!/bin/sh\nexec {EXECUTABLE} {HELPER_FLAG} {name} \"$0\" \"$@\"\n")));
     }
+
     if make_copy_on_write(&sbin, &Path::new(INTERNAL_DIR).join("sbin")).is_err() {
         // Fall back on a tmpfs with bind mounts. An ordinary user cannot mount an overlay on a directory that
         // has mounts below it, as is the case in some containers.
@@ -98,6 +101,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         bind_entries(&sbin, &private, &scripts.iter().map(|(name, _)| OsStr::new(name)).collect::<Vec<_>>())?;
         mount_bind_recursive(&private, &sbin)?;
     }
+
     if program.exists() {
         bind(program, Path::new(EXECUTABLE), false)?;
     } else {
@@ -108,6 +112,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     if !sbin.join("uo2cb").exists() {
         symlink(if program.exists() { program } else { Path::new(EXECUTABLE) }, sbin.join("uo2cb"))?;
     }
+
     for (name, script) in scripts {
         let path = sbin.join(name);
         // Remove the old file first. It may be a symlink or hard link to a multi-call binary, which the write
@@ -123,8 +128,12 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
             }
         }
     }
+
     match proc_and_sys::boot_state_dir(sandbox, "state") {
-        Some(shared) => fs::create_dir_all(&shared).and_then(|()| symlink(shared, STATE))?,
+        Some(shared) => {
+            fs::create_dir_all(&shared)?;
+            symlink(shared, STATE)?;
+        }
         None => fs::create_dir(STATE)?,
     }
     services::set_up()
@@ -136,6 +145,7 @@ pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
     let argv: Vec<OsString> = std::env::args_os().skip(1).collect();
     let [flag, name, script, arguments @ ..] = &argv[..] else { return None };
     let (name, helper) = HELPERS.into_iter().find(|(known, _)| flag == HELPER_FLAG && name == known)?;
+
     let result = if Path::new(script).file_name() != Some(OsStr::new(name)) {
         // The script was called under another name, so run the host's program. For example, reboot and
         // runlevel are symlinks to systemctl.
@@ -149,7 +159,9 @@ pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
         let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
         helper(&arguments, parse_systemctl)
     };
-    let report =
-        |fail: CommandError| CommandError { message: format!("{name}: {}", fail.message), ..fail }.report();
-    Some(result.map_or_else(report, ExitCode::from))
+
+    match result {
+        Ok(status) => Some(ExitCode::from(status)),
+        Err(fail) => Some(CommandError { message: format!("{name}: {}", fail.message), ..fail }.report()),
+    }
 }

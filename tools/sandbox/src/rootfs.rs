@@ -31,16 +31,21 @@ use super::{
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace.
 pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<()> {
-    let (cwd, cwd_fd) = (env::current_dir(), statx::open(CWD, ".", OFlags::empty()));
+    let cwd = env::current_dir();
+    let cwd_fd = statx::open(CWD, ".", OFlags::empty());
     stop_mount_propagation().map_err(|errno| match errno {
         Errno::NOENT => io::Error::other(
             "/proc is not mounted in this chroot; run `mount -t proc proc /proc` and try again",
         ),
         other => other.into(),
     })?;
-    let (mounts, subsystems) = (Mounts::read()?, configfs_passthrough::is_mounted()?);
+
+    let mounts = Mounts::read()?;
+    let subsystems = configfs_passthrough::is_mounted()?;
     let mut named = sandbox.shared_paths.clone();
-    named.extend(sandbox.log.persistent.then(|| sandbox.log.path.clone()));
+    if sandbox.log.persistent {
+        named.push(sandbox.log.path.clone());
+    }
     let mut shared = shared_paths::paths(&named);
     // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
     // disk would hide the sandbox's device.
@@ -50,33 +55,38 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     });
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
+
     // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
     // the new root does not need.
     let root = Path::new("/proc");
     mount_tmpfs(root, "0755")?;
     mount_proc(&root.join("proc"))?;
     let sysctls = proc_and_sys::protect_proc(&root.join("proc")).map_err(with_path(Path::new("/proc")))?;
-    create_run_dir(root)
-        .and_then(|()| session_socket_masking::share_run_user(root, &mounts, &shared))
-        .map_err(with_path(Path::new("/run")))?;
+    create_run_dir(root).map_err(with_path(Path::new("/run")))?;
+    session_socket_masking::share_run_user(root, &mounts, &shared).map_err(with_path(Path::new("/run")))?;
+
     system_dir_overlay::populate(root, &["proc", "sys", "dev", "run", &DLM[1..]], &mounts, &shared)?;
     // Usually /var/lock is a symlink to /run/lock. If it is a directory, bind /run/lock over it, so that both
     // paths lead to the same files.
     if Path::new("/var/lock").symlink_metadata().is_ok_and(|found| found.is_dir()) {
         mount_bind(root.join("run/lock"), root.join("var/lock"))?;
     }
+
     let mainline = |options: &[OsString]| options.iter().any(|option| option == "--mainline");
     let has_legacy_link = !matches!(&sandbox.trees, TreeSource::Start { options, .. } if mainline(options));
     proc_and_sys::set_up_sys(root, has_legacy_link, disks, sandbox, &mounts)
         .map_err(with_path(Path::new("/sys")))?;
+
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
     let in_use = DisksInUse::find(Path::new("/"), &mounts);
     dev::populate(root, disks, shm, &mounts, &in_use.devices).map_err(with_path(Path::new("/dev")))?;
+
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
     }
     let online = !matches!(&sandbox.trees, TreeSource::Start { cluster_conf: None, .. });
     kernel_modules::mount_dlmfs(root, online).map_err(with_path(Path::new(DLM)))?;
+
     if let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = &sandbox.trees {
         bind(&data.0, &in_root(root, &data.1), true)?;
         for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS), (runtime, RUNTIME_DIR)] {
@@ -87,21 +97,29 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if let Some(etc) = &sandbox.persistent_etc {
         bind(etc, &in_root(root, PERSISTENT_ETC), true)?;
     }
+
     env::set_current_dir(root)?;
     pivot_root(".", ".")?;
     // Detach the old root, which pivot_root(2) has stacked on top of the new one.
     unmount(".", UnmountFlags::DETACH)?;
     env::set_current_dir("/")?;
+
     etc_overlay::install(sandbox.persistent_etc.is_some())?;
     host_identity::install(sandbox)?;
     if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
         fs::write(CLUSTER_CONF, conf).map_err(with_path(Path::new(CLUSTER_CONF)))?;
     }
     super::replacement_programs::install(program, sandbox).map_err(with_path(Path::new("/sbin")))?;
+
     // Attach the shared paths last, so that none of the writes above can reach the host.
     host_mounts.attach()?;
     host_mount_table.install()?;
-    if !cwd.is_ok_and(|cwd| env::set_current_dir(cwd).is_ok()) {
+
+    let has_entered_cwd = match cwd {
+        Ok(cwd) => env::set_current_dir(cwd).is_ok(),
+        Err(_) => false,
+    };
+    if !has_entered_cwd {
         // The working directory has no path in the sandbox, or was deleted. Enter it through its descriptor,
         // so that relative paths still resolve to the same files.
         let cwd_fd = cwd_fd.map_err(|errno| {
@@ -111,14 +129,15 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         })?;
         fchdir(cwd_fd)?;
     }
+
     in_use.protect_images(&named, &shared)?;
     if let TreeSource::Mounted { config, sysfs, debugfs, .. } = &sandbox.trees {
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    proc_and_sys::emulate_sysctls(sandbox, &sysctls)
-        .and_then(|()| proc_files::install(disks))
-        .map_err(with_path(Path::new("/proc")))?;
+    proc_and_sys::emulate_sysctls(sandbox, &sysctls).map_err(with_path(Path::new("/proc")))?;
+    proc_files::install(disks).map_err(with_path(Path::new("/proc")))?;
+
     // The root directory itself is read-only, since new files in it would be lost.
     let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
     Ok(mount_remount("/", flags, c"")?)

@@ -65,8 +65,9 @@ pub(super) fn start(log: File, json: bool) -> io::Result<Forwarder> {
 
 impl Forwarder {
     fn new(socket: UnixDatagram, log: File, json: bool) -> io::Result<Self> {
-        let (socket, log) = (Arc::new(socket), Arc::new(log));
-        let stream = (!log.metadata()?.is_file()).then(|| Arc::clone(&log));
+        let socket = Arc::new(socket);
+        let log = Arc::new(log);
+        let stream = if log.metadata()?.is_file() { None } else { Some(Arc::clone(&log)) };
         let from = Arc::clone(&socket);
         let thread =
             thread::Builder::new().name("syslog".into()).spawn(move || forward(&from, &log, json))?;
@@ -87,8 +88,9 @@ impl Forwarder {
     }
 
     fn drain(self) -> Option<String> {
-        let stopped = self.socket.shutdown(Shutdown::Read).ok();
-        let Some(lost) = stopped.and_then(|()| self.thread.join().ok()) else {
+        let is_stopped = self.socket.shutdown(Shutdown::Read).is_ok();
+        let joined = if is_stopped { self.thread.join().ok() } else { None };
+        let Some(lost) = joined else {
             return Some(
                 "syslog messages may be missing from the log because their forwarding failed".into(),
             );
@@ -101,7 +103,8 @@ impl Forwarder {
 
 /// Forwards messages until the socket is shut down and empty.
 fn forward(socket: &UnixDatagram, log: &File, json: bool) -> Option<(u64, io::Error)> {
-    let (mut buffer, mut lost) = ([0; MAX_MESSAGE_BYTES], None);
+    let mut buffer = [0; MAX_MESSAGE_BYTES];
+    let mut lost = None;
     loop {
         let mut events = [PollFd::new(socket, PollFlags::IN | PollFlags::RDHUP)];
         let is_shut_down = poll(&mut events, None).is_ok() && events[0].revents().contains(PollFlags::RDHUP);
@@ -112,6 +115,7 @@ fn forward(socket: &UnixDatagram, log: &File, json: bool) -> Option<(u64, io::Er
             Err(_) if is_shut_down => return lost,
             Err(_) => continue,
         };
+
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // Write the whole line with one call, because the daemon writes to the same log.
         if let Err(error) = write_blocking(log, format_line(json, now, &buffer[..length]).as_bytes()) {
@@ -143,13 +147,16 @@ fn format_line(json: bool, now: Duration, message: &[u8]) -> String {
         7 => "DEBUG",
         _ => "INFO",
     };
+
     // Drop the message's timestamp, because the log adds its own.
     let dated = rest.get(..16).is_some_and(|date| date.ends_with(' ') && date.matches(':').count() == 2);
     let text = if dated { &rest[16..] } else { rest };
     let text = text.trim_end_matches(['\n', '\0']).replace(|c: char| c.is_control(), " ");
-    match json {
-        true => format!("{}\n", json!({"time": utc(now), "level": level, "message": text})),
-        false => format!("{} {level:<5} {text}\n", utc(now)),
+
+    if json {
+        format!("{}\n", json!({"time": utc(now), "level": level, "message": text}))
+    } else {
+        format!("{} {level:<5} {text}\n", utc(now))
     }
 }
 

@@ -51,6 +51,7 @@ pub(super) fn start(
 ) -> Result<(Pid, JoinHandle<io::Result<()>>), CommandError> {
     let (program, arguments) = command_line(argv);
     exec_error::check(&program, &which::path()).map_err(not_started)?;
+
     let mut command = Command::new(&program);
     command
         .args(arguments)
@@ -58,6 +59,7 @@ pub(super) fn start(
         .env("UO2CB_MOUNT", CONFIG)
         .env("PATH", which::path());
     command.envs(environment);
+
     let failed = |error: io::Error| crate::config::sandbox_error("cannot intercept statfs(2)", error);
     // Look up the device number of each tree before the command starts. The statfs handler recognizes the
     // trees by these numbers.
@@ -72,12 +74,14 @@ pub(super) fn start(
     ];
     let trees = trees.into_iter().map(|(path, magic)| TypedTree::at(path, magic));
     let trees = trees.collect::<io::Result<_>>().map_err(failed)?;
+
     die_with_parent(&mut command);
     let receiver = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(failed)?;
     let child = command.spawn().map_err(|error| match receiver.install_error() {
         Some(errno) => CommandError::new(format!("run: {}", statfs::explain_error(errno))),
         None => not_started(exec_error::not_started(&program, &which::path(), &error)),
     })?;
+
     let listener = receiver.listener().map_err(failed)?;
     let started = thread::Builder::new()
         .name("statfs".into())

@@ -59,6 +59,7 @@ pub(crate) fn restrict(protect_network: bool) -> io::Result<()> {
     if protect_network && owning_user_namespace(File::open("/proc/self/ns/net")?).is_some() {
         kept.remove(CapabilitySet::NET_ADMIN);
     }
+
     let mut sets = capabilities(None)?;
     for capability in (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit)) {
         if !kept.contains(capability) {
@@ -72,6 +73,7 @@ pub(crate) fn restrict(protect_network: bool) -> io::Result<()> {
             }
         }
     }
+
     sets.inheritable &= kept;
     Ok(set_capabilities(None, sets)?)
 }
@@ -83,7 +85,7 @@ pub(super) fn owning_user_namespace(namespace: impl AsFd) -> Option<OwnedFd> {
     // SAFETY: the request takes no argument, and returns a new descriptor.
     unsafe {
         let owner = libc::ioctl(namespace.as_fd().as_raw_fd(), NS_GET_USERNS);
-        (owner >= 0).then(|| OwnedFd::from_raw_fd(owner))
+        if owner >= 0 { Some(OwnedFd::from_raw_fd(owner)) } else { None }
     }
 }
 

@@ -49,6 +49,7 @@ pub(crate) fn populate(
     let dev = root.join("dev");
     fs::create_dir(&dev)?;
     mount("none", &dev, "tmpfs", MountFlags::NOSUID, c"mode=0755")?;
+
     let omitted =
         disks.iter().flat_map(Disk::names).chain(NOT_COPIED).map(|name| Path::new("/dev").join(name));
     let terminals =
@@ -61,18 +62,22 @@ pub(crate) fn populate(
         disks_in_use,
     };
     builder.copy_directory(Path::new("/dev"))?;
+
     for disk in disks {
-        let (metadata, target) = (fs::metadata(&disk.source)?, dev.join(&disk.name));
+        let metadata = fs::metadata(&disk.source)?;
+        let target = dev.join(&disk.name);
         if metadata.is_file() {
-            mount_helpers::bind(&disk.source, &target, false)
+            mount_helpers::bind(&disk.source, &target, false)?;
         } else {
-            copy_node(&disk.source, &metadata, &target)
-        }?;
+            copy_node(&disk.source, &metadata, &target)?;
+        }
     }
+
     symlink("null", dev.join("kmsg"))?;
     if Path::new("/dev/pts").is_dir() {
         mount_helpers::bind(Path::new("/dev/pts"), &dev.join("pts"), true)?;
     }
+
     match shm {
         Some(shm) => {
             fs::create_dir(dev.join("shm"))?;
@@ -80,6 +85,7 @@ pub(crate) fn populate(
         }
         None => mount_helpers::mount_tmpfs(&dev.join("shm"), "1777")?,
     }
+
     for (name, kind) in [("mqueue", "mqueue"), ("hugepages", "hugetlbfs")] {
         fs::create_dir(dev.join(name))?;
         // An ordinary user cannot mount hugetlbfs. The directory then stays empty.
@@ -99,15 +105,21 @@ struct Builder<'a> {
 impl Builder<'_> {
     fn copy_directory(&self, dir: &Path) -> io::Result<()> {
         // A directory that the user cannot read stays empty.
-        let mut paths =
-            dir_entries(dir).map(|entry| entry.path()).filter(|path| !self.omitted.contains(path));
-        paths.try_for_each(|path| ignore_missing(self.copy(&path)).map_err(with_path(&path)))
+        for entry in dir_entries(dir) {
+            let path = entry.path();
+            if !self.omitted.contains(&path) {
+                ignore_missing(self.copy(&path)).map_err(with_path(&path))?;
+            }
+        }
+        Ok(())
     }
 
     fn copy(&self, path: &Path) -> io::Result<()> {
         let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
-        let (kind, target) = (metadata.file_type(), in_root(self.root, path));
+        let kind = metadata.file_type();
+        let target = in_root(self.root, path);
         let is_harmless = || CHARACTER_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
+
         if kind.is_symlink() {
             symlink(fs::read_link(path)?, target)
         } else if kind.is_dir() && self.mounts.top(path).is_none() {
@@ -141,7 +153,8 @@ fn copy_node(path: &Path, metadata: &Metadata, target: &Path) -> io::Result<()> 
 
 /// Makes an unattached loop device usable in the running sandbox.
 pub(super) fn add_free_loop_device(index: u32) -> io::Result<()> {
-    let (name, sysfs) = (format!("loop{index}"), Path::new(KERNEL_SYSFS).join("class/block"));
+    let name = format!("loop{index}");
+    let sysfs = Path::new(KERNEL_SYSFS).join("class/block");
     let path = Path::new("/dev").join(&name);
     // Creating the device file needs sysfs and `CAP_MKNOD`. Without them, the command can use only the loop
     // devices that are already in /dev.

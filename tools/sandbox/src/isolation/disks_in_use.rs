@@ -127,7 +127,9 @@ fn layers(host: &Path) -> (Vec<Layer>, Vec<Layer>) {
             }
         } else if let Ok(line) = fs::read(dir.join("loop/backing_file")) {
             let path = Path::new(OsStr::from_bytes(line.strip_suffix(b"\n").unwrap_or(&line)));
-            loops.extend(upper().map(|upper| Layer { upper, lower: backing_store(path) }));
+            if let Some(upper) = upper() {
+                loops.push(Layer { upper, lower: backing_store(path) });
+            }
         }
     }
     (partitions, loops)

@@ -46,6 +46,7 @@ impl LoopDevices {
         let is_loop = FileType::from_raw_mode(found.st_mode).is_block_device() && number.0 == LOOP_MAJOR;
         let mut config = [0; size_of::<loop_config>()];
         let status = offset_of!(loop_config, info)..offset_of!(loop_config, __reserved);
+
         match request {
             LOOP_CTL_GET_FREE if number == CONTROL => {
                 let index = ioctl(&device, request, &mut [])?;
@@ -61,17 +62,20 @@ impl LoopDevices {
                 } else {
                     call.read(2, &mut config)?;
                 }
+
                 // Set `LO_FLAGS_AUTOCLEAR`. If the calling program has already set the flag, as `mount -o
                 // loop` does, pass the ioctl on to the kernel unchanged. The kernel then detaches the device
                 // on unmount.
                 if set_autoclear(&mut config[status]) {
                     return Ok(Outcome::Continue);
                 }
+
                 let file =
                     call.copy_descriptor(i32::from_ne_bytes([config[0], config[1], config[2], config[3]]))?;
                 config[..4].copy_from_slice(&file.as_raw_fd().to_ne_bytes());
                 ioctl(&device, LOOP_CONFIGURE, &mut config)?;
-                self.hold(&device, number.1).map(|()| Outcome::Done).map_err(errno)
+                self.hold(&device, number.1).map_err(errno)?;
+                Ok(Outcome::Done)
             }
             _ => {
                 ioctl(&device, LOOP_GET_STATUS64, &mut config[status.clone()])?;
@@ -80,13 +84,15 @@ impl LoopDevices {
                 if !set_autoclear(&mut config[status.clone()]) {
                     return Err(Errno::PERM);
                 }
+
                 if request == LOOP_CLR_FD {
                     release(number.1);
                     return Ok(Outcome::Continue);
                 }
                 call.read(2, &mut config[status.clone()])?;
                 set_autoclear(&mut config[status.clone()]);
-                ioctl(&device, request, &mut config[status]).map(|_| Outcome::Done)
+                ioctl(&device, request, &mut config[status])?;
+                Ok(Outcome::Done)
             }
         }
     }
@@ -113,8 +119,10 @@ impl LoopDevices {
     /// Waits until all devices that this process holds have been released.
     pub(super) fn wait_until_detached(&self) {
         let holders = std::mem::take(&mut *self.0.lock());
-        // These threads return nothing and cannot panic.
-        holders.into_iter().for_each(|holder| drop(holder.join()));
+        for holder in holders {
+            // These threads return nothing and cannot panic.
+            let _ = holder.join();
+        }
     }
 }
 
@@ -134,7 +142,8 @@ fn release(minor: u32) {
 /// Sets `LO_FLAGS_AUTOCLEAR` in a `struct loop_info64`. Returns whether it was set before.
 fn set_autoclear(status: &mut [u8]) -> bool {
     // Both supported architectures are little-endian, so the flag is in the first byte of `lo_flags`.
-    let (flags, autoclear) = (&mut status[offset_of!(loop_info64, lo_flags)], LO_FLAGS_AUTOCLEAR as u8);
+    let flags = &mut status[offset_of!(loop_info64, lo_flags)];
+    let autoclear = LO_FLAGS_AUTOCLEAR as u8;
     std::mem::replace(flags, *flags | autoclear) & autoclear != 0
 }
 

@@ -142,7 +142,8 @@ fn mount_read_only(
     }
 
     let target = open(thread, &call.path(1)?)?;
-    thread.mount_read_only(new, namespaces, &target).map(|()| Outcome::Done)
+    thread.mount_read_only(new, namespaces, &target)?;
+    Ok(Outcome::Done)
 }
 
 fn unmount(thread: &CallingThread<'_>, call: &Call) -> Result<Outcome, Errno> {
@@ -190,7 +191,8 @@ fn unmount_copy_of_proc(thread: &CallingThread<'_>, proc: &Mount) -> Result<Outc
     if FileId::of(&root)?.mount != proc.id {
         return Err(Errno::BUSY);
     }
-    thread.detach(&root).map(|()| Outcome::Done)
+    thread.detach(&root)?;
+    Ok(Outcome::Done)
 }
 
 /// Refuses a call that acts on the whole file system of `target`, unless only the sandbox has mounted it.
@@ -233,6 +235,9 @@ fn is_mountable(kind: &[u8]) -> bool {
 
 /// Reads a string argument of the system call. Returns `None` for a null pointer.
 fn string(call: &Call, argument: usize) -> Result<Option<CString>, Errno> {
-    let read = || CString::new(call.path(argument)?).map_err(|_| Errno::INVAL);
-    (call.arguments[argument] != 0).then(read).transpose()
+    if call.arguments[argument] == 0 {
+        return Ok(None);
+    }
+    let string = CString::new(call.path(argument)?).map_err(|_| Errno::INVAL)?;
+    Ok(Some(string))
 }

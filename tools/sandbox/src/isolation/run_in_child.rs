@@ -24,11 +24,16 @@ pub(super) unsafe fn run(job: impl FnOnce() -> Result<(), Errno>) -> Result<(), 
     if pid < 0 {
         return Err(last_errno());
     }
+
     let Some(child) = Pid::from_raw(pid as i32) else {
-        let status = job().map_or_else(Errno::raw_os_error, |()| 0);
+        let status = match job() {
+            Ok(()) => 0,
+            Err(errno) => errno.raw_os_error(),
+        };
         // SAFETY: exits without running the parent's exit handlers.
         unsafe { libc::_exit(status) }
     };
+
     let options = WaitOptions::from_bits_retain(libc::__WALL as u32);
     match retry_on_intr(|| waitpid(Some(child), options))?.and_then(|(_, status)| status.exit_status()) {
         Some(0) => Ok(()),

@@ -20,13 +20,16 @@ pub(crate) fn share_run_user(root: &Path, mounts: &Mounts, shared: &[PathBuf]) -
     if !users.is_dir() {
         return Ok(());
     }
+
     mount_helpers::bind(users, &in_root(root, users), true)?;
     let cover = in_root(root, INTERNAL_DIR).join("hidden-socket");
     fs::write(&cover, "")?;
+
     let mut pending = vec![(users.to_owned(), 1)];
     while let Some((dir, depth)) = pending.pop() {
         for entry in dir_entries(&dir) {
-            let (path, Ok(kind)) = (entry.path(), entry.file_type()) else { continue };
+            let path = entry.path();
+            let Ok(kind) = entry.file_type() else { continue };
             if shared.contains(&path) {
                 continue;
             }

@@ -114,11 +114,13 @@ impl HostMounts {
         let mut paths = paths(named);
         // Every sandbox already shares /var/tmp.
         paths.retain(|path| path != Path::new(VAR_TMP));
+
         Self::open_with(&paths, |path| {
             let path = CString::new(path.as_os_str().as_bytes())?;
             let job = || {
-                unshare(UnshareFlags::NEWNS)
-                    .or_else(|_| unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS))?;
+                if unshare(UnshareFlags::NEWNS).is_err() {
+                    unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
+                }
                 // Stop propagation before open_tree(2) clones the mount. Otherwise, mounts made in the
                 // sandbox could propagate from the clone to the host.
                 stop_mount_propagation()?;
@@ -146,7 +148,10 @@ impl HostMounts {
 
     /// Attaches the copied host mounts at their paths in the sandbox. Skips paths that are already shared.
     pub fn attach(self) -> io::Result<()> {
-        self.0.iter().try_for_each(|(path, tree)| attach(path, tree).map_err(with_path(path)))
+        for (path, tree) in &self.0 {
+            attach(path, tree).map_err(with_path(path))?;
+        }
+        Ok(())
     }
 }
 

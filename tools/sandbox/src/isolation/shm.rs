@@ -24,6 +24,7 @@ use crate::namespaces::unshare;
 pub fn create() -> io::Result<OwnedFd> {
     let [uid_map, gid_map] = [geteuid().as_raw(), getegid().as_raw()].map(|id| format!("0 {id} 1"));
     let set = |file: &CStr, text: &str| write(open(file, OFlags::WRONLY, Mode::empty())?, text.as_bytes());
+
     let job = || {
         if unshare(UnshareFlags::NEWNS).is_err() {
             unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
@@ -31,18 +32,21 @@ pub fn create() -> io::Result<OwnedFd> {
             set(c"/proc/self/uid_map", &uid_map)?;
             set(c"/proc/self/gid_map", &gid_map)?;
         }
+
         let namespace = open(c"/proc/self/ns/mnt", OFlags::RDONLY, Mode::empty())?;
         // In a chroot, / might not be a mount point. Re-entering the mount namespace moves this process out
         // of the chroot, to the namespace's real root.
         move_into_link_name_space(namespace.as_fd(), None)?;
         mount_change(c"/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         mount(c"shm", c"/dev", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=1777")?;
+
         // Drop the copies of the host's mounts, which would keep their file systems busy.
         chdir(c"/dev")?;
         pivot_root(c".", c".")?;
         unmount(c".", UnmountFlags::DETACH)?;
         Ok(namespace)
     };
+
     // SAFETY: the job only makes system calls.
     unsafe { run_in_child::open(job) }
 }

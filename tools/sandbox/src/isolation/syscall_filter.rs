@@ -62,13 +62,16 @@ pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlH
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
         let outcome = match request {
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
-            Some(request) if PARTITION_REQUESTS.contains(&request) => {
-                partitions(call).map_or(Ok(Outcome::Continue), |result| result.map(|()| Outcome::Done))
-            }
+            Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions(call) {
+                Some(Ok(())) => Ok(Outcome::Done),
+                Some(Err(errno)) => Err(errno),
+                None => Ok(Outcome::Continue),
+            },
             _ => mount_syscall_filter::examine(&resolver, call),
         };
         outcome.unwrap_or_else(Outcome::Fails)
     };
+
     statfs::serve(listener, trees, Box::new(handler))?;
     attached.wait_until_detached();
     Ok(())

@@ -31,7 +31,9 @@ pub(crate) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &
         if omitted.iter().any(|name| entry.file_name() == *name) {
             continue;
         }
-        let (path, kind) = (entry.path(), entry.file_type()?);
+
+        let path = entry.path();
+        let kind = entry.file_type()?;
         let target = in_root(root, &path);
         let added = if kind.is_symlink() {
             fs::read_link(&path).and_then(|link| std::os::unix::fs::symlink(link, &target))
@@ -65,6 +67,7 @@ impl Builder<'_> {
         let target = in_root(self.root, path);
         self.overlays += 1;
         let scratch = in_root(self.root, INTERNAL_DIR).join("layers").join(self.overlays.to_string());
+
         // Bind the directory read-only if an overlay is useless or cannot be mounted. An overlay keeps the
         // permissions, so it is useless if this user may not write to the directory. Mounting fails if
         // overlays are nested too deeply, or if the file system cannot be a lower layer.
@@ -72,6 +75,7 @@ impl Builder<'_> {
         if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
             return mount_helpers::bind_read_only(path, &target, true);
         }
+
         // Add the mounts below `path` one by one, because an overlay does not show them.
         for mount in outermost_below(self.mounts, path) {
             // Binding an automount point would trigger it.
@@ -88,7 +92,8 @@ impl Builder<'_> {
     }
 
     fn submount(&mut self, mount: &Mount) -> io::Result<()> {
-        let (path, target) = (&mount.point, in_root(self.root, &mount.point));
+        let path = &mount.point;
+        let target = in_root(self.root, &mount.point);
         if target.is_dir() {
             return self.directory(path, is_local(mount));
         }

@@ -40,7 +40,7 @@ pub(super) struct Definition {
 
 /// The init script that implements `unit`. A oneshot unit file takes precedence over the script.
 pub(super) fn init_script(unit: &Unit) -> Option<&Path> {
-    unit.script.as_deref().filter(|_| unit.file.is_none() || !is_oneshot(unit))
+    if unit.file.is_some() && is_oneshot(unit) { None } else { unit.script.as_deref() }
 }
 
 fn is_oneshot(unit: &Unit) -> bool {
@@ -151,8 +151,10 @@ fn check_setting(Setting { section, key, value }: &Setting) -> Result<(), String
 }
 
 fn words(line: &str) -> Result<Vec<String>, String> {
-    let words = split_words(line).filter(|_| !line.contains(char::REPLACEMENT_CHARACTER));
-    words.ok_or_else(|| format!("the syntax of `{line}` is not supported in the sandbox"))
+    match split_words(line) {
+        Some(words) if !line.contains(char::REPLACEMENT_CHARACTER) => Ok(words),
+        _ => Err(format!("the syntax of `{line}` is not supported in the sandbox")),
+    }
 }
 
 fn command_line(line: &str) -> Result<CommandLine, String> {

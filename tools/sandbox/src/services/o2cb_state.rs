@@ -27,10 +27,12 @@ pub(super) fn check_online() -> Result<(), String> {
             format!("no cluster was registered; check O2CB_BOOTCLUSTER in {file}, and {CLUSTER_CONF}")
         });
     };
+
     if !subdirectories(&cluster.join("node")).any(|node| contains(node.join("local"), "1")) {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         return Err(format!("the cluster has no local node; {CLUSTER_CONF} needs a node named {host}"));
     }
+
     let heartbeat = cluster.join("heartbeat");
     if contains(heartbeat.join("mode"), "global") && subdirectories(&heartbeat).next().is_none() {
         return Err(

@@ -97,6 +97,7 @@ impl Service {
             }
             _ => started,
         };
+
         match recorded {
             _ if active => State::Active,
             State::Failed => State::Failed,
@@ -130,6 +131,7 @@ impl Service {
             "try-reload-or-restart" | "force-reload" => (reload_or_restart, |_| Ok(())),
             _ => return None,
         };
+
         Some(if !self.unit.exists() {
             Err(self.unit.not_found(NOT_INSTALLED))
         } else if self.unit.masked && action != "stop" {
@@ -166,11 +168,11 @@ impl Service {
         // command runs. A successful start overwrites this state.
         self.record(State::Failed)?;
         let started = self.run(&definition.start, &definition, definition.start_timeout);
-        let checked = started.and_then(|()| match self.unit.name.as_str() {
-            O2CB => o2cb_state::check_online(),
-            OCFS2 => o2cb_state::check_mounted(),
-            _ => Ok(()),
-        });
+        let checked = match started {
+            Ok(()) if self.unit.name == O2CB => o2cb_state::check_online(),
+            Ok(()) if self.unit.name == OCFS2 => o2cb_state::check_mounted(),
+            other => other,
+        };
         if let Err(why) = checked {
             // The first error is the one to report.
             let _ = self.run(&definition.after_stop, &definition, definition.stop_timeout);
@@ -207,7 +209,7 @@ impl Service {
             return Vec::new();
         }
         let others = Unit::all().into_iter().filter(|unit| !SERVICES.contains(&unit.name.as_str()));
-        let ocfs2 = Unit::load(OCFS2).ok().filter(|_| self.unit.name == O2CB);
+        let ocfs2 = if self.unit.name == O2CB { Unit::load(OCFS2).ok() } else { None };
 
         let mut dependents: Vec<Self> = Vec::new();
         for service in ocfs2.into_iter().chain(others).map(Self::new) {

@@ -70,6 +70,7 @@ pub(crate) fn systemctl(arguments: &[String], parse: SystemctlParser) -> Result<
     if arguments.iter().any(is_offline) {
         return exec(offline_systemctl()?.args(arguments));
     }
+
     let options = parse(arguments).ok_or_else(|| unsupported(&format!("`{}`", arguments.join(" "))))?;
     let command = options.command.as_str();
     match command {
@@ -79,21 +80,28 @@ pub(crate) fn systemctl(arguments: &[String], parse: SystemctlParser) -> Result<
         "is-system-running" => return options.print("running"),
         "list-units" | "list-unit-files" => return options.list(),
         "reset-failed" if options.units.is_empty() => {
-            Unit::all().into_iter().try_for_each(|unit| Service::new(unit).reset_failed())?;
+            for unit in Unit::all() {
+                Service::new(unit).reset_failed()?;
+            }
             return Ok(0);
         }
         _ if options.units.is_empty() => return Err(unsupported(&format!("`{command}` without a unit"))),
         _ => {}
     }
+
     // As in systemd, a failure of one unit does not keep the others from being processed.
     let mut statuses = Vec::new();
     for name in &options.units {
         let result = Service::load(name).and_then(|service| options.apply(service));
-        statuses.push(result.unwrap_or_else(|fail| {
-            CommandError { message: format!("systemctl: {}", fail.message), ..fail }.report();
-            fail.code
-        }));
+        match result {
+            Ok(status) => statuses.push(status),
+            Err(fail) => {
+                CommandError { message: format!("systemctl: {}", fail.message), ..fail }.report();
+                statuses.push(fail.code);
+            }
+        }
     }
+
     // A query such as `is-active` succeeds if it is true for at least one unit.
     let status = if command.starts_with("is-") { statuses.iter().min() } else { statuses.iter().max() };
     Ok(status.copied().unwrap_or_default())
@@ -105,18 +113,21 @@ impl SystemctlOptions {
     }
 
     fn apply(&self, service: Service) -> Result<u8, CommandError> {
-        let (unit, command) = (&service.unit, self.command.as_str());
+        let unit = &service.unit;
+        let command = self.command.as_str();
         match command {
             "is-active" | "is-failed" => {
                 let (wanted, otherwise) =
                     if command == "is-active" { (State::Active, NOT_RUNNING) } else { (State::Failed, 1) };
                 let state = service.state();
-                self.print(state.name()).map(|_| if state == wanted { 0 } else { otherwise })
+                self.print(state.name())?;
+                Ok(if state == wanted { 0 } else { otherwise })
             }
             "is-enabled" | "cat" if !unit.exists() => Err(unit.not_found(1)),
             "is-enabled" => {
                 let state = unit_enablement::state(unit);
-                self.print(state).map(|_| u8::from(!matches!(state, "enabled" | "static")))
+                self.print(state)?;
+                Ok(u8::from(!matches!(state, "enabled" | "static")))
             }
             "enable" | "reenable" | "disable" | "mask" | "unmask" => {
                 let status = self.install(&service)?;
@@ -143,7 +154,8 @@ impl SystemctlOptions {
     }
 
     fn install(&self, service: &Service) -> Result<u8, CommandError> {
-        let (unit, command) = (&service.unit, self.command.as_str());
+        let unit = &service.unit;
+        let command = self.command.as_str();
         match offline_systemctl() {
             _ if command.ends_with("mask") => {
                 unit_enablement::set_masked(unit, command == "mask").map(|()| 0)
@@ -151,7 +163,10 @@ impl SystemctlOptions {
             // Leave units other than `o2cb` and `ocfs2` to the host's systemctl. They may use aliases and
             // templates, which `unit_enablement::set_enabled` does not handle.
             Ok(mut host) if !service.is_stack() && (unit.file.is_some() || unit.script.is_none()) => {
-                host.args(self.quiet.then_some("--quiet")).args([command, "--", &unit.name]);
+                if self.quiet {
+                    host.arg("--quiet");
+                }
+                host.args([command, "--", &unit.name]);
                 Ok(u8::from(run_host_program(&mut host)? != 0))
             }
             _ => unit_enablement::set_enabled(unit, command != "disable").map(|()| 0),
@@ -165,7 +180,8 @@ impl SystemctlOptions {
         let state = if wanted == ["LoadState"] { State::Inactive } else { service.state() };
 
         let path = |path: Option<&Path>| path.map(|path| path.display().to_string()).unwrap_or_default();
-        let (fragment, source) = (path(unit.file.as_deref()), path(unit.script.as_deref()));
+        let fragment = path(unit.file.as_deref());
+        let source = path(unit.script.as_deref());
         let properties = [
             ("Id", unit.name.as_str()),
             ("Names", &unit.name),
@@ -195,12 +211,15 @@ impl SystemctlOptions {
 
     fn list(&self) -> Result<u8, CommandError> {
         let files = self.command == "list-unit-files";
-        let states: Vec<_> =
-            self.state.iter().map(String::as_str).chain(self.failed.then_some("failed")).collect();
+        let mut states: Vec<_> = self.state.iter().map(String::as_str).collect();
+        if self.failed {
+            states.push("failed");
+        }
         let is_selected = |unit: &Unit| {
             (self.types.is_empty() || self.types.iter().any(|kind| unit.name.ends_with(&format!(".{kind}"))))
                 && (self.units.is_empty() || self.units.iter().any(|pattern| matches(pattern, &unit.name)))
         };
+
         let mut rows = String::new();
         for service in Unit::all().into_iter().filter(is_selected).map(Service::new) {
             let unit = &service.unit;
@@ -217,6 +236,7 @@ impl SystemctlOptions {
                 rows += &row(&unit.name, &columns);
             }
         }
+
         if !self.no_legend && !self.quiet {
             let header = if files {
                 row("UNIT FILE", &["STATE"])
@@ -225,7 +245,8 @@ impl SystemctlOptions {
             };
             write_output(&header)?;
         }
-        write_output(&rows).map(|_| u8::from(files && rows.is_empty()))
+        write_output(&rows)?;
+        Ok(u8::from(files && rows.is_empty()))
     }
 }
 
@@ -253,7 +274,8 @@ fn perform(mut service: Service, action: &str) -> Result<u8, CommandError> {
 }
 
 pub(super) fn status(service: &Service) -> Result<u8, CommandError> {
-    let (unit, state) = (&service.unit, service.state());
+    let unit = &service.unit;
+    let state = service.state();
     let path = unit.file.as_ref().or(unit.script.as_ref()).ok_or_else(|| unit.not_found(NO_SUCH_UNIT))?;
     write_output(&format!(
         "* {} - {}\n     Loaded: {} ({}; {})\n     Active: {} ({})\n",

@@ -22,6 +22,7 @@ pub(crate) fn service(arguments: &[String]) -> Result<u8, CommandError> {
         let scripts = Unit::all().into_iter().filter(|unit| unit.script.is_some());
         return write_output(&scripts.map(Service::new).map(line).collect::<String>());
     }
+
     let service = arguments.first().and_then(|name| Service::load(name).ok());
     match (service, arguments, host_program("service")) {
         (Some(service), [_, action, rest @ ..], host) if service.is_stack() || host.is_err() => {
@@ -46,12 +47,14 @@ pub(crate) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
     /// The exit statuses of `--query`.
     const DENIED: u8 = 101;
     const ALLOWED: u8 = 104;
+
     let (options, operands) =
         arguments.split_at(arguments.iter().take_while(|word| word.starts_with("--")).count());
     let service = operands.first().and_then(|name| Service::load(name).ok()).filter(Service::is_stack);
     let (Some(service), [_, action, rest @ ..]) = (service, operands) else {
         return exec(host_program("invoke-rc.d")?.args(arguments));
     };
+
     let has = |name: &str| options.iter().any(|option| option == name);
     let denied = ["start", "restart"].contains(&action.as_str())
         && !has("--force")
@@ -60,13 +63,15 @@ pub(crate) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
     if has("--query") {
         return Ok(if denied { DENIED } else { ALLOWED });
     }
+
     let name = service.unit.base_name().to_owned();
-    let result = match denied {
-        true => Err(CommandError {
+    let result = if denied {
+        Err(CommandError {
             code: DENIED,
             message: format!("{name} is disabled; run `systemctl enable {name}`"),
-        }),
-        false => perform(service, action, rest),
+        })
+    } else {
+        perform(service, action, rest)
     };
     match result {
         // During a package installation, only warn. dpkg's scripts start the service before it is configured,
@@ -89,6 +94,7 @@ fn perform(mut service: Service, action: &str, arguments: &[String]) -> Result<u
     if let Some(result) = service.perform(generic) {
         return write_output(&service.output).and(result.map(|()| 0));
     }
+
     match (&service.unit.script, action) {
         (Some(script), "status") => {
             // The exit status of o2cb's script is 0 even if the cluster is offline.

@@ -68,11 +68,13 @@ impl Unit {
                 "{name:?} is not a unit name; the sandbox supports no paths or patterns"
             )));
         }
+
         let name = if has_type(name) { name.to_owned() } else { format!("{name}.service") };
         let mut files = UNIT_DIRECTORIES.iter().map(|directory| Path::new(directory).join(&name));
         let file = files.find(|file| file.exists());
         let link_target = file.as_ref().and_then(|file| fs::read_link(file).ok());
         let masked = link_target.is_some_and(|target| target == Path::new("/dev/null"));
+
         let mut drop_ins = BTreeMap::new();
         for directory in UNIT_DIRECTORIES.map(|directory| Path::new(directory).join(format!("{name}.d"))) {
             for file in file_names(&directory).filter(|file| file.ends_with(".conf")) {
@@ -80,9 +82,11 @@ impl Unit {
                 drop_ins.entry(file).or_insert(path);
             }
         }
+
         let script = name.strip_suffix(".service").map(|base| Path::new(INIT_SCRIPTS).join(base));
         let script = script.filter(|script| script.is_file());
         let drop_ins: Vec<_> = drop_ins.into_values().collect();
+
         let mut settings = Vec::new();
         for path in file.iter().chain(&drop_ins).filter(|path| path.is_file()) {
             let text = fs::read(path).map_err(|error| CommandError::at(path, error))?;
@@ -202,7 +206,9 @@ fn parse(text: &str) -> Vec<Setting> {
 /// Splits a command line or an `Environment=` value into words. Returns `None` for unbalanced quotes, and for
 /// syntax that the sandbox does not implement: variables, specifiers, escapes and command separators.
 pub(super) fn split_words(line: &str) -> Option<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     for character in line.chars() {
         match (character, quote) {
             ('$' | '%' | '\\', _) | (';', None) => return None,

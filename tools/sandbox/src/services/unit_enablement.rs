@@ -60,6 +60,7 @@ pub(super) fn restore() -> Result<(), CommandError> {
                 set_enabled(&unit, enabled)?;
             }
         }
+
         if let Some(masked) = masked {
             set_masked(&Unit::load(name)?, masked)?;
         }
@@ -81,7 +82,10 @@ fn runlevel_link(unit: &Unit, directory: &str, kind: char) -> Option<String> {
 }
 
 fn create_link(target: &Path, link: &Path) -> Result<(), CommandError> {
-    match link.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| symlink(target, link)) {
+    if let Some(parent) = link.parent() {
+        fs::create_dir_all(parent).map_err(|error| CommandError::at(link, error))?;
+    }
+    match symlink(target, link) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && link.is_symlink() => Ok(()),
         result => result.map_err(|error| CommandError::at(link, error)),
     }
@@ -94,7 +98,12 @@ pub(super) fn set_enabled(unit: &Unit, enabled: bool) -> Result<(), CommandError
     if enabled && unit.masked {
         return Err(CommandError::new(format!("unit {} is masked; run `systemctl unmask` first", unit.name)));
     }
-    if let Some(file) = unit.file.as_ref().filter(|_| enabled) {
+
+    if !enabled {
+        for link in &unit_links(unit) {
+            fs::remove_file(link).map_err(|error| CommandError::at(link, error))?;
+        }
+    } else if let Some(file) = &unit.file {
         if LINK_KINDS.iter().all(|(key, _)| unit.words(key).is_empty()) {
             return Err(CommandError::at(file, "cannot be enabled; add WantedBy= to its [Install] section"));
         }
@@ -104,9 +113,7 @@ pub(super) fn set_enabled(unit: &Unit, enabled: bool) -> Result<(), CommandError
             }
         }
     }
-    for link in unit_links(unit).iter().filter(|_| !enabled) {
-        fs::remove_file(link).map_err(|error| CommandError::at(link, error))?;
-    }
+
     let Some(script) = &unit.script else { return Ok(()) };
     let (old, new) = if enabled { ('K', 'S') } else { ('S', 'K') };
     for directory in RUNLEVEL_DIRECTORIES {
@@ -122,11 +129,16 @@ pub(super) fn set_enabled(unit: &Unit, enabled: bool) -> Result<(), CommandError
 }
 
 pub(super) fn set_masked(unit: &Unit, masked: bool) -> Result<(), CommandError> {
+    if masked == unit.masked {
+        return Ok(());
+    }
+
     let link = Path::new(LOCAL_UNITS).join(&unit.name);
-    let result = match masked {
-        _ if masked == unit.masked => Ok(()),
-        true => fs::create_dir_all(LOCAL_UNITS).and_then(|()| symlink("/dev/null", &link)),
-        false => fs::remove_file(&link),
-    };
-    result.map_err(|error| CommandError::at(&link, error))
+    let failed = |error: io::Error| CommandError::at(&link, error);
+    if masked {
+        fs::create_dir_all(LOCAL_UNITS).map_err(failed)?;
+        symlink("/dev/null", &link).map_err(failed)
+    } else {
+        fs::remove_file(&link).map_err(failed)
+    }
 }

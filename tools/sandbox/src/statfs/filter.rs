@@ -84,7 +84,9 @@ fn compile(rules: &[Rule]) -> Option<Vec<sock_filter>> {
     let is_native = code(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, ARCH?, 1, 0);
     let mut program = vec![load(ARCH_OFFSET), is_native, allow];
     let statfs = [libc::SYS_statfs, libc::SYS_fstatfs].map(|call| Rule::new(call, Action::Notify));
-    statfs.iter().chain(rules).for_each(|rule| rule.compile(&mut program));
+    for rule in statfs.iter().chain(rules) {
+        rule.compile(&mut program);
+    }
     program.push(allow);
     Some(program)
 }
@@ -171,10 +173,15 @@ pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<ListenerRec
     let (theirs, ours) = UnixStream::pair()?;
     let program = compile(rules);
     let prepare = move || {
-        let listener = program.as_deref().ok_or(Errno::NOSYS).and_then(install).inspect_err(|errno| {
+        let installed = match &program {
+            Some(program) => install(program),
+            None => Err(Errno::NOSYS),
+        };
+        if let Err(errno) = &installed {
             // Send the errno, so that the parent can distinguish this error from an exec failure.
             let _ = rustix::io::write(&theirs, &errno.raw_os_error().to_ne_bytes());
-        })?;
+        }
+        let listener = installed?;
         Ok(send_descriptor(&theirs, &listener)?)
     };
     // SAFETY: the closure only makes system calls and does not allocate.

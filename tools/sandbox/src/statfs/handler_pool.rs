@@ -93,6 +93,7 @@ impl Supervisor {
                     return;
                 }
             };
+
             // If no worker is available, let the kernel handle statfs and fstatfs. Refuse any other call,
             // because it might change the host.
             let is_statfs = matches!(i64::from(call.number), libc::SYS_statfs | libc::SYS_fstatfs);
@@ -105,6 +106,7 @@ impl Supervisor {
                 self.pending.lock().insert(call.id, Instant::now() + CALL_TIMEOUT);
             }
             drop(guard);
+
             let outcome = if is_statfs { self.handle_statfs(&call) } else { Some((self.handler)(&call)) };
             // Become idle before answering. Otherwise the caller's next call could arrive while this thread
             // still counts as busy, and start an unnecessary worker.
@@ -168,10 +170,12 @@ impl Supervisor {
             Ok(Target::Elsewhere) => Ok(None),
             Err(errno) => Err(errno),
         };
+
         // If the call was passed on to the kernel in the meantime, the caller's memory must not be written.
         if self.pending.lock().remove(&call.id).is_none() || !self.listener.is_pending(call) {
             return None;
         }
+
         Some(match statfs {
             Ok(Some(statfs)) => match call.write(1, &statfs.bytes()) {
                 Ok(()) => Outcome::Done,

@@ -52,7 +52,8 @@ pub(crate) struct Resolver {
 impl Resolver {
     pub(crate) fn new(trees: Vec<TypedTree>) -> io::Result<Self> {
         let open = |path| statx::open(CWD, path, OFlags::DIRECTORY);
-        let (proc, root) = (open(c"/proc")?, Arc::new(open(c"/")?));
+        let proc = open(c"/proc")?;
+        let root = Arc::new(open(c"/")?);
         Ok(Self { trees, proc, root, uid: geteuid().as_raw(), dumpable: is_dumpable() })
     }
 
@@ -203,6 +204,7 @@ impl Walk<'_> {
                 if let Ok(up) = openat2(&fd, c"..", flags, Mode::empty(), ResolveFlags::CACHED) {
                     return self.position_of(Arc::new(up));
                 }
+
                 let link = format!("thread-self/fd/{}", fd.as_raw_fd());
                 let path = readlinkat(&self.resolver.proc, link, Vec::new())?;
                 // Find the tree's mount point by walking `path` from the supervisor's root directory. If the

@@ -138,6 +138,7 @@ impl Listener {
                 Ok(_) if wanted[0].revents().contains(PollFlags::HUP) => return Next::Closed,
                 Ok(_) | Err(_) => continue,
             }
+
             // SAFETY: the structure contains only integers. The kernel requires it to be zeroed.
             let mut call: seccomp_notif = unsafe { std::mem::zeroed() };
             // This fails if the caller was killed in the meantime.
