@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::random::Random;
+use uo2cb_sys::random::Random;
 
 const MILLION: u32 = 1_000_000;
 

@@ -21,7 +21,6 @@ mod impairment;
 mod netlink;
 pub mod netns;
 mod port;
-mod random;
 mod rx_ring;
 #[doc(hidden)]
 pub mod sandbox_network;
@@ -45,9 +44,9 @@ pub use gateway::{Gateway, PORT as GATEWAY};
 pub use impairment::Wire;
 pub use port::Link;
 use port::{DelayedFrames, Port};
-#[doc(hidden)]
-pub use random::Random;
 pub use rx_ring::Cable;
+#[doc(hidden)]
+pub use uo2cb_sys::random::Random;
 
 /// How long the switch waits before it retries sending to a full port.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);

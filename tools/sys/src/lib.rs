@@ -18,6 +18,7 @@ pub mod mountinfo;
 pub mod process_tree;
 pub mod procfs;
 pub mod psi;
+pub mod random;
 pub mod range_lock;
 pub mod sched;
 pub mod statx;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_lan::Random;
 use uo2cb_protocol::{Cables, Fault, FaultKind, make};
+use uo2cb_sys::random::Random;
 
 /// The minimum length of the period in which faults are injected.
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
-use uo2cb_lan::Random;
 use uo2cb_protocol::Broken;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::random::Random;
 use uo2cb_timeline::RecordedFault;
 
 use super::crash_loop_detector::Exits;
