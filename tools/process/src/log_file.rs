@@ -4,7 +4,6 @@ use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use uo2cb_node::LogTarget;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -18,7 +17,7 @@ pub fn open_log(path: &Path) -> Result<File, CommandError> {
         // of other writers.
         rustix::stdio::stderr().as_fd().try_clone_to_owned().map(File::from)
     } else {
-        LogTarget::open(path)
+        uo2cb_sys::log_file::open(path)
     };
     opened.map_err(|error| CommandError::new(format!("cannot open log file {}: {error}", escape_path(path))))
 }

@@ -12,6 +12,7 @@ pub mod escaped_names;
 pub mod exec_error;
 pub mod fast_clock;
 pub mod hang_detection;
+pub mod log_file;
 pub mod loop_device;
 pub mod magic_bytes;
 pub mod mountinfo;

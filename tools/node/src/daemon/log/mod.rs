@@ -74,7 +74,7 @@ impl LogTarget {
     /// # Errors
     /// Fails if the file cannot be opened.
     pub fn open(path: &Path) -> io::Result<File> {
-        file::open(path)
+        uo2cb_sys::log_file::open(path)
     }
 }
 

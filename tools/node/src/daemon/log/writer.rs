@@ -290,7 +290,7 @@ impl Writer<'_> {
 /// Replaces `file` with the file that is now at `path`, and returns the new file. Returns `None` if `path` is
 /// a magic link such as /dev/stdout, which cannot have been rotated.
 fn reopen(file: &Mutex<Arc<File>>, path: &Path) -> Result<Option<Arc<File>>, String> {
-    let new = file::reopen(path).map_err(|error| {
+    let new = uo2cb_sys::log_file::reopen(path).map_err(|error| {
         let (path, why) = (escape_path(path), strip_errno(&error));
         format!("cannot reopen log file {path}: {why}; continuing with the old file")
     })?;
