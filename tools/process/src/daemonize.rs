@@ -54,7 +54,7 @@ pub enum Report {
         /// The error message.
         error: String,
     },
-    /// A write to the daemon's log has failed. Sent only after [`report_log_errors`], at any time.
+    /// A write to the daemon's log has failed. Sent only by a [`log_error_reporter`], at any time.
     LogFailed {
         /// The error message.
         log_error: String,
@@ -215,15 +215,14 @@ pub fn run_daemon<T>(
     run(ready)
 }
 
-/// Makes this daemon report its first failed log write to the starting process, which must keep reading the
+/// Returns a function that reports a failed log write to the starting process, which must keep reading the
 /// reports. Call this from the first closure of [`run_daemon`].
-pub fn report_log_errors() -> Result<(), CommandError> {
+pub fn log_error_reporter() -> Result<impl FnOnce(&str) + Send + 'static, CommandError> {
     let mut reports = File::from(std::io::stdout().as_fd().try_clone_to_owned().map_err(start_error)?);
-    uo2cb_node::on_log_error(move |why| {
+    Ok(move |why: &str| {
         // This fails only if the starting process has exited.
         let _ = reports.write_all(json_line(&Report::LogFailed { log_error: why.into() }).as_bytes());
-    });
-    Ok(())
+    })
 }
 
 /// Returns whether the starting process is still waiting for this daemon's report.

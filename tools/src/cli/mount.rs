@@ -201,7 +201,7 @@ impl Mount {
         if self.report.is_some() {
             let start = || {
                 if self.report_log_errors {
-                    daemonize::report_log_errors()?;
+                    uo2cb_node::on_log_error(daemonize::log_error_reporter()?);
                 }
                 // Duplicate standard error now, because it is redirected once the daemon is ready.
                 let stderr = self.attached.then(|| open_log(Path::new(STDERR))).transpose()?;
