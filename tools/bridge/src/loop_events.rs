@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use serde::{Deserialize, Serialize};
-use uo2cb_blockio::Waker;
 use uo2cb_core::membership::Input;
 use uo2cb_process::{print_text, spawn};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{since_boot, unix_now};
 
 /// A request from another uo2cb command to the bridge.
@@ -69,7 +69,7 @@ pub(super) enum BridgeEvent {
 #[derive(Clone)]
 pub(super) struct Reporter {
     sender: Sender<BridgeEvent>,
-    waker: Waker,
+    waker: EventFd,
     /// A separate thread prints the log lines, so that a blocked terminal cannot stall the bridge.
     lines: Sender<Output>,
     /// The number of lines that did not fit into the queue and have not been reported yet.
@@ -88,8 +88,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 impl Reporter {
     pub(super) fn new() -> Result<(Self, Receiver<BridgeEvent>), CommandError> {
         let (sender, inbox) = unbounded();
-        let waker =
-            Waker::new().map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;
+        let waker = EventFd::new()
+            .map_err(|errno| CommandError::new(format!("cannot create an eventfd: {errno}")))?;
         let (lines, queue) = bounded(MAX_QUEUED_LINES);
         let dropped = Arc::new(AtomicUsize::new(0));
         let unreported = Arc::clone(&dropped);
@@ -118,7 +118,7 @@ impl Reporter {
     /// Resets the eventfd. Call this before draining the channel, so that events sent in the meantime wake
     /// the loop again.
     pub(super) fn clear(&self) {
-        self.waker.answer();
+        self.waker.clear();
     }
 
     pub(super) fn send(&self, event: BridgeEvent) {

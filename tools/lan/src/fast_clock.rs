@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use uo2cb_blockio::Waker;
+use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{FastClock, Participant};
 
 use super::Wire;
@@ -15,7 +15,7 @@ pub(super) struct SwitchClock(Arc<Participant>);
 
 impl SwitchClock {
     /// Joins the clock, and starts a thread that wakes the switch when a delayed frame is due.
-    pub(super) fn join(clock: &FastClock, switch: Waker) -> io::Result<Self> {
+    pub(super) fn join(clock: &FastClock, switch: EventFd) -> io::Result<Self> {
         let participant = Arc::new(Participant::join(clock)?);
         participant.publish(false, None);
         let timer = Arc::clone(&participant);

@@ -34,7 +34,7 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_blockio::Waker;
+use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{FastClock, now};
 use uo2cb_sys::sched::make_current_thread_realtime;
 
@@ -90,7 +90,7 @@ struct Shared {
     ports: Mutex<Vec<Arc<Port>>>,
     /// The impairments by source and destination port. Pairs without an impairment have no entry.
     wires: Mutex<BTreeMap<(u8, u8), Wire>>,
-    waker: Waker,
+    waker: EventFd,
     stop: AtomicBool,
     clock: Option<SwitchClock>,
 }
@@ -114,7 +114,7 @@ impl Switch {
         inspector: Option<Box<dyn Inspector>>,
         clock: Option<&FastClock>,
     ) -> io::Result<Self> {
-        let waker = Waker::new()?;
+        let waker = EventFd::new()?;
         let shared = Arc::new(Shared {
             ports: Mutex::default(),
             wires: Mutex::default(),
@@ -249,7 +249,7 @@ impl Shared {
             let timeout = retry.into_iter().chain(until_due).min();
             // EINTR is harmless, because the reads below do not block.
             let _ = poll(&mut fds, timeout.and_then(|timeout| Timespec::try_from(timeout).ok()).as_ref());
-            self.waker.answer();
+            self.waker.clear();
             for port in &ports {
                 for _ in 0..MAX_BATCH {
                     match port.receive(&mut frame) {

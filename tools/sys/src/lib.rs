@@ -9,6 +9,7 @@ pub mod atomic_file;
 pub mod error;
 pub mod escape;
 pub mod escaped_names;
+pub mod event_fd;
 pub mod exec_error;
 pub mod fast_clock;
 pub mod hang_detection;
