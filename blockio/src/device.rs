@@ -96,27 +96,34 @@ pub fn read_any(device: &dyn Device, offset: u64, into: &mut [u8]) -> Result<usi
 }
 
 /// The reason why a file cannot be used as a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The file does not exist or cannot be opened for reading and writing. A read-only device usually does
     /// not cause this error, because most drivers allow the open and fail the writes instead.
-    Failed(Errno),
+    #[error("cannot open: {0}")]
+    Failed(#[from] Errno),
     /// The process has no such file descriptor, or the descriptor was opened with `O_PATH`.
+    #[error("no such file descriptor")]
     BadDescriptor,
     /// Neither a block device nor a regular file.
+    #[error("not a block device or a regular file")]
     NotADisk,
     /// The file is a regular file, but a block device is required.
+    #[error("is a regular file, not a block device")]
     RegularFile,
     /// The file descriptor belongs to another user and is not open for both reading and writing.
+    #[error("another user's file descriptor must be open for reading and writing")]
     NotForWriting,
     /// The file descriptor belongs to another user, and duplicating it failed with this error.
-    NotCopied(Errno),
+    #[error("cannot duplicate another user's file descriptor: {0}")]
+    NotCopied(#[source] Errno),
 }
 
 /// The reason why a file descriptor cannot be used as a disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct DescriptorError {
     /// The underlying error.
+    #[source]
     pub error: OpenError,
     /// The descriptor's link target in /proc, if known. This is usually a path.
     pub open_on: Option<PathBuf>,
@@ -131,29 +138,17 @@ impl fmt::Display for DescriptorError {
     }
 }
 
-impl std::error::Error for DescriptorError {}
+#[cfg(test)]
+mod tests {
+    use std::error::Error;
 
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(errno) => write!(f, "cannot open: {errno}"),
-            Self::BadDescriptor => f.write_str("no such file descriptor"),
-            Self::NotADisk => f.write_str("not a block device or a regular file"),
-            Self::RegularFile => f.write_str("is a regular file, not a block device"),
-            Self::NotForWriting => {
-                f.write_str("another user's file descriptor must be open for reading and writing")
-            }
-            Self::NotCopied(errno) => {
-                write!(f, "cannot duplicate another user's file descriptor: {errno}")
-            }
-        }
-    }
-}
+    use super::*;
 
-impl std::error::Error for OpenError {}
-
-impl From<Errno> for OpenError {
-    fn from(errno: Errno) -> Self {
-        Self::Failed(errno)
+    #[test]
+    fn the_sources_of_a_descriptor_error_lead_to_the_errno() {
+        let error = DescriptorError { error: Errno::ACCESS.into(), open_on: Some("/dev/sdb".into()) };
+        assert_eq!(error.to_string(), format!("descriptor for /dev/sdb: cannot open: {}", Errno::ACCESS));
+        let open_error = error.source().unwrap();
+        assert_eq!(open_error.source().unwrap().downcast_ref(), Some(&Errno::ACCESS));
     }
 }

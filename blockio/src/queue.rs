@@ -129,27 +129,18 @@ pub enum Op {
 }
 
 /// The reason why a queue rejected a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// There is no such disk, or it has been removed.
+    #[error("no such disk")]
     NoDisk,
     /// A request in the same direction is already in flight on this disk.
+    #[error("the previous request is still in flight")]
     Busy,
     /// The request is longer than the disk's buffer. See [`Room`].
+    #[error("request is longer than its buffer")]
     TooLong,
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoDisk => "no such disk",
-            Self::Busy => "the previous request is still in flight",
-            Self::TooLong => "request is longer than its buffer",
-        })
-    }
-}
-
-impl std::error::Error for Refused {}
 
 /// A completed request.
 #[derive(Debug)]

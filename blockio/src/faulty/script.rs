@@ -94,7 +94,8 @@ Example: delay=3s@10,eio=write@20..25,lost=30,torn=9@3,hang@4,stale@5
 }
 
 /// A syntax error in a script, with the offending part and the reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("'{part}': {reason}")]
 pub struct ScriptError {
     part: String,
     reason: &'static str,
@@ -111,14 +112,6 @@ impl ScriptError {
         &self.part
     }
 }
-
-impl fmt::Display for ScriptError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "'{}': {}", self.part, self.reason)
-    }
-}
-
-impl std::error::Error for ScriptError {}
 
 impl FromStr for Script {
     type Err = ScriptError;

@@ -1,8 +1,8 @@
 //! The library's error type, for failures to start a node and failed calls on a node. The messages tell the
 //! user what to do.
 
-use std::path::PathBuf;
-use std::{error, fmt, io};
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use uo2cb_core::{Errno, Refusal, View};
 use uo2cb_sys::error::CommandError;
@@ -14,152 +14,128 @@ use crate::setup::Mistakes;
 
 /// An error from this library. Its `Debug` output, which is printed when `main` returns the error, is the
 /// same as its `Display` output.
+///
+/// The message includes the cause. [`source`](std::error::Error::source) returns that cause as a value.
+#[derive(thiserror::Error)]
 pub enum Error {
     /// The cluster stack rejected a call, as the kernel would.
-    Refused(Refusal),
+    #[error(fmt = describe_refusal)]
+    Refused(#[from] Refusal),
     /// The cluster stack rejected a step of the cluster setup. The text names the step.
-    Setup(String, Refusal),
+    #[error(fmt = describe_setup)]
+    Setup(String, #[source] Refusal),
     /// The cluster description is invalid.
-    Cluster(Mistakes),
+    #[error("{0}")]
+    Cluster(#[source] Mistakes),
     /// The mount point does not exist.
+    #[error("{}: no such directory", escape_path(.0))]
     NoMountPoint(PathBuf),
     /// The mount point is not a directory.
+    #[error("{}: not a directory", escape_path(.0))]
     NotADirectory(PathBuf),
     /// The mount point is a directory that is not empty.
+    #[error("{}: the directory is not empty; choose an empty one", escape_path(.0))]
     NotEmpty(PathBuf),
     /// A node's tree is already mounted on the directory. The second field is the device number of the
     /// mount's FUSE connection. The third is the node's PID, if known.
+    #[error(fmt = describe_mounted)]
     Mounted(PathBuf, Device, Option<u32>),
     /// The mount point cannot be examined.
-    MountPoint(PathBuf, io::Error),
+    #[error("{}: {}", escape_path(.0), strip_errno(.1))]
+    MountPoint(PathBuf, #[source] io::Error),
     /// A file system in the mount point's path does not respond.
+    #[error("{}: a file system in this path is not responding; stop its server or unmount it", escape_path(.0))]
     Hangs(PathBuf),
     /// The mount point's path contains a symlink that is owned by another user. The fields are the mount
     /// point, the symlink and the owner's UID.
+    #[error(
+        "{}: the symbolic link {} belongs to uid {}, who could change it at any time; specify its target \
+         directory instead",
+        escape_path(.0),
+        escape_path(.1),
+        .2
+    )]
     Link(PathBuf, PathBuf, u32),
     /// The mount point was replaced by something else while a tree was being mounted on it.
+    #[error("{}: the mount point was replaced during the mount; nothing was mounted", escape_path(.0))]
     Replaced(PathBuf),
     /// No longer returned, because a view may now be mounted twice. This error meant that two directories
     /// were given for the same view.
+    #[error("two mount points given for the {} tree; specify only one", view_name(*.0))]
     SameView(View),
     /// The same directory was given for two views.
+    #[error("{}: given as the mount point of two trees; each tree needs its own directory", escape_path(.0))]
     SameMountPoint(PathBuf),
     /// There is no /dev/fuse.
+    #[error(
+        "/dev/fuse does not exist; load the fuse module (modprobe fuse) or pass the device to the container"
+    )]
     NoFuse,
     /// /dev/fuse cannot be opened.
-    FuseDenied(io::Error),
+    #[error("cannot open /dev/fuse: {}; run as root or set its mode to 0666", strip_errno(.0))]
+    FuseDenied(#[source] io::Error),
     /// fusermount3, which non-root users need for mounting, is not installed.
+    #[error(
+        "fusermount3 is required to mount without root but was not found; install the fuse3 package or run as root"
+    )]
     NoFusermount,
     /// This process is not permitted to mount, and cannot use fusermount3 either.
+    #[error(
+        "this process is not permitted to mount (no_new_privs is set, or it is root without CAP_SYS_ADMIN); \
+         use `uo2cb run` or `uo2cb lab up`, which create their own namespaces"
+    )]
     NoMountRight,
     /// An ordinary user may use `allow_other` only if /etc/fuse.conf allows it.
+    #[error("--allow-other requires root, or the line user_allow_other in /etc/fuse.conf")]
     AllowOther,
     /// The stale mount of a killed daemon cannot be removed.
-    Stale(PathBuf, io::Error),
+    #[error("{}: cannot remove the stale mount: {}", escape_path(.0), strip_errno(.1))]
+    Stale(PathBuf, #[source] io::Error),
     /// Mounting failed for another reason.
-    Mount(PathBuf, io::Error),
+    #[error("{}: cannot mount: {}", escape_path(.0), strip_errno(.1))]
+    Mount(PathBuf, #[source] io::Error),
     /// The `machine` fence action requires root.
+    #[error("--fence machine requires root because it reboots the host")]
     FenceRoot,
     /// This process cannot reboot the host even as root, for example because it runs in a container.
-    FenceMachine(io::Error),
+    #[error("cannot use --fence machine because this process cannot reboot the host: {}", strip_errno(.0))]
+    FenceMachine(#[source] io::Error),
     /// The fence program cannot be executed.
-    FenceProgram(PathBuf, io::Error),
+    #[error("{}: cannot run the fence program: {}", escape_path(.0), strip_errno(.1))]
+    FenceProgram(PathBuf, #[source] io::Error),
     /// The watchdog device cannot be used. The string gives the reason.
+    #[error("{}: {}", escape_path(.0), .1)]
     Watchdog(PathBuf, String),
     /// The control socket cannot be created.
-    Control(io::Error),
+    #[error("cannot create the control socket: {}", strip_errno(.0))]
+    Control(#[source] io::Error),
     /// A device cannot be opened.
-    Device(io::Error),
+    #[error("cannot open the device: {}", strip_errno(.0))]
+    Device(#[source] io::Error),
     /// A thread, a descriptor or memory could not be allocated.
-    System(io::Error),
+    #[error("system call failed: {}", strip_errno(.0))]
+    System(#[source] io::Error),
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
+fn describe_refusal(refusal: &Refusal, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    last_failed_call::describe(*refusal, f)
+}
+
+fn describe_setup(step: &str, refusal: &Refusal, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if let Refusal::System(errno) = refusal {
+        // `step` already describes the system error, so append only the errno's name.
+        return write!(f, "{step} ({errno:?})");
     }
+    write!(f, "{step}: {refusal}")
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(refusal) => last_failed_call::describe(*refusal, f),
-            // `what` already describes the system error, so append only the errno's name.
-            Self::Setup(what, Refusal::System(errno)) => write!(f, "{what} ({errno:?})"),
-            Self::Setup(what, refusal) => write!(f, "{what}: {refusal}"),
-            Self::Cluster(mistakes) => write!(f, "{mistakes}"),
-            Self::NoMountPoint(dir) => write!(f, "{}: no such directory", escape_path(dir)),
-            Self::NotADirectory(dir) => write!(f, "{}: not a directory", escape_path(dir)),
-            Self::NotEmpty(dir) => {
-                write!(f, "{}: the directory is not empty; choose an empty one", escape_path(dir))
-            }
-            Self::Mounted(dir, _, Some(pid)) => {
-                write!(
-                    f,
-                    "{}: uo2cb is already mounted there (pid {pid}); stop it with `uo2cb umount {0}`",
-                    escape_path(dir)
-                )
-            }
-            Self::Mounted(dir, _, None) => {
-                write!(f, "{}: another user's uo2cb is already mounted there", escape_path(dir))
-            }
-            Self::MountPoint(dir, error) => write!(f, "{}: {}", escape_path(dir), strip_errno(error)),
-            Self::Hangs(dir) => {
-                write!(f, "{}: a file system in this path is not responding; stop its server or unmount it", escape_path(dir))
-            }
-            Self::Link(dir, link, uid) => write!(
-                f,
-                "{}: the symbolic link {} belongs to uid {uid}, who could change it at any time; specify its \
-                 target directory instead",
-                escape_path(dir),
-                escape_path(link)
-            ),
-            Self::Replaced(dir) => write!(
-                f,
-                "{}: the mount point was replaced during the mount; nothing was mounted",
-                escape_path(dir)
-            ),
-            Self::SameView(view) => {
-                write!(f, "two mount points given for the {} tree; specify only one", view_name(*view))
-            }
-            Self::SameMountPoint(dir) => {
-                write!(f, "{}: given as the mount point of two trees; each tree needs its own directory", escape_path(dir))
-            }
-            Self::NoFuse => f.write_str(
-                "/dev/fuse does not exist; load the fuse module (modprobe fuse) or pass the device to the container",
-            ),
-            Self::FuseDenied(error) => write!(
-                f,
-                "cannot open /dev/fuse: {}; run as root or set its mode to 0666",
-                strip_errno(error)
-            ),
-            Self::NoFusermount => f.write_str(
-                "fusermount3 is required to mount without root but was not found; \
-                 install the fuse3 package or run as root",
-            ),
-            Self::NoMountRight => f.write_str(
-                "this process is not permitted to mount (no_new_privs is set, or it is root without CAP_SYS_ADMIN); \
-                 use `uo2cb run` or `uo2cb lab up`, which create their own namespaces",
-            ),
-            Self::AllowOther => f.write_str(
-                "--allow-other requires root, or the line user_allow_other in /etc/fuse.conf",
-            ),
-            Self::Stale(dir, error) => {
-                write!(f, "{}: cannot remove the stale mount: {}", escape_path(dir), strip_errno(error))
-            }
-            Self::Mount(dir, error) => write!(f, "{}: cannot mount: {}", escape_path(dir), strip_errno(error)),
-            Self::FenceRoot => f.write_str("--fence machine requires root because it reboots the host"),
-            Self::FenceMachine(error) => {
-                write!(f, "cannot use --fence machine because this process cannot reboot the host: {}", strip_errno(error))
-            }
-            Self::FenceProgram(program, error) => {
-                write!(f, "{}: cannot run the fence program: {}", escape_path(program), strip_errno(error))
-            }
-            Self::Watchdog(device, why) => write!(f, "{}: {why}", escape_path(device)),
-            Self::Control(error) => write!(f, "cannot create the control socket: {}", strip_errno(error)),
-            Self::Device(error) => write!(f, "cannot open the device: {}", strip_errno(error)),
-            Self::System(error) => write!(f, "system call failed: {}", strip_errno(error)),
+fn describe_mounted(dir: &Path, _: &Device, pid: &Option<u32>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let dir = escape_path(dir);
+    match pid {
+        Some(pid) => {
+            write!(f, "{dir}: uo2cb is already mounted there (pid {pid}); stop it with `uo2cb umount {dir}`")
         }
+        None => write!(f, "{dir}: another user's uo2cb is already mounted there"),
     }
 }
 
@@ -168,8 +144,6 @@ impl fmt::Debug for Error {
         fmt::Display::fmt(self, f)
     }
 }
-
-impl error::Error for Error {}
 
 #[doc(hidden)]
 impl From<Error> for CommandError {
@@ -195,5 +169,25 @@ pub(crate) fn view_name(view: View) -> &'static str {
         View::Config => "config",
         View::Sysfs => "sysfs",
         View::Debugfs => "debugfs",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error as _;
+
+    use super::*;
+
+    #[test]
+    fn the_cause_is_the_source_and_is_printed_once() {
+        let error = Error::Mount("o".into(), io::Error::from_raw_os_error(libc::EPERM));
+        let cause = error.source().unwrap().downcast_ref::<io::Error>().unwrap();
+        assert_eq!(cause.raw_os_error(), Some(libc::EPERM));
+        assert_eq!(CommandError::from(error).message, "o: cannot mount: Operation not permitted");
+
+        let error = Error::Setup("mkdir R".into(), Refusal::NameExists);
+        assert_eq!(error.source().unwrap().downcast_ref(), Some(&Refusal::NameExists));
+        assert_eq!(format!("{error:?}"), "mkdir R: the name already exists (EEXIST)");
+        assert!(Error::NoFuse.source().is_none());
     }
 }

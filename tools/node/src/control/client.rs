@@ -1,11 +1,11 @@
 //! The client side of the control socket. Operations time out by default, in case the node is unresponsive.
 
+use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use std::{error, fmt};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value};
@@ -60,6 +60,7 @@ impl Read for DeadlineStream {
 }
 
 /// The error of a request to a node. `{:?}` gives the same text as `{}`.
+#[derive(thiserror::Error)]
 pub enum Failure {
     /// No running node matches the selection, or several do.
     Choice(String),
@@ -73,7 +74,7 @@ pub enum Failure {
         waited: Duration,
     },
     /// The connection failed.
-    Connection(io::Error),
+    Connection(#[from] io::Error),
     /// The node closed the connection.
     Closed,
 }
@@ -110,14 +111,6 @@ impl fmt::Display for Failure {
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
-    }
-}
-
-impl error::Error for Failure {}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Self::Connection(error)
     }
 }
 
