@@ -18,6 +18,8 @@ mod time;
 pub mod violation_names;
 
 pub use messages::*;
+#[doc(hidden)]
+pub use string_enums::StackRule;
 pub use string_enums::{Cause, Edge, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
 pub use time::{NoTime, Time, utc};
 

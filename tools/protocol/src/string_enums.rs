@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Broken;
+
 /// Defines string enums. An unknown value from a newer version becomes `Other`.
 /// docs/control-socket-and-json.md describes the values.
 macro_rules! string_enums {
@@ -120,5 +122,27 @@ string_enums! {
         Killed = "killed",
         Fenced = "fenced",
         Failed = "failed",
+    }
+
+    /// A rule of the stack check, as the key `rule` of a violation names it.
+    StackRule {
+        Alive = "alive",
+        Data = "data",
+        Dead = "dead",
+        Ended = "ended",
+        FormerLife = "former life",
+        Kernel = "kernel",
+        Rest = "rest",
+        Start = "start",
+        Survivors = "survivors",
+        Unknown = "unknown",
+    }
+}
+
+impl Broken {
+    /// The violated rule, if the stack check reported this violation.
+    #[doc(hidden)]
+    pub fn stack_rule(&self) -> StackRule {
+        self.rule.as_str().into()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use uo2cb_protocol::Broken;
+use uo2cb_protocol::{Broken, StackRule};
 
 use super::log_entry::EntryKind;
 use super::node_history::{Event, History, RowKey, RowState};
@@ -79,11 +79,11 @@ impl Violation {
                 log.local_node == Some(node) && log.is_in_state(&RowKey::Daemon, RowState::Running, self.at)
             })
         };
-        row(match self.report.rule.as_str() {
-            "alive" | "former life" => peers.next()?,
-            "unknown" => own,
-            "dead" => peers.find(|peer| !is_running(*peer))?,
-            "start" | "rest" | "survivors" => {
+        row(match self.report.stack_rule() {
+            StackRule::Alive | StackRule::FormerLife => peers.next()?,
+            StackRule::Unknown => own,
+            StackRule::Dead => peers.find(|peer| !is_running(*peer))?,
+            StackRule::Start | StackRule::Rest | StackRule::Survivors => {
                 [own].into_iter().chain(peers).find(|node| is_running(*node) && !is_linked(*node))?
             }
             _ => return None,

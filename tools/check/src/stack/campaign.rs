@@ -4,10 +4,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use uo2cb_core::judge::Rule;
 use uo2cb_lab::rpc::Goal;
 use uo2cb_process::{json_line, set_progress_line};
-use uo2cb_protocol::{Broken, BrokenRule, Enough};
+use uo2cb_protocol::{Broken, BrokenRule, Enough, StackRule};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -219,7 +218,7 @@ impl Campaign<'_> {
     /// Stops the check with an error if the stack has never started and `run` violated the `start` rule.
     /// Injected faults cannot be the cause of such a failure.
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
-        let is_start = |first: &&Broken| first.rule == Rule::Start.to_string() && !report.started;
+        let is_start = |first: &&Broken| first.stack_rule() == StackRule::Start && !report.started;
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };
         let why = startup_failure(first, run, outcome, self.check.config.nodes);
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
@@ -242,7 +241,7 @@ impl Campaign<'_> {
 
     /// Searches for a minimal set of faults that violates `rule`, and reports it. `run` contains the faults
     /// that preceded the violation.
-    fn shrink(&self, run: &Run, rule: &str) -> Result<Option<Enough>, CommandError> {
+    fn shrink(&self, run: &Run, rule: &StackRule) -> Result<Option<Enough>, CommandError> {
         let Some(reproducer) = shrink(&self.check, run, rule)? else {
             let (seed, rerun) = (run.seed, rerun_line(run.seed, None, self.check.config.detection_time));
             self.reporter.print(&format!(

@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use uo2cb_protocol::StackRule;
+
 use super::generator::FaultType;
 use crate::owned_files::Layout;
 
@@ -29,8 +31,8 @@ pub struct StackConfig {
     pub detection_time: Option<Duration>,
     /// The maximum number of simultaneous faults.
     pub max_concurrent_faults: Option<u64>,
-    /// The names of the rules to ignore.
-    pub ignored_rules: Vec<String>,
+    /// The rules to ignore.
+    pub ignored_rules: Vec<StackRule>,
     /// Whether to minimize the first failed run. Has no effect with `vm` or `only`.
     pub minimize: bool,
     /// Whether the nodes are VMs that write to a shared ocfs2 volume.

@@ -2,16 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use uo2cb_core::judge::Rule;
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_process::plural;
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Broken, BrokenRule, Checked, Enough, Hint, make};
+use uo2cb_protocol::{Broken, BrokenRule, Checked, Enough, Hint, StackRule, make};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
 
 use super::outcome::{Run, RunOutcome};
-use super::workload::DATA_RULE;
 use crate::artifact_paths::output_path;
 use crate::error_extraction::last_error_in;
 use crate::junit::TestCase;
@@ -37,7 +35,7 @@ pub(super) struct Report {
     pub(super) started: bool,
     /// The first failed run and the name of the rule that it violated. The run contains only the faults that
     /// preceded the violation.
-    pub(super) first_failure: Option<(Run, String)>,
+    pub(super) first_failure: Option<(Run, StackRule)>,
 }
 
 impl Report {
@@ -82,7 +80,7 @@ impl Report {
                 let faults = faults.map(|(_, fault)| fault.clone()).collect();
                 // The last phase of a full run kills one node permanently, and trial runs omit that phase. So
                 // if this run reached the phase, reproduce its violation with full runs.
-                (Run { faults, trial: !outcome.killed_permanently, ..run.clone() }, violation.rule.clone())
+                (Run { faults, trial: !outcome.killed_permanently, ..run.clone() }, violation.stack_rule())
             });
             let Broken { nodes, region, rule, text, .. } = violation.clone();
             let record = make!(BrokenRule {
@@ -189,8 +187,7 @@ pub(super) fn fault_line(fault: &RecordedFault, run_start: Duration) -> String {
 /// Describes how the stack exited on each node that `violation` names. Returns an empty list for rules whose
 /// violation a stack exit cannot explain.
 fn causes(violation: &Broken, run: &Run, outcome: &RunOutcome) -> Vec<String> {
-    let is_relevant =
-        [Rule::Start, Rule::Rest, Rule::Ended].iter().any(|rule| rule.to_string() == violation.rule);
+    let is_relevant = matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended);
     let exits =
         outcome.exits.iter().filter(|(node, _)| is_relevant && violation.nodes.contains(&format!("n{node}")));
     exits
@@ -232,8 +229,9 @@ fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str)
     let own = &own[own.len().saturating_sub(MAX_LISTED_FAULTS)..];
     let others = &others[others.len().saturating_sub(MAX_LISTED_FAULTS - own.len())..];
     let last = own.iter().chain(others).map(|fault| fault_line(fault, outcome.start_time));
-    let lost = outcome.violations.iter().skip(1).filter(|violation| violation.rule == DATA_RULE);
-    let lost = lost.map(|lost| format!("{INDENT}{}\n", headline(DATA_RULE, &lost.text)));
+    let lost =
+        outcome.violations.iter().skip(1).filter(|violation| violation.stack_rule() == StackRule::Data);
+    let lost = lost.map(|lost| format!("{INDENT}{}\n", headline(&lost.rule, &lost.text)));
     let exits = causes(violation, run, outcome).into_iter().map(|cause| format!("{INDENT}cause: {cause}\n"));
     let headline = headline(&violation.rule, &violation.text);
     let at = seconds_since(outcome.start_time, violation.time.unix());

@@ -4,10 +4,9 @@ use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use uo2cb_core::judge::Rule;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::set_progress_line;
-use uo2cb_protocol::{Broken, Enough, make};
+use uo2cb_protocol::{Broken, Enough, StackRule, make};
 use uo2cb_sys::error::CommandError;
 
 use super::context::StackContext;
@@ -29,11 +28,12 @@ const SHRINK_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) fn shrink(
     check: &StackContext<'_>,
     run: &Run,
-    rule: &str,
+    rule: &StackRule,
 ) -> Result<Option<Reproducer>, CommandError> {
     let start_time = Instant::now();
     let mut tried = Vec::<Vec<ScheduledFault>>::new();
-    let (mut remaining, mut rule) = (shift_to_start(run.faults.clone()), rule.to_owned());
+    let mut remaining = shift_to_start(run.faults.clone());
+    let mut rule = rule.clone();
     let mut sample = None;
     while start_time.elapsed() < SHRINK_TIMEOUT {
         let mut sets = candidate_subsets(&remaining);
@@ -47,10 +47,12 @@ pub(super) fn shrink(
         let is_over = || found.load(Ordering::Relaxed) || start_time.elapsed() >= SHRINK_TIMEOUT;
         let sets = sets.into_iter().take_while(|_| !is_over());
         run_trials(check, run, &rule.clone(), sets, |trial, outcome| {
-            let violation = outcome.violations.iter().find(|one| counts_as_reproduction(&one.rule, &rule));
+            let violation =
+                outcome.violations.iter().find(|one| counts_as_reproduction(&one.stack_rule(), &rule));
             found.fetch_or(violation.is_some(), Ordering::Relaxed);
             if let Some(violation) = violation.filter(|_| trial.faults.len() < remaining.len()) {
-                (remaining, rule) = (trial.faults.clone(), violation.rule.clone());
+                remaining = trial.faults.clone();
+                rule = violation.stack_rule();
                 sample = Some(save_sample(check, run, trial, outcome, violation)?);
             }
             tried.push(trial.faults.clone());
@@ -60,7 +62,7 @@ pub(super) fn shrink(
     // Start at 1 to count the earlier run in which this set of faults failed.
     let mut failures = 1;
     run_trials(check, run, &rule, repeat_n(remaining.clone(), CONFIRMATION_RUNS), |trial, outcome| {
-        let violation = outcome.violations.iter().find(|violation| violation.rule == rule);
+        let violation = outcome.violations.iter().find(|violation| violation.stack_rule() == rule);
         failures += usize::from(violation.is_some());
         if let Some(violation) = violation.filter(|_| sample.is_none()) {
             sample = Some(save_sample(check, run, trial, outcome, violation)?);
@@ -69,16 +71,16 @@ pub(super) fn shrink(
     })?;
     set_progress_line("");
     let faults = remaining.iter().map(|fault| fault.number).collect();
-    let record = make!(Enough { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule });
+    let record =
+        make!(Enough { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule: rule.to_string() });
     Ok(sample.map(|sample| Reproducer { faults: remaining, record, sample }))
 }
 
 /// Whether a trial reproduces the original violation. The trial violated `found`, and the original run
 /// violated `rule`. Any rule against data loss also counts as a match, because one bug can violate several
 /// rules.
-fn counts_as_reproduction(found: &str, rule: &str) -> bool {
-    let data_loss_rules = [Rule::Alive, Rule::Unknown, Rule::FormerLife];
-    found == rule || data_loss_rules.iter().any(|rule| rule.to_string() == found)
+fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
+    found == rule || matches!(found, StackRule::Alive | StackRule::Unknown | StackRule::FormerLife)
 }
 
 /// Returns the subsets of `faults` to try. Small subsets come first, because most violations need at most one
@@ -99,14 +101,14 @@ fn candidate_subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
 fn run_trials(
     check: &StackContext<'_>,
     run: &Run,
-    rule: &str,
+    rule: &StackRule,
     sets: impl Iterator<Item = Vec<ScheduledFault>> + Send,
     mut on_result: impl FnMut(&Run, &RunOutcome) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     // Use full runs to reproduce the violation of a liveness rule. A trial run would stop before the rule's
     // deadline.
     let is_liveness_rule =
-        [Rule::Start, Rule::Rest, Rule::Dead, Rule::Survivors].iter().any(|one| one.to_string() == rule);
+        matches!(rule, StackRule::Start | StackRule::Rest | StackRule::Dead | StackRule::Survivors);
     let trial = run.trial && !is_liveness_rule;
     let runs = sets.zip(0..).map(|(faults, number)| {
         let dir = check.common.output.join(format!("{}-{number}", run.seed));
@@ -127,10 +129,11 @@ fn run_trials(
 /// Returns the violation of a trial in which the stack did not start. Such a trial injected no faults, so it
 /// does not show which faults are needed. Returns `None` if that violation is of `rule`, which the trial was
 /// meant to reproduce.
-fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &str) -> Option<&'a Broken> {
-    let is_startup = |found: &str| [Rule::Start, Rule::Ended].iter().any(|rule| rule.to_string() == found);
+fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Broken> {
     let first = outcome.violations.first()?;
-    (!outcome.started && first.rule != rule && is_startup(&first.rule)).then_some(first)
+    let found = first.stack_rule();
+    let is_startup = matches!(found, StackRule::Start | StackRule::Ended);
+    (!outcome.started && found != *rule && is_startup).then_some(first)
 }
 
 #[cfg(test)]
@@ -150,5 +153,31 @@ mod tests {
         assert_eq!(parts(3), [vec![], vec![3], vec![2], vec![1], vec![2, 3], vec![1, 3], vec![1, 2]]);
         assert_eq!(parts(6)[7..9], [vec![5, 6], vec![4, 5, 6]]);
         assert_eq!(parts(6).len(), 1 + 6 + 2 + 6);
+    }
+
+    #[test]
+    fn any_rule_against_data_loss_counts_as_a_reproduction() {
+        assert!(counts_as_reproduction(&StackRule::Rest, &StackRule::Rest));
+        assert!(counts_as_reproduction(&StackRule::FormerLife, &StackRule::Rest));
+        assert!(!counts_as_reproduction(&StackRule::Rest, &StackRule::FormerLife));
+    }
+
+    /// The supervisor fills the key `rule` with the `Display` form of the checker's rule.
+    #[test]
+    fn every_rule_of_the_checker_is_recognized() {
+        use uo2cb_core::judge::Rule;
+
+        for (rule, expected) in [
+            (Rule::Alive, StackRule::Alive),
+            (Rule::Unknown, StackRule::Unknown),
+            (Rule::FormerLife, StackRule::FormerLife),
+            (Rule::Start, StackRule::Start),
+            (Rule::Rest, StackRule::Rest),
+            (Rule::Dead, StackRule::Dead),
+            (Rule::Survivors, StackRule::Survivors),
+            (Rule::Ended, StackRule::Ended),
+        ] {
+            assert_eq!(make!(Broken { rule: rule.to_string() }).stack_rule(), expected);
+        }
     }
 }

@@ -13,8 +13,6 @@ use uo2cb_sys::error::CommandError;
 use crate::artifact_paths::{output_path, volume_path, write_log_path};
 use crate::stack_process::StackLauncher;
 
-pub(super) const DATA_RULE: &str = "data";
-
 /// A shell script that writes numbered files, starting at `$1`, and prints each number once the file is
 /// synced. `$0` is the mount point.
 const WRITER_SCRIPT: &str = "number=$1

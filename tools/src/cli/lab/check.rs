@@ -230,7 +230,7 @@ impl Check {
                 only: self.only,
                 detection_time: self.notice,
                 max_concurrent_faults: self.at_most,
-                ignored_rules: self.without,
+                ignored_rules: self.without.iter().map(|rule| rule.as_str().into()).collect(),
                 minimize: !self.no_shrink,
                 vm: self.vm,
                 vm_options: self.vm_options.to_args(),

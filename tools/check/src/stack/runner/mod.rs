@@ -18,12 +18,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_core::judge::Rule;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Fence, Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
-use uo2cb_protocol::{Broken, Cables, Fault, FaultKind, Time, make};
+use uo2cb_protocol::{Broken, Cables, Fault, FaultKind, StackRule, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
@@ -33,7 +32,7 @@ use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
 use super::outcome::{Run, RunOutcome};
 use super::simulated_mount::Consumer;
-use super::workload::{DATA_RULE, Workload};
+use super::workload::Workload;
 use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path};
 use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
@@ -236,7 +235,7 @@ impl<'a> Runner<'a> {
         let detected_at = self.snapshot.reached.map(Time::unix);
         self.outcome.detection_time =
             detected_at.zip(killed_at).map(|(detected_at, killed_at)| detected_at.saturating_sub(killed_at));
-        if self.check.config.ignored_rules.contains(&"survivors".to_owned()) {
+        if self.check.config.ignored_rules.contains(&StackRule::Survivors) {
             return Ok(());
         }
         self.await_goal(Goal::Survivors(target))
@@ -266,11 +265,11 @@ impl<'a> Runner<'a> {
         let (region, ms) = (self.launcher.region.clone(), timeout.as_millis() as u64);
         send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms })?;
         let rule = match goal {
-            Goal::Start => Some(Rule::Start),
-            Goal::Recovery => Some(Rule::Rest),
+            Goal::Start => Some(StackRule::Start),
+            Goal::Recovery => Some(StackRule::Rest),
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
-        let rule = rule.filter(|rule| !self.check.config.ignored_rules.contains(&rule.to_string()));
+        let rule = rule.filter(|rule| !self.check.config.ignored_rules.contains(rule));
         self.crash_loops = rule.map(|_| (goal, self.check.crash_loops()));
         self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
         self.crash_loops = None;
@@ -301,7 +300,7 @@ impl<'a> Runner<'a> {
         run_lab_command(self.lab_dir.path(), &["kill", &nodes.join(",")])?;
         let Some(text) = workload.find_data_loss()? else { return Ok(()) };
         // The supervisor cannot detect data loss itself, so report the violation to it.
-        let (region, rule) = (self.launcher.region.clone(), DATA_RULE.into());
+        let (region, rule) = (self.launcher.region.clone(), StackRule::Data.to_string());
         let violation = make!(Broken { region, rule, text, time: unix_now(None).into() });
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
@@ -373,7 +372,8 @@ impl<'a> Runner<'a> {
     /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
     fn apply_snapshot(&mut self, snapshot: LabSnapshot) {
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
-        let is_enforced = |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.rule);
+        let is_enforced =
+            |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.stack_rule());
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
         let injected = self.snapshot.injected.clone();
         for (index, InjectedFault { number, time, healed }) in injected.iter().enumerate() {
