@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::from_value;
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::daemonize::runnable_exe;
-use uo2cb_protocol::{Lab, LabNode};
+use uo2cb_protocol::{ErrorCode, Lab, LabNode};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -50,9 +50,11 @@ pub fn send_request(lab_dir: &LabDir, request: LabRequest) -> Result<LabAnswer, 
         Err(Failure::Closed) => {
             CommandError::new(format!("the lab shut down during the request{}", stop_reason_suffix(lab_dir)))
         }
-        Err(Failure::Refused(why, None)) if why == "unknown request" => CommandError::new(
-            "this lab was started by an older uo2cb that does not support this request; restart the lab",
-        ),
+        Err(Failure::Refused(..)) if supervisor.last_error_code() == Some(&ErrorCode::UnknownRequest) => {
+            CommandError::new(
+                "this lab was started by an older uo2cb that does not support this request; restart the lab",
+            )
+        }
         Err(Failure::Silent { pid, .. }) => CommandError::new(format!(
             "{dir}: the lab supervisor (pid {}) is not responding, and will carry out the request if it \
              recovers; stop the lab with: uo2cb lab down --dir {dir}",

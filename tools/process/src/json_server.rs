@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use uo2cb_protocol::ErrorCode;
 use uo2cb_sys::error::CommandError;
 
 use super::spawn;
@@ -46,7 +47,12 @@ fn handle_connection<R: DeserializeOwned>(stream: UnixStream, handler: impl Fn(R
     }
     match serde_json::from_str(&line) {
         Ok(request) => handler(request, stream),
-        Err(error) if error.is_data() => reply(&stream, &self::error("unknown request")),
+        Err(error) if error.is_data() => {
+            reply(
+                &stream,
+                &json!({"error": {"code": ErrorCode::UnknownRequest, "message": "unknown request"}}),
+            );
+        }
         Err(_) => reply(&stream, &error("request is not valid JSON")),
     }
 }

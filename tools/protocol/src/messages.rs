@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Cause, Edge, FaultKind, LabNodeState, PeerPhase, RegionPhase, Time};
+use crate::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, PeerPhase, RegionPhase, Time};
 
 /// Defines a struct for each table of JSON keys. A table has a name, an optional type parameter and its keys.
 /// A key that is marked as `missing` is omitted from the JSON when its value is `None`.
@@ -90,6 +90,7 @@ tables! {
 
     /// The error reply to a request.
     Refused {
+        code: Option<ErrorCode> | missing,
         errno: Option<String> | missing,
         message: String,
     }
@@ -281,6 +282,7 @@ tables! {
 
     /// A recent operation that failed.
     Refusal {
+        code: Option<ErrorCode> | missing,
         /// The machine-readable form of the failure. Nodes of earlier versions omit it and send only the
         /// `line` key.
         #[serde(flatten)]

@@ -99,6 +99,17 @@ string_enums! {
         Lost = "lost",
     }
 
+    /// Why a request or an operation was rejected. Only the cases that a client must tell apart have a code.
+    ErrorCode {
+        DiskUnreadable = "disk-unreadable",
+        NoLocalNode = "no-local-node",
+        NoSuchRegion = "no-such-region",
+        NotABlockDevice = "not-a-block-device",
+        RegionNotSteady = "region-not-steady",
+        SlotOutOfRange = "slot-out-of-range",
+        UnknownRequest = "unknown-request",
+    }
+
     /// The kind of a lab fault.
     FaultKind {
         Clock = "clock",

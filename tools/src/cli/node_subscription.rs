@@ -43,7 +43,13 @@ impl Watcher {
 
 /// Whether `last`, the final line of a stream, says that the node disconnected the client for being too slow.
 pub(crate) fn is_evicted(last: &Line) -> bool {
-    // Nodes of earlier versions do not set `what`, so check the message text too.
-    let text = || last.ended.as_ref().is_some_and(|why| why.starts_with("expelled"));
-    last.what.as_deref() == Some("expelled") || text()
+    match &last.what {
+        Some(what) => what == "expelled",
+        None => last.ended.as_deref().is_some_and(is_legacy_eviction),
+    }
+}
+
+/// Nodes of earlier versions do not set `what`, and announce an eviction only in the message.
+fn is_legacy_eviction(message: &str) -> bool {
+    message.starts_with("expelled")
 }

@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueHint};
 use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
-use uo2cb::Refusal;
 use uo2cb::control::{Client, choose, escape_path, open_clock};
 use uo2cb::core::unescape_bytes;
-use uo2cb::protocol::{self, Region, Started, Status, Time, View, make};
+use uo2cb::protocol::{self, ErrorCode, Region, Started, Status, Time, View, make};
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
@@ -250,23 +249,22 @@ impl NodeConnection {
         let Some((refusal, why)) = refusal.and_then(|refusal| Some((refusal, refusal.why.as_ref()?))) else {
             return CommandError::at(path, error);
         };
-        match refusal.details.rule.as_deref().and_then(advice) {
+        match uo2cb::control::refusal_code(refusal).and_then(advice) {
             Some(advice) => CommandError::new(format!("{why}; {advice}")),
             None => CommandError::new(why),
         }
     }
 }
 
-fn advice(rule: &str) -> Option<&'static str> {
-    let hints = [
-        (Refusal::NoLocalNode, "write 1 to this node's `local` attribute, or use `uo2cb mount --local`"),
-        (Refusal::BeyondBlocks, "use a lower node number, or increase the region's `blocks`"),
-        (Refusal::NotABlockDevice, "regular files are rejected because the node was mounted with --strict"),
-        (Refusal::Unreadable, "check that the device is large enough for start_block and blocks"),
-        (
-            Refusal::Unstable,
-            "check that the device is writable and that no other node writes to this node's slot",
-        ),
-    ];
-    hints.into_iter().find(|(refusal, _)| rule == refusal.rule()).map(|(_, advice)| advice)
+fn advice(code: ErrorCode) -> Option<&'static str> {
+    Some(match code {
+        ErrorCode::NoLocalNode => "write 1 to this node's `local` attribute, or use `uo2cb mount --local`",
+        ErrorCode::SlotOutOfRange => "use a lower node number, or increase the region's `blocks`",
+        ErrorCode::NotABlockDevice => "regular files are rejected because the node was mounted with --strict",
+        ErrorCode::DiskUnreadable => "check that the device is large enough for start_block and blocks",
+        ErrorCode::RegionNotSteady => {
+            "check that the device is writable and that no other node writes to this node's slot"
+        }
+        _ => return None,
+    })
 }

@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde::Deserialize;
 use serde_json::json;
 use uo2cb::control::{Client, Failure};
-use uo2cb::protocol::{Cause, Event, Line, NodeRef, Request, Time, Up, Word, make};
+use uo2cb::protocol::{Cause, ErrorCode, Event, Line, NodeRef, Request, Time, Up, Word, make};
 use uo2cb_process::{json_line, print_text, signals, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escaped_names;
@@ -79,7 +79,7 @@ pub(crate) struct Hold {
 
 impl Watch {
     pub(crate) fn run(self) -> Result<(), CommandError> {
-        stream(&self.selector, &Request::Watch, self.json, "")
+        stream(&self.selector, &Request::Watch, self.json, "", &mut StreamEnd::default())
     }
 }
 
@@ -87,11 +87,16 @@ impl Hold {
     pub(crate) fn run(self) -> Result<(), CommandError> {
         let request = Request::Hold { region: (&self.region).into(), priority: self.priority };
         let label = format!("hold {}: ", escaped_names::display_name(&self.region));
-        stream(&self.selector, &request, self.json, &label).map_err(|error| {
-            let regions = error.message.starts_with("no such region").then(|| self.regions()).flatten();
-            let regions = regions.map(|regions| format!("; regions: {regions}")).unwrap_or_default();
-            CommandError { message: format!("{label}{}{regions}", error.message), ..error }
-        })
+        let mut end = StreamEnd::default();
+        let Err(error) = stream(&self.selector, &request, self.json, &label, &mut end) else { return Ok(()) };
+
+        let mut message = format!("{label}{}", error.message);
+        if end.error_code == Some(ErrorCode::NoSuchRegion) {
+            if let Some(regions) = self.regions() {
+                message += &format!("; regions: {regions}");
+            }
+        }
+        Err(CommandError { message, ..error })
     }
 
     fn regions(&self) -> Option<String> {
@@ -100,11 +105,13 @@ impl Hold {
     }
 }
 
-/// What the last line of `--json` needs to know about the stream.
+/// How and when a stream has ended.
 #[derive(Default)]
 struct StreamEnd {
     /// The keyword with which the node has ended the stream.
     reason_code: Option<String>,
+    /// The code with which the node has rejected the request.
+    error_code: Option<ErrorCode>,
     clock: NodeClock,
     /// The latest timestamp in the stream. It can be ahead of `clock` if a fast clock cannot be opened.
     latest: Option<Time>,
@@ -116,10 +123,10 @@ fn stream(
     request: &Request<'_>,
     json: bool,
     label: &str,
+    end: &mut StreamEnd,
 ) -> Result<(), CommandError> {
     exit_when_stdout_closes()?;
-    let mut end = StreamEnd::default();
-    let result = selector.connect().and_then(|client| print_events(client, request, json, label, &mut end));
+    let result = selector.connect().and_then(|client| print_events(client, request, json, label, end));
     if json {
         print_text(&json_line(&make!(Line {
             ended: Some(result.as_ref().err().map_or("released", |error| &error.message).to_owned()),
@@ -127,7 +134,7 @@ fn stream(
             // the key here.
             released: (result.is_ok() && !label.is_empty()).then_some(true),
             time: Some(end.clock.now()).max(end.latest),
-            what: end.reason_code,
+            what: end.reason_code.clone(),
         })));
     }
     result
@@ -172,7 +179,9 @@ fn print_events(
     client.request(request)?;
     loop {
         // Keep the raw JSON, so that the output includes fields that only a newer node sends.
-        let raw = client.receive().map_err(|failure| stream_error(failure, &client))?;
+        let received = client.receive();
+        end.error_code = client.last_error_code().cloned();
+        let raw = received.map_err(|failure| stream_error(failure, &client))?;
         let line = Line::deserialize(&raw).map_err(|error| CommandError::new(error.to_string()))?;
         // Only the node's first line has a timeout.
         client.disable_timeout()?;

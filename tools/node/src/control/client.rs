@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value};
-use uo2cb_protocol::{About, Line, Refused, Request, Status, utc};
+use uo2cb_protocol::{About, ErrorCode, Line, Refused, Request, Status, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::hang_detection::{self, WaitTarget};
 use uo2cb_sys::procfs::state_and_parent;
 use uo2cb_sys::unix_socket::connect_with_timeout;
 
-use super::Fenced;
 use super::socket_file::{error_with_path, peer_pid, pid_from_socket_name};
+use super::{Fenced, error_code};
 
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
@@ -39,6 +39,8 @@ pub struct Client {
     /// Whether connecting failed because the node's listen backlog was full. If so, `stream` is only a
     /// placeholder.
     backlog_full: bool,
+    /// The code of the last line, if that was an error. The released type [`Failure`] has no field for it.
+    last_error_code: Option<ErrorCode>,
 }
 
 /// A stream with a deadline for a whole line. A plain read timeout would restart with each byte received.
@@ -147,12 +149,27 @@ impl Client {
         // client is connected.
         let since = utc(unix_now(None).saturating_sub(Duration::from_secs(60)));
         let (socket, no_timeout) = (socket.to_owned(), AtomicBool::new(false));
-        Ok(Self { stream, lines, partial_line: Vec::new(), pid, socket, since, no_timeout, backlog_full })
+        Ok(Self {
+            stream,
+            lines,
+            partial_line: Vec::new(),
+            pid,
+            socket,
+            since,
+            no_timeout,
+            backlog_full,
+            last_error_code: None,
+        })
     }
 
     /// The node's PID, as reported by the kernel.
     pub fn pid(&self) -> Option<u32> {
         self.pid
+    }
+
+    /// The code of the error, if the last attempt to receive a line returned [`Failure::Refused`].
+    pub fn last_error_code(&self) -> Option<&ErrorCode> {
+        self.last_error_code.as_ref()
     }
 
     /// The node's fence record, if it has exited by self-fencing.
@@ -220,6 +237,7 @@ impl Client {
     }
 
     fn read_line(&mut self, timeout: Option<Duration>) -> Result<Option<Value>, Failure> {
+        self.last_error_code = None;
         if self.backlog_full {
             return Err(self.timeout_error(REPLY_TIMEOUT));
         }
@@ -233,8 +251,9 @@ impl Client {
         let line = serde_json::from_slice::<Value>(&std::mem::take(&mut self.partial_line));
         let mut line = line.map_err(|error| Failure::Connection(io::Error::other(error)))?;
         let Some(error) = line.get_mut("error") else { return Ok(Some(line)) };
-        let Refused { message, errno, .. } = from_value(error.take()).unwrap_or_default();
-        Err(Failure::Refused(message, errno))
+        let reply: Refused = from_value(error.take()).unwrap_or_default();
+        self.last_error_code = error_code::of_reply(&reply);
+        Err(Failure::Refused(reply.message, reply.errno))
     }
 
     /// Disables the timeout of [`receive`](Self::receive).
@@ -249,7 +268,9 @@ impl Client {
         match self.query(&Request::Node, "node") {
             // Nodes of uo2cb's first release do not know this request, so ask for their `status` instead.
             // That reply lacks the device numbers.
-            Err(Failure::Refused(why, None)) if why == "unknown request" => self.status(),
+            Err(Failure::Refused(..)) if self.last_error_code == Some(ErrorCode::UnknownRequest) => {
+                self.status()
+            }
             other => other,
         }
     }

@@ -5,6 +5,7 @@
 
 mod client;
 mod discovery;
+pub(crate) mod error_code;
 mod fast_clock_status;
 pub(crate) mod fence_record;
 mod lab_discovery;
@@ -20,6 +21,8 @@ pub use client::{Client, Failure};
 pub use discovery::mounted_by;
 pub(crate) use discovery::serving_pid;
 pub use discovery::{Found, LazyStatus, choose, running, states, statuses};
+#[doc(hidden)]
+pub use error_code::refusal_code;
 #[doc(hidden)]
 pub use fast_clock_status::{describe_clock, open_clock, try_open_clock};
 pub use fence_record::Fenced;

@@ -4,9 +4,10 @@ use serde::Serialize;
 use serde_json::Value;
 use uo2cb_core::heartbeat::{Cause, Event, NodeName};
 use uo2cb_core::{Note, Refusal, Topic};
-use uo2cb_protocol::{self as protocol, Line, NodeRef, Refused, Up, Watching, make};
+use uo2cb_protocol::{self as protocol, ErrorCode, Line, NodeRef, Refused, Up, Watching, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
+use crate::control::error_code;
 use crate::daemon::log::{cause, edge, fields};
 use crate::daemon::monitor::{InitialState, UpIn};
 
@@ -89,7 +90,13 @@ pub(crate) fn up(up: &[UpIn], held: Option<&str>) -> Vec<Up> {
 
 pub(super) fn refusal(refusal: Refusal) -> Value {
     let errno = Some(refusal.errno().to_string());
-    value(make!(Line { error: Some(make!(Refused { errno, message: refusal.rule().to_owned() })) }))
+    let code = error_code::of_refusal(refusal);
+    value(make!(Line { error: Some(make!(Refused { code, errno, message: refusal.rule().to_owned() })) }))
+}
+
+pub(super) fn unknown_request() -> Value {
+    let code = Some(ErrorCode::UnknownRequest);
+    value(make!(Line { error: Some(make!(Refused { code, message: "unknown request".to_owned() })) }))
 }
 
 pub(super) fn error(message: &str) -> Value {

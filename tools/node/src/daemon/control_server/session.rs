@@ -197,7 +197,7 @@ impl Session {
             return None;
         }
         let Ok(request) = Request::deserialize(&line) else {
-            return Some(protocol_conversion::error(&usage(line.get("request"))));
+            return Some(usage_error(line.get("request")));
         };
         match request {
             Request::Node => {
@@ -232,7 +232,7 @@ impl Session {
                 node.stop.stop("requested through the control socket");
                 None
             }
-            _ => Some(protocol_conversion::error("unknown request")),
+            _ => Some(protocol_conversion::unknown_request()),
         }
     }
 
@@ -355,14 +355,15 @@ fn resolve_region_name(region: &str, monitor: &Monitor) -> Vec<u8> {
     if std::str::from_utf8(&escaped).is_ok() || monitor.read(exists) { literal.to_vec() } else { escaped }
 }
 
-fn usage(request: Option<&Value>) -> String {
-    match request.and_then(Value::as_str) {
+fn usage_error(request: Option<&Value>) -> Value {
+    let usage: String = match request.and_then(Value::as_str) {
         Some("hold") => "hold requires a region and accepts an optional priority".into(),
         Some("tie" | "untie") => "tie and untie require a link, such as cluster/c/heartbeat/R/n1".into(),
         Some("expect") => EphemeralLinks::expect_usage(),
         Some("faults") => "faults requires a fault specification as for `mount --fault`, or none".into(),
-        _ => "unknown request".into(),
-    }
+        _ => return protocol_conversion::unknown_request(),
+    };
+    protocol_conversion::error(&usage)
 }
 
 fn change_faults(faults: &str, node: &Backend) -> Value {

@@ -9,6 +9,7 @@ use uo2cb_core::{Caller, Note};
 use uo2cb_protocol::{Refusal, make};
 
 use super::details;
+use crate::control::error_code;
 
 const MAX_ENTRIES: usize = 16;
 
@@ -26,15 +27,16 @@ struct History {
 impl RecentErrors {
     /// Stores the record if it reports a failed call.
     pub(super) fn add(&self, note: &Note, unix_now: impl FnOnce() -> Duration) {
-        let why = match note {
-            Note::Refused { refusal, detail, .. } => Some(refusal.explained(detail.as_deref())),
-            Note::NotSubscribed { .. } => None,
+        let (refusal, why) = match note {
+            Note::Refused { refusal, detail, .. } => (refusal, Some(refusal.explained(detail.as_deref()))),
+            Note::NotSubscribed { refusal, .. } => (refusal, None),
             _ => return,
         };
         let call = with_caller(note, |caller| *caller = Caller::default());
         let call = call.unwrap_or_else(|| note.clone());
         let (details, line, time) = (details(note), note.to_string(), unix_now().into());
-        let mut refused = make!(Refusal { details, line, time, times: 1, why });
+        let code = error_code::of_refusal(*refusal);
+        let mut refused = make!(Refusal { code, details, line, time, times: 1, why });
         let History { last, count } = &mut *self.0.lock();
         *count += 1;
         if last.back().is_some_and(|(before, _)| *before == call) {
