@@ -134,10 +134,10 @@ impl Reporter {
         }
         match error.or(inconclusive.filter(|_| violations == 0).map(CommandError::new)) {
             None if violations == 0 => Ok(()),
-            Some(error) if violations == 0 => Err(CommandError {
-                code: INCONCLUSIVE_STATUS,
-                message: format!("INCONCLUSIVE: {}", error.message),
-            }),
+            Some(error) if violations == 0 => Err(CommandError::with_status(
+                INCONCLUSIVE_STATUS,
+                format!("INCONCLUSIVE: {}", error.message),
+            )),
             error => {
                 if let Some(error) = error {
                     CommandError::new(format!("stopped early: {}", error.message)).report();

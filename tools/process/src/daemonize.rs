@@ -139,7 +139,7 @@ fn launch_with(
         Ok(Report::Ready { ready, .. }) => return Ok((child, ready)),
         // Do not wait for the failed daemon to exit. One of its threads may be stuck in a file system that an
         // unresponsive daemon serves.
-        Ok(Report::Failed { code, error: message }) => return Err(CommandError { code, message }),
+        Ok(Report::Failed { code, error: message }) => return Err(CommandError::with_status(code, message)),
         // The daemon exited without a report.
         Ok(Report::LogFailed { .. }) | Err(_) => {}
     }

@@ -44,7 +44,7 @@ pub(super) fn exit_error(pid: Pid, status: WaitStatus) -> CommandError {
         let record =
             records.iter().find(|one| u64::from(pid.as_raw_nonzero().get().unsigned_abs()) == one.pid);
         let why = record.map_or("no reason was recorded", Fenced::reason);
-        return CommandError { code: 86, message: format!("the node was fenced: {why}") };
+        return CommandError::with_status(86, format!("the node was fenced: {why}"));
     }
     let how = match (status.exit_status(), status.terminating_signal()) {
         (Some(0), _) => "it was stopped".into(),

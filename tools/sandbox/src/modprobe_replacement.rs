@@ -50,10 +50,10 @@ fn split(arguments: &[String]) -> (Vec<String>, Vec<&str>) {
 fn change_on_host(program: &str, arguments: impl Iterator<Item: AsRef<OsStr>>) -> Result<u8, CommandError> {
     match run_host_program(host_program(program)?.args(arguments))? {
         0 => Ok(0),
-        code => Err(CommandError {
+        code => Err(CommandError::with_status(
             code,
-            message: "kernel modules cannot be loaded or removed in the sandbox; run this on the host".into(),
-        }),
+            "kernel modules cannot be loaded or removed in the sandbox; run this on the host",
+        )),
     }
 }
 

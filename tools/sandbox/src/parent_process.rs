@@ -95,7 +95,7 @@ impl Parent {
         match reason {
             ExitReason::Exited(code) => std::process::exit(code),
             ExitReason::Killed(signal) => reraise_signal(signal),
-            ExitReason::Failed(code, message) => Err(CommandError { code, message }),
+            ExitReason::Failed(code, message) => Err(CommandError::with_status(code, message)),
         }
     }
 

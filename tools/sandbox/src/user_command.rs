@@ -39,7 +39,7 @@ pub fn command_line(argv: &[OsString]) -> (OsString, &[OsString]) {
 
 /// The error for a command that could not be started.
 pub fn not_started(program: ExecError) -> CommandError {
-    CommandError { code: program.status, message: format!("run: {}", program.why) }
+    CommandError::with_status(program.status, format!("run: {}", program.why))
 }
 
 /// Starts the command, or a shell if `argv` is empty. Returns the command's PID and the thread that handles

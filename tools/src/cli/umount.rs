@@ -43,7 +43,7 @@ impl Umount {
         let failed = if self.all { stop_all() } else { stop_each(&self.dirs) };
         let messages: Vec<_> = failed.iter().map(|error| error.message.as_str()).collect();
         let message = messages.join("\nuo2cb: ");
-        failed.first().map_or(Ok(()), |first| Err(CommandError { code: first.code, message }))
+        failed.first().map_or(Ok(()), |first| Err(CommandError::with_status(first.code, message)))
     }
 }
 

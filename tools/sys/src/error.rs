@@ -17,17 +17,38 @@ pub struct CommandError {
     pub code: u8,
     /// The message, without the name of the program.
     pub message: String,
+    /// The class of the error, which the exit status does not show.
+    pub kind: ErrorKind,
+}
+
+/// The classes of [`CommandError`] that a program that runs the command must tell apart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErrorKind {
+    /// The condition of a wait was still false at the deadline.
+    Timeout,
+    /// Any other error.
+    Other,
 }
 
 impl CommandError {
     /// Creates a general error, with exit status 1.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { code: 1, message: message.into() }
+        Self::with_status(1, message)
+    }
+
+    /// Creates an error with the given exit status.
+    pub fn with_status(code: u8, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), kind: ErrorKind::Other }
+    }
+
+    /// Creates the error of a wait that has timed out, with exit status 1.
+    pub fn timeout(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Timeout, ..Self::new(message) }
     }
 
     /// Creates a usage error, with exit status 2.
     pub fn usage(message: impl Into<String>) -> Self {
-        Self { code: 2, message: message.into() }
+        Self::with_status(2, message)
     }
 
     /// Maps exit status 1 to 125, as env(1) does. Used by commands that otherwise exit with the status of the
@@ -47,6 +68,11 @@ impl CommandError {
         ExitCode::from(self.code)
     }
 
+    /// The message as [`report`](Self::report) prints it, without the name of the program.
+    pub fn printable_message(&self) -> String {
+        printable(&self.message)
+    }
+
     /// Prefixes the message with the name of a region.
     pub fn in_region(self, region: &str) -> Self {
         Self { message: format!("region {}: {}", display_name(region), self.message), ..self }
@@ -59,9 +85,12 @@ pub fn warn(message: &str) {
 }
 
 fn print_message(prefix: &str, message: &str) {
-    let message = strip_embedded_errnos(message);
     // Ignore a closed standard error, because the exit status still signals a failure.
-    let _ = writeln!(std::io::stderr(), "uo2cb: {prefix}{}", escape_control_chars(&message));
+    let _ = writeln!(std::io::stderr(), "uo2cb: {prefix}{}", printable(message));
+}
+
+fn printable(message: &str) -> String {
+    escape_control_chars(&strip_embedded_errnos(message)).into_owned()
 }
 
 /// Removes every "(os error N)" that the standard library has added to `message`.

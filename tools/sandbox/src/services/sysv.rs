@@ -62,10 +62,10 @@ pub(crate) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
     }
     let name = service.unit.base_name().to_owned();
     let result = match denied {
-        true => Err(CommandError {
-            code: DENIED,
-            message: format!("{name} is disabled; run `systemctl enable {name}`"),
-        }),
+        true => Err(CommandError::with_status(
+            DENIED,
+            format!("{name} is disabled; run `systemctl enable {name}`"),
+        )),
         false => perform(service, action, rest),
     };
     match result {

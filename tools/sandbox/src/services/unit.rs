@@ -105,7 +105,7 @@ impl Unit {
     }
 
     pub(super) fn not_found(&self, code: u8) -> CommandError {
-        CommandError { code, message: format!("unit {} not found", self.name) }
+        CommandError::with_status(code, format!("unit {} not found", self.name))
     }
 
     pub(super) fn base_name(&self) -> &str {

@@ -150,10 +150,10 @@ impl Run {
         let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
         process_tree::die_with_node(process_tree::to_pid(daemon)).map_err(|error| match error.kind() {
             // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
-            io::ErrorKind::NotFound => CommandError {
-                code: 128 + libc::SIGKILL as u8,
-                message: format!("n{num} went down before the command started"),
-            },
+            io::ErrorKind::NotFound => CommandError::with_status(
+                128 + libc::SIGKILL as u8,
+                format!("n{num} went down before the command started"),
+            ),
             _ => CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {error}")),
         })?;
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
@@ -238,7 +238,7 @@ impl Run {
                 _ => reraise_signal(libc::SIGKILL),
             }
         };
-        CommandError { code: 128 + libc::SIGKILL as u8, message: format!("n{} failed: {why}", self.node) }
+        CommandError::with_status(128 + libc::SIGKILL as u8, format!("n{} failed: {why}", self.node))
     }
 
     fn run_on_all(self, dir: &Path) -> Result<(), CommandError> {

@@ -18,7 +18,7 @@ use uo2cb_lab::conditions::{Evaluation, check_agreement, check_fenced};
 use uo2cb_lab::node_status::query_all;
 use uo2cb_lab::rpc::unknown_node_message;
 use uo2cb_process::{Progress, json_line, print_text};
-use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::error::{CommandError, ErrorKind, warn};
 use uo2cb_sys::escaped_names;
 use uo2cb_sys::fast_clock::Waiter;
 
@@ -176,6 +176,7 @@ fn wait_on_each(
     };
     let mut any_succeeded = false;
     let mut failed = Vec::new();
+    let mut kind = ErrorKind::Timeout;
     for (node, mut waited, result) in results {
         if wait.options.json {
             waited.node = Some(node.name.clone());
@@ -188,14 +189,22 @@ fn wait_on_each(
             }
             Err(error) if is_explicit || !has_exited(&node) => {
                 failed.push(format!("{}: {}", node.name, error.message));
+                // The wait counts as timed out only if no node has failed for another reason.
+                if error.kind != ErrorKind::Timeout {
+                    kind = error.kind;
+                }
             }
             Err(_) => {}
         }
     }
-    if failed.is_empty() && !any_succeeded {
-        failed.push("all nodes went down during the wait".into());
+
+    if !failed.is_empty() {
+        return Err(CommandError { kind, ..CommandError::new(failed.join("\nuo2cb: ")) });
     }
-    if failed.is_empty() { Ok(()) } else { Err(CommandError::new(failed.join("\nuo2cb: "))) }
+    if !any_succeeded {
+        return Err(CommandError::new("all nodes went down during the wait"));
+    }
+    Ok(())
 }
 
 fn poll(

@@ -96,9 +96,9 @@ impl WaitOptions {
     ) -> CommandError {
         let timeout = self.timeout_or_default(waiter);
         if timeout.is_zero() {
-            return CommandError::new(current);
+            return CommandError::timeout(current);
         }
-        CommandError::new(format!("{current} (timed out after {timeout:?} waiting for `{condition}`)"))
+        CommandError::timeout(format!("{current} (timed out after {timeout:?} waiting for `{condition}`)"))
     }
 }
 
