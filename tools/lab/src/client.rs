@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::from_value;
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::daemonize::runnable_exe;
+use uo2cb_protocol::error_record::{self, ErrorRecord};
 use uo2cb_protocol::{ErrorCode, Lab, LabNode};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -160,7 +161,7 @@ pub fn command(dir: &Path) -> io::Result<Command> {
 /// Runs a command that [`command`] has built, and discards its standard output. Returns an `io::Error` if the
 /// command could not be started, and a `CommandFailure` if it ran and failed.
 pub fn run(command: &mut Command) -> io::Result<Result<(), CommandFailure>> {
-    let output = command.output()?;
+    let output = command.env(error_record::REQUEST_VAR, "1").output()?;
     Ok(if output.status.success() { Ok(()) } else { Err(output.into()) })
 }
 
@@ -170,28 +171,30 @@ pub struct CommandFailure {
     /// How the command exited.
     pub status: ExitStatus,
     stderr: String,
+    record: Option<ErrorRecord>,
 }
 
 impl CommandFailure {
     /// The command's standard error, without the leading `uo2cb: `. It may be empty.
     pub fn message(&self) -> &str {
-        strip_error_prefix(&self.stderr)
+        self.stderr.trim().trim_start_matches(ERROR_PREFIX)
     }
 
-    /// Like [`message`](Self::message), but also drops the progress lines that precede the error.
+    /// The error alone, without progress lines and warnings. If the command did not report an error, for
+    /// example because it crashed, this is the same as [`message`](Self::message).
     pub fn message_without_progress(&self) -> &str {
-        strip_error_prefix(&self.stderr[self.stderr.find(ERROR_PREFIX).unwrap_or(0)..])
+        match &self.record {
+            Some(record) => &record.message,
+            None => self.message(),
+        }
     }
 }
 
 impl From<Output> for CommandFailure {
     fn from(output: Output) -> Self {
-        Self { status: output.status, stderr: String::from_utf8_lossy(&output.stderr).into_owned() }
+        let (stderr, record) = ErrorRecord::split_from(&output.stderr);
+        Self { status: output.status, stderr, record }
     }
-}
-
-fn strip_error_prefix(text: &str) -> &str {
-    text.trim().trim_start_matches(ERROR_PREFIX)
 }
 
 #[cfg(test)]
@@ -205,5 +208,21 @@ mod tests {
             |after_ms| action_timeout(&LabRequest::Node { request: NodeAction::Kill, node: 2, after_ms });
         assert_eq!(timeout(None), Some((2, NODE_ACTION_TIMEOUT)));
         assert_eq!(timeout(Some(100_000)), Some((2, NODE_ACTION_TIMEOUT + Duration::from_secs(100))));
+    }
+
+    #[test]
+    fn the_error_of_a_command_comes_from_its_record() {
+        let failure = |stderr: String| {
+            CommandFailure::from(Output {
+                status: ExitStatus::default(),
+                stdout: Vec::new(),
+                stderr: stderr.into(),
+            })
+        };
+        let record = ErrorRecord { message: "no space".into(), timed_out: false }.into_line();
+        let reported = failure(format!("uo2cb: warning: slow\nuo2cb: no space\n{record}"));
+        assert_eq!(reported.message_without_progress(), "no space");
+        assert_eq!(reported.message(), "warning: slow\nuo2cb: no space");
+        assert_eq!(failure("panicked\n".into()).message_without_progress(), "panicked");
     }
 }

@@ -8,6 +8,8 @@
 //! Deserialization accepts the output of other versions. Unknown keys are ignored, and a missing key takes
 //! its `Default` value.
 
+#[doc(hidden)]
+pub mod error_record;
 mod fault_text;
 #[doc(hidden)]
 pub mod journal;

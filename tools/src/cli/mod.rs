@@ -7,6 +7,7 @@ mod common_args;
 mod completions;
 mod demo;
 mod dump;
+mod error_record;
 mod examples;
 mod format;
 mod lab;
@@ -153,6 +154,7 @@ pub(crate) fn main() -> ExitCode {
     if let Some(status) = uo2cb_sandbox::run_helper(systemctl::parse) {
         return status;
     }
+    let wants_error_record = error_record::take_request();
     let _ = parent_death::parent();
     signals::reset_sigchld();
     completions::complete_if_requested(Cli::command);
@@ -171,7 +173,13 @@ pub(crate) fn main() -> ExitCode {
     };
     match result.and_then(|()| check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => error.report(),
+        Err(error) => {
+            let status = error.report();
+            if wants_error_record {
+                error_record::print(&error);
+            }
+            status
+        }
     }
 }
 

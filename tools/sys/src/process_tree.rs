@@ -164,7 +164,7 @@ pub fn die_with_node(node: Option<Pid>) -> io::Result<()> {
 }
 
 /// Fails if this process has another thread. A thread stays in /proc briefly after it has been joined.
-fn check_single_threaded() -> io::Result<()> {
+pub fn check_single_threaded() -> io::Result<()> {
     let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
     loop {
         let status = read_text("/proc/self/status").map_err(io::Error::other)?;
