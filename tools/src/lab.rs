@@ -20,12 +20,14 @@
 //! skip idle time.
 
 use std::ffi::OsStr;
+use std::panic::AssertUnwindSafe;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use std::{fmt, io};
+use std::{error, fmt, io};
 
 use tempfile::TempDir;
+use uo2cb_protocol::error_record::{self, ErrorRecord};
 #[doc(hidden)]
 pub use uo2cb_protocol::violation_names::violation_name;
 use uo2cb_sys::escape::{escape_path, strip_errno};
@@ -100,21 +102,27 @@ impl Lab {
     /// agreed R`. Returns its standard output.
     ///
     /// # Errors
-    /// The command failed. If a `wait` timed out, the message describes the actual state.
+    /// The command failed. If a `wait` timed out, the kind is [`ErrorKind::Timeout`] and the message
+    /// describes the actual state.
     pub fn call(&self, words: &str) -> Result<String, Error> {
         self.run(&Vec::from_iter(words.split_whitespace()))
     }
 
     fn run(&self, args: &[&str]) -> Result<String, Error> {
-        let output = self.lab_command().args(args).output();
-        let output = output
-            .map_err(|error| Error(format!("{}: {}", escape_path(&self.program), strip_errno(&error))))?;
-        if !output.status.success() {
-            let stderr = String::from_utf8_lossy(&output.stderr);
-            let why = stderr.trim().trim_start_matches("uo2cb: ");
-            return Err(Error(format!("lab {}: {why}", args.join(" "))));
+        let output = self.lab_command().args(args).env(error_record::REQUEST_VAR, "1").output();
+        let output = output.map_err(|error| {
+            let message = format!("{}: {}", escape_path(&self.program), strip_errno(&error));
+            Error::io(message, error)
+        })?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+
+        let (stderr, record) = ErrorRecord::split_from(&output.stderr);
+        let timed_out = record.is_some_and(|record| record.timed_out);
+        let kind = if timed_out { ErrorKind::Timeout } else { ErrorKind::CommandFailed };
+        let why = stderr.trim().trim_start_matches("uo2cb: ");
+        Err(Error::new(kind, format!("lab {}: {why}", args.join(" "))))
     }
 
     fn apply(&self, command: &str, node: u8) -> Result<(), Error> {
@@ -238,18 +246,20 @@ impl Lab {
     /// The lab has stopped.
     pub fn status(&self) -> Result<protocol::Lab, Error> {
         let output = self.call("status --json")?;
-        serde_json::from_str(&output).map_err(|error| Error(format!("lab status --json: {error}")))
+        serde_json::from_str(&output)
+            .map_err(|error| Error::io(format!("lab status --json: {error}"), error.into()))
     }
 
     /// Checks that the stack has not violated any rule since the lab started. The rules are listed in
     /// docs/writing-a-stack.md and apply to labs with `--mode user`.
     ///
     /// # Errors
-    /// - A rule was violated. The message names the rule, the region and the nodes.
-    /// - The result is unknown, because the lab was starved of CPU for some period.
-    /// - The lab has stopped.
+    /// - [`ErrorKind::Violation`]: a rule was violated. The message names the rule, the region and the nodes.
+    /// - [`ErrorKind::Inconclusive`]: no violation was seen, but the lab was starved of CPU for some period.
+    /// - [`ErrorKind::CommandFailed`]: the lab has stopped.
     pub fn judge(&self) -> Result<(), Error> {
         let protocol::Lab { blind, broken, .. } = self.status()?;
+        let kind = if broken.is_empty() { ErrorKind::Inconclusive } else { ErrorKind::Violation };
         let broken = broken.iter().map(|one| {
             format!("FAIL  {} [{}]: {} (at {})", violation_name(&one.rule), one.rule, one.text, one.time)
         });
@@ -259,7 +269,7 @@ impl Lab {
             format!("INCONCLUSIVE  rules not checked from {from} to {to}: the lab could not observe {nodes}")
         });
         let problems: Vec<_> = broken.chain(blind).collect();
-        if problems.is_empty() { Ok(()) } else { Err(Error(problems.join("\n"))) }
+        if problems.is_empty() { Ok(()) } else { Err(Error::new(kind, problems.join("\n"))) }
     }
 
     fn lab_command(&self) -> Command {
@@ -278,26 +288,78 @@ impl Drop for Lab {
     }
 }
 
-/// An error with a message for the user.
-pub struct Error(String);
+/// An error with a message for the user. Use [`kind`](Self::kind) to tell errors apart, because the wording of
+/// the message may change.
+///
+/// ```no_run
+/// use uo2cb::lab::{ErrorKind, Lab};
+///
+/// let lab = Lab::builder().up("--nodes 3 --mode user")?;
+/// // No stack is running, so the nodes never join the region.
+/// assert_eq!(lab.wait_agreed("R").unwrap_err().kind(), ErrorKind::Timeout);
+/// # Ok::<(), uo2cb::lab::Error>(())
+/// ```
+pub struct Error {
+    kind: ErrorKind,
+    message: String,
+    /// The wrapper keeps this type unwind safe. The cause is never modified.
+    source: Option<AssertUnwindSafe<io::Error>>,
+}
+
+/// The class of an [`Error`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The condition of a wait was still false at the deadline. A `uo2cb` program that is older than this enum
+    /// does not report timeouts, which then have the kind [`CommandFailed`](Self::CommandFailed).
+    Timeout,
+    /// The cluster stack has violated a rule. [`Lab::status`] lists the violations.
+    Violation,
+    /// No violation was seen, but the lab could not observe the nodes for some period.
+    Inconclusive,
+    /// The `uo2cb lab` command failed for another reason, such as an unknown node or a lab that has stopped.
+    CommandFailed,
+    /// The lab's directory could not be created, the `uo2cb` program could not be run, or its output is invalid.
+    /// [`source`](error::Error::source) returns an [`io::Error`].
+    Io,
+}
+
+impl Error {
+    fn new(kind: ErrorKind, message: String) -> Self {
+        Self { kind, message, source: None }
+    }
+
+    fn io(message: String, source: io::Error) -> Self {
+        Self { kind: ErrorKind::Io, message, source: Some(AssertUnwindSafe(source)) }
+    }
+
+    /// Returns the class of this error.
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+}
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 
 /// Prints the plain message, so that a test that returns this error has readable output.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Error {}
+impl error::Error for Error {
+    fn source(&self) -> Option<&(dyn error::Error + 'static)> {
+        Some(&self.source.as_ref()?.0)
+    }
+}
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
-        Self(strip_errno(&error))
+        Self::io(strip_errno(&error), error)
     }
 }

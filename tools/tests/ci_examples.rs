@@ -12,7 +12,7 @@ use crate::common::{
     AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, has_file, mounts_below,
     nobody_can_mount, program, skip, stdout_of, succeeds,
 };
-use uo2cb::lab::Lab;
+use uo2cb::lab::{ErrorKind, Lab};
 use uo2cb::protocol::LabNodeState;
 use uo2cb_test_support::create_executable::{copy, script};
 
@@ -151,6 +151,37 @@ fn lab_can_be_controlled_from_rust() {
     assert!(!temporary.exists());
     let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
     assert_eq!(missing.to_string(), "/nowhere/uo2cb: No such file or directory");
+}
+
+#[test]
+fn lab_errors_have_a_kind() {
+    let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
+    assert_eq!(missing.kind(), ErrorKind::Io);
+    let cause = missing.source().unwrap().downcast_ref::<std::io::Error>().unwrap();
+    assert_eq!(cause.kind(), std::io::ErrorKind::NotFound);
+
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    let lab = Lab::builder().program(program()).dir(env.path("lab")).up("--nodes 2 --mode user").unwrap();
+    for (command, kind) in [
+        ("wait agreed R --timeout 0", ErrorKind::Timeout),
+        ("wait up n1 --timeout 10ms", ErrorKind::Timeout),
+        ("wait fenced n2 --timeout 10ms", ErrorKind::Timeout),
+        ("wait up n9", ErrorKind::CommandFailed),
+        ("wait --no-such-option", ErrorKind::CommandFailed),
+        // The timeout of a command on a node is not a timeout of the lab.
+        ("run 1 -- uo2cb wait up n2 --timeout 0", ErrorKind::CommandFailed),
+    ] {
+        let error = lab.call(command).unwrap_err();
+        assert_eq!(error.kind(), kind, "{error}");
+        assert!(!error.to_string().contains("uo2cb_error"), "{error}");
+    }
+
+    for node in [1, 2] {
+        assert!(lab.command(node, "sh").args(["-ec", LINK_ALL]).status().unwrap().success());
+    }
+    lab.wait_agreed("R").unwrap();
+    lab.call(EVICT_LIVE_NODE).unwrap();
+    assert_eq!(lab.judge().unwrap_err().kind(), ErrorKind::Violation);
 }
 
 /// The `lab` fixture must fail the pytest test, even though the test function itself passes.
