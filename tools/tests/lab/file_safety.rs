@@ -5,6 +5,7 @@ use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
 
 use rustix::fs::{FlockOperation, flock};
 use uo2cb::lab::Lab;
@@ -89,14 +90,15 @@ fn a_service_account_reaches_only_its_data() {
 #[test]
 fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    // This mock supervisor has the real one's command line and lock, but never listens.
+    // This mock supervisor locks the directory as the real one does, but never listens.
     fs::create_dir(labs.path("slow")).unwrap();
-    labs.write("lab", "(read line <&2); true");
     let dir = fs::File::open(labs.path("slow")).unwrap();
-    flock(&dir, FlockOperation::LockExclusive).unwrap();
     let (input, _writer) = UnixStream::pair().unwrap();
     let mut mock = labs.external("sh");
-    let mut mock = mock.args(["lab", "--report"]).stdin(dir).stderr(OwnedFd::from(input)).spawn().unwrap();
+    mock.args(["-c", "read line <&2"]).stdin(dir).stderr(OwnedFd::from(input));
+    // SAFETY: between fork and exec, the closure only makes one system call.
+    unsafe { mock.pre_exec(|| Ok(flock(rustix::stdio::stdin(), FlockOperation::LockExclusive)?)) };
+    let mut mock = mock.spawn().unwrap();
     labs.fails("lab --dir slow up --mode user --nodes 1", "a lab is already running");
     assert_eq!(mock.try_wait().unwrap(), None);
     mock.kill().and_then(|()| mock.wait()).unwrap();

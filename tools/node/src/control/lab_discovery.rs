@@ -11,19 +11,31 @@ use super::client::Client;
 use super::runtime_dir::{LAB, sockets_in};
 use crate::mountpoint::canonical;
 
-/// Returns the PID and lab directory of each lab supervisor that is visible in /proc. A supervisor keeps its
-/// lab directory open and locked as its standard input, so `/proc/PID/fd/0` gives the path.
+/// Returns the PID and lab directory of each lab supervisor that is visible in /proc.
+///
+/// The supervisor of every version locks its lab directory and keeps it open as its standard input. The nodes
+/// inherit that descriptor, but the kernel names only the supervisor as the owner of the lock.
 #[doc(hidden)]
 pub fn supervisors() -> Vec<(u32, PathBuf)> {
     let supervisor = |process: fs::DirEntry| {
         let pid = process.file_name().to_str()?.parse().ok()?;
-        let dir = fs::read_link(process.path().join("fd/0")).ok();
-        let dir = dir.filter(|dir| dir.is_absolute() && dir != Path::new("/dev/null"))?;
-        let command_line = fs::read(process.path().join("cmdline")).ok()?;
-        let arguments = command_line.split(|byte| *byte == 0).skip(1).take(2);
-        arguments.eq([&b"lab"[..], b"--report"]).then_some((pid, dir))
+        // Do not follow the link, because it may lead into a file system that hangs.
+        let dir = fs::read_link(process.path().join("fd/0")).ok()?;
+        let fdinfo = fs::read_to_string(process.path().join("fdinfo/0")).ok()?;
+        (flock_owner(&fdinfo) == Some(pid)).then_some((pid, dir))
     };
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(supervisor).collect()
+}
+
+/// Returns the process that took the exclusive flock(2) lock on the descriptor that `fdinfo` describes.
+fn flock_owner(fdinfo: &str) -> Option<u32> {
+    for line in fdinfo.lines() {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        if let ["lock:", _, "FLOCK", _, "WRITE", pid, ..] = fields[..] {
+            return pid.parse().ok();
+        }
+    }
+    None
 }
 
 /// The lab directory that `uo2cb lab` uses without `--dir`.
@@ -64,4 +76,31 @@ fn has_runtime_dir(pid: u32, wanted: &OsStr) -> bool {
         let value = variables.find_map(|variable| variable.strip_prefix(b"UO2CB_RUNTIME_DIR="));
         value.unwrap_or_default() == wanted.as_bytes()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+    use std::process::Command;
+
+    use rustix::fs::{FlockOperation, flock};
+
+    use super::*;
+
+    #[test]
+    fn a_process_that_only_inherits_the_lock_is_no_supervisor() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = fs::File::open(dir.path()).unwrap();
+        let path = format!("/proc/self/fdinfo/{}", lock.as_raw_fd());
+        let owner = || flock_owner(&fs::read_to_string(&path).unwrap());
+        assert_eq!(owner(), None);
+        flock(&lock, FlockOperation::LockExclusive).unwrap();
+        assert_eq!(owner(), Some(std::process::id()));
+
+        let mut child = Command::new("sleep").arg("60").stdin(lock).spawn().unwrap();
+        let found = supervisors();
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!(found.iter().all(|(pid, _)| *pid != child.id()), "{found:?}");
+    }
 }
