@@ -28,36 +28,51 @@ impl Fault {
     pub fn concerns(&self, node: u8) -> bool {
         [self.cables.node, self.cables.other].contains(&Some(node))
     }
+
+    /// Like the `Display` form, but `name` gives the name of each node.
+    #[doc(hidden)]
+    pub fn describe(&self, name: &dyn Fn(u8) -> String) -> String {
+        let node = endpoint(self.cables.node, name);
+        let text = match &self.kind {
+            FaultKind::Kill => format!("{node} killed"),
+            FaultKind::Stop => format!("{node} shut down"),
+            FaultKind::Pause => format!("{node} paused"),
+            FaultKind::KillStack => format!("stack on {node} killed"),
+            FaultKind::HangStack => format!("stack on {node} hung"),
+            FaultKind::Slow => format!("file system on {node} slow"),
+            FaultKind::Clock => format!("clock on {node} skewed by {} s", self.seconds.unwrap_or_default()),
+            _ => format!("{} {}", self.order(), describe_links(&self.cables, name)),
+        };
+        match self.by {
+            Some(by) => format!("{text} by {}", name(by)),
+            None => text,
+        }
+    }
 }
 
 /// Formats the fault as, for example, `n2 killed by n1` or `cut n2 <-> all`.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let node = name(self.cables.node);
-        match &self.kind {
-            FaultKind::Kill => write!(f, "{node} killed")?,
-            FaultKind::Stop => write!(f, "{node} shut down")?,
-            FaultKind::Pause => write!(f, "{node} paused")?,
-            FaultKind::KillStack => write!(f, "stack on {node} killed")?,
-            FaultKind::HangStack => write!(f, "stack on {node} hung")?,
-            FaultKind::Slow => write!(f, "file system on {node} slow")?,
-            FaultKind::Clock => {
-                write!(f, "clock on {node} skewed by {} s", self.seconds.unwrap_or_default())?;
-            }
-            _ => write!(f, "{} {}", self.order(), self.cables)?,
-        }
-        self.by.map_or(Ok(()), |by| write!(f, " by n{by}"))
+        f.write_str(&self.describe(&default_name))
     }
 }
 
 /// Formats the links as, for example, `n2 <-> all`.
 impl fmt::Display for Cables {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let arrow = if self.one_way { "->" } else { "<->" };
-        write!(f, "{} {arrow} {}", name(self.node), name(self.other))
+        f.write_str(&describe_links(self, &default_name))
     }
 }
 
-fn name(node: Option<u8>) -> String {
-    node.map_or_else(|| "all".into(), |node| format!("n{node}"))
+fn describe_links(links: &Cables, name: &dyn Fn(u8) -> String) -> String {
+    let arrow = if links.one_way { "->" } else { "<->" };
+    format!("{} {arrow} {}", endpoint(links.node, name), endpoint(links.other, name))
+}
+
+fn endpoint(node: Option<u8>, name: &dyn Fn(u8) -> String) -> String {
+    node.map_or_else(|| "all".into(), name)
+}
+
+fn default_name(node: u8) -> String {
+    format!("n{node}")
 }

@@ -20,6 +20,9 @@ pub struct FaultLine {
     /// The structured description of the fault, if a lab injected it.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub details: Option<Fault>,
+    /// The names of the nodes that `details` gives by number. Labs up to version 0.4.0 omit them.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
+    pub names: Option<FaultNames>,
     /// Set if the line records a violation instead of a fault.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
     pub broken: Option<Broken>,
@@ -34,6 +37,16 @@ pub struct FaultLine {
     pub lab: Option<String>,
     /// When the event happened.
     pub time: Time,
+}
+
+/// The names of the nodes of a [`Fault`]. A node's name need not follow from its number.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FaultNames {
+    /// The node that the fault affects.
+    pub node: String,
+    /// The node that requested the fencing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
 }
 
 /// The event from which a check counts time.

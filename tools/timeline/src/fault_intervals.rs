@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::FaultKind;
+use uo2cb_protocol::journal::FaultNames;
 
+use super::legacy_journal;
 use super::log_entry::EntryKind;
 use super::node_history::History;
 use super::time::seconds_since;
@@ -49,37 +51,31 @@ impl Fault {
 }
 
 pub(super) fn is_fence(text: &str, details: Option<&protocol::Fault>) -> bool {
-    let by_node = || text.split_once(" killed by n").is_some_and(|(_, number)| number.parse::<u8>().is_ok());
-    details.map_or_else(by_node, |fault| fault.by.is_some())
+    match details {
+        Some(fault) => fault.by.is_some(),
+        None => legacy_journal::is_fence(text),
+    }
 }
 
-enum Effect {
-    Off(String),
-    Paused(String),
+/// What a fault does to the node with the given name.
+pub(super) enum Effect<'a> {
+    Off(&'a str),
+    Paused(&'a str),
     Other,
 }
 
-/// Determines the effect from `details`. Journals of version 0.2.0 and hand-written entries have no details,
-/// so their text is parsed instead (`n2 killed by n1`, `n2 paused`).
-fn effect(text: &str, details: Option<&protocol::Fault>) -> Effect {
-    if let Some(fault) = details {
-        let node = text.split(' ').next().unwrap_or_default().to_owned();
-        return match fault.kind {
-            FaultKind::Kill | FaultKind::Stop => Effect::Off(node),
-            FaultKind::Pause => Effect::Paused(node),
-            _ => Effect::Other,
-        };
+fn effect<'a>(text: &'a str, details: Option<&protocol::Fault>, names: Option<&'a FaultNames>) -> Effect<'a> {
+    let Some(fault) = details else { return legacy_journal::parse_effect(text) };
+    match (&fault.kind, names) {
+        (FaultKind::Kill | FaultKind::Stop, Some(names)) => Effect::Off(&names.node),
+        (FaultKind::Pause, Some(names)) => Effect::Paused(&names.node),
+        _ => Effect::Other,
     }
-    let killed = text.split_once(" killed").filter(|(_, by)| by.is_empty() || by.starts_with(" by "));
-    let killed = killed.map(|(node, _)| Effect::Off(node.into()));
-    killed
-        .or_else(|| text.strip_suffix(" paused").map(|node| Effect::Paused(node.into())))
-        .unwrap_or(Effect::Other)
 }
 
 /// Describes the healing of a fault, for example `n2 started`.
-pub(super) fn heal_text(text: &str, details: Option<&protocol::Fault>) -> String {
-    match effect(text, details) {
+pub(super) fn heal_text(text: &str, details: Option<&protocol::Fault>, names: Option<&FaultNames>) -> String {
+    match effect(text, details, names) {
         Effect::Off(node) => format!("{node} started"),
         Effect::Paused(node) => format!("{node} resumed"),
         Effect::Other => format!("fault healed: {text}"),
@@ -89,16 +85,21 @@ pub(super) fn heal_text(text: &str, details: Option<&protocol::Fault>) -> String
 /// Closes the open spans of each killed node at the time of the kill. A killed node cannot log their end
 /// itself.
 pub(super) fn close_spans_of_killed_nodes(logs: &mut [History]) {
-    let events = logs.iter().flat_map(|log| &log.events);
-    let kills = events.filter_map(|event| match &event.kind {
-        EntryKind::Fault { healed: false, details, .. } => match effect(&event.text, details.as_deref()) {
-            Effect::Off(node) if !is_stop(details.as_deref()) => Some((event.at, node, event.text.clone())),
-            _ => None,
-        },
-        _ => None,
-    });
-    for (at, name, text) in kills.collect::<Vec<_>>() {
-        logs.iter_mut().filter(|log| log.is_written_by(&name)).for_each(|log| log.record_kill(at, &text));
+    let mut kills = Vec::new();
+    for event in logs.iter().flat_map(|log| &log.events) {
+        let EntryKind::Fault { healed: false, details, names, .. } = &event.kind else { continue };
+        if is_stop(details.as_deref()) {
+            continue;
+        }
+        if let Effect::Off(node) = effect(&event.text, details.as_deref(), names.as_ref()) {
+            kills.push((event.at, node.to_owned(), event.text.clone()));
+        }
+    }
+
+    for (at, name, text) in kills {
+        for log in logs.iter_mut().filter(|log| log.is_written_by(&name)) {
+            log.record_kill(at, &text);
+        }
     }
 }
 
@@ -117,7 +118,7 @@ pub(super) fn faults(logs: &[History]) -> (Vec<Fault>, Vec<String>) {
     // `faults`. A heal entry ends the latest fault with the same number and name.
     let mut active = HashMap::<_, Vec<usize>>::new();
     for event in events {
-        let EntryKind::Fault { healed, details, number } = &event.kind else { continue };
+        let EntryKind::Fault { healed, details, number, .. } = &event.kind else { continue };
         let same = active.entry((*number, normalize_name(&event.text).collect::<String>())).or_default();
         let text = event.text.clone();
         if !healed {
@@ -153,7 +154,7 @@ mod tests {
             (3, true, "N2\u{2019}s  cable\u{a0}pulled"),
             (4, true, "disc slow"),
         ] {
-            let kind = EntryKind::Fault { healed, details: None, number: None };
+            let kind = EntryKind::Fault { healed, details: None, names: None, number: None };
             log.add_at(Duration::from_secs(second), text, kind);
         }
         log.finish();
@@ -166,9 +167,10 @@ mod tests {
             ("n2 paused", "n2 resumed"),
             ("cable pulled", "fault healed: cable pulled"),
         ] {
-            assert_eq!(heal_text(text, None), expected);
+            assert_eq!(heal_text(text, None, None), expected);
         }
         let stop = make!(protocol::Fault { kind: FaultKind::Stop, cables: make!(Cables { node: Some(2) }) });
-        assert_eq!(heal_text(&stop.to_string(), Some(&stop)), "n2 started");
+        let names = legacy_journal::parse_names("n2 shut down", &stop);
+        assert_eq!(heal_text("any wording", Some(&stop), names.as_ref()), "n2 started");
     }
 }

@@ -143,7 +143,7 @@ fn event_text(event: &Event, subject: Subject) -> String {
         // another fault may still keep the node off or paused. So the text must not claim that the node
         // started or resumed.
         EntryKind::Fault { number: Some(_), .. } => format!("fault healed: {text}"),
-        EntryKind::Fault { details, .. } => heal_text(text, details.as_deref()),
+        EntryKind::Fault { details, names, .. } => heal_text(text, details.as_deref(), names.as_ref()),
         _ => Violation::of(event, subject)
             .map_or_else(|| text.clone(), |found| format!("FAIL: {}", found.summary())),
     }

@@ -1,7 +1,10 @@
 //! Compatibility with the journal format of older versions.
 
+use uo2cb_protocol::journal::FaultNames;
 use uo2cb_protocol::violation_names::STACK_RULES;
-use uo2cb_protocol::{Broken, make};
+use uo2cb_protocol::{Broken, Fault, FaultKind, make};
+
+use super::fault_intervals::Effect;
 
 /// Recovers the rule and the nodes from a text of the form `RULE: details`. Labs of version 0.2.0 recorded a
 /// violation only in this form, as a fault that was healed immediately.
@@ -12,4 +15,34 @@ pub(super) fn parse_legacy(text: &str) -> Option<Broken> {
     let clause = text.rsplit(": ").next()?;
     let nodes: Vec<_> = clause.split([' ', ',']).filter(is_node).map(str::to_owned).collect();
     Some(make!(Broken { by: nodes.first().cloned(), nodes, rule: rule.to_owned() }))
+}
+
+/// Recovers the names of the nodes from a text such as `b killed by a` or `cut b <-> all`. Labs up to version
+/// 0.4.0 recorded the names only in the text.
+pub(super) fn parse_names(text: &str, fault: &Fault) -> Option<FaultNames> {
+    let mut words = text.split(' ');
+    let node = match fault.kind {
+        FaultKind::Kill | FaultKind::Stop | FaultKind::Pause => words.next()?,
+        FaultKind::Cut if fault.cables.node.is_some() => words.nth(1)?,
+        _ => return None,
+    };
+    let by = fault.by.and(words.next_back());
+    Some(FaultNames { node: node.into(), by: by.map(str::to_owned) })
+}
+
+/// Whether a text has the form `n2 killed by n1`. Journals of version 0.2.0 and hand-written entries describe a
+/// fault only as text.
+pub(super) fn is_fence(text: &str) -> bool {
+    text.split_once(" killed by n").is_some_and(|(_, number)| number.parse::<u8>().is_ok())
+}
+
+/// Recovers the effect from a text such as `n2 killed by n1` or `n2 paused`, for the same entries as
+/// [`is_fence`].
+pub(super) fn parse_effect(text: &str) -> Effect<'_> {
+    if let Some((node, rest)) = text.split_once(" killed") {
+        if rest.is_empty() || rest.starts_with(" by ") {
+            return Effect::Off(node);
+        }
+    }
+    text.strip_suffix(" paused").map_or(Effect::Other, Effect::Paused)
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, from_value};
 use uo2cb_protocol as protocol;
-use uo2cb_protocol::journal::{FaultLine, TimeZero};
+use uo2cb_protocol::journal::{FaultLine, FaultNames, TimeZero};
 use uo2cb_protocol::{Edge, Event, Facts, Holding, LogLine, NodeRef, Note, Time, Watching, make};
 
-use super::time;
+use super::{legacy_journal, time};
 
 const MAX_TEXT_CHARS: usize = 400;
 
@@ -74,7 +74,13 @@ pub(super) enum EntryKind {
     TreeChanged,
     /// A fault was injected or, if `healed` is set, the earlier fault of the same name was healed. Labs
     /// provide `details` since version 0.3.0. `number` identifies a fault in the schedule of a check.
-    Fault { healed: bool, details: Option<Box<protocol::Fault>>, number: Option<usize> },
+    /// `names` is set if `details` concerns a particular node.
+    Fault {
+        healed: bool,
+        details: Option<Box<protocol::Fault>>,
+        names: Option<FaultNames>,
+        number: Option<usize>,
+    },
     /// `uo2cb lab check` found a violation.
     Violation(Box<protocol::Broken>),
     /// Marks time zero of a check. The check's console output gives times in seconds since this instant.
@@ -107,10 +113,11 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
     let healed = fault_line.healed.is_some();
     if let Some(text) = fault_line.fault.or(fault_line.healed) {
         let (details, number) = (fault_line.details.map(Box::new), fault_line.fault_number);
+        let names = fault_line.names.or_else(|| legacy_journal::parse_names(&text, details.as_deref()?));
         let kind = match fault_line.broken {
             Some(_) if healed => EntryKind::Ignored,
             Some(broken) => EntryKind::Violation(Box::new(broken)),
-            None => EntryKind::Fault { healed, details, number },
+            None => EntryKind::Fault { healed, details, names, number },
         };
         return Some(LogEntry { at: Some(timestamp(fault_line.time)?), origin, text, kind });
     }
@@ -157,7 +164,7 @@ fn normalize(value: &mut Value, raw_time: &mut Option<String>) {
                 }
                 ("since" | "number" | "pid" | "uid" | "left_out" | "held_ms" | "timeout_ms", _) => None,
                 (_, Value::String(text)) => Some(truncate(text).into()),
-                ("event" | "note" | "watching" | "holding" | "up" | "node" | "released", other) => {
+                ("event" | "note" | "watching" | "holding" | "up" | "node" | "names" | "released", other) => {
                     normalize(other, raw_time);
                     return true;
                 }

@@ -5,6 +5,7 @@
 //! about regions, symlinks or the daemon, so the entries are reworded.
 
 use uo2cb_protocol::FaultKind;
+use uo2cb_protocol::journal::FaultNames;
 use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 
 use super::log_entry::{EntryKind, LogEntry};
@@ -89,13 +90,13 @@ impl Subject {
                 *region = format!("{name}{role}");
                 cause.clear();
             }
-            EntryKind::Fault { details: Some(fault), .. } => {
-                let isolated = entry.text.strip_prefix("cut ").and_then(|rest| rest.strip_suffix(" <-> all"));
-                entry.text = match (&fault.kind, fault.by, isolated) {
-                    (FaultKind::Kill, Some(_), _) => entry.text.replacen(" killed by ", " fenced by ", 1),
-                    (FaultKind::Kill, None, _) => entry.text.replacen(" killed", " crashed", 1),
-                    (FaultKind::Pause, ..) => entry.text.replacen(" paused", " hung", 1),
-                    (FaultKind::Cut, _, Some(node)) => format!("network partition ({node} isolated)"),
+            EntryKind::Fault { details: Some(fault), names: Some(FaultNames { node, by }), .. } => {
+                let isolates = fault.cables.other.is_none() && !fault.cables.one_way;
+                entry.text = match (&fault.kind, by) {
+                    (FaultKind::Kill, Some(by)) => format!("{node} fenced by {by}"),
+                    (FaultKind::Kill, None) => format!("{node} crashed"),
+                    (FaultKind::Pause, _) => format!("{node} hung"),
+                    (FaultKind::Cut, _) if isolates => format!("network partition ({node} isolated)"),
                     _ => entry.text,
                 };
             }
@@ -151,6 +152,19 @@ mod tests {
         assert_eq!(relabeled(power).as_deref(), Some("b crashed"));
         let cut = json!({"fault": "cut b <-> all", "details": {"kind": "cut", "node": 2}});
         assert_eq!(relabeled(cut).as_deref(), Some("network partition (b isolated)"));
+    }
+
+    #[test]
+    fn faults_with_names_do_not_depend_on_their_wording() {
+        for (details, names, text) in [
+            (json!({"kind": "kill", "node": 2, "by": 1}), json!({"node": "b", "by": "a"}), "b fenced by a"),
+            (json!({"kind": "pause", "node": 2}), json!({"node": "b"}), "b hung"),
+            (json!({"kind": "cut", "node": 2}), json!({"node": "b"}), "network partition (b isolated)"),
+            (json!({"kind": "cut", "node": 2, "other": 1}), json!({"node": "b"}), "any wording"),
+        ] {
+            let line = json!({"fault": "any wording", "details": details, "names": names});
+            assert_eq!(relabeled(line).as_deref(), Some(text));
+        }
     }
 
     #[test]

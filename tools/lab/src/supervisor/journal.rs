@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 
 use uo2cb_process::json_line;
-use uo2cb_protocol::journal::FaultLine;
+use uo2cb_protocol::journal::{FaultLine, FaultNames};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Broken, Fault, Time, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
@@ -76,12 +76,17 @@ impl Journal {
 
     /// Formats a fault for the logs, using the nodes' configured names.
     fn format_fault(&self, fault: &Fault) -> String {
-        let named = |word: &str| {
-            let number = word.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
-            let name = number.and_then(|number| self.names.get(number.checked_sub(1)?));
-            name.map_or(word, String::as_str).to_owned()
-        };
-        fault.to_string().split(' ').map(named).collect::<Vec<_>>().join(" ")
+        fault.describe(&|num| self.node_name(num))
+    }
+
+    fn node_name(&self, num: u8) -> String {
+        let name = usize::from(num).checked_sub(1).and_then(|index| self.names.get(index));
+        name.cloned().unwrap_or_else(|| format!("n{num}"))
+    }
+
+    fn node_names(&self, fault: &Fault) -> Option<FaultNames> {
+        let node = self.node_name(fault.cables.node?);
+        Some(FaultNames { node, by: fault.by.map(|by| self.node_name(by)) })
     }
 
     /// Records the scheduled faults that have started or ended since the last call. Each fault gets its own
@@ -148,7 +153,8 @@ impl Journal {
     }
 
     fn write_at(&mut self, time: Time, entry: FaultLine) {
-        let entry = FaultLine { lab: Some(self.lab.clone()), time, ..entry };
+        let names = entry.details.as_ref().and_then(|fault| self.node_names(fault));
+        let entry = FaultLine { lab: Some(self.lab.clone()), names, time, ..entry };
         let result = self.faults.write_all(json_line(&entry).as_bytes());
         self.record_result("faults.log", result);
     }
@@ -186,6 +192,18 @@ mod tests {
         let text = std::fs::read_to_string(file.path()).unwrap();
         let entries = text.lines().map(|line| serde_json::from_str::<FaultLine>(line).unwrap());
         entries.map(|entry| (entry.fault_number, entry.healed.is_some())).collect()
+    }
+
+    #[test]
+    fn a_fault_is_recorded_with_the_names_of_its_nodes() {
+        let file = NamedTempFile::new().unwrap();
+        let mut journal = Journal { names: vec!["a".into(), "b".into()], ..journal(&file) };
+        let cables = make!(Cables { node: Some(2) });
+        journal.record_fault(make!(Fault { kind: FaultKind::Kill, by: Some(1), cables }), (0, 0));
+
+        let entry: FaultLine = serde_json::from_slice(&std::fs::read(file.path()).unwrap()).unwrap();
+        assert_eq!(entry.fault.as_deref(), Some("b killed by a"));
+        assert_eq!(entry.names, Some(FaultNames { node: "b".into(), by: Some("a".into()) }));
     }
 
     #[test]
