@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fence_agents::FenceKind;
 use super::fence_devices::FenceDevice;
-use super::message_lists::{abbreviate, join_with_and};
+use super::message_lists::{abbreviate, join_with};
 use super::model::{ClusterModel, Role};
 use super::replay::{FenceMethod, Fencing, Replay};
 use super::run_history::{Entry, Event, FenceStep};
@@ -113,21 +113,24 @@ impl ClusterModel {
         let sbd = self.sbd.iter().map(|sbd| {
             format!("sbd's own settings (the watchdog timeout was assumed to be {} s)", sbd.timeout.as_secs())
         });
-        let stopped = self.describe_exemptions(&self.exemptions, true, "");
-        let stopped =
-            stopped.iter().map(|text| text.replacen("  because", ", which never started because", 1));
+        let stopped = self.exemption_sentences(&self.exemptions, true, "", ", which never started because");
         let always = NEVER_TESTED.map(String::from);
         self.notes.iter().cloned().chain(devices).chain(sbd).chain(stopped).chain(always).collect()
     }
 
     /// Lists the names of the nodes, with `conjunction` before the last one.
     pub(crate) fn node_list(&self, nodes: &BTreeSet<usize>, conjunction: &str) -> String {
-        join_with_and(nodes.iter().map(|node| &self.nodes()[*node])).replace(" and ", conjunction)
+        join_with(nodes.iter().map(|node| &self.nodes()[*node]), conjunction)
     }
 
     /// Lists the resources of these roles. A group's name replaces its members if all of them are in the list, and
     /// long lists are abbreviated.
     pub(crate) fn role_list(&self, roles: &[Role]) -> String {
+        abbreviate(self.role_names(roles))
+    }
+
+    /// The items of [`role_list`](Self::role_list), before the list is abbreviated.
+    pub(crate) fn role_names(&self, roles: &[Role]) -> Vec<String> {
         let listed: BTreeSet<_> = roles.iter().map(|role| role.resource).collect();
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (index, resource) in self.resources.iter().enumerate() {
@@ -141,7 +144,7 @@ impl ClusterModel {
         };
         let mut names: Vec<_> = listed.iter().map(name).collect();
         names.dedup();
-        abbreviate(names)
+        names
     }
 
     /// Builds a sentence such as `web may not run, and db may not be promoted`. The started roles get the
@@ -163,6 +166,17 @@ impl ClusterModel {
         intended: bool,
         predicate: &str,
     ) -> Vec<String> {
+        self.exemption_sentences(exemptions, intended, predicate, " because")
+    }
+
+    /// Like [`describe_exemptions`](Self::describe_exemptions), but `because` introduces each reason.
+    fn exemption_sentences(
+        &self,
+        exemptions: &BTreeMap<Role, Exemption>,
+        intended: bool,
+        predicate: &str,
+        because: &str,
+    ) -> Vec<String> {
         let mut by_exemption = BTreeMap::<_, Vec<_>>::new();
         for (role, exemption) in exemptions {
             if matches!(exemption, Exemption::Intended(_)) == intended {
@@ -173,12 +187,13 @@ impl ClusterModel {
         let promoted = format!("in the promoted role {predicate}");
         let sentence = |(exemption, roles): (&Exemption, Vec<Role>)| {
             let what = self.describe_roles(&roles, [predicate, &promoted]);
+            let what = what.trim_end();
             match exemption {
                 Exemption::Intended(reason) | Exemption::Untestable(reason) => {
-                    format!("{what} because {reason}")
+                    format!("{what}{because} {reason}")
                 }
                 Exemption::Unconfirmed(reason) => {
-                    format!("{what} because {reason}; {}", self.may_stop_hint(&roles))
+                    format!("{what}{because} {reason}; {}", self.may_stop_hint(&roles))
                 }
             }
         };

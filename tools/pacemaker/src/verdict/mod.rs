@@ -396,7 +396,7 @@ impl Replay<'_> {
                     (model.role_list(&roles), on.iter().map(node_index).collect());
                 let text = format!(
                     "{names} {} {} on {} for {:.1} s{}",
-                    if names.contains(" and ") { "were" } else { "was" },
+                    if model.role_names(&roles).len() > 1 { "were" } else { "was" },
                     if promoted { "promoted" } else { "active" },
                     model.node_list(&nodes, " and "),
                     duration.as_secs_f64(),
