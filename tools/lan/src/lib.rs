@@ -21,7 +21,6 @@ mod impairment;
 mod netlink;
 pub mod netns;
 mod port;
-mod random;
 mod rx_ring;
 #[doc(hidden)]
 pub mod sandbox_network;
@@ -35,7 +34,7 @@ use std::{fmt, io};
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use uo2cb_blockio::Waker;
+use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{FastClock, now};
 use uo2cb_sys::sched::make_current_thread_realtime;
 
@@ -45,9 +44,9 @@ pub use gateway::{Gateway, PORT as GATEWAY};
 pub use impairment::Wire;
 pub use port::Link;
 use port::{DelayedFrames, Port};
-#[doc(hidden)]
-pub use random::Random;
 pub use rx_ring::Cable;
+#[doc(hidden)]
+pub use uo2cb_sys::random::Random;
 
 /// How long the switch waits before it retries sending to a full port.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
@@ -91,7 +90,7 @@ struct Shared {
     ports: Mutex<Vec<Arc<Port>>>,
     /// The impairments by source and destination port. Pairs without an impairment have no entry.
     wires: Mutex<BTreeMap<(u8, u8), Wire>>,
-    waker: Waker,
+    waker: EventFd,
     stop: AtomicBool,
     clock: Option<SwitchClock>,
 }
@@ -115,7 +114,7 @@ impl Switch {
         inspector: Option<Box<dyn Inspector>>,
         clock: Option<&FastClock>,
     ) -> io::Result<Self> {
-        let waker = Waker::new()?;
+        let waker = EventFd::new()?;
         let shared = Arc::new(Shared {
             ports: Mutex::default(),
             wires: Mutex::default(),
@@ -250,7 +249,7 @@ impl Shared {
             let timeout = retry.into_iter().chain(until_due).min();
             // EINTR is harmless, because the reads below do not block.
             let _ = poll(&mut fds, timeout.and_then(|timeout| Timespec::try_from(timeout).ok()).as_ref());
-            self.waker.answer();
+            self.waker.clear();
             for port in &ports {
                 for _ in 0..MAX_BATCH {
                     match port.receive(&mut frame) {

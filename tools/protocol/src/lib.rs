@@ -8,6 +8,8 @@
 //! Deserialization accepts the output of other versions. Unknown keys are ignored, and a missing key takes
 //! its `Default` value.
 
+#[doc(hidden)]
+pub mod error_record;
 mod fault_text;
 #[doc(hidden)]
 pub mod journal;
@@ -18,7 +20,9 @@ mod time;
 pub mod violation_names;
 
 pub use messages::*;
-pub use string_enums::{Cause, Edge, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
+#[doc(hidden)]
+pub use string_enums::StackRule;
+pub use string_enums::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
 pub use time::{NoTime, Time, utc};
 
 /// The protocol version. It changes only if the meaning of a key or an enum value changes.

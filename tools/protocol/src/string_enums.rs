@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Broken;
+
 /// Defines string enums. An unknown value from a newer version becomes `Other`.
 /// docs/control-socket-and-json.md describes the values.
 macro_rules! string_enums {
@@ -97,6 +99,17 @@ string_enums! {
         Lost = "lost",
     }
 
+    /// Why a request or an operation was rejected. Only the cases that a client must tell apart have a code.
+    ErrorCode {
+        DiskUnreadable = "disk-unreadable",
+        NoLocalNode = "no-local-node",
+        NoSuchRegion = "no-such-region",
+        NotABlockDevice = "not-a-block-device",
+        RegionNotSteady = "region-not-steady",
+        SlotOutOfRange = "slot-out-of-range",
+        UnknownRequest = "unknown-request",
+    }
+
     /// The kind of a lab fault.
     FaultKind {
         Clock = "clock",
@@ -120,5 +133,27 @@ string_enums! {
         Killed = "killed",
         Fenced = "fenced",
         Failed = "failed",
+    }
+
+    /// A rule of the stack check, as the key `rule` of a violation names it.
+    StackRule {
+        Alive = "alive",
+        Data = "data",
+        Dead = "dead",
+        Ended = "ended",
+        FormerLife = "former life",
+        Kernel = "kernel",
+        Rest = "rest",
+        Start = "start",
+        Survivors = "survivors",
+        Unknown = "unknown",
+    }
+}
+
+impl Broken {
+    /// The violated rule, if the stack check reported this violation.
+    #[doc(hidden)]
+    pub fn stack_rule(&self) -> StackRule {
+        self.rule.as_str().into()
     }
 }

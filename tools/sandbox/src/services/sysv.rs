@@ -66,10 +66,7 @@ pub(crate) fn invoke_rc_d(arguments: &[String]) -> Result<u8, CommandError> {
 
     let name = service.unit.base_name().to_owned();
     let result = if denied {
-        Err(CommandError {
-            code: DENIED,
-            message: format!("{name} is disabled; run `systemctl enable {name}`"),
-        })
+        Err(CommandError::with_status(DENIED, format!("{name} is disabled; run `systemctl enable {name}`")))
     } else {
         perform(service, action, rest)
     };

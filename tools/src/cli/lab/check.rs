@@ -215,7 +215,7 @@ impl Check {
                 only: self.only_faults,
                 detection_time: self.detection_time,
                 max_concurrent_faults: self.max_concurrent_faults,
-                ignored_rules: self.ignore_rule,
+                ignored_rules: self.ignore_rule.iter().map(|key| key.as_str().into()).collect(),
                 minimize: !self.no_minimize,
                 vm: self.vm,
                 vm_options: self.vm_options.to_args(),

@@ -9,6 +9,7 @@ use uo2cb_core::{Caller, Note};
 use uo2cb_protocol::{Refusal, make};
 
 use super::details;
+use crate::control::error_code;
 
 const MAX_ENTRIES: usize = 16;
 
@@ -26,9 +27,9 @@ struct History {
 impl RecentErrors {
     /// Stores the record if it reports a failed call.
     pub(super) fn add(&self, note: &Note, unix_now: impl FnOnce() -> Duration) {
-        let why = match note {
-            Note::Refused { refusal, detail, .. } => Some(refusal.explained(detail.as_deref())),
-            Note::NotSubscribed { .. } => None,
+        let (refusal, why) = match note {
+            Note::Refused { refusal, detail, .. } => (refusal, Some(refusal.explained(detail.as_deref()))),
+            Note::NotSubscribed { refusal, .. } => (refusal, None),
             _ => return,
         };
 
@@ -37,7 +38,8 @@ impl RecentErrors {
         let details = details(note);
         let line = note.to_string();
         let time = unix_now().into();
-        let mut refused = make!(Refusal { details, line, time, times: 1, why });
+        let code = error_code::of_refusal(*refusal);
+        let mut refused = make!(Refusal { code, details, line, time, times: 1, why });
 
         let History { last, count } = &mut *self.0.lock();
         *count += 1;
