@@ -6,14 +6,14 @@ use std::time::Instant;
 use rustix::io::Errno;
 
 use crate::device::Device;
-use crate::queue::{Completion, DiskKey, Queue, Refused, Room};
+use crate::queue::{BufferSizes, Completion, DiskKey, Queue, Refused};
 use crate::thread_queue::Threads;
 use crate::uring::Uring;
 use crate::waker::Waker;
 
-/// The queue that [`best()`] selected, and the reason for a fallback to threads.
+/// The queue that [`select_queue()`] selected, and the reason for a fallback to threads.
 #[derive(Debug)]
-pub struct Best {
+pub struct SelectedQueue {
     /// Runs requests on any device.
     pub queue: Box<dyn Queue>,
     /// `None` if io_uring is used. Otherwise the reason why it is unavailable: ENOSYS (not built into the
@@ -27,13 +27,13 @@ pub struct Best {
 ///
 /// # Errors
 /// Fails if the process is out of file descriptors (EMFILE, ENFILE) or memory.
-pub fn best() -> Result<Best, Errno> {
+pub fn select_queue() -> Result<SelectedQueue, Errno> {
     match Uring::new() {
         Ok(ring) => {
             let threads = Threads::with_waker(ring.waker());
-            Ok(Best { queue: Box::new(HybridQueue { ring, threads }), without_uring: None })
+            Ok(SelectedQueue { queue: Box::new(HybridQueue { ring, threads }), without_uring: None })
         }
-        Err(errno) => Ok(Best { queue: Box::new(Threads::new()?), without_uring: Some(errno) }),
+        Err(errno) => Ok(SelectedQueue { queue: Box::new(Threads::new()?), without_uring: Some(errno) }),
     }
 }
 
@@ -59,7 +59,7 @@ impl HybridQueue {
 }
 
 impl Queue for HybridQueue {
-    fn add(&mut self, device: Arc<dyn Device>, room: Room) -> Result<DiskKey, Errno> {
+    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno> {
         if device.descriptor().is_some() {
             return self.ring.add(device, room);
         }

@@ -5,7 +5,7 @@
 //!
 //! - [`Device`] is a disk with blocking I/O. [`DirectFile`] is a block device or a regular file, [`MemDisk`]
 //!   is an in-memory disk, and [`Faulty`] injects scripted faults into any other device.
-//! - [`Queue`] runs asynchronous requests on many devices. [`best()`] uses io_uring where it is allowed, and
+//! - [`Queue`] runs asynchronous requests on many devices. [`select_queue()`] uses io_uring where it is allowed, and
 //!   threads otherwise.
 //!
 //! # Example
@@ -13,10 +13,10 @@
 //! ```
 //! use std::sync::Arc;
 //! use std::time::{Duration, Instant};
-//! use uo2cb_blockio::{MemDisk, Op, Queue, Room, best};
+//! use uo2cb_blockio::{MemDisk, Op, Queue, Room, select_queue};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let mut queue = best()?.queue;
+//! let mut queue = select_queue()?.queue;
 //! let device = Arc::new(MemDisk::new("mem0", 512, 64 * 1024));
 //! let disk = queue.add(device, Room { read: 255 * 512, write: 512 })?;
 //!
@@ -43,21 +43,25 @@ mod faulty;
 mod foreign_fd;
 mod io_priority;
 mod memory_disk;
+mod old_names;
 mod queue;
 mod thread_queue;
 mod uring;
 mod waker;
 
-pub use backend::{Best, best};
+pub use backend::{SelectedQueue, select_queue};
 pub use device::{DescriptorError, Device, Info, Kind, OpenError, read_any};
 pub use direct_file::DirectFile;
 pub use faulty::{Blocked, FaultClock, Faulty, Script, ScriptError, duration};
 pub use foreign_fd::Holder;
 pub use io_priority::IoPriority;
 pub use memory_disk::MemDisk;
-pub use queue::{Completion, DiskKey, Op, Queue, Refused, Room};
+pub use queue::{BufferSizes, Completion, DiskKey, Op, Queue, Refused};
 /// A system error number.
 pub use rustix::io::Errno;
 pub use thread_queue::Threads;
 pub use uring::Uring;
 pub use waker::Waker;
+
+#[doc(hidden)]
+pub use crate::old_names::root::*;

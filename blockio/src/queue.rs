@@ -24,7 +24,7 @@ pub trait Queue: fmt::Debug + Send {
     ///
     /// # Errors
     /// ENOMEM, ENFILE (too many disks), or EOPNOTSUPP (the queue does not support this device).
-    fn add(&mut self, device: Arc<dyn Device>, room: Room) -> Result<DiskKey, Errno>;
+    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno>;
 
     /// Removes a disk. The disk produces no more completions, and its key is never reused. An unknown key is
     /// ignored.
@@ -112,7 +112,7 @@ impl<D> DiskTable<D> {
 
 /// The buffer sizes of a disk, which limit the length of its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct BufferSizes {
     /// The maximum length of a read, in bytes.
     pub read: usize,
     /// The maximum length of a write, in bytes.
@@ -137,7 +137,7 @@ pub enum Refused {
     /// A request in the same direction is already in flight on this disk.
     #[error("the previous request is still in flight")]
     Busy,
-    /// The request is longer than the disk's buffer. See [`Room`].
+    /// The request is longer than the disk's buffer. See [`BufferSizes`].
     #[error("request is longer than its buffer")]
     TooLong,
 }

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use crate::aligned_buffer::AlignedBuf;
 use crate::device::Device;
 use crate::io_priority::IoPriority;
-use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
+use crate::queue::{BufferSizes, Completion, DiskKey, DiskTable, Op, Queue, Refused};
 use crate::waker::Waker;
 
 /// This limit is far above the number of heartbeat disks that one host has.
@@ -36,7 +36,7 @@ struct Disk {
     /// The worker thread exits when this sender is dropped.
     jobs: SyncSender<Job>,
     buffers: Arc<Buffers>,
-    capacity: Room,
+    capacity: BufferSizes,
     reading: bool,
     writing: bool,
 }
@@ -160,7 +160,7 @@ impl Threads {
 }
 
 impl Queue for Threads {
-    fn add(&mut self, device: Arc<dyn Device>, room: Room) -> Result<DiskKey, Errno> {
+    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno> {
         let index = self.disks.vacant(MAX_DISKS)?;
         let (read, write) = (AlignedBuf::new(room.read)?, AlignedBuf::new(room.write)?);
         let buffers = Arc::new(Buffers { read: Mutex::new(read), write: Mutex::new(write) });

@@ -13,7 +13,7 @@ use rustix::process::{Resource, geteuid, getrlimit};
 
 use crate::aligned_buffer::AlignedBuf;
 use crate::device::Device;
-use crate::queue::{Completion, DiskKey, DiskTable, Op, Queue, Refused, Room};
+use crate::queue::{BufferSizes, Completion, DiskKey, DiskTable, Op, Queue, Refused};
 use crate::waker::Waker;
 
 /// The disk limit keeps the ring from filling up. The ring needs two entries per disk, and one to poll the
@@ -309,7 +309,7 @@ impl Drop for Uring {
 const EMPTY_IOVEC: libc::iovec = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
 
 impl Queue for Uring {
-    fn add(&mut self, device: Arc<dyn Device>, room: Room) -> Result<DiskKey, Errno> {
+    fn add(&mut self, device: Arc<dyn Device>, room: BufferSizes) -> Result<DiskKey, Errno> {
         let descriptor = device.descriptor().ok_or(Errno::OPNOTSUPP)?.as_raw_fd();
         if room.read.max(room.write) > u32::MAX as usize / 2 {
             return Err(Errno::NOMEM);

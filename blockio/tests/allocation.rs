@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use common::{file_disk, queues};
-use uo2cb_blockio::{Device, DirectFile, MemDisk, Op, Queue, Room};
+use uo2cb_blockio::{BufferSizes, Device, DirectFile, MemDisk, Op, Queue};
 use uo2cb_test_support::poll::until;
 
 static ALLOCATIONS: AtomicUsize = AtomicUsize::new(0);
@@ -42,7 +42,7 @@ fn heartbeat_cycles_do_not_allocate() {
             let file: Arc<dyn Device> = Arc::new(DirectFile::open(&path, false).unwrap());
             let memory = Arc::new(MemDisk::new("m", 512, 4096));
             for device in [file, memory] {
-                disks.push(queue.add(device, Room { read: 4096, write: 512 }).unwrap());
+                disks.push(queue.add(device, BufferSizes { read: 4096, write: 512 }).unwrap());
             }
         }
         let mut reads_done = Vec::with_capacity(disks.len());

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use crate::common::{file_disk, queues, run};
-use uo2cb_blockio::{Device, DirectFile, Errno, Holder, Kind, OpenError, Room};
+use uo2cb_blockio::{BufferSizes, Device, DirectFile, Errno, Holder, Kind, OpenError};
 use uo2cb_test_support::loop_device::LoopDevice;
 use uo2cb_test_support::skip;
 
@@ -41,7 +41,7 @@ fn block_devices() {
 
         let bytes = sector as usize;
         for mut queue in queues() {
-            let disk = queue.add(device.clone(), Room { read: 16384, write: 4096 }).unwrap();
+            let disk = queue.add(device.clone(), BufferSizes { read: 16384, write: 4096 }).unwrap();
             let read = run(&mut *queue, |queue| queue.read(disk, 1, 4096, 8192));
             assert_eq!((read.result, read.bytes[4095], read.bytes[4096]), (Ok(8192), 0, 6), "{sector}");
             let block = vec![7; bytes];
@@ -89,7 +89,7 @@ fn read_only_device_opens_but_fails_writes() {
     // The kernel's own heartbeat also opens a read-only device and then fails each write.
     let device = Arc::new(DirectFile::open(block.path(), true).unwrap());
     for mut queue in queues() {
-        let disk = queue.add(device.clone(), Room { read: 512, write: 512 }).unwrap();
+        let disk = queue.add(device.clone(), BufferSizes { read: 512, write: 512 }).unwrap();
         assert_eq!(run(&mut *queue, |queue| queue.read(disk, 1, 0, 512)).result, Ok(512));
         assert_eq!(run(&mut *queue, |queue| queue.write(disk, 2, 0, &[7; 512])).result, Err(Errno::PERM));
     }

@@ -7,9 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::{Gate, file_disk, queues, run, run_all, submit};
-use uo2cb_blockio::{Device, DirectFile, DiskKey, Errno, Info, MemDisk, Op, Refused, Room};
+use uo2cb_blockio::{BufferSizes, Device, DirectFile, DiskKey, Errno, Info, MemDisk, Op, Refused};
 
-const BUFFER_SIZES: Room = Room { read: 255 * 512, write: 512 };
+const BUFFER_SIZES: BufferSizes = BufferSizes { read: 255 * 512, write: 512 };
 
 fn deadline_in_secs(count: u64) -> Instant {
     Instant::now() + Duration::from_secs(count)

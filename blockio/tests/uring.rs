@@ -10,9 +10,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::{file_disk, run, run_all, submit};
-use uo2cb_blockio::{Device, DirectFile, Errno, Info, Kind, Queue, Refused, Room, Uring};
+use uo2cb_blockio::{BufferSizes, Device, DirectFile, Errno, Info, Kind, Queue, Refused, Uring};
 
-const BUFFER_SIZES: Room = Room { read: 4096, write: 512 };
+const BUFFER_SIZES: BufferSizes = BufferSizes { read: 4096, write: 512 };
 
 /// A mock disk backed by a socket. A read hangs until the test writes to the peer socket.
 #[derive(Debug)]

@@ -68,14 +68,14 @@ pub enum Beats {
     /// in use.
     Unwatched,
     /// Peers rely on the heartbeat, which is valid until the given deadlines.
-    Good(Good),
+    Good(FenceDeadlines),
     /// This node is fenced.
     Fenced,
 }
 
 /// The deadlines that follow from the last successful heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Good {
+pub struct FenceDeadlines {
     /// The time at which this node self-fences unless another heartbeat succeeds first.
     pub until: Instant,
     /// The earliest time at which peers declare this node dead. The node must have stopped by then.

@@ -112,6 +112,7 @@ mod messages;
 pub mod net;
 pub mod nodeman;
 pub mod ocfs2;
+mod old_names;
 pub mod quorum;
 #[doc(hidden)]
 pub mod ratelimit;
@@ -129,7 +130,7 @@ pub use call_context::Call;
 pub use effect::{Effect, Effects};
 pub use entry_name::Name;
 pub use error::{Errno, Refusal};
-pub use fence::{FenceMethod, Good};
+pub use fence::{FenceDeadlines, FenceMethod};
 pub use heartbeat::disk::{DiskPhase, DiskStatus, StoppingStatus};
 pub use ids::{Caller, ItemId, NodeNum, NodeSet, RequestId, View};
 pub use kernel_version::{Release, UnknownRelease};
@@ -147,9 +148,5 @@ pub use log_record::{Level, Note, Topic};
 pub use logmask::Subject;
 pub use status::OwnNode;
 
-// Aliases for the names used up to version 0.3.0.
 #[doc(hidden)]
-pub use self::{
-    escape_bytes as printable, escape_control_chars as visible, escape_control_chars_json as visible_json,
-    unescape_bytes as unprintable,
-};
+pub use crate::old_names::root::*;

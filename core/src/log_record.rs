@@ -15,7 +15,7 @@ use crate::fence::{FenceMethod, FenceReason};
 use crate::ids::{Caller, ConsumerId, RequestId, View};
 use crate::logmask::Subject;
 use crate::messages::disk_log::DiskNote;
-use crate::messages::net_log::{NetNote, Stranger};
+use crate::messages::net_log::{NetNote, RejectReason};
 use crate::messages::node_event::Event;
 use crate::messages::quorum_decision::QuorumNote;
 
@@ -178,7 +178,9 @@ impl Note {
             }
             // Rejecting a peer that is not yet heartbeating is normal. It happens whenever the peer sees this
             // node's heartbeat before this node sees the peer's.
-            Self::Net(NetNote::Stranger(Stranger::NotHeartbeating { .. })) => (Subject::Conn, Warning, None),
+            Self::Net(NetNote::Stranger(RejectReason::NotHeartbeating { .. })) => {
+                (Subject::Conn, Warning, None)
+            }
             Self::Net(NetNote::Stranger(_)) => (Subject::Notice, Warning, None),
             Self::Net(note) => {
                 let connected = matches!(note, NetNote::Connected(..) | NetNote::Accepted(..));

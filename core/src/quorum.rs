@@ -9,7 +9,7 @@ mod stack_adapter;
 pub use self::stack_adapter::{Hold, QuorumStatus};
 pub(crate) use self::stack_adapter::{NodeChange, QuorumAdapter};
 use crate::ids::{NodeNum, NodeSet};
-pub use crate::messages::quorum_decision::{Decision, Held, QuorumNote, Verdict};
+pub use crate::messages::quorum_decision::{Decision, HoldReason, QuorumNote, Verdict};
 
 /// The heartbeat and connection state of all nodes.
 ///
@@ -122,3 +122,6 @@ impl Quorum {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use crate::old_names::quorum::*;

@@ -13,7 +13,7 @@ use crate::entry_name::Name;
 use crate::ids::NodeNum;
 use crate::log_record::Note;
 use crate::messages::disk_log::DiskNote;
-use crate::messages::net_log::{NetNote, Stranger};
+use crate::messages::net_log::{NetNote, RejectReason};
 use crate::quorum::QuorumNote;
 use crate::time::Instant;
 
@@ -36,11 +36,11 @@ fn kind(note: &Note) -> Option<LineKind> {
             NetNote::Closed(node, _) => ("closed", Some(node.num)),
             NetNote::Mismatch(node, _) => ("refused by its handshake", Some(node.num)),
             NetNote::Broken(node, _) => ("no message", Some(node.num)),
-            NetNote::Stranger(Stranger::Unknown { .. }) => ("refused", None),
+            NetNote::Stranger(RejectReason::Unknown { .. }) => ("refused", None),
             NetNote::Stranger(
-                Stranger::Lower { node, .. }
-                | Stranger::NotHeartbeating { node, .. }
-                | Stranger::Second { node, .. },
+                RejectReason::Lower { node, .. }
+                | RejectReason::NotHeartbeating { node, .. }
+                | RejectReason::Second { node, .. },
             ) => ("refused", Some(node.num)),
             NetNote::HalfIdle(..) | NetNote::Idle(..) | NetNote::NotEstablished(..) | NetNote::Agreed(..) => {
                 return None;

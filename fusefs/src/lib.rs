@@ -17,6 +17,7 @@ pub mod generated_file;
 mod id_hash_map;
 mod inode;
 mod mount;
+mod old_names;
 mod open_handles;
 mod read_reply;
 mod readdir;
@@ -28,18 +29,11 @@ pub mod sysctl_overlay;
 mod type_conversion;
 mod worker_pool;
 
+#[doc(hidden)]
+pub use crate::old_names::root::*;
 pub use mount::{
     End, Mounted, Options, fusermount, has_lost_its_server, mount, mount_and_notify, mount_on,
     receive_descriptor, unmount,
 };
 pub use service_trait::{Respond, Responder, Service};
 pub use uo2cb_sys::mountinfo::SUBTYPE;
-// These modules were part of this crate up to version 0.3.0.
-#[doc(hidden)]
-pub use uo2cb_sys::{
-    hang_detection as patience, mountinfo as mounts, procfs, statx as look, which as programs,
-};
-
-// Aliases for the names that these modules had up to version 0.3.0.
-#[doc(hidden)]
-pub use {generated_file as text, resolve as caller, sysctl_overlay as apart};

@@ -98,7 +98,7 @@ impl DirCursor {
 #[cfg(test)]
 mod tests {
     use uo2cb_core::Now;
-    use uo2cb_core::tree::{Attribute, Kind, Made, Owner};
+    use uo2cb_core::tree::{Attribute, Kind, NewDirectory, Owner};
 
     use super::*;
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     fn make(tree: &mut Tree, dir: ItemId, name: &str) -> ItemId {
-        tree.add(dir, name, &Made::plain(&PLAIN), Now::default()).expect("a directory")
+        tree.add(dir, name, &NewDirectory::plain(&PLAIN), Now::default()).expect("a directory")
     }
 
     /// Reads up to `capacity` entries, starting at `position`. Returns each name with the next position. Also

@@ -657,9 +657,8 @@ impl Filesystem for OverlayFilesystem {
     }
 }
 
-// The name of this type up to version 0.3.0.
 #[doc(hidden)]
-pub use SysctlOverlay as Apart;
+pub use crate::old_names::sysctl_overlay::*;
 
 #[cfg(test)]
 mod tests {

@@ -74,7 +74,9 @@ fn is_accepted(line: &str) -> bool {
 
 #[test]
 fn commands_and_options_still_exist() {
-    for unknown in ["lab frob", "lab check --frob", "lab run --frob", "mount --strict VALUE", "run --frob VALUE"] {
+    for unknown in
+        ["lab frob", "lab check --frob", "lab run --frob", "mount --strict VALUE", "run --frob VALUE"]
+    {
         assert!(!is_accepted(unknown), "{unknown}");
     }
 
@@ -84,7 +86,8 @@ fn commands_and_options_still_exist() {
         assert!(then.len() > 40, "{release}");
         // Do not compare positional arguments, because they may be renamed or become repeatable.
         let argument = |line: &&String| line.contains(['<', '[']);
-        let gone: Vec<_> = then.difference(&now).filter(|line| !argument(line) && !is_accepted(line)).collect();
+        let gone: Vec<_> =
+            then.difference(&now).filter(|line| !argument(line) && !is_accepted(line)).collect();
         assert!(gone.is_empty(), "{release} had these, too: {gone:#?}");
     }
 }

@@ -39,7 +39,10 @@ const CHANGED: [&str; 4] = [
 ];
 
 /// Headings of the JSON reference that were renamed after a release, as (recorded, current).
-const RENAMED_HEADINGS: [(&str, &str); 1] = [("## Words for what happens", "## Message types")];
+const RENAMED_HEADINGS: [(&str, &str); 2] = [
+    ("## Words for what happens", "## Message types"),
+    ("## `uo2cb start --json`", "## `uo2cb region start --json`"),
+];
 
 fn with_current_heading(line: &str) -> String {
     let renamed = |(old, new): &(&str, &str)| line.strip_prefix(old).map(|key| format!("{new}{key}"));

@@ -23,3 +23,27 @@ use uo2cb_fusefs::procfs::{
 };
 use uo2cb_fusefs::programs::{command as _, find as _, path as _};
 use uo2cb_fusefs::text::{Make as _, mount as _};
+
+mod up_to_0_4_0 {
+    use uo2cb::core::Good;
+    use uo2cb::core::heartbeat::Telling;
+    use uo2cb::core::heartbeat::disk::{Left, Own};
+    use uo2cb::core::net::Stranger;
+    use uo2cb::core::quorum::Held;
+    use uo2cb::core::tree::{Made, Op};
+    use uo2cb::lan::{Cable, Wire};
+    use uo2cb::mountpoint::Place;
+    use uo2cb::protocol::{
+        Blind, Broken, BrokenRule, Cables, Checked, Decided, Enough, Facts, Followed, Late, Lost, NoTime,
+        Started, Waited,
+    };
+    use uo2cb::setup::{Mistake, Mistakes};
+    use uo2cb::{Builder, Node, ShutdownHandle, lab::Lab};
+    use uo2cb_blockio::{Best, Room, best};
+
+    const _: fn() = || {
+        let _ = (Builder::like, Builder::strict, Builder::seen, Builder::others, Builder::stopper);
+        let _ = (Node::stopper, ShutdownHandle::is_asked, ShutdownHandle::is_put_off);
+        let _ = (Lab::judge, Lab::lose, Op::looks);
+    };
+}

@@ -93,7 +93,8 @@ impl Runner {
                 }
                 return Ok(Box::new(kernel));
             }
-            let fault = scenario.fault(node, WARMUP_SECS).map(|fault| ["--disk-fault".to_owned(), fault.spec()]);
+            let fault =
+                scenario.fault(node, WARMUP_SECS).map(|fault| ["--disk-fault".to_owned(), fault.spec()]);
             let user = scenario.user.then(|| ["--heartbeat-mode".to_owned(), "user".to_owned()]);
             let options = [fault, user].into_iter().flatten().flatten().collect::<Vec<_>>();
             Ok(Box::new(DaemonNode::start(&cluster, node, DEAD_THRESHOLD, &options)?))

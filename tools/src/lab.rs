@@ -11,7 +11,7 @@
 //! lab.wait_agreed("R")?;
 //! lab.partition(3)?;
 //! lab.wait_down(3)?; // n3 has been fenced, and the other nodes know it.
-//! lab.judge()?;
+//! lab.check_rules()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -27,8 +27,8 @@ use std::time::Duration;
 use std::{error, fmt, io};
 
 use tempfile::TempDir;
-use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::error_record::{self, ErrorRecord};
+use uo2cb_protocol::violation_names::stack_violation;
 #[doc(hidden)]
 pub use uo2cb_protocol::violation_names::violation_name;
 use uo2cb_sys::escape::{escape_path, strip_errno};
@@ -171,7 +171,7 @@ impl Lab {
     }
 
     /// Drops this percentage of the packets to and from a node.
-    pub fn lose(&self, node: u8, percent: f64) -> Result<(), Error> {
+    pub fn loss(&self, node: u8, percent: f64) -> Result<(), Error> {
         self.call(&format!("loss {percent}% {node}")).map(drop)
     }
 
@@ -237,7 +237,10 @@ impl Lab {
     pub fn command(&self, node: u8, program: impl AsRef<OsStr>) -> Command {
         let mut command = self.lab_command();
         // If this program runs inside another lab, do not inherit that lab's region.
-        command.args(["run", &format!("n{node}"), "--shared-namespaces", "--"]).arg(program).env_remove("UO2CB_REGION");
+        command
+            .args(["run", &format!("n{node}"), "--shared-namespaces", "--"])
+            .arg(program)
+            .env_remove("UO2CB_REGION");
         command
     }
 
@@ -258,12 +261,12 @@ impl Lab {
     /// - [`ErrorKind::Violation`]: a rule was violated. The message names the rule, the region and the nodes.
     /// - [`ErrorKind::Inconclusive`]: no violation was seen, but the lab was starved of CPU for some period.
     /// - [`ErrorKind::CommandFailed`]: the lab has stopped.
-    pub fn judge(&self) -> Result<(), Error> {
+    pub fn check_rules(&self) -> Result<(), Error> {
         let protocol::Lab { blind, broken, .. } = self.status()?;
         let kind = if broken.is_empty() { ErrorKind::Inconclusive } else { ErrorKind::Violation };
-        let broken = broken.iter().map(|one| {
-            format!("FAIL  {}: {} (at {})", stack_violation(&one.rule), one.text, one.time)
-        });
+        let broken = broken
+            .iter()
+            .map(|one| format!("FAIL  {}: {} (at {})", stack_violation(&one.rule), one.text, one.time));
         let blind = blind.iter().map(|one| {
             let to = one.to.map_or_else(|| "now".into(), |to| to.to_string());
             let (from, nodes) = (one.from, one.nodes.join(", "));

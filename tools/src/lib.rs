@@ -48,6 +48,7 @@
 //! An item that is renamed or replaced stays available under its old name, as a hidden alias or a deprecated item.
 
 pub mod lab;
+mod old_names;
 
 #[doc(inline)]
 pub use uo2cb_blockio::{Script as Faults, ScriptError as FaultsError, duration};
@@ -68,11 +69,8 @@ pub use uo2cb_node::{HeartbeatProxies, fault_point, on_missing_address, panic_at
 pub use uo2cb_protocol as protocol;
 #[doc(inline)]
 pub use uo2cb_protocol::utc;
-#[doc(hidden)]
-pub use uo2cb_sys::exec_error as program;
 #[doc(inline)]
 pub use uo2cb_vm as vm;
 
-// The old names of these items, used up to uo2cb 0.3.0.
 #[doc(hidden)]
-pub use ShutdownHandle as Stopper;
+pub use crate::old_names::root::*;

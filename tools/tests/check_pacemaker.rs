@@ -6,7 +6,7 @@ use std::thread;
 
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, expect_exit, fails, has_file, ok, stderr_of, text};
-use uo2cb::protocol::{BrokenRule, Checked, CheckedScenario};
+use uo2cb::protocol::{CheckResult, CheckViolation, CheckedScenario};
 use uo2cb_test_support::{create_executable, poll};
 
 /// The example cluster: two nodes with one service, and a fence device for each node.
@@ -41,9 +41,10 @@ fn pacemaker_labs(user: User) -> Option<Labs> {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn detects_a_fencing_race_without_a_fencing_delay() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
-    let (status, output, errors) = check(&labs, [CONF, CIB], "--scenarios partition,kill --junit tests.xml --json");
+    let (status, output, errors) =
+        check(&labs, [CONF, CIB], "--scenarios partition,kill --junit tests.xml --json");
     assert_eq!(status, Some(1), "{output}{errors}");
-    let checked: Checked = serde_json::from_str(&output).unwrap();
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(rules(&checked), ["cut all-dead"; 2], "{output}");
     assert_eq!(checked.broken.iter().filter(|broken| broken.proved == Some(true)).count(), 1, "{output}");
     assert_eq!(checked.broken[0].why.as_deref(), Some(&["no fence device has a delay".to_owned()][..]));
@@ -170,7 +171,7 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
         checked.join().unwrap()
     });
     assert_eq!(status, Some(1), "{output}{errors}");
-    let checked: Checked = serde_json::from_str(&output).unwrap();
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
     // The mock agent must delay its stop on the isolated node, so the split brain must last at least 4 s.
     // Without that delay, the two resources would stop in a second each.
     assert!(checked.broken[0].rule == "twice" && checked.broken[0].seconds >= Some(4), "{output}");
@@ -185,16 +186,16 @@ fn quorum_without_fencing_does_not_prevent_split_brain() {
 }
 
 /// Runs the check with `--json`. Returns the exit status, the result, and one line for each run.
-fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, Checked, Vec<String>) {
+fn check_json(labs: &Labs, files: [&str; 2], options: &str) -> (Option<i32>, CheckResult, Vec<String>) {
     let (status, output, errors) = check(labs, files, &format!("--no-verify-fixes --json {options}"));
-    let checked: Checked = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
+    let checked: CheckResult = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
     let line = |run: &CheckedScenario| format!("{} {} {}: {}", run.result, run.fault, run.node, run.text);
     let lines = checked.scenarios.iter().flatten().map(line).collect();
     (status, checked, lines)
 }
 
-fn rules(checked: &Checked) -> Vec<String> {
-    let rule = |broken: &BrokenRule| format!("{} {}", broken.fault.as_deref().unwrap(), broken.rule);
+fn rules(checked: &CheckResult) -> Vec<String> {
+    let rule = |broken: &CheckViolation| format!("{} {}", broken.fault.as_deref().unwrap(), broken.rule);
     checked.broken.iter().map(rule).collect()
 }
 
@@ -213,7 +214,8 @@ fn safe_cluster_passes_hang_corosync_crash_stop_failure_and_cold_start() {
     let Some(labs) = pacemaker_labs(User::Current) else { return };
     let sticky = "<rsc_defaults><meta_attributes id='d'><nvpair id='s' name='resource-stickiness' value='1'/></meta_attributes></rsc_defaults>";
     let files = [&*CONF.replace("knet", "udpu"), &cib_with(CIB, "configuration", sticky)];
-    let (status, checked, runs) = check_json(&labs, files, "--scenarios pause,kill-corosync,stop-failure,partitioned-start --jobs 3");
+    let (status, checked, runs) =
+        check_json(&labs, files, "--scenarios pause,kill-corosync,stop-failure,partitioned-start --jobs 3");
     let failover = "nord: sued fenced nord with power-nord; shop moved to sued";
     let idle = "sued: nord fenced sued with power-sued; shop kept running";
     let cold = "no node was fenced; nothing started until the partition was healed";
@@ -242,8 +244,11 @@ fn cluster_without_fencing_fails_corosync_crash_stop_failure_and_cold_start() {
     let cib = "node 1: nord\nnode 2: sued\nprimitive ip IPaddr2 \\\n\tparams ip=192.0.2.9\nprimitive old Dummy\n\
                location a old -inf: nord\nlocation b old -inf: sued\n\
                property cib-bootstrap-options: \\\n\tstonith-enabled=false \\\n\tno-quorum-policy=ignore\n";
-    let (status, checked, _) =
-        check_json(&labs, [CONF, cib], "--scenarios kill-corosync,stop-failure,partitioned-start --jobs 3 --junit tests.xml");
+    let (status, checked, _) = check_json(
+        &labs,
+        [CONF, cib],
+        "--scenarios kill-corosync,stop-failure,partitioned-start --jobs 3 --junit tests.xml",
+    );
     let expected = [
         "daemon twice",
         "cold twice",
@@ -406,7 +411,8 @@ fn unusable_configurations_are_rejected_early() {
     fs::create_dir(labs.path("bin")).unwrap();
     create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
     let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
-    let mut broken =
-        labs.command("lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m");
+    let mut broken = labs.command(
+        "lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m",
+    );
     fails(broken.env("PATH", path), 3, " exited with status 5: setpriv failed; see check/cold/n");
 }

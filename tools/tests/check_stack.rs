@@ -17,7 +17,7 @@ use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::labs::{Labs, can_unshare};
 use crate::common::{AS_NOBODY, PYTHON, User, expect_exit, has_file, is_root, text};
 use rustix::process::{Pid, Signal, kill_process};
-use uo2cb::protocol::{BrokenRule, Checked};
+use uo2cb::protocol::{CheckResult, CheckViolation};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
@@ -83,7 +83,10 @@ for n in $UO2CB_NODES; do [ $n = $UO2CB_NODE ] || ln -s $c/node/$n $c/heartbeat/
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 sleep 999"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    labs.expect_exit("lab check --nodes 2 --seed 1 --only-faults none --timeout 10s --no-minimize -- ./stack.sh", 1);
+    labs.expect_exit(
+        "lab check --nodes 2 --seed 1 --only-faults none --timeout 10s --no-minimize -- ./stack.sh",
+        1,
+    );
 
     let killed = ["n1 is down", "n2 is down"]
         .map(|line| labs.read("check/1/lab/lab.log").contains(&format!("{line}: killed")));
@@ -144,7 +147,7 @@ fn node_boots_only_after_its_shutdown_completes() {
 struct FailedRun {
     /// Counted from 1.
     run: u64,
-    checked: Checked,
+    checked: CheckResult,
 }
 
 impl FailedRun {
@@ -156,7 +159,7 @@ impl FailedRun {
             let output =
                 labs.run(&format!("lab check --json {options} {notice} --seed {seed} -- ./stack.py"));
             assert_ne!(output.status.code(), Some(3), "seed {seed}: {}", text(&output.stderr));
-            let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
+            let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
             if let Some(ms) = checked.notice_ms.filter(|_| !options.contains("--detection-time")) {
                 notice = format!("--detection-time {ms}ms");
             }
@@ -188,7 +191,11 @@ fn buggy_stacks_are_detected() {
         assert!(rules.contains(&broken.rule.as_str()), "{}: {broken:?}", buggy.name);
         let page = labs.read(&format!("{}/timeline.html", broken.folder));
         assert!(page.contains(&broken.text), "the timeline shows the violation");
-        assert!(page.contains(&format!("{} at ", stack_violation(&broken.rule))), "{}: no marker", buggy.name);
+        assert!(
+            page.contains(&format!("{} at ", stack_violation(&broken.rule))),
+            "{}: no marker",
+            buggy.name
+        );
         let mut printed = Keys::new();
         collect_keys(&mut printed, "", &serde_json::to_value(&checked).unwrap());
         assert!(printed.is_subset(&documented_keys("lab check --json")), "{printed:?}");
@@ -218,8 +225,9 @@ for node in $UO2CB_NODES; do until [ -e "$OLDPWD/$node.ready" ]; do sleep 0.1; d
 link "$UO2CB_NODE"
 exec sleep 1000"#;
     let Some(labs) = labs_with_shell_stack(stack) else { return };
-    let (output, _) = labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 3s -- ./stack.sh", 1);
-    let checked: Checked = serde_json::from_str(&output).unwrap();
+    let (output, _) =
+        labs.expect_exit("lab check --json --seed 1 --only-faults none --timeout 3s -- ./stack.sh", 1);
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
     assert_eq!(checked.broken[0].rule, "dead", "{checked:?}");
     assert!(labs.read("check/1/timeline.html").contains(&checked.broken[0].text));
 }
@@ -239,7 +247,7 @@ fn some_faults_outlast_the_failure_detection_time() {
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
     let options = "--json --runs 6 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
-    let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
+    let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("alive"), "{checked:?}");
     assert!(checked.notice_ms > Some(4_000) && checked.longer > 0 && checked.longer < checked.faults);
 }
@@ -255,7 +263,7 @@ fn stack_exit_with_status_125_is_a_violation() {
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
     let output = labs.run("lab check --json --runs 1 -- ./stack.py");
-    let checked: Checked = serde_json::from_slice(&output.stdout).unwrap();
+    let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("ended"), "{checked:?}");
     // The node crash at the end of every run reproduces the violation without any other fault.
     let reproducer = checked.broken[0].enough.as_ref().unwrap();
@@ -267,8 +275,9 @@ fn stack_exit_with_status_125_is_a_violation() {
 #[ignore = "host tier: needs python3"]
 fn verdict_is_written_before_shrinking() {
     let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
-    let mut check =
-        labs.command("lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py");
+    let mut check = labs.command(
+        "lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py",
+    );
     let mut check = check.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let read = |name: &str| labs.read_or_empty(name);
     let verdict =
@@ -276,7 +285,7 @@ fn verdict_is_written_before_shrinking() {
     until("a violation is reported", || {
         verdict().is_some() && read("tests.xml").contains("<failure type=\"alive\"")
     });
-    let broken: BrokenRule = serde_json::from_str(&verdict().unwrap()).unwrap();
+    let broken: CheckViolation = serde_json::from_str(&verdict().unwrap()).unwrap();
     assert_eq!(broken.rule, "alive");
     until("runs are replayed", || {
         let runs = fs::read_dir(labs.path("check")).unwrap().flatten();
@@ -287,7 +296,7 @@ fn verdict_is_written_before_shrinking() {
     let mut output = String::new();
     check.stdout.take().unwrap().read_to_string(&mut output).unwrap();
     assert_eq!(check.wait().unwrap().code(), Some(1), "{output}");
-    assert!(!serde_json::from_str::<Checked>(&output).unwrap().broken.is_empty());
+    assert!(!serde_json::from_str::<CheckResult>(&output).unwrap().broken.is_empty());
 }
 
 #[test]
@@ -308,7 +317,8 @@ fn warns_if_a_minority_fences_the_majority() {
 +    if False:
 "#;
     let Some(labs) = labs_with_example(User::Current, patch) else { return };
-    let checked: Checked = labs.json("lab check --json --runs 4 --faults partition-in --max-concurrent-faults 1 -- ./stack.py");
+    let checked: CheckResult =
+        labs.json("lab check --json --runs 4 --faults partition-in --max-concurrent-faults 1 -- ./stack.py");
     assert!(checked.hints.iter().any(|hint| hint.text.contains(" fenced healthy node n")), "{checked:?}");
 }
 

@@ -124,9 +124,9 @@ fn lab_can_be_controlled_from_rust() {
         assert!(lab.command(node, "sh").args(["-ec", LINK_ALL]).status().unwrap().success());
     }
     lab.call("wait agreed R").unwrap();
-    lab.judge().unwrap();
+    lab.check_rules().unwrap();
     lab.call(EVICT_LIVE_NODE).unwrap();
-    let error = lab.judge().unwrap_err().to_string();
+    let error = lab.check_rules().unwrap_err().to_string();
     assert!(
         error.starts_with("FAIL  live node evicted [live-eviction]: n1 removed n2 from region R while n2 was still a live member (at 20"),
         "{error}"
@@ -181,7 +181,7 @@ fn lab_errors_have_a_kind() {
     }
     lab.wait_agreed("R").unwrap();
     lab.call(EVICT_LIVE_NODE).unwrap();
-    assert_eq!(lab.judge().unwrap_err().kind(), ErrorKind::Violation);
+    assert_eq!(lab.check_rules().unwrap_err().kind(), ErrorKind::Violation);
 }
 
 /// The `lab` fixture must fail the pytest test, even though the test function itself passes.
@@ -199,7 +199,10 @@ fn violation_fails_a_pytest_test() {
     let mut pytest = env.external(PYTHON);
     pytest.args(&PYTEST[1..]).arg("test_wrong.py").current_dir(&dir).env("PATH", env.search_path());
     let stdout = stdout_of(pytest.env("TMPDIR", &dir));
-    assert!(stdout.contains("\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R"), "{stdout}");
+    assert!(
+        stdout.contains("\nFAIL  live node evicted [live-eviction]: n1 removed n2 from region R"),
+        "{stdout}"
+    );
     assert!(stdout.contains("= 1 failed in "), "{stdout}");
 }
 

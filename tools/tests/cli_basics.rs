@@ -71,7 +71,11 @@ fn usage_errors_exit_with_2() {
     let env = TestEnv::new();
     env.fails("mount config --log -", 2, "--log - requires `uo2cb mount --foreground`");
     env.fails("mount config --mainline --heartbeat-mode user", 2, "--mainline");
-    for line in ["mount config --kernel-version 5.10", "run --kernel-version 7.3.4-1 -- true", "lab up --kernel-version 7.4"] {
+    for line in [
+        "mount config --kernel-version 5.10",
+        "run --kernel-version 7.3.4-1 -- true",
+        "lab up --kernel-version 7.4",
+    ] {
         let (_, err) = env.expect_exit(line, 2);
         let first = err.lines().next().unwrap();
         assert!(first.contains("expected a kernel version from 6.1 to 7.3"), "{line}");

@@ -251,8 +251,9 @@ fn bridge_example_passes_the_stack_check() {
     // `wait=6s` is safe only if no node is paused for longer than 6 s. A fault lasts up to about three times
     // the `--detection-time` time. With `--detection-time 1500ms`, a pause therefore ends within about 4.5 s.
     for (options, fence) in [("", "confirm"), ("--detection-time 1500ms", "wait=6s")] {
-        let check =
-            format!("lab check --runs 1 --timeout 120s --no-minimize {options} -- {EXAMPLE} --fence-policy {fence}");
+        let check = format!(
+            "lab check --runs 1 --timeout 120s --no-minimize {options} -- {EXAMPLE} --fence-policy {fence}"
+        );
         let output = labs.command(&check).output().unwrap();
         // The verdict does not give the cause, so show the output of the nodes.
         let why = || {

@@ -111,7 +111,7 @@ fn panicking_logger_does_not_stop_the_node() {
     let node = node.start().unwrap();
     wait_for_line(&lines, "started");
     node.mkdir("cluster/c").unwrap();
-    node.stopper().stop("the test is over");
+    node.shutdown_handle().stop("the test is over");
     assert_eq!(node.wait(), "the test is over", "the panic is the logger's, not the node's");
     drop(node);
 }
@@ -129,7 +129,7 @@ fn a_fence_does_not_wait_for_a_logger() {
         }));
         uo2cb::dedicate_process();
         let node = node.start().unwrap();
-        node.stopper().stop("now");
+        node.shutdown_handle().stop("now");
         node.finish();
         unreachable!("the node has terminated the process");
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use uo2cb::core::heartbeat::disk::Block;
 use uo2cb::lab::Lab;
-use uo2cb::protocol::{LabNodeState, Started, Waited};
+use uo2cb::protocol::{LabNodeState, StartResult, WaitResult};
 use uo2cb::{FastClock, FenceAction, Node};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::port::reserve;
@@ -76,7 +76,7 @@ for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time);
 fn kill_pause_and_delayed_kill_use_the_lab_clock() {
     let Some(labs) = start_lab(User::Current) else { return };
     assert_takes(&labs, &["kill 3 --after 100s"], 100.0);
-    let waited: Waited = labs.json("lab wait down n3 --on 1 --json");
+    let waited: WaitResult = labs.json("lab wait down n3 --on 1 --json");
     assert!(waited.after_ms > 30_000, "{waited:?}");
     labs.fails("lab wait fenced n3", "n3 is down, but was not fenced (state: killed)");
     labs.fails("lab wait fenced n1 --timeout 100s", "n1 is up (timed out after 100s");
@@ -236,7 +236,7 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
     lab.wait_connected(3)?;
     lab.partition_pair(1, 2)?;
     lab.delay(3, Duration::from_millis(5))?;
-    lab.lose(3, 0.5)?;
+    lab.loss(3, 0.5)?;
     let status = lab.status()?;
     assert_eq!((status.cut.len(), status.late[0].ms, status.lost[0].ppm), (2, 5, 5000));
     lab.heal()?;
@@ -296,7 +296,7 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     env.ok("wait connected n2 --mount n1");
     assert!(env.ok("dump disk").lines().any(|line| line.contains("2 ") && line.contains("alive")));
     kill(env.pid_at("n2"), libc::SIGKILL);
-    let waited: Waited = env.json("wait down n2 --mount n1 --json");
+    let waited: WaitResult = env.json("wait down n2 --mount n1 --json");
     assert!(waited.after_ms > 30_000, "{waited:?}");
     assert!(env.status_at("n1").clock.unwrap().skipped_ms > 0);
     env.ok(&mount("n2", port, "--fast-clock=clock"));
@@ -316,7 +316,7 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
 fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
     let Some(env) = env_with_disk() else { return };
     env.ok(&format!("mount config --fast-clock --nodes n1=127.0.0.1:{} --local n1", reserve()));
-    let started: Started = env.json("region start R disk --json");
+    let started: StartResult = env.json("region start R disk --json");
     assert!(started.after_ms >= env.status().clock.unwrap().skipped_ms.min(2000), "{started:?}");
     let clock = env.status().clock.unwrap();
     assert!(clock.skipped_ms > 0, "{clock:?}");
@@ -353,7 +353,11 @@ fn options_that_need_real_time_are_rejected() {
         ("mount n1 --fast-clock --kernel --fence exit", 2, "a real kernel"),
         ("mount n1 --fast-clock --fence watchdog=none", 2, "a watchdog"),
         ("mount n1 --fast-clock --fence reboot", 2, "reboots the host"),
-        ("mount n1 --fast-clock --nodes n1=127.0.0.1,n2=192.0.2.1 --local n1", 1, "needs addresses in 127.0.0.0/8"),
+        (
+            "mount n1 --fast-clock --nodes n1=127.0.0.1,n2=192.0.2.1 --local n1",
+            1,
+            "needs addresses in 127.0.0.0/8",
+        ),
         ("mount n1 --fast-clock=notes", 1, "notes: not a clock file"),
     ] {
         env.fails(command, status, why);

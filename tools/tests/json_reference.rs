@@ -15,7 +15,7 @@ use crate::common::{TestEnv, User, can_mount, encode_slot, has_file, is_root, ok
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 use uo2cb::core::heartbeat::disk::Block;
-use uo2cb::protocol::{Followed, Member, Recovery, make};
+use uo2cb::protocol::{Member, MirroredRegion, Recovery, make};
 use uo2cb_test_support::port::reserve;
 
 /// The JSON keys that have been printed, by section of the documentation.
@@ -102,7 +102,7 @@ fn collect_user_heartbeat(printed: &mut Printed) {
     // Add the keys below `kernel` by hand, because only a host with the kernel modules prints them. The VM
     // tests of `mount --kernel` cover the real output.
     let (live, recoveries) = (vec![Member::default()], vec![Recovery::default()]);
-    let followed = make!(Followed { live, recoveries });
+    let followed = make!(MirroredRegion { live, recoveries });
     printed.add_lines(STATUS, json!({"kernel": [followed]}).to_string());
     env.ok("umount config");
     for subscriber in &mut subscribers {

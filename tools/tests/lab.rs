@@ -231,7 +231,8 @@ fn pausing_a_node_pauses_its_commands() {
     let count = |name: &str| format!("while sleep 0.02; do echo >>{name}; done");
     // With `--no-sandbox`, a node controls only the command itself and not its children. That script must
     // therefore run its loop in the foreground.
-    let scripts = [("run 2 --no-sandbox", count("plain")), ("run 2", format!("({}) & wait", count("sandbox")))];
+    let scripts =
+        [("run 2 --no-sandbox", count("plain")), ("run 2", format!("({}) & wait", count("sandbox")))];
     let mut commands = scripts.map(|(run, script)| {
         labs.command(&format!("lab {run} --")).args(["sh", "-c", &script]).spawn().unwrap()
     });

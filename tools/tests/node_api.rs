@@ -229,7 +229,7 @@ fn wait_and_finish_propagate_a_callback_panic() {
     assert_eq!(panic_message(waiting.join().unwrap_err()), CALLBACK_FAILURE);
     // The panic is propagated only once, and the node keeps running.
     assert_eq!(catch_panic(|| drop(watch)), None);
-    node.stopper().stop("enough");
+    node.shutdown_handle().stop("enough");
     assert_eq!(node.wait(), "enough");
     assert_eq!(catch_panic(|| drop(node)), None);
 
@@ -302,7 +302,7 @@ fn errors_name_the_failed_call_and_the_reason() {
     let node = Node::builder().mainline().start().unwrap();
     assert!(node.list("cluster").unwrap().is_empty(), "mainline has no files for user heartbeat");
     for (kernel, value) in [("6.13", Err("expected a decimal number (EINVAL)".to_owned())), ("6.14", Ok(2))] {
-        let node = Node::builder().like(kernel.parse().unwrap()).start().unwrap();
+        let node = Node::builder().kernel_version(kernel.parse().unwrap()).start().unwrap();
         node.mkdir("cluster/c").unwrap();
         let written = node.write("cluster/c/heartbeat/dead_threshold", "+9");
         assert_eq!(written.map_err(|error| error.to_string()), value, "{kernel}");

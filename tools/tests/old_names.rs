@@ -14,7 +14,11 @@ const SESSION: &[(&str, i32, &str)] = &[
     ("dump disk --once --blocks 2", 0, ""),
     ("mount config --fence machine --fast", 2, "--fast-clock"),
     ("mount config --patience 0s", 2, "must be greater than 0"),
-    ("mount config --like 7.3 --strict --fault eio --patience 60s --nodes n1=127.0.0.1:PORT --local n1", 0, ""),
+    (
+        "mount config --like 7.3 --strict --fault eio --patience 60s --nodes n1=127.0.0.1:PORT --local n1",
+        0,
+        "",
+    ),
     ("start R disk --blocks 8", 1, "--block-devices-only"),
     ("wait quorum free --json", 0, r#""condition":"quorum free""#),
     ("wait quorum held --timeout 0", 1, "no peer has a quorum hold"),

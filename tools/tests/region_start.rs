@@ -9,7 +9,7 @@ use std::process::Stdio;
 use crate::common::{
     TestEnv, User, assert_contains_all, configfs_setup, expect_exit, for_each_user, kill, ok, text, until,
 };
-use uo2cb::protocol::{Dump, RegionPhase, Started, Status};
+use uo2cb::protocol::{Dump, RegionPhase, StartResult, Status};
 use uo2cb_test_support::port::reserve;
 
 const MKFS: &str = "mkfs.ocfs2 -q -x -F -J size=4M -N 2";
@@ -43,7 +43,7 @@ fn start_shows_progress_and_returns_when_steady() {
     let other = mount_node(8).unwrap();
     let shared = env.path("shared");
     let (output, _) = other.expect_exit(&format!("region start S {} --json", shared.display()), 1);
-    let why = serde_json::from_str::<Started>(&output).unwrap().text;
+    let why = serde_json::from_str::<StartResult>(&output).unwrap().text;
     assert_contains_all(&why, &["this node's slot is in use by another node", "(last heartbeat at "]);
 
     env.fails("region stop S", 1, "region S: no such region (regions: R)");
@@ -108,7 +108,11 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
         let node = format!("--nodes n:1=127.0.0.1:{} --local n", reserve());
         env.fails(&format!("mount other {node} --region {name}=theirs"), 1, &format!("{why}: {theirs}"));
     }
-    env.fails(&format!("region start {ours} theirs"), 1, &format!("region {ours}: the region name does not match"));
+    env.fails(
+        &format!("region start {ours} theirs"),
+        1,
+        &format!("region {ours}: the region name does not match"),
+    );
     env.ok(&format!("region start {as_blkid} ours"));
     assert_eq!(env.status().regions[0].name, *ours);
     assert!(env.at("cluster/c/heartbeat").join(&ours).is_dir());
@@ -123,7 +127,11 @@ fn errors_are_explained() {
     env.fails("region start R shared", 1, why);
     env.fails("region start R none", 1, "uo2cb: region R: none: No such file or directory\n");
     env.fails("region start a/b shared", 2, "must not be empty or contain a slash");
-    env.fails(&format!("region start {} shared", "R".repeat(33)), 1, "the region name is longer than 32 bytes");
+    env.fails(
+        &format!("region start {} shared", "R".repeat(33)),
+        1,
+        "the region name is longer than 32 bytes",
+    );
     fs::write(env.at("cluster/c/node/n/local"), "0").unwrap();
     env.fails("region start R shared", 1, "no local node is configured (EINVAL); write 1 to");
     env.ok("umount config");

@@ -343,8 +343,9 @@ fn a_stack_that_does_not_fence_loses_files() {
         stack = stack.replace(from, to);
     }
     labs.write("stack.py", stack);
-    let mut check = labs
-        .command(&format!("lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"));
+    let mut check = labs.command(&format!(
+        "lab check --vm {NO_ASLR} --nodes 2 --seed 2 --detection-time 4s --faults partition --only-faults 6"
+    ));
     // The check copies the files out of the volume to find lost data. That must also work if the output
     // directory has a space in its name.
     check.args(["--output", "my check", "--", "python3", "stack.py"]);

@@ -4,7 +4,7 @@ use std::process::{Child, Stdio};
 
 use crate::common::terminal::Terminal;
 use crate::common::{TestEnv, program, text, until};
-use uo2cb::protocol::Waited;
+use uo2cb::protocol::WaitResult;
 
 fn spawn_wait(env: &TestEnv, condition: &str) -> Child {
     env.command(&format!("wait {condition}")).stdout(Stdio::piped()).spawn().unwrap()
@@ -29,7 +29,7 @@ fn waits_for_nodes_to_go_up_and_down() {
     env.create_cluster();
     consumers(1);
     env.link("n2");
-    let result: Waited = serde_json::from_str(&expect_success(early)).unwrap();
+    let result: WaitResult = serde_json::from_str(&expect_success(early)).unwrap();
     assert_eq!((result.holds, result.condition.as_str()), (true, "up n2 R"));
     env.ok("wait up n2 R --timeout 0");
     env.ok("wait steady R");

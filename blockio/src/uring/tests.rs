@@ -17,7 +17,7 @@ fn works_with_and_without_registered_tables() {
         queue.fixed_files &= files;
         queue.fixed_buffers &= buffers;
         let device = Arc::new(DirectFile::open(&path, false).unwrap());
-        let disk = queue.add(device, Room { read: 4096, write: 512 }).unwrap();
+        let disk = queue.add(device, BufferSizes { read: 4096, write: 512 }).unwrap();
         queue.write(disk, 1, 512, &[4; 512]).unwrap();
         let mut results = Vec::new();
         while results.is_empty() {
@@ -68,7 +68,7 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
             let path = dir.path().join("disk");
             fs::write(&path, [1; 512]).unwrap();
             let device = Arc::new(DirectFile::open(&path, false).unwrap());
-            let disk = queue.add(device, Room { read: 512, write: 512 }).unwrap();
+            let disk = queue.add(device, BufferSizes { read: 512, write: 512 }).unwrap();
             // Submit the poll request on the waker before io_uring_enter starts to fail.
             queue.complete(Some(Instant::now()), &mut |_| {}).unwrap();
             enter_fails_with(errno);

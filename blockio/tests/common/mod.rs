@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
-use uo2cb_blockio::{Completion, Device, DiskKey, Errno, Info, Op, Queue, Refused, Threads, best};
+use uo2cb_blockio::{Completion, Device, DiskKey, Errno, Info, Op, Queue, Refused, Threads, select_queue};
 use uo2cb_test_support::skip;
 
 /// Returns each available queue type that supports any device.
 pub(crate) fn queues() -> Vec<Box<dyn Queue>> {
-    let best = best().unwrap();
+    let best = select_queue().unwrap();
     match best.without_uring {
         Some(why) => {
             skip(&format!("blockio: io_uring: {why}"));

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::ids::{ConsumerId, ItemId};
-use crate::messages::node_event::{Edge, Event, NodeEdge, Telling};
+use crate::messages::node_event::{Edge, Event, EventScope, NodeEdge};
 use crate::time::Instant;
 
 /// Which events a callback is registered for.
@@ -34,14 +34,14 @@ struct Queued {
     event: Event,
     /// How the heartbeat method reports the event, or `None` if the method hides it. Some methods report only
     /// when a node joins its first region or leaves its last one.
-    reporting: Option<Telling>,
+    reporting: Option<EventScope>,
 }
 
 impl Queued {
     fn is_for(&self, scope: Scope) -> bool {
         match (scope, self.reporting) {
             (Scope::EachRegion, _) => true,
-            (Scope::Region(held), Some(Telling::Regions)) => {
+            (Scope::Region(held), Some(EventScope::Regions)) => {
                 self.event.region.as_ref().is_some_and(|region| region.id == held)
             }
             (Scope::Everything | Scope::Region(_), reporting) => reporting.is_some(),
@@ -50,7 +50,7 @@ impl Queued {
 
     /// The event as delivered to a callback with this scope.
     fn for_scope(&self, scope: Scope) -> Event {
-        let with_region = scope == Scope::EachRegion || self.reporting == Some(Telling::Regions);
+        let with_region = scope == Scope::EachRegion || self.reporting == Some(EventScope::Regions);
         Event { region: self.event.region.clone().filter(|_| with_region), ..self.event.clone() }
     }
 }
@@ -143,7 +143,7 @@ impl Delivery {
     /// is no copy if that scope does not include the event.
     pub(crate) fn queue(&mut self, edge: NodeEdge, wants_copy: bool) -> Option<Event> {
         let NodeEdge { edge, node, region, whole, telling, cause, at } = edge;
-        let reporting = (whole || telling == Telling::Regions).then_some(telling);
+        let reporting = (whole || telling == EventScope::Regions).then_some(telling);
         if reporting.is_none() && !self.has_each_region_callback() {
             return None;
         }

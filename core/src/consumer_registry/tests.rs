@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{Callback, Delivery, Scope, Step};
 use crate::heartbeat::Edge::Up;
-use crate::heartbeat::{Cause, NodeEdge, NodeName, RegionName, Telling};
+use crate::heartbeat::{Cause, EventScope, NodeEdge, NodeName, RegionName};
 use crate::ids::ConsumerId;
 use crate::testing::{Harness, Registration, name, node, up};
 use crate::time::Instant;
@@ -26,7 +26,7 @@ fn event_without_region_reaches_all_consumers() {
         node: NodeName { num: node(3), name: name("n3") },
         region: RegionName { id: ItemId(8), name: name("R") },
         whole,
-        telling: Telling::Nodes,
+        telling: EventScope::Nodes,
         cause: Cause::Beats,
         at: Duration::ZERO,
     };

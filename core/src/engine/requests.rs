@@ -178,7 +178,7 @@ impl Engine {
 
     /// Logs a failed call with its error context. Read-only calls are not logged.
     fn log_failure(&mut self, view: View, op: &Op<'_>, refusal: Refusal, caller: Caller) {
-        if op.looks() {
+        if op.is_lookup() {
             return;
         }
         let items = self.views.tree(view).items();

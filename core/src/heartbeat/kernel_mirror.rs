@@ -133,9 +133,8 @@ impl SyntheticHeartbeat {
     }
 }
 
-// An alias for the name used up to version 0.3.0.
 #[doc(hidden)]
-pub use SyntheticHeartbeat as Played;
+pub use crate::old_names::kernel_mirror::*;
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use super::region_membership::{Layer, Region};
 use crate::attr_text::{chomp, line};
 use crate::entry_name::Name;
 use crate::error::Refusal;
-use crate::fence::Good;
+use crate::fence::FenceDeadlines;
 use crate::ids::ItemId;
 use crate::time::Instant;
 
@@ -94,7 +94,7 @@ impl Heartbeat {
     }
 
     /// The earliest self-fencing deadline of any method.
-    pub(crate) fn good(&self) -> Option<Good> {
+    pub(crate) fn good(&self) -> Option<FenceDeadlines> {
         self.methods.iter().filter_map(|method| method.good()).min_by_key(|good| good.until)
     }
 

@@ -11,9 +11,9 @@ use crate::call_context::Call;
 use crate::effect::{Effect, Effects};
 use crate::entry_name::Name;
 use crate::error::Refusal;
-use crate::fence::Good;
+use crate::fence::FenceDeadlines;
 use crate::ids::{ItemId, NodeNum, RequestId};
-use crate::messages::node_event::{Cause, NodeEdge, NodeName, Telling};
+use crate::messages::node_event::{Cause, EventScope, NodeEdge, NodeName};
 use crate::net::SendError;
 use crate::nodeman::NodeManager;
 use crate::time::Instant;
@@ -78,7 +78,7 @@ pub trait Method: AsAny + Debug + Send {
     fn name(&self) -> &'static str;
 
     /// Which up/down transitions the method reports to consumers.
-    fn telling(&self) -> Telling;
+    fn telling(&self) -> EventScope;
 
     /// The configfs item type of the directory `cluster/C/heartbeat`.
     fn group(&self) -> &'static Kind;
@@ -204,7 +204,7 @@ pub trait Method: AsAny + Debug + Send {
 
     /// Returns how long peers will regard this node as alive if it writes no further heartbeats. Returns
     /// `None` if peers do not rely on this method's heartbeats.
-    fn good(&self) -> Option<Good> {
+    fn good(&self) -> Option<FenceDeadlines> {
         None
     }
 

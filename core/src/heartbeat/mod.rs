@@ -21,7 +21,7 @@ pub(crate) use self::method_registry::Heartbeat;
 pub use self::method_trait::{AsAny, Context, Method};
 pub use self::region_membership::{Layer, Region};
 pub use self::user_method::User;
-pub use crate::messages::node_event::{Cause, Edge, Event, NodeEdge, NodeName, RegionName, Telling};
+pub use crate::messages::node_event::{Cause, Edge, Event, EventScope, NodeEdge, NodeName, RegionName};
 
 /// Longest name of a region, in bytes (`O2HB_MAX_REGION_NAME_LEN`).
 pub const REGION_NAME_MAX: usize = 32;
@@ -37,6 +37,5 @@ pub fn mainline_methods() -> Vec<Box<dyn Method>> {
     Vec::from([Box::new(Disk::default()) as Box<dyn Method>])
 }
 
-// An alias for the name used up to version 0.3.0.
 #[doc(hidden)]
-pub use self::kernel_mirror as played;
+pub use crate::old_names::heartbeat::*;

@@ -10,7 +10,7 @@ use core::time::Duration;
 use crate::driver_interface::Up;
 use crate::entry_name::Name;
 use crate::ids::{ItemId, NodeNum, NodeSet};
-use crate::messages::node_event::{Cause, Edge, NodeEdge, NodeName, RegionName, Telling};
+use crate::messages::node_event::{Cause, Edge, EventScope, NodeEdge, NodeName, RegionName};
 
 /// A region (the kernel's word for a heartbeat resource).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,13 +21,13 @@ pub struct Region {
     pub name: Name,
     /// The name of the heartbeat method that created the region.
     pub method: &'static str,
-    telling: Telling,
+    telling: EventScope,
     up: UpNodes,
 }
 
 impl Region {
     /// A region in which no node is up yet.
-    pub fn new(id: ItemId, name: Name, method: &'static str, telling: Telling) -> Self {
+    pub fn new(id: ItemId, name: Name, method: &'static str, telling: EventScope) -> Self {
         Self { id, name, method, telling, up: UpNodes::default() }
     }
 
@@ -154,15 +154,15 @@ impl Layer {
         let entry = |region, member: &UpNode| Up { region, node: member.node.clone(), since: member.since };
         for region in self.regions().filter(|region| held.is_none_or(|held| held == region.id)) {
             match region.telling {
-                Telling::Regions => {
+                EventScope::Regions => {
                     up.extend(region.up.members.iter().map(|member| entry(Some(region.id), member)));
                 }
-                Telling::Nodes => reports_nodes = true,
+                EventScope::Nodes => reports_nodes = true,
             }
         }
         if reports_nodes {
             let mut nodes = NodeSet::default();
-            let node_level = self.regions().filter(|region| region.telling == Telling::Nodes);
+            let node_level = self.regions().filter(|region| region.telling == EventScope::Nodes);
             node_level.for_each(|region| nodes.extend(&region.up.nodes));
             let live = self.live.members.iter().filter(|member| nodes.contains(member.node.num));
             up.extend(live.map(|member| entry(None, member)));
@@ -199,7 +199,7 @@ impl Layer {
         let (mut name, _) = region.up.leave(num)?;
         let left = self.live.leave(num);
         let whole = left.as_ref().is_some_and(|(_, last)| *last);
-        if let (Telling::Nodes, Some((first, _))) = (region.telling, left) {
+        if let (EventScope::Nodes, Some((first, _))) = (region.telling, left) {
             // Consumers know the node by the name in its up event, so use that name. The node's directory may
             // have been removed since that event.
             name = first;
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn first_join_and_last_leave_change_overall_state() {
         let mut layer = Layer::default();
-        for (id, telling) in [(1, Telling::Nodes), (2, Telling::Regions)] {
+        for (id, telling) in [(1, EventScope::Nodes), (2, EventScope::Regions)] {
             let region = Region::new(ItemId(id), name(&alloc::format!("R{id}")), "any", telling);
             layer.insert(region);
         }
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn removing_a_region_drops_its_members() {
         let mut layer = Layer::default();
-        layer.insert(Region::new(ItemId(1), name("R"), "any", Telling::Nodes));
+        layer.insert(Region::new(ItemId(1), name("R"), "any", EventScope::Nodes));
         let node = NodeName { num: NodeNum::new(0).unwrap(), name: name("n0") };
         layer.join(ItemId(1), node, Cause::Beats, Duration::ZERO);
         layer.remove(ItemId(1));

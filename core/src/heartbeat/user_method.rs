@@ -13,7 +13,7 @@ use super::method_trait::{Context, Method};
 use crate::entry_name::Name;
 use crate::error::Refusal;
 use crate::ids::{ItemId, NodeNum};
-use crate::messages::node_event::{Cause, NodeName, Telling};
+use crate::messages::node_event::{Cause, EventScope, NodeName};
 use crate::tree::Kind;
 
 static GROUP: Kind = Kind { name: "heartbeat group", makes: true, links: false, attributes: &[] };
@@ -28,8 +28,8 @@ impl Method for User {
         "user"
     }
 
-    fn telling(&self) -> Telling {
-        Telling::Regions
+    fn telling(&self) -> EventScope {
+        EventScope::Regions
     }
 
     fn group(&self) -> &'static Kind {

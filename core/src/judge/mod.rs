@@ -83,7 +83,7 @@ pub enum Violation {
     /// before `of` last booted. This is a violation only if `of` was a member before that boot.
     FormerLife { came: NodeNum, by: NodeNum, of: NodeNum },
     /// A liveness goal was not reached in time. The list has the unmet conditions.
-    Late(Aim, Vec<Lack>),
+    Late(LivenessGoal, Vec<UnmetCondition>),
     /// The cluster stack exited on its own while its node was a member.
     Ended { on: NodeNum },
 }
@@ -124,10 +124,10 @@ impl Violation {
             Self::Alive { .. } => Rule::Alive,
             Self::Unknown { .. } => Rule::Unknown,
             Self::FormerLife { .. } => Rule::FormerLife,
-            Self::Late(Aim::Start, _) => Rule::Start,
-            Self::Late(Aim::Rest, _) => Rule::Rest,
-            Self::Late(Aim::Dead(_), _) => Rule::Dead,
-            Self::Late(Aim::Survivors(_), _) => Rule::Survivors,
+            Self::Late(LivenessGoal::Start, _) => Rule::Start,
+            Self::Late(LivenessGoal::Rest, _) => Rule::Rest,
+            Self::Late(LivenessGoal::Dead(_), _) => Rule::Dead,
+            Self::Late(LivenessGoal::Survivors(_), _) => Rule::Survivors,
             Self::Ended { .. } => Rule::Ended,
         }
     }
@@ -139,7 +139,10 @@ impl Violation {
             Self::Unknown { came, .. } => Some(*came),
             Self::Ended { on } => Some(*on),
             Self::Late(_, lacks) => lacks.first().map(|lack| match lack {
-                Lack::Off(on) | Lack::Out(on) | Lack::Missing(on, _) | Lack::Left(on, _) => *on,
+                UnmetCondition::Off(on)
+                | UnmetCondition::Out(on)
+                | UnmetCondition::Missing(on, _)
+                | UnmetCondition::Left(on, _) => *on,
             }),
         }
     }
@@ -153,9 +156,9 @@ impl Violation {
             Self::Ended { on } => return [*on].into_iter().collect(),
             Self::Late(aim, lacks) => (aim, lacks),
         };
-        let of = |lack: &Lack| match lack {
-            Lack::Off(node) | Lack::Out(node) => [*node; 2],
-            Lack::Missing(on, of) | Lack::Left(on, of) => [*on, *of],
+        let of = |lack: &UnmetCondition| match lack {
+            UnmetCondition::Off(node) | UnmetCondition::Out(node) => [*node; 2],
+            UnmetCondition::Missing(on, of) | UnmetCondition::Left(on, of) => [*on, *of],
         };
         lacks.iter().flat_map(of).chain(aim.dead()).collect()
     }
@@ -163,7 +166,7 @@ impl Violation {
 
 /// A liveness goal that a cluster stack must reach in a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Aim {
+pub enum LivenessGoal {
     /// After all nodes have started, every node is a member and has linked every other node.
     Start,
     /// The same condition as `Start`, after all faults have healed.
@@ -174,7 +177,7 @@ pub enum Aim {
     Survivors(NodeNum),
 }
 
-impl Aim {
+impl LivenessGoal {
     fn dead(self) -> Option<NodeNum> {
         match self {
             Self::Start | Self::Rest => None,
@@ -183,9 +186,9 @@ impl Aim {
     }
 }
 
-/// An unmet condition of an [`Aim`].
+/// An unmet condition of an [`LivenessGoal`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Lack {
+pub enum UnmetCondition {
     /// The given node is not running.
     Off(NodeNum),
     /// The given node is not a member.
@@ -198,7 +201,7 @@ pub enum Lack {
 
 #[derive(Debug)]
 struct PendingGoal {
-    goal: Aim,
+    goal: LivenessGoal,
     region: Name,
     deadline: Instant,
     /// The time since which the goal's conditions have held.
@@ -287,7 +290,7 @@ impl Checker {
     }
 
     /// Requires that `aim` is reached in `region` within `limit` from now. This replaces any pending goal.
-    pub fn expect(&mut self, now: Instant, aim: Aim, region: Name, limit: Duration) {
+    pub fn expect(&mut self, now: Instant, aim: LivenessGoal, region: Name, limit: Duration) {
         self.expected = Some(PendingGoal { goal: aim, region, deadline: now.after(limit), reached: None });
         self.reached = None;
         self.handle_timeout(now);
@@ -354,6 +357,5 @@ impl Checker {
     }
 }
 
-// Aliases for the names used up to version 0.3.0.
 #[doc(hidden)]
-pub use self::{Checker as Judge, Violation as Breach};
+pub use crate::old_names::judge::*;

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::{Aim, Incarnations, Lack, Violation};
+use super::{Incarnations, LivenessGoal, UnmetCondition, Violation};
 use crate::ids::NodeNum;
 
 #[derive(Debug, Default)]
@@ -82,23 +82,27 @@ impl Region {
         self.links.retain(|(on, _), _| *on != node);
     }
 
-    pub(super) fn unmet_conditions(&self, goal: Aim, incarnations: &Incarnations) -> Vec<Lack> {
+    pub(super) fn unmet_conditions(
+        &self,
+        goal: LivenessGoal,
+        incarnations: &Incarnations,
+    ) -> Vec<UnmetCondition> {
         let all = || incarnations.0.keys().copied().filter(|node| goal.dead() != Some(*node));
         let mut unmet = Vec::new();
         match goal {
-            Aim::Dead(dead) => {
+            LivenessGoal::Dead(dead) => {
                 let left = self.links.keys().filter(|(_, of)| *of == dead);
-                unmet.extend(left.map(|(on, of)| Lack::Left(*on, *of)));
+                unmet.extend(left.map(|(on, of)| UnmetCondition::Left(*on, *of)));
             }
-            Aim::Start | Aim::Rest | Aim::Survivors(_) => {
+            LivenessGoal::Start | LivenessGoal::Rest | LivenessGoal::Survivors(_) => {
                 for node in all() {
                     if !incarnations.is_running(node) {
-                        unmet.push(Lack::Off(node));
+                        unmet.push(UnmetCondition::Off(node));
                     } else if !self.is_member(node) {
-                        unmet.push(Lack::Out(node));
+                        unmet.push(UnmetCondition::Out(node));
                     } else {
                         let missing = all().filter(|of| !self.links.contains_key(&(node, *of)));
-                        unmet.extend(missing.map(|of| Lack::Missing(node, of)));
+                        unmet.extend(missing.map(|of| UnmetCondition::Missing(node, of)));
                     }
                 }
             }

@@ -409,9 +409,8 @@ impl Checker {
     }
 }
 
-// Aliases for the names used up to version 0.3.0.
 #[doc(hidden)]
-pub use self::{Checker as Judge, Violation as Breach};
+pub use crate::old_names::service::*;
 
 #[cfg(test)]
 mod tests {

@@ -160,7 +160,7 @@ fn two_members() -> Checker {
 fn goal_is_reached_only_after_the_settle_time() {
     let mut checker = two_members();
     let second = Duration::from_secs(1);
-    checker.expect(at_ms(100), Aim::Start, name("R"), second);
+    checker.expect(at_ms(100), LivenessGoal::Start, name("R"), second);
     assert_eq!(checker.poll_timeout(), Some(at_ms(600)));
     checker.handle(at_ms(200), Event::Unlinked(link(2, 2)));
     assert_eq!(checker.poll_timeout(), Some(at_ms(1_100)));
@@ -175,7 +175,7 @@ fn goal_is_reached_only_after_the_settle_time() {
 
 #[test]
 fn missed_goal_lists_unmet_conditions() {
-    let late = |goal, events: &[Event], unmet: &[Lack]| {
+    let late = |goal, events: &[Event], unmet: &[UnmetCondition]| {
         let mut checker = two_members();
         checker.expect(at_ms(0), goal, name("R"), Duration::from_secs(1));
         events.iter().for_each(|event| checker.handle(at_ms(1), event.clone()));
@@ -188,21 +188,25 @@ fn missed_goal_lists_unmet_conditions() {
         assert!(!checker.expects());
     };
     late(
-        Aim::Start,
+        LivenessGoal::Start,
         &[Event::Started(node(3))],
-        &[Lack::Missing(node(1), node(3)), Lack::Missing(node(2), node(3)), Lack::Out(node(3))],
+        &[
+            UnmetCondition::Missing(node(1), node(3)),
+            UnmetCondition::Missing(node(2), node(3)),
+            UnmetCondition::Out(node(3)),
+        ],
     );
-    late(Aim::Rest, &[Event::Ended(node(1))], &[Lack::Off(node(1))]);
-    late(Aim::Dead(node(1)), &[Event::Ended(node(1))], &[Lack::Left(node(2), node(1))]);
+    late(LivenessGoal::Rest, &[Event::Ended(node(1))], &[UnmetCondition::Off(node(1))]);
+    late(LivenessGoal::Dead(node(1)), &[Event::Ended(node(1))], &[UnmetCondition::Left(node(2), node(1))]);
     let leaves = [Event::Ended(node(1)), Event::Unlinked(link(2, 2))];
-    late(Aim::Survivors(node(1)), &leaves, &[Lack::Out(node(2))]);
+    late(LivenessGoal::Survivors(node(1)), &leaves, &[UnmetCondition::Out(node(2))]);
 }
 
 #[test]
 fn single_survivor_satisfies_the_goal() {
     let mut checker = two_members();
     checker.handle(at_ms(0), Event::Ended(node(1)));
-    checker.expect(at_ms(0), Aim::Survivors(node(1)), name("R"), Duration::from_secs(1));
+    checker.expect(at_ms(0), LivenessGoal::Survivors(node(1)), name("R"), Duration::from_secs(1));
     checker.handle_timeout(at_ms(500));
     assert!(!checker.expects());
     assert_eq!(checker.poll_verdict(), None);
@@ -212,7 +216,7 @@ fn single_survivor_satisfies_the_goal() {
 fn cpu_starvation_extends_the_deadline() {
     let mut checker = two_members();
     checker.handle(at_ms(0), Event::Unlinked(link(2, 2)));
-    checker.expect(at_ms(0), Aim::Rest, name("R"), Duration::from_secs(1));
+    checker.expect(at_ms(0), LivenessGoal::Rest, name("R"), Duration::from_secs(1));
     checker.delay(Duration::from_secs(4));
     checker.handle_timeout(at_ms(4_999));
     assert!(checker.expects() && checker.poll_verdict().is_none());

@@ -32,14 +32,14 @@ pub struct View {
     /// The sender's policy for removing the links of dead nodes.
     pub fence: Fence,
     /// The sender's links and their states.
-    pub links: Vec<(Incarnation, Seen)>,
+    pub links: Vec<(Incarnation, ReportedLink)>,
     /// The incarnations that the sender considers dead, whether or not it has a link for them.
     pub dead: Vec<Incarnation>,
 }
 
 /// The state of a link on the node that sends the view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Seen {
+pub enum ReportedLink {
     /// The node is alive, and the link is being created.
     Asked,
     /// The node is alive, the link exists, and every consumer on the sender's node has been notified.
@@ -49,7 +49,7 @@ pub enum Seen {
 }
 
 impl View {
-    pub(super) fn link_state(&self, incarnation: Incarnation) -> Option<Seen> {
+    pub(super) fn link_state(&self, incarnation: Incarnation) -> Option<ReportedLink> {
         self.links.iter().find(|(linked, _)| *linked == incarnation).map(|(_, seen)| *seen)
     }
 }
@@ -126,8 +126,10 @@ fn read_incarnation(rest: &mut &[u8]) -> Option<Incarnation> {
     Some(Incarnation { node: u32::from_le_bytes(take(rest)?), number: read_u64(rest)? })
 }
 
-fn read_link_state(rest: &mut &[u8]) -> Option<Seen> {
-    [Seen::Asked, Seen::Up, Seen::Unfenced].get(usize::from(take::<1>(rest)?[0])).copied()
+fn read_link_state(rest: &mut &[u8]) -> Option<ReportedLink> {
+    [ReportedLink::Asked, ReportedLink::Up, ReportedLink::Unfenced]
+        .get(usize::from(take::<1>(rest)?[0]))
+        .copied()
 }
 
 fn read_list<T>(rest: &mut &[u8], read_item: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {

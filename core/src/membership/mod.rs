@@ -41,7 +41,7 @@ use core::fmt;
 use core::time::Duration;
 
 pub use group::{Group, Phase};
-pub use message::{Message, Seen, View};
+pub use message::{Message, ReportedLink, View};
 
 /// The id of a Corosync ring. Rings with the same id have the same members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -248,3 +248,6 @@ pub enum Note {
     /// This node is giving up the region.
     GivenUp(Reason),
 }
+
+#[doc(hidden)]
+pub use crate::old_names::membership::*;

@@ -42,7 +42,7 @@ fn feed(group: &mut Group, now: u64, input: Input) -> Vec<Action> {
 }
 
 fn view(node: u32, ring: Ring, up: &[u32], dead: &[u32]) -> Input {
-    let links = up.iter().map(|node| (incarnation(*node), Seen::Up)).collect();
+    let links = up.iter().map(|node| (incarnation(*node), ReportedLink::Up)).collect();
     let dead = dead.iter().map(|node| incarnation(*node)).collect();
     let view = View { ring, number: incarnation(node).number, fence: Fence::Confirm, links, dead };
     Input::Message(member(node), Message::View(view))
@@ -53,10 +53,10 @@ fn with_fence(fence: Fence, input: Input) -> Input {
     Input::Message(from, Message::View(View { fence, ..view }))
 }
 
-/// Adds a link for `node` in the state `Seen::Unfenced` to a view message.
+/// Adds a link for `node` in the state `ReportedLink::Unfenced` to a view message.
 fn unfenced(input: Input, node: u32) -> Input {
     let Input::Message(from, Message::View(mut view)) = input else { unreachable!() };
-    view.links.push((incarnation(node), Seen::Unfenced));
+    view.links.push((incarnation(node), ReportedLink::Unfenced));
     Input::Message(from, Message::View(view))
 }
 
@@ -199,7 +199,7 @@ fn messages_round_trip() {
         ring: R1,
         number: 7,
         fence: Fence::Wait(Duration::from_secs(9)),
-        links: vec![(incarnation(1), Seen::Up), (incarnation(2), Seen::Unfenced)],
+        links: vec![(incarnation(1), ReportedLink::Up), (incarnation(2), ReportedLink::Unfenced)],
         dead: vec![incarnation(2)],
     };
     for message in [Message::View(view), Message::Fenced(incarnation(3), true), Message::Echo(9)] {

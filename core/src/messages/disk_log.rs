@@ -3,7 +3,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::heartbeat_block::{Block, Found, Own};
+use super::heartbeat_block::{Block, Found, OwnSlotCheck};
 use super::net_io::SendError;
 use crate::entry_name::Name;
 use crate::error::Errno;
@@ -31,7 +31,7 @@ pub enum DiskNote {
     /// The local node's slot differs from the block that was last written to it.
     OwnSlot {
         /// The field that differs.
-        own: Own,
+        own: OwnSlotCheck,
         /// The block that was written.
         expected: Block,
         /// The block that was read back.
@@ -168,10 +168,14 @@ impl DiskNote {
             Self::OwnSlot { own, expected, found } => {
                 let text = match own {
                     // A zeroed slot has node number 0, but that does not mean that node 0 wrote it.
-                    Own::OtherNode if *found == Block::default() => "Heartbeat generation mismatch on device",
-                    Own::OtherNode => "Another node is heartbeating on device",
-                    Own::Generation => "Heartbeat generation mismatch on device",
-                    Own::Seq | Own::First | Own::Good => "Heartbeat sequence mismatch on device",
+                    OwnSlotCheck::OtherNode if *found == Block::default() => {
+                        "Heartbeat generation mismatch on device"
+                    }
+                    OwnSlotCheck::OtherNode => "Another node is heartbeating on device",
+                    OwnSlotCheck::Generation => "Heartbeat generation mismatch on device",
+                    OwnSlotCheck::Seq | OwnSlotCheck::First | OwnSlotCheck::Good => {
+                        "Heartbeat sequence mismatch on device"
+                    }
                 };
                 let (expected, found) = (BlockSummary(expected), BlockSummary(found));
                 write!(f, "{text} ({device}): expected({expected}), ondisk({found})")

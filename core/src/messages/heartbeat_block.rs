@@ -43,7 +43,7 @@ pub struct Found {
 
 /// The result of comparing the local node's slot with the block last written to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Own {
+pub enum OwnSlotCheck {
     /// There is no earlier block to compare with.
     First,
     /// The slot is unchanged.

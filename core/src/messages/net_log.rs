@@ -53,7 +53,7 @@ pub enum NetNote {
     /// No connection was established within this time after the first attempt.
     NotEstablished(NodeNum, Duration),
     /// An inbound connection was rejected before the handshake.
-    Stranger(Stranger),
+    Stranger(RejectReason),
     /// A timeout could not be changed because connected peers have agreed to it. The fields are the timeout's
     /// name and the number of peers.
     Agreed(&'static str, u32),
@@ -108,7 +108,7 @@ impl fmt::Display for NetNote {
 
 /// The reason that an inbound connection is rejected before the handshake (`o2net_accept_one`).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stranger {
+pub enum RejectReason {
     /// No configured node has this address.
     Unknown {
         /// The source address.
@@ -141,7 +141,7 @@ pub enum Stranger {
     },
 }
 
-impl fmt::Display for Stranger {
+impl fmt::Display for RejectReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown { from, port } => {

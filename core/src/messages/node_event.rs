@@ -86,7 +86,7 @@ pub struct NodeEdge {
     /// True if the node was in no region before the transition, or is in none after it.
     pub whole: bool,
     /// Which transitions the region's heartbeat method reports to consumers.
-    pub telling: Telling,
+    pub telling: EventScope,
     /// The cause of the transition.
     pub cause: Cause,
     /// The wall-clock time (since the epoch) of the transition.
@@ -95,7 +95,7 @@ pub struct NodeEdge {
 
 /// Which up/down transitions a heartbeat method reports to consumers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Telling {
+pub enum EventScope {
     /// Every transition in every region. The event names the region.
     Regions,
     /// Only the transitions in which a node joins its first region or leaves its last one. The event names no

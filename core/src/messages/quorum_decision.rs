@@ -72,7 +72,7 @@ impl fmt::Display for Decision {
 
 /// The reason for a hold on a node. A hold delays all quorum decisions until the node's state is clear.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Held {
+pub enum HoldReason {
     /// The node is heartbeating but has not connected.
     NotConnected,
     /// The node is connected but not heartbeating.
@@ -81,7 +81,7 @@ pub enum Held {
     Lost,
 }
 
-impl fmt::Display for Held {
+impl fmt::Display for HoldReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotConnected => "heartbeating but never connected",
@@ -103,7 +103,7 @@ pub enum QuorumNote {
         /// The duration of the hold so far.
         held: Duration,
         /// The reason for the hold.
-        why: Held,
+        why: HoldReason,
         /// Whether a decision is pending.
         pending: bool,
     },
@@ -112,7 +112,7 @@ pub enum QuorumNote {
         /// The node.
         node: NodeNum,
         /// The reason for the hold.
-        why: Held,
+        why: HoldReason,
         /// How many nodes are on hold now.
         total: usize,
     },

@@ -23,7 +23,7 @@ use crate::log_record::Note;
 pub use crate::messages::net_io::{
     Closing, ConnectionEdge, Incoming, NetEvent, NetRequest, Outgoing, SendError, User,
 };
-pub use crate::messages::net_log::{Endpoint, NetNote, Stranger};
+pub use crate::messages::net_log::{Endpoint, NetNote, RejectReason};
 pub use crate::messages::net_wire as wire;
 use crate::messages::net_wire::{Handshake, Kind, SystemStatus};
 use crate::nodeman::{Node, NodeManager};
@@ -147,19 +147,19 @@ impl Net {
         from: Address,
         port: u16,
         cx: &mut NetContext<'_>,
-    ) -> Result<(), Stranger> {
+    ) -> Result<(), RejectReason> {
         let cluster = cx.nodes.cluster();
         let node = cluster.and_then(|cluster| cluster.node_by_address(from)?.endpoint());
         let own = self.own.and_then(|own| cluster?.node_by_num(own)).and_then(Node::endpoint);
-        let (node, own) = node.zip(own).ok_or(Stranger::Unknown { from, port })?;
+        let (node, own) = node.zip(own).ok_or(RejectReason::Unknown { from, port })?;
         if own.num >= node.num {
-            return Err(Stranger::Lower { own, node, port });
+            return Err(RejectReason::Lower { own, node, port });
         }
         let Some(peer) = self.peers.get_mut(&node.num) else {
-            return Err(Stranger::NotHeartbeating { node, port });
+            return Err(RejectReason::NotHeartbeating { node, port });
         };
         if peer.has_socket() {
-            return Err(Stranger::Second { node, port });
+            return Err(RejectReason::Second { node, port });
         }
         peer.accepted(PeerConnection::inbound(connection, node, port, cx.now), cx);
         Ok(())
@@ -233,3 +233,6 @@ impl Net {
         self.own.is_some()
     }
 }
+
+#[doc(hidden)]
+pub use crate::old_names::net::*;

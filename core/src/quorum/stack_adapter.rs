@@ -4,7 +4,7 @@
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use super::{Decision, Held, Quorum, QuorumNote};
+use super::{Decision, HoldReason, Quorum, QuorumNote};
 use crate::effect::{Effect, Effects};
 use crate::fence::FenceReason;
 use crate::ids::{NodeNum, NodeSet};
@@ -28,7 +28,7 @@ pub struct Hold {
     /// The time at which the hold was set.
     pub since: Instant,
     /// The reason for the hold.
-    pub why: Held,
+    pub why: HoldReason,
 }
 
 /// The quorum state, which is active while this node is listening and its heartbeat method uses quorum.
@@ -64,12 +64,12 @@ impl QuorumAdapter {
         let Some(quorum) = &mut self.quorum else { return };
         let held = quorum.held.contains(node);
         let (apply, kernel_fn, why): (fn(&mut Quorum, NodeNum), _, _) = match change {
-            NodeChange::Up => (Quorum::heartbeat_up, "o2quo_hb_up", Held::NotConnected),
-            NodeChange::Down => (Quorum::heartbeat_down, "o2quo_hb_down", Held::Lost),
+            NodeChange::Up => (Quorum::heartbeat_up, "o2quo_hb_up", HoldReason::NotConnected),
+            NodeChange::Down => (Quorum::heartbeat_down, "o2quo_hb_down", HoldReason::Lost),
             NodeChange::Connection(edge) => match edge {
-                ConnectionEdge::Up => (Quorum::connection_up, "o2quo_conn_up", Held::NotHeartbeating),
-                ConnectionEdge::Error => (Quorum::connection_error, "o2quo_conn_err", Held::Lost),
-                ConnectionEdge::StillUp => (Quorum::still_up, "o2quo_hb_still_up", Held::Lost),
+                ConnectionEdge::Up => (Quorum::connection_up, "o2quo_conn_up", HoldReason::NotHeartbeating),
+                ConnectionEdge::Error => (Quorum::connection_error, "o2quo_conn_err", HoldReason::Lost),
+                ConnectionEdge::StillUp => (Quorum::still_up, "o2quo_hb_still_up", HoldReason::Lost),
             },
         };
         apply(quorum, node);

@@ -8,7 +8,7 @@ use crate::testing::{Harness, at_ms, name, node};
 use crate::{ConnectionId, Input};
 
 fn unknown_node_record(port: u16) -> Note {
-    Note::Net(NetNote::Stranger(Stranger::Unknown { from: Address([10, 9, 0, 99]), port }))
+    Note::Net(NetNote::Stranger(RejectReason::Unknown { from: Address([10, 9, 0, 99]), port }))
 }
 
 /// Submits one log record for each time in `lines`, and runs the limiter until `end`. All times are in

@@ -84,14 +84,14 @@ impl Attribute {
 
 /// The description of a directory to create, with its default groups.
 #[derive(Debug)]
-pub struct Made {
+pub struct NewDirectory {
     /// The directory's kind.
     pub kind: &'static Kind,
     /// The subdirectories that are created with it (configfs default groups), in order of creation.
-    pub groups: Vec<(&'static str, Made)>,
+    pub groups: Vec<(&'static str, NewDirectory)>,
 }
 
-impl Made {
+impl NewDirectory {
     /// A directory without default groups.
     pub const fn plain(kind: &'static Kind) -> Self {
         Self { kind, groups: Vec::new() }

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 pub use self::entry_store::Items;
 use self::entry_store::{Body, Dir, Entry};
 pub use self::inode_metadata::{Attr, FileType, Meta, Object, Owner, SetAttr, SetTime};
-pub use self::item_type::{Attribute, Kind, Made};
+pub use self::item_type::{Attribute, Kind, NewDirectory};
 pub(crate) use self::item_type::{files, kinds};
 pub use self::op::{Answer, Described, DirEntry, Forbidden, NoTarget, Op, Outcome};
 pub use self::subsystem_trait::{Context, Stored, Subsystem};
@@ -136,7 +136,7 @@ impl Tree {
         &mut self,
         parent: ItemId,
         name: impl AsRef<[u8]>,
-        made: &Made,
+        made: &NewDirectory,
         now: Now,
     ) -> Result<ItemId, Refusal> {
         let name = Name::new(name.as_ref())?;
@@ -207,7 +207,14 @@ impl Tree {
 
     /// Inserts a directory with its default groups. The caller must have checked that `parent` exists and has
     /// no entry called `name`.
-    fn insert_dir(&mut self, parent: ItemId, name: Name, made: &Made, default: bool, now: Now) -> ItemId {
+    fn insert_dir(
+        &mut self,
+        parent: ItemId,
+        name: Name,
+        made: &NewDirectory,
+        default: bool,
+        now: Now,
+    ) -> ItemId {
         let attributes = if self.mainline { made.kind.attributes_in_kernel() } else { made.kind.attributes };
         let dir = Dir::new(made.kind, attributes, default, now.unix.into());
         let id = self.insert(parent, name, 0o755, Body::Dir(dir), now);
@@ -261,3 +268,6 @@ impl Tree {
         self.changes.push(Change::Removed { parent, name, items });
     }
 }
+
+#[doc(hidden)]
+pub use crate::old_names::tree::*;

@@ -79,7 +79,7 @@ pub type Described = (&'static str, Vec<u8>, Option<Vec<u8>>);
 
 impl Op<'_> {
     /// Whether the operation is a read-only lookup. Failures of such operations are not logged.
-    pub fn looks(&self) -> bool {
+    pub fn is_lookup(&self) -> bool {
         matches!(self, Op::Stat(_) | Op::Lookup { .. } | Op::List(_) | Op::Readlink(_) | Op::Accessed(_))
     }
 

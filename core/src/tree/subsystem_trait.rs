@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::entry_store::Items;
-use super::item_type::Made;
+use super::item_type::NewDirectory;
 use crate::call_context::Call;
 use crate::entry_name::Name;
 use crate::error::Refusal;
@@ -35,7 +35,13 @@ pub enum Stored {
 /// A callback that fails must leave the subsystem unchanged.
 pub trait Subsystem {
     /// Handles mkdir of `name` in `parent`, whose kind allows mkdir. The new directory will get the id `id`.
-    fn make(&mut self, cx: &Context<'_>, parent: ItemId, name: &Name, id: ItemId) -> Result<Made, Refusal>;
+    fn make(
+        &mut self,
+        cx: &Context<'_>,
+        parent: ItemId,
+        name: &Name,
+        id: ItemId,
+    ) -> Result<NewDirectory, Refusal>;
 
     /// Whether the removal of `item` must be deferred. If so, the subsystem signals later when the removal
     /// can proceed.

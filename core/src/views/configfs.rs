@@ -12,7 +12,9 @@ use crate::ids::{ItemId, View};
 use crate::log_record::Note;
 use crate::nodeman::{ClusterFile, Node, NodeFile};
 use crate::time::Now;
-use crate::tree::{Attribute, Context, Kind, Made, Object, Owner, Stored, Subsystem, Tree, files, kinds};
+use crate::tree::{
+    Attribute, Context, Kind, NewDirectory, Object, Owner, Stored, Subsystem, Tree, files, kinds,
+};
 
 files! {
     /// Files of `cluster/`.
@@ -41,29 +43,35 @@ kinds! {
 pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
     let mut tree = Tree::new(owner, 4096, now).with_mainline(mainline);
     // This cannot fail, because the tree is empty.
-    let _ = tree.add(ItemId::ROOT, "cluster", &Made::plain(Directory::Clusters.kind()), now);
+    let _ = tree.add(ItemId::ROOT, "cluster", &NewDirectory::plain(Directory::Clusters.kind()), now);
     tree
 }
 
 /// Describes an empty sibling directory of `cluster`. It serves as a mount point for another configfs
 /// subsystem.
-pub(super) fn other() -> Made {
-    Made::plain(Directory::Other.kind())
+pub(super) fn other() -> NewDirectory {
+    NewDirectory::plain(Directory::Other.kind())
 }
 
 impl Subsystem for StackSubsystem<'_> {
-    fn make(&mut self, cx: &Context<'_>, parent: ItemId, name: &Name, id: ItemId) -> Result<Made, Refusal> {
+    fn make(
+        &mut self,
+        cx: &Context<'_>,
+        parent: ItemId,
+        name: &Name,
+        id: ItemId,
+    ) -> Result<NewDirectory, Refusal> {
         match Directory::of(cx.items.kind(parent).ok_or(Refusal::Gone)?) {
             Some(Directory::Clusters) => {
                 let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group();
                 self.machines.nodes.make_cluster(id, name)?;
-                let nodes = Made::plain(Directory::Nodes.kind());
-                let groups = Vec::from([("node", nodes), ("heartbeat", Made::plain(heartbeat))]);
-                return Ok(Made { kind: Directory::Cluster.kind(), groups });
+                let nodes = NewDirectory::plain(Directory::Nodes.kind());
+                let groups = Vec::from([("node", nodes), ("heartbeat", NewDirectory::plain(heartbeat))]);
+                return Ok(NewDirectory { kind: Directory::Cluster.kind(), groups });
             }
             Some(Directory::Nodes) => {
                 self.machines.nodes.make_node(id, name)?;
-                return Ok(Made::plain(Directory::Node.kind()));
+                return Ok(NewDirectory::plain(Directory::Node.kind()));
             }
             Some(Directory::Cluster | Directory::Node | Directory::Other) => {
                 return Err(Refusal::NothingMadeHere);
@@ -78,7 +86,7 @@ impl Subsystem for StackSubsystem<'_> {
         let region = method.region();
         self.machines.heartbeat.region_made(id, name);
         self.effects.push(Effect::RegionMade(id));
-        Ok(Made::plain(region))
+        Ok(NewDirectory::plain(region))
     }
 
     fn detains(&mut self, item: ItemId) -> bool {

@@ -12,7 +12,7 @@ use crate::error::Refusal;
 use crate::heartbeat::Disk;
 use crate::ids::ItemId;
 use crate::time::{Instant, Now};
-use crate::tree::{Attribute, Context, Kind, Made, Owner, Tree, files, kinds};
+use crate::tree::{Attribute, Context, Kind, NewDirectory, Owner, Tree, files, kinds};
 
 const fn file(name: &'static str) -> Attribute {
     Attribute { name, mode: 0o400, waits: false }
@@ -57,16 +57,17 @@ impl Debugfs {
     pub(super) fn new(owner: Owner, now: Now) -> Self {
         let mut tree = Tree::new(owner, 0, now).with_root_mode(0o700);
         // This cannot fail, because the tree is empty.
-        let o2hb =
-            tree.add(ItemId::ROOT, "o2hb", &Made::plain(Directory::O2hb.kind()), now).unwrap_or(ItemId::ROOT);
-        let _ = tree.add(ItemId::ROOT, "o2net", &Made::plain(Directory::O2net.kind()), now);
+        let o2hb = tree
+            .add(ItemId::ROOT, "o2hb", &NewDirectory::plain(Directory::O2hb.kind()), now)
+            .unwrap_or(ItemId::ROOT);
+        let _ = tree.add(ItemId::ROOT, "o2net", &NewDirectory::plain(Directory::O2net.kind()), now);
         Self { tree, o2hb, regions: BTreeMap::new(), dirs: BTreeMap::new() }
     }
 
     pub(crate) fn add_region(&mut self, region: ItemId, name: &[u8], now: Now) {
         // Adding fails if the `o2hb` directory has a file with the region's name. As in the kernel, the
         // region then gets no directory.
-        if let Ok(dir) = self.tree.add(self.o2hb, name, &Made::plain(Directory::Region.kind()), now) {
+        if let Ok(dir) = self.tree.add(self.o2hb, name, &NewDirectory::plain(Directory::Region.kind()), now) {
             self.regions.insert(dir, region);
             self.dirs.insert(region, dir);
         }

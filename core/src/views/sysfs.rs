@@ -9,7 +9,7 @@ use crate::error::Refusal;
 use crate::ids::ItemId;
 use crate::logmask::Subject;
 use crate::time::Now;
-use crate::tree::{Attribute, Kind, Made, Owner, Tree, files, kinds};
+use crate::tree::{Attribute, Kind, NewDirectory, Owner, Tree, files, kinds};
 
 /// API revision of the node manager (`O2NM_API_VERSION`).
 const INTERFACE_REVISION: u32 = 5;
@@ -56,8 +56,8 @@ kinds! {
 
 pub(super) fn tree(owner: Owner, mainline: bool, now: Now) -> Tree {
     let mut tree = Tree::new(owner, 4096, now).with_sysfs_rules();
-    let plain = |directory: Directory| Made::plain(directory.kind());
-    let with = |directory: Directory, groups| Made { kind: directory.kind(), groups };
+    let plain = |directory: Directory| NewDirectory::plain(directory.kind());
+    let with = |directory: Directory, groups| NewDirectory { kind: directory.kind(), groups };
     let o2cb = |directory| with(directory, Vec::from([("logmask", plain(Directory::Logmask))]));
     let fs = Vec::from([("o2cb", o2cb(Directory::O2cb)), ("ocfs2", plain(Directory::Ocfs2))]);
     let old = (!mainline).then(|| ("o2cb", o2cb(Directory::OldO2cb)));

@@ -1,7 +1,7 @@
 //! A third heartbeat method that behaves like `user`. A new method needs only a file like this one and a line
 //! that registers it.
 
-use uo2cb_core::heartbeat::{Cause, Context, Method, NodeName, Telling};
+use uo2cb_core::heartbeat::{Cause, Context, EventScope, Method, NodeName};
 use uo2cb_core::tree::Kind;
 use uo2cb_core::{ItemId, Name, NodeNum, Refusal};
 
@@ -16,8 +16,8 @@ impl Method for Third {
         "third"
     }
 
-    fn telling(&self) -> Telling {
-        Telling::Regions
+    fn telling(&self) -> EventScope {
+        EventScope::Regions
     }
 
     fn group(&self) -> &'static Kind {

@@ -1,19 +1,19 @@
 //! Fuzzes the decoding of a heartbeat slot and the liveness decision for it.
 
-use uo2cb_core::heartbeat::disk::{Block, Found, Own, Slot, SlotVerdict};
+use uo2cb_core::heartbeat::disk::{Block, Found, OwnSlotCheck, Slot, SlotVerdict};
 
 use super::input_decoding::{Bytes, SLOT, corrupt, decode};
 use super::slot_model;
 
 /// `last` is the previous (sequence number, generation) of the local node's slot.
-fn expected_own_slot(last: (u64, u64), node: u8, found: &Found) -> Own {
+fn expected_own_slot(last: (u64, u64), node: u8, found: &Found) -> OwnSlotCheck {
     let Block { seq, node: other, generation, .. } = found.block;
     match () {
-        () if last.0 == 0 => Own::First,
-        () if other != node => Own::OtherNode,
-        () if generation != last.1 => Own::Generation,
-        () if seq != last.0 => Own::Seq,
-        () => Own::Good,
+        () if last.0 == 0 => OwnSlotCheck::First,
+        () if other != node => OwnSlotCheck::OtherNode,
+        () if generation != last.1 => OwnSlotCheck::Generation,
+        () if seq != last.0 => OwnSlotCheck::Seq,
+        () => OwnSlotCheck::Good,
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use uo2cb_core::tree::{Attribute, Context, Kind, Made, Op, Outcome, Owner, Stored, Subsystem, Tree};
+use uo2cb_core::tree::{Attribute, Context, Kind, NewDirectory, Op, Outcome, Owner, Stored, Subsystem, Tree};
 use uo2cb_core::{Call, Caller, Errno, ItemId, Name, Now, Refusal, Release, RequestId, UnknownRelease, View};
 use uo2cb_fusefs::{Mounted, Options, Respond, Service, mount};
 
@@ -50,12 +50,21 @@ impl Nvmet {
 }
 
 impl Subsystem for Nvmet {
-    fn make(&mut self, cx: &Context<'_>, parent: ItemId, _: &Name, id: ItemId) -> Result<Made, Refusal> {
+    fn make(
+        &mut self,
+        cx: &Context<'_>,
+        parent: ItemId,
+        _: &Name,
+        id: ItemId,
+    ) -> Result<NewDirectory, Refusal> {
         if cx.items.kind(parent).is_some_and(|kind| kind.is(&HOSTS)) {
-            return Ok(Made::plain(&HOST));
+            return Ok(NewDirectory::plain(&HOST));
         }
         self.0.insert(id, Target::default());
-        Ok(Made { kind: &SUBSYSTEM, groups: vec![("allowed_hosts", Made::plain(&ALLOWED_HOSTS))] })
+        Ok(NewDirectory {
+            kind: &SUBSYSTEM,
+            groups: vec![("allowed_hosts", NewDirectory::plain(&ALLOWED_HOSTS))],
+        })
     }
 
     fn drop_item(&mut self, _: &Context<'_>, item: ItemId) {
@@ -138,8 +147,9 @@ fn main() -> Result<(), String> {
     let kernel: Release = kernel.parse().map_err(|why: UnknownRelease| why.to_string())?;
     let mut tree = Tree::new(Owner::default(), 4096, now(Duration::ZERO));
     tree.set_order(kernel.order());
-    let groups = vec![("subsystems", Made::plain(&SUBSYSTEMS)), ("hosts", Made::plain(&HOSTS))];
-    let added = tree.add(ItemId::ROOT, "nvmet", &Made { kind: &NVMET, groups }, now(Duration::ZERO));
+    let groups =
+        vec![("subsystems", NewDirectory::plain(&SUBSYSTEMS)), ("hosts", NewDirectory::plain(&HOSTS))];
+    let added = tree.add(ItemId::ROOT, "nvmet", &NewDirectory { kind: &NVMET, groups }, now(Duration::ZERO));
     added.map_err(|refusal| refusal.to_string())?;
     tree.take_changes();
     let state = Mutex::new((tree, Nvmet::default()));

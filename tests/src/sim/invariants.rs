@@ -1,6 +1,6 @@
 //! The invariants that are checked after each call of an engine.
 
-use uo2cb_core::heartbeat::disk::{Access, Block, DiskRequest, Found, Left, SlotVerdict};
+use uo2cb_core::heartbeat::disk::{Access, Block, DiskRequest, Found, LeaveReason, SlotVerdict};
 use uo2cb_core::{Action, FenceReason, Refusal, Reply, RequestId, View};
 
 use super::SEC;
@@ -188,7 +188,7 @@ impl Simulation {
                 SlotVerdict::Joined => node.live.join(num),
                 SlotVerdict::Left(_) => node.live.leave(num),
             };
-            if verdict == SlotVerdict::Left(Left::Silent) {
+            if verdict == SlotVerdict::Left(LeaveReason::Silent) {
                 silent.push((num, before, event.is_some()));
             }
             changed |= event.is_some();

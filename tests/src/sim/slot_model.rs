@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_core::heartbeat::Edge;
-use uo2cb_core::heartbeat::disk::{Block, Found, Left, SlotVerdict};
+use uo2cb_core::heartbeat::disk::{Block, Found, LeaveReason, SlotVerdict};
 
 /// A node's view of one slot in one region.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,16 +49,16 @@ impl Slot {
         }
         let verdict = match self.live {
             false if self.changed >= 2 => SlotVerdict::Joined,
-            true if restarted && generation == 0 => SlotVerdict::Left(Left::Clean),
-            true if restarted => SlotVerdict::Left(Left::Restarted),
-            true if self.equal >= dead_threshold => SlotVerdict::Left(Left::Silent),
+            true if restarted && generation == 0 => SlotVerdict::Left(LeaveReason::Clean),
+            true if restarted => SlotVerdict::Left(LeaveReason::Restarted),
+            true if self.equal >= dead_threshold => SlotVerdict::Left(LeaveReason::Silent),
             _ => SlotVerdict::Same,
         };
         match verdict {
             SlotVerdict::Joined => {
                 *self = Self { live: true, was_live: true, equal: 0, stale: false, ..*self }
             }
-            SlotVerdict::Left(Left::Silent) => (self.live, self.changed) = (false, 0),
+            SlotVerdict::Left(LeaveReason::Silent) => (self.live, self.changed) = (false, 0),
             SlotVerdict::Left(_) => (self.live, self.was_live) = (false, false),
             SlotVerdict::Same if self.live && self.changed > 0 => (self.changed, self.equal) = (0, 0),
             SlotVerdict::Same => {}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use uo2cb_protocol::BrokenRule;
+use uo2cb_protocol::CheckViolation;
 use uo2cb_protocol::violation_names::{pacemaker_violation, stack_violation};
 use uo2cb_sys::escape::escape_xml;
 
@@ -13,19 +13,19 @@ pub(crate) struct TestCase {
     pub(crate) name: String,
     pub(crate) duration: Duration,
     /// The violations, the worst first.
-    pub(crate) violations: Vec<BrokenRule>,
+    pub(crate) violations: Vec<CheckViolation>,
     /// Set if the run found no violation but is inconclusive. Holds the reason.
     pub(crate) inconclusive_reason: Option<String>,
 }
 
-fn format_failure(worst: &BrokenRule, others: &[BrokenRule]) -> String {
-    let message = |violation: &BrokenRule| {
+fn format_failure(worst: &CheckViolation, others: &[CheckViolation]) -> String {
+    let message = |violation: &CheckViolation| {
         let rule = &violation.rule;
         // Only the Pacemaker check sets `fault`.
         let name = if violation.fault.is_some() { pacemaker_violation(rule) } else { stack_violation(rule) };
         escape_xml(&format!("{name}: {}", violation.text))
     };
-    let causes = |violation: &BrokenRule| -> String {
+    let causes = |violation: &CheckViolation| -> String {
         violation.why.iter().flatten().map(|cause| format!("cause: {}\n", escape_xml(cause))).collect()
     };
 

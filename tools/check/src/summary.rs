@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use uo2cb_process::{check_stdout, json_line, print_text, set_progress_line};
-use uo2cb_protocol::Checked;
+use uo2cb_protocol::CheckResult;
 use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
 use uo2cb_sys::error::CommandError;
 
@@ -19,7 +19,7 @@ const UNFINISHED: &str = "the check was terminated before it finished";
 
 #[derive(Default)]
 pub(crate) struct Summary {
-    pub(crate) json: Checked,
+    pub(crate) json: CheckResult,
     pub(crate) tests: Vec<TestCase>,
     /// Console lines that precede the verdict.
     pub(crate) notes: String,

@@ -24,6 +24,6 @@ pub fn a_node_dies_and_returns() -> Result<(), Box<dyn Error>> {
     lab.start(3)?;
     lab.command(3, STACK).spawn()?;
     lab.wait_agreed("R")?;
-    lab.judge()?;
+    lab.check_rules()?;
     Ok(())
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 use uo2cb_core::NodeNum;
-use uo2cb_core::judge::Aim;
-use uo2cb_protocol::{Blind, Broken, Cables, Fault, Lab, Time};
+use uo2cb_core::judge::LivenessGoal;
+use uo2cb_protocol::{Fault, Lab, LinkSet, ObservationGap, Time, Violation};
 
 /// A request to the lab supervisor.
 #[derive(Serialize, Deserialize)]
@@ -24,16 +24,16 @@ pub enum LabRequest {
     /// Shuts the lab down.
     Down,
     /// Heals all faults on these network links.
-    Heal(Cables),
+    Heal(LinkSet),
     /// Drops all frames on these network links.
-    Cut(Cables),
+    Cut(LinkSet),
     /// Drops frames at random.
     Lose {
         /// The loss rate in parts per million.
         ppm: u32,
         /// The affected network links.
         #[serde(flatten)]
-        cables: Cables,
+        cables: LinkSet,
     },
     /// Delays frames.
     Delay {
@@ -44,7 +44,7 @@ pub enum LabRequest {
         jitter_ms: Option<u64>,
         /// The affected network links.
         #[serde(flatten)]
-        cables: Cables,
+        cables: LinkSet,
     },
     /// Registers the client as one of a node's processes, and returns the information that it needs to run a
     /// command on the node.
@@ -101,7 +101,7 @@ pub enum LabRequest {
     RecordViolation {
         /// The violation to log.
         #[serde(rename = "broken")]
-        violation: Broken,
+        violation: Violation,
     },
     /// Changes a node's state. The supervisor answers when the change is complete.
     #[serde(untagged)]
@@ -117,7 +117,7 @@ pub enum LabRequest {
     },
 }
 
-/// A liveness goal for the cluster stack. This is the serialized form of [`Aim`].
+/// A liveness goal for the cluster stack. This is the serialized form of [`LivenessGoal`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Goal {
@@ -133,12 +133,12 @@ pub enum Goal {
 }
 
 impl Goal {
-    pub(crate) fn to_aim(self) -> Option<Aim> {
+    pub(crate) fn to_aim(self) -> Option<LivenessGoal> {
         match self {
-            Self::Start => Some(Aim::Start),
-            Self::Recovery => Some(Aim::Rest),
-            Self::Dead(node) => NodeNum::new(node.into()).map(Aim::Dead),
-            Self::Survivors(node) => NodeNum::new(node.into()).map(Aim::Survivors),
+            Self::Start => Some(LivenessGoal::Start),
+            Self::Recovery => Some(LivenessGoal::Rest),
+            Self::Dead(node) => NodeNum::new(node.into()).map(LivenessGoal::Dead),
+            Self::Survivors(node) => NodeNum::new(node.into()).map(LivenessGoal::Survivors),
         }
     }
 }
@@ -157,10 +157,10 @@ pub struct LabSnapshot {
     pub reached: Option<Time>,
     /// The periods in which the checker could not observe the nodes.
     #[serde(rename = "blind")]
-    pub observation_gaps: Vec<Blind>,
+    pub observation_gaps: Vec<ObservationGap>,
     /// The violations, oldest first.
     #[serde(rename = "broken")]
-    pub violations: Vec<Broken>,
+    pub violations: Vec<Violation>,
     /// The fences that nodes have requested.
     pub fences: Vec<Fence>,
     /// The number of symlinks that the stack has created.
@@ -296,8 +296,8 @@ pub(crate) fn to_json(message: &impl Serialize) -> Value {
 }
 
 /// Returns the directed links, as (sender, receiver), that `cables` selects among the switch `ports`.
-pub fn selected_links(cables: &Cables, ports: RangeInclusive<u8>) -> BTreeSet<(u8, u8)> {
-    let Cables { node, other, one_way, .. } = *cables;
+pub fn selected_links(cables: &LinkSet, ports: RangeInclusive<u8>) -> BTreeSet<(u8, u8)> {
+    let LinkSet { node, other, one_way, .. } = *cables;
     let matches_endpoint = |endpoint: Option<u8>, num| endpoint.is_none_or(|endpoint| endpoint == num);
     let all = ports.clone().flat_map(|from| ports.clone().map(move |to| (from, to)));
     let is_selected = |(from, to): &(u8, u8)| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use uo2cb_sys::event_fd::EventFd;
 use uo2cb_sys::fast_clock::{FastClock, Participant};
 
-use super::Wire;
+use super::Impairment;
 use super::port::DelayedFrames;
 
 pub(super) struct SwitchClock(Arc<Participant>);
@@ -29,9 +29,17 @@ impl SwitchClock {
         self.0.clock()
     }
 
-    pub(super) fn publish_partitions(&self, old: &BTreeMap<(u8, u8), Wire>, new: &BTreeMap<(u8, u8), Wire>) {
+    pub(super) fn publish_partitions(
+        &self,
+        old: &BTreeMap<(u8, u8), Impairment>,
+        new: &BTreeMap<(u8, u8), Impairment>,
+    ) {
         for pair in old.keys().chain(new.keys()) {
-            self.clock().set_partitioned(pair.0, pair.1, new.get(pair).is_some_and(Wire::drops_everything));
+            self.clock().set_partitioned(
+                pair.0,
+                pair.1,
+                new.get(pair).is_some_and(Impairment::drops_everything),
+            );
         }
     }
 

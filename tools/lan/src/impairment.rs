@@ -11,7 +11,7 @@ const MILLION: u32 = 1_000_000;
 /// Partition, loss and latency are independent and can be combined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
-pub struct Wire {
+pub struct Impairment {
     /// Whether all frames are dropped.
     pub cut: bool,
     /// The packet loss in parts per million.
@@ -22,7 +22,7 @@ pub struct Wire {
     pub jitter: Duration,
 }
 
-impl Wire {
+impl Impairment {
     pub(super) fn should_drop(&self, random: &mut Random) -> bool {
         self.cut || random.below(MILLION.into()) < self.loss.into()
     }

@@ -5,8 +5,8 @@
 //!
 //! - [`Switch`] forwards frames between ports on its own thread. A port has the number of its node, which
 //!   also determines the node's [MAC address](frame::mac).
-//! - [`Link`] is the connection behind a port, such as a [`Cable`] to a network namespace or the [`Gateway`].
-//! - [`Wire`] describes the impairment of one direction between two ports.
+//! - [`Link`] is the connection behind a port, such as a [`RingPort`] to a network namespace or the [`Gateway`].
+//! - [`Impairment`] describes the impairment of one direction between two ports.
 //! - [`Inspector`] can observe and filter frames.
 //!
 //! Impairments take effect immediately but leave the carrier up, like a failure behind a switch. Nodes notice
@@ -20,6 +20,7 @@ mod gateway;
 mod impairment;
 mod netlink;
 pub mod netns;
+mod old_names;
 mod port;
 mod rx_ring;
 #[doc(hidden)]
@@ -41,10 +42,10 @@ use uo2cb_sys::sched::make_current_thread_realtime;
 use address_table::AddressTable;
 use fast_clock::SwitchClock;
 pub use gateway::{Gateway, PORT as GATEWAY};
-pub use impairment::Wire;
+pub use impairment::Impairment;
 pub use port::Link;
 use port::{DelayedFrames, Port};
-pub use rx_ring::Cable;
+pub use rx_ring::RingPort;
 #[doc(hidden)]
 pub use uo2cb_sys::random::Random;
 
@@ -66,7 +67,7 @@ pub enum Verdict {
 
 /// Observes and filters frames. It runs on the switch's thread.
 pub trait Inspector: Send {
-    /// Decides what to do with a frame that its [`Wire`] has not dropped.
+    /// Decides what to do with a frame that its [`Impairment`] has not dropped.
     fn judge(&mut self, from: u8, to: u8, frame: &[u8]) -> Verdict;
 
     /// Called with the outcome for each frame. A frame for several ports can be delivered to some and dropped
@@ -89,7 +90,7 @@ impl fmt::Debug for Switch {
 struct Shared {
     ports: Mutex<Vec<Arc<Port>>>,
     /// The impairments by source and destination port. Pairs without an impairment have no entry.
-    wires: Mutex<BTreeMap<(u8, u8), Wire>>,
+    wires: Mutex<BTreeMap<(u8, u8), Impairment>>,
     waker: EventFd,
     stop: AtomicBool,
     clock: Option<SwitchClock>,
@@ -163,7 +164,7 @@ impl Switch {
 
     /// Removes all impairments from these ordered pairs.
     pub fn heal(&self, pairs: impl IntoIterator<Item = (u8, u8)>) {
-        self.update_wires(pairs, |wire| *wire = Wire::default());
+        self.update_wires(pairs, |wire| *wire = Impairment::default());
     }
 
     /// Removes all impairments.
@@ -171,25 +172,25 @@ impl Switch {
         self.rewire(BTreeMap::new());
     }
 
-    fn update_wires(&self, pairs: impl IntoIterator<Item = (u8, u8)>, update: impl Fn(&mut Wire)) {
+    fn update_wires(&self, pairs: impl IntoIterator<Item = (u8, u8)>, update: impl Fn(&mut Impairment)) {
         self.change_wires(|wires| pairs.into_iter().for_each(|pair| update(wires.entry(pair).or_default())));
     }
 
-    fn change_wires(&self, change: impl FnOnce(&mut BTreeMap<(u8, u8), Wire>)) {
+    fn change_wires(&self, change: impl FnOnce(&mut BTreeMap<(u8, u8), Impairment>)) {
         let mut wires = self.shared.wires.lock();
         let old = wires.clone();
         change(&mut wires);
-        wires.retain(|_, wire| *wire != Wire::default());
+        wires.retain(|_, wire| *wire != Impairment::default());
         self.shared.clock.iter().for_each(|clock| clock.publish_partitions(&old, &wires));
     }
 
     /// Replaces all impairments with `wires`. Pairs that are not listed become unimpaired.
-    pub fn rewire(&self, wires: BTreeMap<(u8, u8), Wire>) {
+    pub fn rewire(&self, wires: BTreeMap<(u8, u8), Impairment>) {
         self.change_wires(|old| *old = wires);
     }
 
     /// Returns the impairments of all ordered pairs of nodes that have one.
-    pub fn wires(&self) -> BTreeMap<(u8, u8), Wire> {
+    pub fn wires(&self) -> BTreeMap<(u8, u8), Impairment> {
         self.shared.wires.lock().clone()
     }
 
@@ -266,7 +267,7 @@ impl Shared {
         }
     }
 
-    fn wire(&self, from: &Port, to: &Port) -> Wire {
+    fn wire(&self, from: &Port, to: &Port) -> Impairment {
         self.wires.lock().get(&(from.node, to.node)).copied().unwrap_or_default()
     }
 
@@ -307,9 +308,8 @@ impl Shared {
     }
 }
 
-// The name of this module up to version 0.3.0.
 #[doc(hidden)]
-pub use netns as space;
+pub use crate::old_names::root::*;
 
 #[cfg(test)]
 mod tests {

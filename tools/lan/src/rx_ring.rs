@@ -26,7 +26,7 @@ const BLOCK_SIZE: usize = 64 << 10;
 /// The switch's end of a node's network interface. It wraps the packet socket from
 /// [`netns::new`](super::netns::new) for a [`Switch`](super::Switch).
 #[derive(Debug)]
-pub struct Cable {
+pub struct RingPort {
     socket: File,
     slots: *mut u8,
     /// The index of the slot that receives the next frame.
@@ -35,9 +35,9 @@ pub struct Cable {
 
 // SAFETY: `slots` stays mapped as long as this value lives, and is accessed only while the `next` mutex is
 // held.
-unsafe impl Send for Cable {}
+unsafe impl Send for RingPort {}
 // SAFETY: the `next` mutex serializes all access to the mapping.
-unsafe impl Sync for Cable {}
+unsafe impl Sync for RingPort {}
 
 /// `tpacket2_hdr` from linux/if_packet.h, without its first field, `tp_status`.
 #[repr(C)]
@@ -52,7 +52,7 @@ struct Header {
     vlan_protocol: u16,
 }
 
-impl Cable {
+impl RingPort {
     /// Sets up a receive ring on a packet socket.
     ///
     /// # Errors
@@ -71,20 +71,20 @@ impl Cable {
     }
 }
 
-impl Drop for Cable {
+impl Drop for RingPort {
     fn drop(&mut self) {
         // SAFETY: `new` created this mapping, and it is not used afterwards.
         let _ = unsafe { munmap(self.slots.cast(), SLOT_COUNT * SLOT_SIZE) };
     }
 }
 
-impl AsFd for Cable {
+impl AsFd for RingPort {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }
 
-impl Link for Cable {
+impl Link for RingPort {
     fn receive(&self, into: &mut [u8]) -> io::Result<usize> {
         let mut next = self.next.lock();
         // SAFETY: the offset is inside the mapping, because `next` is less than `SLOT_COUNT`.

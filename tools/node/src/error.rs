@@ -10,7 +10,7 @@ use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::mountinfo::Device;
 
 use crate::last_failed_call;
-use crate::setup::Mistakes;
+use crate::setup::ConfigProblems;
 
 /// An error from this library. Its `Debug` output, which is printed when `main` returns the error, is the
 /// same as its `Display` output.
@@ -26,7 +26,7 @@ pub enum Error {
     Setup(String, #[source] Refusal),
     /// The cluster description is invalid.
     #[error("{0}")]
-    Cluster(#[source] Mistakes),
+    Cluster(#[source] ConfigProblems),
     /// The mount point does not exist.
     #[error("{}: no such directory", escape_path(.0))]
     NoMountPoint(PathBuf),

@@ -13,6 +13,7 @@ pub mod device;
 mod error;
 mod last_failed_call;
 pub mod mountpoint;
+mod old_names;
 pub mod setup;
 mod version;
 

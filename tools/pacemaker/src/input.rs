@@ -236,7 +236,10 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
     read.map_err(|error| match error.kind() {
         ErrorKind::IsADirectory => CommandError::at(path, format!("is a directory; {CONTENTS_HINT}")),
         ErrorKind::NotFound | ErrorKind::PermissionDenied if path.ends_with(&CIB_PATH[1..]) => {
-            CommandError::at(path, format!("{error}; {EXPORT_HINT}, and pass the file to `uo2cb lab check-pacemaker`"))
+            CommandError::at(
+                path,
+                format!("{error}; {EXPORT_HINT}, and pass the file to `uo2cb lab check-pacemaker`"),
+            )
         }
         ErrorKind::NotFound if path.ends_with(&COROSYNC_CONF_PATH[1..]) => {
             CommandError::at(path, format!("{error}; pass your cluster's corosync.conf with --corosync"))

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Cables, Fault, FaultKind};
+use crate::{Fault, FaultKind, LinkSet};
 
 /// One percent, in parts per million.
 const PERCENT: f64 = 10_000.0;
@@ -58,13 +58,13 @@ impl fmt::Display for Fault {
 }
 
 /// Formats the links as, for example, `n2 <-> all`.
-impl fmt::Display for Cables {
+impl fmt::Display for LinkSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&describe_links(self, &default_name))
     }
 }
 
-fn describe_links(links: &Cables, name: &dyn Fn(u8) -> String) -> String {
+fn describe_links(links: &LinkSet, name: &dyn Fn(u8) -> String) -> String {
     let arrow = if links.one_way { "->" } else { "<->" };
     format!("{} {arrow} {}", endpoint(links.node, name), endpoint(links.other, name))
 }

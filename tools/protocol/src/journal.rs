@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, from_value};
 
-use crate::{Broken, Fault, Time};
+use crate::{Fault, Time, Violation};
 
 /// A line of a fault journal. It records that a fault was injected, or that the fault of the same name was
 /// healed. `uo2cb lab` writes these lines, and users can write them by hand.
@@ -25,7 +25,7 @@ pub struct FaultLine {
     pub names: Option<FaultNames>,
     /// Set if the line records a violation instead of a fault.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]
-    pub broken: Option<Broken>,
+    pub broken: Option<Violation>,
     /// The fault's number in the schedule of a run, as `lab check --only-faults` accepts it. The number
     /// distinguishes identical faults that are active at the same time.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "if_known")]

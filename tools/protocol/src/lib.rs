@@ -14,6 +14,7 @@ mod fault_text;
 #[doc(hidden)]
 pub mod journal;
 mod messages;
+mod old_names;
 mod string_enums;
 mod time;
 #[doc(hidden)]
@@ -23,7 +24,7 @@ pub use messages::*;
 #[doc(hidden)]
 pub use string_enums::StackRule;
 pub use string_enums::{Cause, Edge, ErrorCode, FaultKind, LabNodeState, PeerPhase, RegionPhase, Word};
-pub use time::{NoTime, Time, utc};
+pub use time::{ParseTimeError, Time, utc};
 
 /// The protocol version. It changes only if the meaning of a key or an enum value changes.
 pub const PROTOCOL: u32 = 1;
@@ -40,3 +41,6 @@ macro_rules! make {
         made
     }};
 }
+
+#[doc(hidden)]
+pub use crate::old_names::root::*;

@@ -138,7 +138,7 @@ tables! {
     Note {
         about: String,
         #[serde(flatten)]
-        facts: Facts,
+        facts: LogFields,
         left_out: u64,
         text: String,
         time: Time,
@@ -146,7 +146,7 @@ tables! {
 
     /// The machine-readable fields of a log record or a JSON log line. Each kind of record sets only some of
     /// them.
-    Facts {
+    LogFields {
         cause: Option<Cause> | missing,
         device: Option<String> | missing,
         edge: Option<Edge> | missing,
@@ -174,7 +174,7 @@ tables! {
         detail: Option<String> | missing,
         /// The fields of the log record. For a failed operation, they include the errno.
         #[serde(flatten)]
-        facts: Facts,
+        facts: LogFields,
         path: Option<String> | missing,
         pid: Option<u32> | missing,
         program: Option<String> | missing,
@@ -235,7 +235,7 @@ tables! {
         events: u64,
         heartbeat_available_modes: Vec<String>,
         heartbeat_mode: Option<String>,
-        kernel: Option<Vec<Followed>> | missing,
+        kernel: Option<Vec<MirroredRegion>> | missing,
         hidden: Views,
         last_fence: Option<Fence>,
         log: Option<String>,
@@ -294,7 +294,7 @@ tables! {
     }
 
     /// A region that is mirrored to the host kernel's o2cb, as the kernel sees it.
-    Followed {
+    MirroredRegion {
         live: Vec<Member>,
         /// The time at which the volume was mounted.
         mounted: Option<Time>,
@@ -412,14 +412,14 @@ tables! {
     /// The state of the quorum module.
     Quorum {
         connected: Vec<u8>,
-        decided: Option<Decided>,
+        decided: Option<QuorumDecision>,
         heartbeating: Vec<u8>,
         holds: Vec<Hold>,
         pending: bool,
     }
 
     /// A quorum decision.
-    Decided {
+    QuorumDecision {
         fences: bool,
         text: String,
         time: Time,
@@ -458,7 +458,7 @@ impl Default for Member {
 
 tables! {
     /// The result of `uo2cb wait`.
-    Waited {
+    WaitResult {
         after_ms: u64,
         condition: String,
         event: Option<Event>,
@@ -469,7 +469,7 @@ tables! {
     }
 
     /// The result of `uo2cb region start`.
-    Started {
+    StartResult {
         after_ms: u64,
         device: String,
         region: String,
@@ -479,16 +479,16 @@ tables! {
 
     /// The status of a lab, as its supervisor reports it. `N` is the type that describes each node.
     Lab[N = LabNode] {
-        blind: Vec<Blind>,
-        broken: Vec<Broken>,
+        blind: Vec<ObservationGap>,
+        broken: Vec<Violation>,
         clock: Option<Clock> | missing,
         cluster: String,
         cut: Vec<(u8, u8)>,
         heartbeat_mode: String,
-        late: Vec<Late>,
+        late: Vec<LinkDelay>,
         /// Why the supervisor's logs are incomplete, if a write has failed.
         log_error: Option<String>,
-        lost: Vec<Lost>,
+        lost: Vec<LinkLoss>,
         net: String,
         nodes: Vec<N>,
         pid: u32,
@@ -498,14 +498,14 @@ tables! {
 
     /// An observation gap: a period in which the lab could not observe the cluster stack on some nodes, and
     /// therefore checked no rule.
-    Blind {
+    ObservationGap {
         from: Time,
         nodes: Vec<String>,
         to: Option<Time>,
     }
 
     /// A rule violation by a cluster stack.
-    Broken {
+    Violation {
         /// The node that violated the rule.
         by: Option<String>,
         nodes: Vec<String>,
@@ -522,7 +522,7 @@ tables! {
         by: Option<u8> | missing,
         /// The nodes that the fault affects. For a fault on a single node, `cables.node` is that node.
         #[serde(flatten)]
-        cables: Cables,
+        cables: LinkSet,
         jitter_ms: Option<u64> | missing,
         kind: FaultKind,
         ms: Option<u64> | missing,
@@ -531,7 +531,7 @@ tables! {
     }
 
     /// The links that a network fault affects. If no node is named, it affects all links.
-    Cables {
+    LinkSet {
         node: Option<u8>,
         /// Whether only the frames that `node` sends are affected.
         one_way: bool,
@@ -539,7 +539,7 @@ tables! {
     }
 
     /// Added latency on the link from one node to another.
-    Late {
+    LinkDelay {
         from: u8,
         jitter_ms: u64,
         ms: u64,
@@ -547,7 +547,7 @@ tables! {
     }
 
     /// Packet loss on the link from one node to another.
-    Lost {
+    LinkLoss {
         from: u8,
         ppm: u32,
         to: u8,
@@ -573,8 +573,8 @@ tables! {
     }
 
     /// The result of `uo2cb lab check`.
-    Checked {
-        broken: Vec<BrokenRule>,
+    CheckResult {
+        broken: Vec<CheckViolation>,
         /// Why the check has no complete result. Either an error stopped the check before all runs had
         /// finished, or a run was inconclusive.
         error: Option<String>,
@@ -614,10 +614,10 @@ tables! {
     }
 
     /// A rule violation. The stack check reports the first one of each run, and the Pacemaker check reports all.
-    BrokenRule {
+    CheckViolation {
         at_ms: u64,
         /// The minimal set of faults that reproduces the violation, if one was found.
-        enough: Option<Enough>,
+        enough: Option<Reproducer>,
         /// In the Pacemaker check, the fault that was injected.
         fault: Option<String> | missing,
         folder: String,
@@ -637,7 +637,7 @@ tables! {
 
     /// A subset of a run's faults that is sufficient to violate a rule. `of` is the number of runs with this
     /// subset, and `breaks` is the number of those runs that reproduced the violation.
-    Enough {
+    Reproducer {
         breaks: usize,
         faults: Vec<usize>,
         of: usize,

@@ -61,31 +61,31 @@ impl fmt::Display for Time {
 
 /// The error for a string that is not a valid timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NoTime;
+pub struct ParseTimeError;
 
-impl fmt::Display for NoTime {
+impl fmt::Display for ParseTimeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("expected a timestamp such as 2026-11-22T07:55:31.123Z")
     }
 }
 
-impl std::error::Error for NoTime {}
+impl std::error::Error for ParseTimeError {}
 
 impl FromStr for Time {
-    type Err = NoTime;
+    type Err = ParseTimeError;
 
-    fn from_str(text: &str) -> Result<Self, NoTime> {
+    fn from_str(text: &str) -> Result<Self, ParseTimeError> {
         let number = |index: usize, digits: usize| {
             let digits =
                 text.get(index..index + digits).filter(|part| part.bytes().all(|c| c.is_ascii_digit()));
-            digits.and_then(|part| part.parse::<u64>().ok()).ok_or(NoTime)
+            digits.and_then(|part| part.parse::<u64>().ok()).ok_or(ParseTimeError)
         };
-        let day = days_from_civil(number(0, 4)?, number(5, 2)?, number(8, 2)?).ok_or(NoTime)?;
+        let day = days_from_civil(number(0, 4)?, number(5, 2)?, number(8, 2)?).ok_or(ParseTimeError)?;
         let second = number(11, 2)? * 3600 + number(14, 2)? * 60 + number(17, 2)?;
         let time = Self((day * SECS_PER_DAY + second) * 1000 + number(20, 3)?);
         // Format the parsed time and compare it with the input. This validates the separators and the range
         // of each field.
-        if time.text() == text.as_bytes() { Ok(time) } else { Err(NoTime) }
+        if time.text() == text.as_bytes() { Ok(time) } else { Err(ParseTimeError) }
     }
 }
 
@@ -167,7 +167,7 @@ mod tests {
             "2026-11-22T07:55:31.123Z ",
             "20\u{e4}6-11-22T07:55:31.12Z",
         ] {
-            assert_eq!(text.parse::<Time>(), Err(NoTime), "{text}");
+            assert_eq!(text.parse::<Time>(), Err(ParseTimeError), "{text}");
         }
         assert_eq!(Time(u64::MAX).to_string().len(), TEXT_LEN);
     }

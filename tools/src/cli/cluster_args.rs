@@ -14,7 +14,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use uo2cb::control::escape_path;
 use uo2cb::core::escape_control_chars;
 use uo2cb::mountpoint::parallel_map;
-use uo2cb::setup::{Cluster, Conf, Mistake, Settings};
+use uo2cb::setup::{Cluster, Conf, ConfigProblem, Settings};
 use uo2cb::{Node, Refusal, Starting};
 use uo2cb_blockio::DirectFile;
 use uo2cb_node::device::in_use::Slots;
@@ -143,10 +143,10 @@ impl ClusterArgs {
     }
 }
 
-fn format_problems<'a>(file: &Path, problems: impl Iterator<Item = &'a Mistake>) -> Vec<String> {
+fn format_problems<'a>(file: &Path, problems: impl Iterator<Item = &'a ConfigProblem>) -> Vec<String> {
     let file = escape_path(file);
     let mut lines: Vec<_> = problems
-        .map(|Mistake { line, what }| match line {
+        .map(|ConfigProblem { line, what }| match line {
             Some(line) => format!("{file}:{line}: {what}"),
             None => format!("{file}: {what}"),
         })

@@ -23,7 +23,9 @@ pub(super) fn warnings(command: &Command, matches: &ArgMatches) -> BTreeSet<Stri
         let Ok(Some(values)) = matches.try_get_raw(argument.get_id().as_str()) else { continue };
         for text in values.filter_map(|value| value.to_str()?.strip_prefix(prefix)) {
             if text.parse::<f64>().is_ok_and(|number| number != 0.0) {
-                found.insert(format!("the duration {text} has no unit and means seconds; write {text}s or {text}ms"));
+                found.insert(format!(
+                    "the duration {text} has no unit and means seconds; write {text}s or {text}ms"
+                ));
             }
         }
     }

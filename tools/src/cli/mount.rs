@@ -315,12 +315,12 @@ impl Mount {
         let clock = self.open_clock(&socket)?;
         let builder = clock.iter().fold(self.builder(&socket).log(target, format), Builder::clock);
         signals::ignore_stop_signals();
-        handle_signals(builder.stopper(), path.clone())?;
+        handle_signals(builder.shutdown_handle(), path.clone())?;
         // Test the control socket, because a daemon that has run out of descriptors or threads cannot serve
         // it.
         let check_responsive = || Ok(control::Client::connect(&socket)?.status().map(drop)?);
         let node = self
-            .stop_with_owner(builder.stopper(), socket.clone(), dir.clone())
+            .stop_with_owner(builder.shutdown_handle(), socket.clone(), dir.clone())
             .and_then(|()| self.start_node(builder, setup, clock.as_ref()))
             .and_then(|node| check_responsive().map(|()| node));
         let node = node.inspect_err(|_| {
@@ -368,10 +368,10 @@ impl Mount {
         setup: Option<&ClusterSetup>,
         clock: Option<&FastClock>,
     ) -> Result<Node, CommandError> {
-        let shutdown = builder.stopper();
+        let shutdown = builder.shutdown_handle();
         let waiter = Waiter::new(clock);
         let node = builder.start()?;
-        let is_cancelled = || shutdown.is_asked() || self.report.is_some() && !daemonize::is_awaited();
+        let is_cancelled = || shutdown.is_requested() || self.report.is_some() && !daemonize::is_awaited();
         // With `--kernel`, the node may already have restored the cluster of an earlier daemon.
         let setup = setup.filter(|_| !self.kernel || node.state().cluster.is_none());
         setup.map_or(Ok(()), |setup| setup.apply(&node, waiter, is_cancelled))?;
@@ -418,12 +418,12 @@ impl Mount {
             .control(socket)
             .mount(&self.dir)
             .allow_other(self.allow_other)
-            .strict(self.node_options.block_devices_only)
+            .block_devices_only(self.node_options.block_devices_only)
             .trace(self.node_options.trace)
-            .like(self.node_options.kernel_version)
+            .kernel_version(self.node_options.kernel_version)
             .fence(self.fence.clone().unwrap_or_default())
             .changeable_faults(self.changeable_faults)
-            .others(self.others.clone())
+            .other_subsystems(self.others.clone())
             .private(self.private_network, self.attached)
             .kernel(self.kernel);
         if let Ok(Some(timeout)) = self.consumer_timeout() {
@@ -433,7 +433,7 @@ impl Mount {
         // process passes the identity of each directory in `--report`. The list is empty for a lab node in a
         // VM.
         if let Some(identities) = self.report.as_ref().filter(|identities| !identities.is_empty()) {
-            builder = builder.seen(identities.split(',').map(str::to_owned).collect());
+            builder = builder.mount_identities(identities.split(',').map(str::to_owned).collect());
         }
         if let Some(faults) = &self.node_options.disk_fault {
             builder = builder.faults(faults.clone());
@@ -514,7 +514,7 @@ fn handle_signals(shutdown: ShutdownHandle, log: Option<PathBuf>) -> Result<(), 
             log.iter().for_each(|log| shutdown.reopen_log(log));
             return;
         }
-        if std::mem::replace(&mut signaled, true) && !shutdown.is_put_off() {
+        if std::mem::replace(&mut signaled, true) && !shutdown.is_deferred() {
             shutdown.detach(DETACH_TIMEOUT);
             std::process::exit(1);
         }

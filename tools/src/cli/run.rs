@@ -122,7 +122,9 @@ impl Run {
         if let Some(stray) = &self.stray {
             if !self.command.is_empty() || self.after_stray.iter().any(|arg| arg == "--") {
                 let stray = shell_quote([stray]);
-                return Err(CommandError::usage(format!("unexpected argument {stray}; see `uo2cb run --help`")));
+                return Err(CommandError::usage(format!(
+                    "unexpected argument {stray}; see `uo2cb run --help`"
+                )));
             }
             let command = shell_quote([stray].into_iter().chain(&self.after_stray));
             return Err(CommandError::usage(format!("put `--` before the command: uo2cb run -- {command}")));

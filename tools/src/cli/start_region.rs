@@ -11,7 +11,7 @@ use clap::{Args, ValueHint};
 use clap_complete::ArgValueCompleter;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb::control::{Client, choose, escape_path, open_clock};
-use uo2cb::protocol::{self, ErrorCode, Region, Started, Status, Time, make};
+use uo2cb::protocol::{self, ErrorCode, Region, StartResult, Status, Time, make};
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{Progress, json_line, print_text, spawn};
@@ -65,7 +65,7 @@ impl Start {
         let elapsed = clock.elapsed(start);
         let message = result.as_ref().err().map_or("steady", |error| &error.message);
         if self.json {
-            print_text(&json_line(&make!(Started {
+            print_text(&json_line(&make!(StartResult {
                 after_ms: elapsed.as_millis() as u64,
                 device: escape_path(&self.device),
                 region: self.region.clone(),
@@ -252,7 +252,9 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::NoLocalNode => "write 1 to this node's `local` attribute, or use `uo2cb mount --local`",
         ErrorCode::SlotOutOfRange => "use a lower node number, or increase the region's `blocks`",
-        ErrorCode::NotABlockDevice => "regular files are rejected because the node was mounted with --block-devices-only",
+        ErrorCode::NotABlockDevice => {
+            "regular files are rejected because the node was mounted with --block-devices-only"
+        }
         ErrorCode::DiskUnreadable => "check that the device is large enough for start_block and blocks",
         ErrorCode::RegionNotSteady => {
             "check that the device is writable and that no other node writes to this node's slot"

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use clap::Args;
-use uo2cb::protocol::{self, Followed, Node, Region};
+use uo2cb::protocol::{self, MirroredRegion, Node, Region};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::CommandError;
 
@@ -137,8 +137,8 @@ fn write_region(out: &mut String, region: &Region) -> std::fmt::Result {
 }
 
 /// Writes the state of a region in the host's kernel.
-fn write_kernel_region(out: &mut String, mirrored: &Followed) -> std::fmt::Result {
-    let Followed { region, live, mounted, recoveries, .. } = mirrored;
+fn write_kernel_region(out: &mut String, mirrored: &MirroredRegion) -> std::fmt::Result {
+    let MirroredRegion { region, live, mounted, recoveries, .. } = mirrored;
     let nums = join_or_none(live.iter().map(|node| node.num), ", ");
     let state = if mounted.is_some() { "mounted" } else { "not mounted" };
     writeln!(out, "kernel     {region}: {state}; live nodes: {nums}")?;

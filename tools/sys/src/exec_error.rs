@@ -170,9 +170,8 @@ fn elf_interpreter(file: &File, head: &[u8]) -> Option<PathBuf> {
     })
 }
 
-// The name of this type up to version 0.3.0.
 #[doc(hidden)]
-pub use ExecError as NotStarted;
+pub use crate::old_names::exec_error::*;
 
 #[cfg(test)]
 mod tests {

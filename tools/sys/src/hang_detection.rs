@@ -268,12 +268,8 @@ fn read_thread_times(dir: &Path, thread: i32) -> Option<(i32, ThreadTimes)> {
     Some((thread, ThreadTimes { ran, waited, runnable }))
 }
 
-// The names of these items up to version 0.3.0.
 #[doc(hidden)]
-pub use self::{
-    AdaptiveTimeout as Patience, WaitTarget as Awaited, parallel_map as side_by_side,
-    run_with_timeout as within,
-};
+pub use crate::old_names::hang_detection::*;
 
 #[cfg(test)]
 mod tests {

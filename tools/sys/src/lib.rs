@@ -17,6 +17,7 @@ pub mod log_file;
 pub mod loop_device;
 pub mod magic_bytes;
 pub mod mountinfo;
+mod old_names;
 pub mod process_tree;
 pub mod procfs;
 pub mod psi;

@@ -157,6 +157,5 @@ fn statx_cached(dir: impl AsFd, path: impl Arg, at: AtFlags, mount_id: StatxFlag
     }
 }
 
-// The name of this type up to version 0.3.0.
 #[doc(hidden)]
-pub use FileId as Ident;
+pub use crate::old_names::statx::*;

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
-use uo2cb::protocol::Checked;
+use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::poll::until;
 
 use super::labs_with_shell_stack;
@@ -30,7 +30,7 @@ fn a_crash_loop_is_reported_long_before_the_deadline() {
     let args = "lab check --nodes 2 --timeout 60m --output=-out --json --junit=-x -- ./stack.sh";
     let (output, errors) = labs.expect_exit(args, 3);
     assert_eq!(errors.lines().count(), 1, "{errors}");
-    let checked: Checked = serde_json::from_str(&output).unwrap();
+    let checked: CheckResult = serde_json::from_str(&output).unwrap();
     for report in [errors, checked.error.unwrap(), labs.read("-x")] {
         assert_contains_all(
             &report,
@@ -46,7 +46,8 @@ fn a_running_check_shows_its_results_and_protects_its_directory() {
     let stack =
         format!("case $UO2CB_LAB$1 in */1-2/lab | *hang) echo hung; exec sleep 1000 ;; esac\n{STACK}");
     let Some(labs) = labs_with_shell_stack(&stack) else { return };
-    let options = "--nodes 2 --seed 1 --only-faults none --runs 2 --jobs 1 --timeout 60m --junit check/tests.xml";
+    let options =
+        "--nodes 2 --seed 1 --only-faults none --runs 2 --jobs 1 --timeout 60m --junit check/tests.xml";
     let start = |command: &str| {
         let mut check = labs.command(&format!("lab check {options} -- {command}"));
         check.stdout(File::create(labs.path("out")).unwrap()).stderr(Stdio::null());
@@ -121,8 +122,9 @@ starts=$(wc -l <"$UO2CB_DATA/starts")
 {STACK}"#
     );
     let Some(labs) = labs_with_shell_stack(&stack) else { return };
-    let args = "lab check --json --nodes 2 --seed 1 --faults kill --only-faults 1 --detection-time 1s -- ./stack.sh";
-    let checked: Checked = serde_json::from_str(&labs.expect_exit(args, 1).0).unwrap();
+    let args =
+        "lab check --json --nodes 2 --seed 1 --faults kill --only-faults 1 --detection-time 1s -- ./stack.sh";
+    let checked: CheckResult = serde_json::from_str(&labs.expect_exit(args, 1).0).unwrap();
     assert_eq!(checked.broken[0].rule, "rest", "{checked:?}");
     let mut causes = checked.broken[0].why.iter().flatten();
     let suffix = " times, last with status 9; stack output: cannot parse the state file";

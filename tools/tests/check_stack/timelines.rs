@@ -24,7 +24,9 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
 #[ignore = "host tier: needs python3"]
 fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     let Some(labs) = labs_with_example(User::Current, NO_FENCING) else { return };
-    let output = labs.run("lab check --seed 2 --detection-time 3s --faults partition --max-concurrent-faults 1 -- ./stack.py");
+    let output = labs.run(
+        "lab check --seed 2 --detection-time 3s --faults partition --max-concurrent-faults 1 -- ./stack.py",
+    );
     let (printed, errors) = (text(&output.stdout), text(&output.stderr));
     assert!(errors.starts_with("uo2cb: FAIL: violations in 1 of 1 run "), "{printed}{errors}");
     assert!(printed.starts_with("FAIL  live node evicted [live-eviction]: "), "{printed}");

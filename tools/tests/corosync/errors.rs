@@ -152,7 +152,8 @@ fn check_paused_corosync(cluster: &mut Cluster) {
         )
     };
     cluster.on(3, &mount("n2"));
-    let bridge = format!("{} bridge corosync --region S --fence-policy wait=20s", cluster.labs.quoted_program());
+    let bridge =
+        format!("{} bridge corosync --region S --fence-policy wait=20s", cluster.labs.quoted_program());
     let bridge = bridge.as_str();
     cluster.fails(
         bridge,

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use uo2cb::FastClock;
-use uo2cb::protocol::Waited;
+use uo2cb::protocol::WaitResult;
 use uo2cb_test_support::port::reserve;
 
 use super::{OTHER_CLOCK, env_with_disk, mount, start_lab, states};
@@ -169,7 +169,7 @@ fn a_stopped_node_is_declared_dead_on_the_fast_clock() {
     let before = env.status_at("n1").clock.unwrap().skipped_ms;
 
     kill(pid, libc::SIGSTOP);
-    let waited: Waited = env.json("wait down n2 --mount n1 --json");
+    let waited: WaitResult = env.json("wait down n2 --mount n1 --json");
     kill(pid, libc::SIGKILL);
 
     assert!(waited.after_ms > 30_000, "{waited:?}");

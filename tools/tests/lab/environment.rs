@@ -66,7 +66,9 @@ fn example_stack_can_be_started_manually() {
     let Some(labs) = Labs::requiring(PYTHON, "the example stack") else { return };
     labs.ok("lab up --mode user --nodes 2");
     labs.write("stack.py", labs.ok("examples stack.py"));
-    let start = |node| labs.command(&format!("lab run {node} --shared-namespaces -- python3 stack.py")).spawn().unwrap();
+    let start = |node| {
+        labs.command(&format!("lab run {node} --shared-namespaces -- python3 stack.py")).spawn().unwrap()
+    };
     let mut stacks = [1, 2].map(start);
     let agreed = labs.run("lab wait agreed R --timeout 60s");
     labs.ok("lab down");

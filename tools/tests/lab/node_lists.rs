@@ -7,7 +7,8 @@ use crate::common::{User, assert_contains_all};
 fn network_faults_accept_groups() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
     labs.ok("lab up --nodes 4 --mode user --net namespaces");
-    let partitioned = || -> Vec<_> { labs.status("lab").cut.into_iter().filter(|(from, to)| from < to).collect() };
+    let partitioned =
+        || -> Vec<_> { labs.status("lab").cut.into_iter().filter(|(from, to)| from < to).collect() };
 
     for groups in ["1,2 3,4", "n1,n2", "all 3,4"] {
         labs.ok(&format!("lab partition {groups}"));

@@ -81,7 +81,8 @@ fn starting_command_fails_if_its_node_is_killed() {
     let Some(labs) = Labs::of(User::Current) else { return };
     labs.ok("lab up --mode user --nodes 1");
     for _ in 0..10 {
-        let start = || labs.command("lab run 1 --no-sandbox -- sleep 600").stderr(Stdio::piped()).spawn().unwrap();
+        let start =
+            || labs.command("lab run 1 --no-sandbox -- sleep 600").stderr(Stdio::piped()).spawn().unwrap();
         let mut starting: Vec<_> = (0..3).map(|_| start()).collect();
         let mut killing = labs.command("lab kill 1").spawn().unwrap();
         starting.extend((0..3).map(|_| start()));

@@ -27,11 +27,15 @@ fn daemons_are_found_by_later_commands(user: User) {
     };
     let mark = labs.path("mark").display().to_string();
     // Concurrent `--shared-namespaces` commands must enter the same sandbox.
-    let concurrent = labs.command("lab run 1 --shared-namespaces -- sh -c").arg("echo >/run/also").spawn().unwrap();
+    let concurrent =
+        labs.command("lab run 1 --shared-namespaces -- sh -c").arg("echo >/run/also").spawn().unwrap();
     ok(&mut run("1 --shared-namespaces", &["sh", "-c", DAEMON, &mark]));
     assert!({ concurrent }.wait().unwrap().success());
     // A stack's library reads these files first.
-    let mode = ok(&mut run("1 --shared-namespaces", &["cat", "/sys/o2cb/interface_revision", "/sys/o2cb/heartbeat_mode"]));
+    let mode = ok(&mut run(
+        "1 --shared-namespaces",
+        &["cat", "/sys/o2cb/interface_revision", "/sys/o2cb/heartbeat_mode"],
+    ));
     assert_eq!(mode, "5\nuser\n");
     let alive = ["sh", "-c", "kill -0 $(cat /run/daemon.pid) && ls /run/also && hostname"];
     assert_eq!(ok(&mut run("1 --shared-namespaces", &alive)), "/run/also\nn1\n");
@@ -67,8 +71,11 @@ fn node_names_resolve_to_their_addresses() {
 #[test]
 fn background_processes_release_the_descriptors_of_the_caller() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    for command in ["lab up --mode user --nodes 2", "lab run 1 --shared-namespaces -- true", "lab run all --shared-namespaces -- true"]
-    {
+    for command in [
+        "lab up --mode user --nodes 2",
+        "lab run 1 --shared-namespaces -- true",
+        "lab run all --shared-namespaces -- true",
+    ] {
         ok(&mut labs.shell(&format!("flock lock \"$0\" {command}")));
         until(command, || labs.shell("flock -n lock true").status().unwrap().success());
     }

@@ -43,7 +43,10 @@ fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: Use
     let (priority, wanted) = ("ionice -p $(cat R/pid)", "best-effort: prio 1\n");
     assert_eq!(run("", priority), wanted);
     assert_ne!(run("", "ionice -p $(cat R2/pid)"), wanted);
-    run("--shared-namespaces", &format!("timeout 60 sh -c 'until {priority} | grep -q \"prio 1\"; do sleep 0.1; done'"));
+    run(
+        "--shared-namespaces",
+        &format!("timeout 60 sh -c 'until {priority} | grep -q \"prio 1\"; do sleep 0.1; done'"),
+    );
 
     let daemon = labs.status("lab").nodes[0].lab.pid.unwrap();
     let threads = fs::read_dir(format!("/proc/{daemon}/task")).unwrap().flatten();

@@ -188,7 +188,8 @@ fn failing_disk_causes_a_warning_and_then_a_fence() {
         while cat /sys/kernel/config/cluster/heartbeat_mode; do sleep 0.01; done; exit 3";
     // The region is steady after five writes. Writes fail only from the seventh on, so the heartbeat can
     // start.
-    let options = ["--hostname", "n1", "--device", "disk=sdx", "--log", "log", "--disk-fault", "eio=write@7.."];
+    let options =
+        ["--hostname", "n1", "--device", "disk=sdx", "--log", "log", "--disk-fault", "eio=write@7.."];
     let (env, mut command) = user.command(&options);
     create_disk(&env, user, DISK_BYTES);
     let output = command.env("MKFS", MKFS).args(["--", "sh", "-c", script]).output().unwrap();

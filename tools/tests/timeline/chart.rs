@@ -175,11 +175,35 @@ fn each_fault_has_its_own_labeled_bar() {
 #[test]
 fn a_violation_is_marked_on_its_row() {
     for (rule, by, nodes, row, name) in [
-        ("alive", Some("n2"), &["n1", "n2"][..], "seen by n2 (2): n1 (1) in R", "live node evicted [live-eviction]"),
+        (
+            "alive",
+            Some("n2"),
+            &["n1", "n2"][..],
+            "seen by n2 (2): n1 (1) in R",
+            "live node evicted [live-eviction]",
+        ),
         ("former life", Some("n1"), &["n1", "n3"], "seen by n1 (1): n3 (3) in R", "stale link [stale-link]"),
-        ("unknown", Some("n3"), &["n1", "n3"], "seen by n3 (3): n3 (3) in R", "premature join [premature-join]"),
-        ("dead", Some("n1"), &["n1", "n2", "n3"], "seen by n1 (1): n3 (3) in R", "dead node not removed [dead-not-removed]"),
-        ("rest", Some("n2"), &["n1", "n2"], "seen by n2 (2): n1 (1) in R", "no convergence after recovery [no-convergence]"),
+        (
+            "unknown",
+            Some("n3"),
+            &["n1", "n3"],
+            "seen by n3 (3): n3 (3) in R",
+            "premature join [premature-join]",
+        ),
+        (
+            "dead",
+            Some("n1"),
+            &["n1", "n2", "n3"],
+            "seen by n1 (1): n3 (3) in R",
+            "dead node not removed [dead-not-removed]",
+        ),
+        (
+            "rest",
+            Some("n2"),
+            &["n1", "n2"],
+            "seen by n2 (2): n1 (1) in R",
+            "no convergence after recovery [no-convergence]",
+        ),
         ("ended", Some("n2"), &["n2"], "seen by n2 (2)", "stack exited [stack-exit]"),
         ("kernel", None, &["n1"], "seen by n1 (1)", "kernel crash [kernel-crash]"),
         ("data", None, &[], "whole cluster", "data loss [data-loss]"),

@@ -141,7 +141,7 @@ fn normalize_name(name: &str) -> impl Iterator<Item = char> {
 
 #[cfg(test)]
 mod tests {
-    use uo2cb_protocol::{Cables, make};
+    use uo2cb_protocol::{LinkSet, make};
 
     use super::*;
 
@@ -169,7 +169,7 @@ mod tests {
         ] {
             assert_eq!(heal_text(text, None, None), expected);
         }
-        let stop = make!(protocol::Fault { kind: FaultKind::Stop, cables: make!(Cables { node: Some(2) }) });
+        let stop = make!(protocol::Fault { kind: FaultKind::Stop, cables: make!(LinkSet { node: Some(2) }) });
         let names = legacy_journal::parse_names("n2 shut down", &stop);
         assert_eq!(heal_text("any wording", Some(&stop), names.as_ref()), "n2 started");
     }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, from_value};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::journal::{FaultLine, FaultNames, TimeZero};
-use uo2cb_protocol::{Edge, Event, Facts, Holding, LogLine, NodeRef, Note, Time, Watching, make};
+use uo2cb_protocol::{Edge, Event, Holding, LogFields, LogLine, NodeRef, Note, Time, Watching, make};
 
 use super::{legacy_journal, time};
 
@@ -82,7 +82,7 @@ pub(super) enum EntryKind {
         number: Option<usize>,
     },
     /// `uo2cb lab check` found a violation.
-    Violation(Box<protocol::Broken>),
+    Violation(Box<protocol::Violation>),
     /// Marks time zero of a check. The check's console output gives times in seconds since this instant.
     TimeZero(TimeZero),
     /// Fault injection was enabled on a disk of the local node.
@@ -200,8 +200,8 @@ fn from_log_line(line: LogLine) -> Option<LogEntry> {
 
 /// Classifies a record from a log or from `uo2cb watch`, which use the same keywords. `about` is the record's
 /// topic, such as `node` or `connection`.
-fn classify(about: &str, facts: Facts) -> EntryKind {
-    let Facts { peer, peer_num, region, silent_ms, took_ms, what, .. } = facts;
+fn classify(about: &str, facts: LogFields) -> EntryKind {
+    let LogFields { peer, peer_num, region, silent_ms, took_ms, what, .. } = facts;
     let peer = peer_num.map(|num| NodeId { num, name: peer });
     let silent = silent_ms.map(Duration::from_millis);
     let keyword = what.as_deref().unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use uo2cb_protocol::{Broken, StackRule};
+use uo2cb_protocol::StackRule;
 
 use super::log_entry::EntryKind;
 use super::node_history::{Event, History, RowKey, RowState};
@@ -14,7 +14,7 @@ pub(super) struct Violation {
     /// For example `live node evicted [live-eviction]`.
     pub(super) name: String,
     details: String,
-    report: Broken,
+    report: uo2cb_protocol::Violation,
 }
 
 /// The violations in all logs, sorted by time.
@@ -43,7 +43,7 @@ impl Violation {
     /// The rows on which the violation happened, each as an index into `logs` and a row of that log. Empty if
     /// the violation concerns the whole cluster or its node has no log.
     pub(super) fn rows(&self, logs: &[&History]) -> Vec<(usize, RowKey)> {
-        let Broken { by, nodes, .. } = &self.report;
+        let uo2cb_protocol::Violation { by, nodes, .. } = &self.report;
         let affected_nodes = if by.is_some() { by.as_slice() } else { nodes };
         let row = |index: usize| {
             let row = match logs[index].subject {

@@ -35,6 +35,7 @@ mod initramfs;
 mod kernel;
 mod kernel_search;
 mod module_search;
+mod old_names;
 mod qemu;
 mod qmp;
 #[doc(hidden)]
@@ -50,8 +51,5 @@ pub use kernel::Kernel;
 pub use qemu::{Hardware, Machine, VmConfig};
 pub use snapshot::{Booted, Snapshot};
 
-// Aliases for the names that these items had up to version 0.3.0.
 #[doc(hidden)]
-pub use self::{
-    Exit as End, KillScope as Stay, Snapshot as Frozen, VmConfig as Plan, run_if_guest_init as be_init,
-};
+pub use crate::old_names::root::*;

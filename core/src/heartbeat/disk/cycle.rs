@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::PERIOD;
 use super::context::{DiskContext, DiskTimer, TIMER_COUNT};
-use super::slot_liveness::{Left, Slot, SlotVerdict};
+use super::slot_liveness::{LeaveReason, Slot, SlotVerdict};
 use super::status::{Diagnostics, Findings};
 use super::timeout_negotiation::Negotiation;
 use crate::entry_name::Name;
@@ -14,7 +14,7 @@ use crate::error::Errno;
 use crate::ids::{ItemId, NodeNum, NodeSet, OpId, RequestId};
 use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, Extent};
 use crate::messages::disk_log::DiskNote;
-use crate::messages::heartbeat_block::{Block, Found, Own, SEQ_LIMIT, next_seq};
+use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck, SEQ_LIMIT, next_seq};
 use crate::messages::node_event::Cause;
 use crate::time::Instant;
 use crate::timers::Timers;
@@ -388,14 +388,14 @@ impl RunningRegion {
         let Some(slot) = self.slots.get(usize::from(self.own.get())) else { return false };
         let own = slot.check_own(self.own.get(), found);
         match own {
-            Own::First | Own::Good => {}
-            Own::OtherNode | Own::Generation | Own::Seq => {
+            OwnSlotCheck::First | OwnSlotCheck::Good => {}
+            OwnSlotCheck::OtherNode | OwnSlotCheck::Generation | OwnSlotCheck::Seq => {
                 let expected = slot.expected(self.own.get(), cx.shared.dead_ms());
                 self.diagnostics.record_own_slot_mismatch(cx.now.unix, own, found.block);
                 self.note(DiskNote::OwnSlot { own, expected, found: found.block }, cx);
             }
         }
-        own == Own::Good
+        own == OwnSlotCheck::Good
     }
 
     /// Returns true if the node joined its first region or left its last one.
@@ -416,9 +416,9 @@ impl RunningRegion {
                 }
                 cx.joined(self.id, num)
             }
-            SlotVerdict::Left(Left::Silent) => cx.left(self.id, num, Cause::Silent),
-            SlotVerdict::Left(Left::Restarted) => cx.left(self.id, num, Cause::Restarted),
-            SlotVerdict::Left(Left::Clean) => cx.left(self.id, num, Cause::Stopped),
+            SlotVerdict::Left(LeaveReason::Silent) => cx.left(self.id, num, Cause::Silent),
+            SlotVerdict::Left(LeaveReason::Restarted) => cx.left(self.id, num, Cause::Restarted),
+            SlotVerdict::Left(LeaveReason::Clean) => cx.left(self.id, num, Cause::Stopped),
         }
     }
 

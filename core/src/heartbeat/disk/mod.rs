@@ -26,7 +26,7 @@ pub(crate) use self::context::RegionSets;
 use self::context::{DiskContext, DiskTimer, SharedState};
 use self::cycle::RunningRegion;
 use self::region::{DiskRegion, RegionState, Stopping};
-pub use self::slot_liveness::{Left, Slot, SlotVerdict};
+pub use self::slot_liveness::{LeaveReason, Slot, SlotVerdict};
 pub use self::status::{BeatCount, DiskPhase, DiskStatus, Findings, OwnSlot, StoppingStatus};
 use super::method_trait::{Context, Method};
 use crate::attr_text::line;
@@ -35,14 +35,14 @@ use crate::driver_interface::Action;
 use crate::effect::{Effect, Effects};
 use crate::entry_name::Name;
 use crate::error::Refusal;
-use crate::fence::Good;
+use crate::fence::FenceDeadlines;
 use crate::ids::{ItemId, NodeNum, RequestId};
 use crate::log_record::Note;
 pub use crate::messages::disk_io::{Access, DiskInfo, DiskRequest, DiskResult, Extent, OpenRequest};
 pub use crate::messages::disk_log::DiskNote;
 pub(super) use crate::messages::heartbeat_block::next_seq;
-pub use crate::messages::heartbeat_block::{Block, Found, Own, SEQ_LIMIT};
-use crate::messages::node_event::Telling;
+pub use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck, SEQ_LIMIT};
+use crate::messages::node_event::EventScope;
 use crate::net::{SendError, User};
 use crate::time::Instant;
 use crate::tree::{Kind, Stored};
@@ -239,8 +239,8 @@ impl Method for Disk {
         "disk"
     }
 
-    fn telling(&self) -> Telling {
-        Telling::Nodes
+    fn telling(&self) -> EventScope {
+        EventScope::Nodes
     }
 
     fn group(&self) -> &'static Kind {
@@ -462,7 +462,7 @@ impl Method for Disk {
     /// Normally the deadlines come from the write timeouts of the steady regions. If no region is steady,
     /// they come from the stopping regions. Peers can still time this node out in a stopping region until its
     /// final block is written.
-    fn good(&self) -> Option<Good> {
+    fn good(&self) -> Option<FenceDeadlines> {
         let Self { regions, stopping, shared } = self;
         let deadlines = || regions.values().filter_map(|region| Some((region, region.running()?.deadline?)));
         // How many more quorum regions must fail before this node self-fences. Zero means that the failure of
@@ -480,7 +480,11 @@ impl Method for Disk {
         };
         let until = until.or_else(|| stopping.values().filter_map(|region| region.deadline).max());
         // Peers wait one period longer than this node's write timeout.
-        until.map(|until| Good { until, dead: until.after(PERIOD), timeout: shared.write_timeout() })
+        until.map(|until| FenceDeadlines {
+            until,
+            dead: until.after(PERIOD),
+            timeout: shared.write_timeout(),
+        })
     }
 
     fn stop_uncleanly(&mut self, effects: &mut Effects) {
@@ -523,3 +527,6 @@ fn check_write_timeouts(regions: &mut BTreeMap<ItemId, DiskRegion>, cx: &mut Dis
     cx.shared.timers.set(DiskTimer::WriteTimeout, next);
     fenced
 }
+
+#[doc(hidden)]
+pub use crate::old_names::disk::*;

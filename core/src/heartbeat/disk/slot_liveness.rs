@@ -1,7 +1,7 @@
 //! The liveness state machine for one slot, which decides when a node joins or leaves a region
 //! (`o2hb_check_slot`).
 
-use crate::messages::heartbeat_block::{Block, Found, Own};
+use crate::messages::heartbeat_block::{Block, Found, OwnSlotCheck};
 
 /// A node joins after this many changed samples (`O2HB_LIVE_THRESHOLD`).
 pub(super) const LIVE_THRESHOLD: u32 = 2;
@@ -18,7 +18,7 @@ pub struct Slot {
 
 /// The reason that a node left a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Left {
+pub enum LeaveReason {
     /// Its block did not change for `dead_threshold` samples.
     Silent,
     /// Its generation changed, so it restarted between two samples.
@@ -35,7 +35,7 @@ pub enum SlotVerdict {
     /// The node is live in this region from now on.
     Joined,
     /// The node is no longer live in this region.
-    Left(Left),
+    Left(LeaveReason),
 }
 
 impl Slot {
@@ -67,17 +67,17 @@ impl Slot {
 
     /// Compares the local node's slot with the block last written to it. As in the kernel, the checksum is
     /// ignored.
-    pub fn check_own(&self, node: u8, found: &Found) -> Own {
+    pub fn check_own(&self, node: u8, found: &Found) -> OwnSlotCheck {
         if self.last_seq == 0 {
-            Own::First
+            OwnSlotCheck::First
         } else if found.block.node != node {
-            Own::OtherNode
+            OwnSlotCheck::OtherNode
         } else if found.block.generation != self.last_generation {
-            Own::Generation
+            OwnSlotCheck::Generation
         } else if found.block.seq != self.last_seq {
-            Own::Seq
+            OwnSlotCheck::Seq
         } else {
-            Own::Good
+            OwnSlotCheck::Good
         }
     }
 
@@ -110,7 +110,7 @@ impl Slot {
             self.last_seq = seq;
             if generation != self.last_generation {
                 self.equal_samples = 0;
-                restarted = Some(if generation == 0 { Left::Clean } else { Left::Restarted });
+                restarted = Some(if generation == 0 { LeaveReason::Clean } else { LeaveReason::Restarted });
             }
             self.last_generation = generation;
         } else if self.live {
@@ -134,7 +134,7 @@ impl Slot {
         if self.equal_samples >= dead_threshold {
             self.live = false;
             self.changed_samples = 0;
-            return SlotVerdict::Left(Left::Silent);
+            return SlotVerdict::Left(LeaveReason::Silent);
         }
         if self.changed_samples > 0 {
             self.changed_samples = 0;
@@ -170,7 +170,7 @@ mod tests {
         assert_eq!(feed_samples(&mut slot, &[10, 10, 10, 10, 10, 10, 12, 12, 11]), Joined);
         assert_eq!(
             feed_samples(&mut slot, &[11, 11, 11, 11, 11, 9, 9, 9, 9, 9, 9]),
-            SlotVerdict::Left(Left::Silent)
+            SlotVerdict::Left(LeaveReason::Silent)
         );
         assert_eq!(feed_samples(&mut slot, &[9, 3, 4]), Joined);
     }
@@ -193,7 +193,7 @@ mod tests {
         assert!(!slot.idle(&bytes(12, 7)));
         // The node restarts one cycle after it joined. It rejoins at the next sample, although its slot is
         // unchanged.
-        assert_eq!(slot.judge(&found(13, 8), 5), SlotVerdict::Left(Left::Restarted));
+        assert_eq!(slot.judge(&found(13, 8), 5), SlotVerdict::Left(LeaveReason::Restarted));
         assert!(!slot.idle(&bytes(13, 8)));
         assert_eq!(slot.judge(&found(13, 8), 5), Joined);
     }

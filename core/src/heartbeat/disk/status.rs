@@ -8,7 +8,7 @@ use super::PERIOD;
 use crate::entry_name::Name;
 use crate::error::Errno;
 use crate::ids::{NodeNum, NodeSet};
-use crate::messages::heartbeat_block::{Block, Own};
+use crate::messages::heartbeat_block::{Block, OwnSlotCheck};
 use crate::time::Instant;
 
 /// Writes by unconfigured nodes are tracked in windows of this many heartbeat cycles. Such a node stays in
@@ -97,9 +97,11 @@ impl OwnSlot {
     pub fn meaning(&self) -> &'static str {
         match self.own {
             _ if self.found == Block::default() => "was zeroed",
-            Own::OtherNode => "was overwritten by another node",
-            Own::Generation => "was overwritten by another daemon with the same node number",
-            Own::Seq | Own::First | Own::Good => "contained stale data (a write was lost or reordered)",
+            OwnSlotCheck::OtherNode => "was overwritten by another node",
+            OwnSlotCheck::Generation => "was overwritten by another daemon with the same node number",
+            OwnSlotCheck::Seq | OwnSlotCheck::First | OwnSlotCheck::Good => {
+                "contained stale data (a write was lost or reordered)"
+            }
         }
     }
 }
@@ -172,7 +174,7 @@ pub struct OwnSlot {
     /// The wall-clock time (since the epoch) of the last mismatch.
     pub at: Duration,
     /// The field that differed.
-    pub own: Own,
+    pub own: OwnSlotCheck,
     /// The block that was read back.
     pub found: Block,
     /// The number of cycles that have found a mismatch since the region started.
@@ -206,7 +208,7 @@ impl Diagnostics {
         self.count.late += period.unwrap_or_default().saturating_sub(PERIOD);
     }
 
-    pub(super) fn record_own_slot_mismatch(&mut self, at: Duration, own: Own, found: Block) {
+    pub(super) fn record_own_slot_mismatch(&mut self, at: Duration, own: OwnSlotCheck, found: Block) {
         let beats = self.findings.own_slot.map_or(0, |before| before.beats).saturating_add(1);
         self.findings.own_slot = Some(OwnSlot { at, own, found, beats });
     }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{FENCE_RETENTION_TIME, Group, LINK_RETRY_INTERVAL, Link, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Action, Fence, Incarnation, Member, Message, Note, Reason, Seen, View};
+use crate::membership::{Action, Fence, Incarnation, Member, Message, Note, Reason, ReportedLink, View};
 use crate::time::Instant;
 
 impl Group {
@@ -126,7 +126,7 @@ impl Group {
         let others = self.members.iter().filter(|(member, _)| **member != self.own);
         let views: Vec<_> = others.filter_map(|(_, view)| view.as_ref()).collect();
         self.awaiting_fence.retain(|incarnation, since| {
-            views.iter().any(|view| view.link_state(*incarnation) == Some(Seen::Unfenced))
+            views.iter().any(|view| view.link_state(*incarnation) == Some(ReportedLink::Unfenced))
                 || !is_fenced(*incarnation, *since)
         });
 
@@ -233,9 +233,9 @@ impl Group {
         }
 
         let link_status = |link: &Link| match (link.dead_since, link.state) {
-            (Some(_), _) => Seen::Unfenced,
-            (None, LinkState::Created) => Seen::Up,
-            (None, LinkState::Requested | LinkState::Failed(_)) => Seen::Asked,
+            (Some(_), _) => ReportedLink::Unfenced,
+            (None, LinkState::Created) => ReportedLink::Up,
+            (None, LinkState::Requested | LinkState::Failed(_)) => ReportedLink::Asked,
         };
         // Truncate both lists, because the other members ignore a view with more than `MAX_INCARNATIONS`
         // entries in a list.

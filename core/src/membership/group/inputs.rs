@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{Group, LINK_RETRY_INTERVAL, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Action, Departure, Incarnation, Input, Member, Message, Note, Reason, Seen};
+use crate::membership::{Action, Departure, Incarnation, Input, Member, Message, Note, Reason, ReportedLink};
 use crate::time::Instant;
 
 impl Group {
@@ -147,7 +147,7 @@ impl Group {
                 // `self.links` has the same information and is more recent.
                 if from != self.own {
                     for (incarnation, seen) in &view.links {
-                        if *seen == Seen::Unfenced {
+                        if *seen == ReportedLink::Unfenced {
                             self.await_fence(*incarnation, now);
                         }
                     }

@@ -1,7 +1,7 @@
 //! What the members' views prove: who is up, and whether any member can have evicted this node.
 
 use super::Group;
-use crate::membership::{Incarnation, Member, Seen, View};
+use crate::membership::{Incarnation, Member, ReportedLink, View};
 
 impl Group {
     /// Whether the ring is quorate and every member has sent its view in it.
@@ -34,7 +34,7 @@ impl Group {
     }
 
     pub(super) fn is_up_in(&self, view: &View) -> bool {
-        view.link_state(self.incarnation) == Some(Seen::Up)
+        view.link_state(self.incarnation) == Some(ReportedLink::Up)
     }
 
     pub(super) fn views(&self) -> impl Iterator<Item = (Member, &View)> {
@@ -49,7 +49,7 @@ impl Group {
         // A node that was partitioned may still report itself as up after the others have evicted it.
         let up = self.views().filter(|(member, view)| {
             let incarnation = Incarnation { node: member.node, number: view.number };
-            view.link_state(incarnation) == Some(Seen::Up) && !self.dead.contains(&incarnation)
+            view.link_state(incarnation) == Some(ReportedLink::Up) && !self.dead.contains(&incarnation)
         });
         up.map(|(_, view)| view)
     }

@@ -24,7 +24,8 @@ fn duplicate_confirmation_does_not_apply_to_next_incarnation() {
     let new = Incarnation { node: 3, number: 31 };
     assert_eq!(feed(&mut group, 3, Input::Message(member(3), Message::View(peer_view))), [Action::Link(new)]);
     // Node 2 has also linked the new incarnation.
-    let links = vec![(incarnation(1), Seen::Up), (incarnation(2), Seen::Up), (new, Seen::Up)];
+    let links =
+        vec![(incarnation(1), ReportedLink::Up), (incarnation(2), ReportedLink::Up), (new, ReportedLink::Up)];
     let peer_view =
         View { ring: R1, number: incarnation(2).number, fence: Fence::Confirm, links, dead: vec![] };
     feed(&mut group, 4, Input::Message(member(2), Message::View(peer_view)));
@@ -82,7 +83,11 @@ fn resent_confirmation_keeps_its_original_time() {
     feed(&mut group, 2, Input::Fenced(3));
     let new = Incarnation { node: 3, number: 31 };
     let view_from = |node, number, ring| {
-        let links = vec![(incarnation(1), Seen::Up), (incarnation(2), Seen::Up), (new, Seen::Up)];
+        let links = vec![
+            (incarnation(1), ReportedLink::Up),
+            (incarnation(2), ReportedLink::Up),
+            (new, ReportedLink::Up),
+        ];
         let view = View { ring, number, fence: Fence::Confirm, links, dead: vec![] };
         Input::Message(member(node), Message::View(view))
     };

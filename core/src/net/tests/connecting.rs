@@ -75,7 +75,7 @@ fn rejected_connection_is_closed_and_logged() {
     net.receive(ConnectionId::Accepted(12), &[0; 64]);
     net.event(NetEvent::Closed(ConnectionId::Accepted(15), Closing::Ended));
     assert!(net.effects.is_empty());
-    net.message(connection, Wire::KeepaliveRequest);
+    net.message(connection, Impairment::KeepaliveRequest);
     assert_eq!(net.sent(connection).len(), 24);
 }
 
@@ -205,7 +205,7 @@ fn a_node_that_is_down_is_closed_and_forgotten() {
     assert_eq!(net.log_lines(), ["o2net: No longer connected to node n2 (num 2) at 10.9.0.2:7777"]);
     assert_eq!((net.net.next_timeout(), net.net.sockets(), net.pins()), (None, 0, Vec::from([(2, -1)])));
     net.effects.clear();
-    net.message(connection, Wire::KeepaliveRequest);
+    net.message(connection, Impairment::KeepaliveRequest);
     net.wait(60_000);
     assert!(net.effects.is_empty());
     // When the node is up again, it can connect immediately.

@@ -19,7 +19,7 @@ use std::fs;
 use parking_lot::Mutex;
 use uo2cb_pacemaker::{CIB_PATH, COROSYNC_CONF_PATH, ClusterFiles, ClusterModel, Fix, Scenario, Tools};
 use uo2cb_process::plural;
-use uo2cb_protocol::{Checked, Hint, make};
+use uo2cb_protocol::{CheckResult, Hint, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -276,7 +276,7 @@ impl PacemakerCheck<'_> {
 
         let race_warnings =
             results.iter().filter_map(|one| Some(format!("{}: {}", one.title(model), one.race_warning()?)));
-        let json = make!(Checked {
+        let json = make!(CheckResult {
             broken: violations.into_iter().map(|(_, record)| record).collect(),
             faults: results.iter().filter(|one| one.outcome.verdict.injection.is_some()).count(),
             fences: results.iter().map(|one| one.outcome.verdict.fences).sum(),

@@ -2,7 +2,7 @@
 
 use uo2cb_pacemaker::{ClusterModel, Scenario, Verdict, Violation, join_with_and};
 use uo2cb_protocol::violation_names::pacemaker_violation;
-use uo2cb_protocol::{BrokenRule, CheckedScenario, make};
+use uo2cb_protocol::{CheckViolation, CheckedScenario, make};
 
 use super::outcome::ScenarioOutcome;
 use crate::junit::TestCase;
@@ -65,14 +65,14 @@ impl ScenarioResult {
     }
 
     /// Returns the JSON records of the violations, the worst first.
-    pub(super) fn violation_records(&self, model: &ClusterModel) -> Vec<BrokenRule> {
+    pub(super) fn violation_records(&self, model: &ClusterModel) -> Vec<CheckViolation> {
         let outcome = &self.outcome;
         let none = Verification::default();
         let record = |(index, (violation, cause)): (usize, (&Violation, &Option<String>))| {
             let verification = if index == 0 { &self.verification } else { &none };
             let others = violation.nodes.iter().copied().filter(|node| *node != outcome.target);
             let nodes = [outcome.target].into_iter().chain(others);
-            make!(BrokenRule {
+            make!(CheckViolation {
                 at_ms: violation.time.saturating_sub(outcome.start_time).as_millis() as u64,
                 fault: Some(self.scenario.name().to_owned()),
                 folder: self.dir.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::Goal;
 use uo2cb_process::{json_line, set_progress_line};
-use uo2cb_protocol::{Broken, BrokenRule, Enough, StackRule};
+use uo2cb_protocol::{CheckViolation, Reproducer, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
@@ -177,7 +177,7 @@ impl Campaign<'_> {
         &self,
         run: &Run,
         outcome: &RunOutcome,
-        violation: &BrokenRule,
+        violation: &CheckViolation,
         page: &str,
     ) -> Result<(), CommandError> {
         if page == FULL_TIMELINE_FILE {
@@ -234,7 +234,7 @@ impl Campaign<'_> {
     /// Stops the check with an error if the stack has never started and `run` violated the `start` rule.
     /// Injected faults cannot be the cause of such a failure.
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
-        let is_start = |first: &&Broken| first.stack_rule() == StackRule::Start && !report.started;
+        let is_start = |first: &&Violation| first.stack_rule() == StackRule::Start && !report.started;
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };
         let why = startup_failure(first, run, outcome, self.check.config.nodes);
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
@@ -260,7 +260,7 @@ impl Campaign<'_> {
 
     /// Searches for a minimal set of faults that violates `rule`, and reports it. `run` contains the faults
     /// that preceded the violation.
-    fn shrink(&self, run: &Run, rule: &StackRule) -> Result<Option<Enough>, CommandError> {
+    fn shrink(&self, run: &Run, rule: &StackRule) -> Result<Option<Reproducer>, CommandError> {
         let Some(reproducer) = shrink(&self.check, run, rule)? else {
             let seed = run.seed;
             let rerun = rerun_line(run.seed, None, self.check.config.detection_time);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::{Cables, Fault, FaultKind, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 use uo2cb_sys::random::Random;
 
 /// The minimum length of the period in which faults are injected.
@@ -117,7 +117,7 @@ impl FaultType {
     /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
     /// and `loss_ppm` come from [`SEVERITIES`].
     fn to_fault(self, node: u8, other: u8, (delay_ms, loss_ppm): (u64, u32)) -> Fault {
-        let all = make!(Cables { node: Some(node) });
+        let all = make!(LinkSet { node: Some(node) });
         let (kind, cables) = match self {
             Self::Kill => (FaultKind::Kill, all),
             Self::Stop => (FaultKind::Stop, all),
@@ -126,9 +126,9 @@ impl FaultType {
             Self::HangStack => (FaultKind::HangStack, all),
             Self::Slow => (FaultKind::Slow, all),
             Self::Cut => (FaultKind::Cut, all),
-            Self::CutOut => (FaultKind::Cut, make!(Cables { node: Some(node), one_way: true })),
-            Self::CutIn => (FaultKind::Cut, make!(Cables { other: Some(node), one_way: true })),
-            Self::CutPair => (FaultKind::Cut, make!(Cables { node: Some(node), other: Some(other) })),
+            Self::CutOut => (FaultKind::Cut, make!(LinkSet { node: Some(node), one_way: true })),
+            Self::CutIn => (FaultKind::Cut, make!(LinkSet { other: Some(node), one_way: true })),
+            Self::CutPair => (FaultKind::Cut, make!(LinkSet { node: Some(node), other: Some(other) })),
             Self::Delay => return make!(Fault { kind: FaultKind::Delay, cables: all, ms: Some(delay_ms) }),
             Self::Jitter => {
                 return make!(Fault { kind: FaultKind::Delay, cables: all, jitter_ms: Some(delay_ms) });
@@ -236,7 +236,7 @@ mod tests {
         // Users record seeds, so a seed must generate the same schedule in every version.
         assert_eq!(faults(7)[4].fault.to_string(), "stack on n1 hung");
         for planned in (0..200).flat_map(faults) {
-            let Cables { node, other, .. } = planned.fault.cables;
+            let LinkSet { node, other, .. } = planned.fault.cables;
             assert!([node, other].into_iter().flatten().all(|node| (1..=3).contains(&node)), "{planned:?}");
             assert_ne!(node, other);
         }

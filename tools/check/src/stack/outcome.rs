@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
-use uo2cb_protocol::Broken;
+use uo2cb_protocol::Violation;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::random::Random;
 use uo2cb_timeline::RecordedFault;
@@ -43,7 +43,7 @@ pub(super) struct RunOutcome {
     pub(super) faults: Vec<(Duration, ScheduledFault)>,
     /// The faults as the timeline shows them. Empty if the run's directory was removed.
     pub(super) recorded: Vec<RecordedFault>,
-    pub(super) violations: Vec<Broken>,
+    pub(super) violations: Vec<Violation>,
     /// Whether the run reached the phase in which one node is killed permanently.
     pub(super) killed_permanently: bool,
     /// For each node, how often its stack exited by itself.

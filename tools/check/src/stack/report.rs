@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
 use uo2cb_process::plural;
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Broken, BrokenRule, Checked, Enough, Hint, StackRule, make};
+use uo2cb_protocol::{CheckResult, CheckViolation, Hint, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
 
@@ -60,7 +60,7 @@ impl Report {
         run: &Run,
         outcome: &RunOutcome,
         page: &str,
-    ) -> Option<(String, BrokenRule)> {
+    ) -> Option<(String, CheckViolation)> {
         self.started |= outcome.started;
         self.faults += outcome.faults.len();
         let is_longer = |(_, planned): &&(_, ScheduledFault)| {
@@ -88,8 +88,8 @@ impl Report {
                 self.first_failure = Some((rerun, violation.stack_rule()));
             }
 
-            let Broken { nodes, region, rule, text, .. } = violation.clone();
-            let record = make!(BrokenRule {
+            let Violation { nodes, region, rule, text, .. } = violation.clone();
+            let record = make!(CheckViolation {
                 at_ms: offset.as_millis() as u64,
                 folder: escape_path(&run.dir),
                 nodes,
@@ -108,7 +108,7 @@ impl Report {
         failure
     }
 
-    pub(super) fn set_reproducer(&mut self, seed: u64, record: Enough) {
+    pub(super) fn set_reproducer(&mut self, seed: u64, record: Reproducer) {
         let mut violations = self.runs.iter_mut().flat_map(|run| &mut run.violations);
         if let Some(violation) = violations.find(|violation| violation.seed == seed) {
             violation.enough = Some(record);
@@ -156,9 +156,9 @@ impl Report {
         Some(format!("warning: {} (seed {}, at {at}{more})\n", first.text, first.seed))
     }
 
-    fn json(&self) -> Checked {
+    fn json(&self) -> CheckResult {
         let [links, unlinks, fences, delayed_calls] = self.activity;
-        make!(Checked {
+        make!(CheckResult {
             broken: self.runs.iter().flat_map(|run| run.violations.clone()).collect(),
             faults: self.faults,
             fences,
@@ -196,7 +196,7 @@ pub(super) fn fault_line(fault: &RecordedFault, run_start: Duration) -> String {
 
 /// Describes how the stack exited on each node that `violation` names. Returns an empty list for rules whose
 /// violation a stack exit cannot explain.
-fn causes(violation: &Broken, run: &Run, outcome: &RunOutcome) -> Vec<String> {
+fn causes(violation: &Violation, run: &Run, outcome: &RunOutcome) -> Vec<String> {
     let is_relevant = matches!(violation.stack_rule(), StackRule::Start | StackRule::Rest | StackRule::Ended);
     let exits =
         outcome.exits.iter().filter(|(node, _)| is_relevant && violation.nodes.contains(&format!("n{node}")));
@@ -213,7 +213,7 @@ fn last_output(run: &Run, nodes: impl IntoIterator<Item = u8>) -> String {
 }
 
 /// Explains in one line why the cluster did not form.
-pub(super) fn startup_failure(violation: &Broken, run: &Run, outcome: &RunOutcome, nodes: u8) -> String {
+pub(super) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOutcome, nodes: u8) -> String {
     let headline = headline(&violation.rule, &violation.text);
     // Report the node whose stack exited most often. The other nodes are probably just waiting for it.
     match outcome.exits.iter().max_by_key(|(_, exits)| exits.count) {
@@ -230,7 +230,7 @@ pub(super) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
 }
 
 /// The console report of a failed run. `page` is the file name of its timeline.
-fn failure_text(violation: &Broken, run: &Run, outcome: &RunOutcome, page: &str) -> String {
+fn failure_text(violation: &Violation, run: &Run, outcome: &RunOutcome, page: &str) -> String {
     // Start the list with the faults on the offending node. One of them is usually the cause, even if it is
     // old. Fill the rest of the list with the latest faults on other nodes.
     let by = violation.by.as_ref().and_then(|by| by.strip_prefix('n')?.parse().ok());
@@ -261,7 +261,7 @@ mod tests {
         let run = |seed| Run { seed, faults: Vec::new(), dir: "a&b".into(), trial: false, keep: true };
         let passed = RunOutcome { duration: Duration::from_millis(21_340), ..RunOutcome::default() };
         assert_eq!(report.add(&run(1), &passed, TIMELINE_FILE), None);
-        let violations = vec![make!(Broken {
+        let violations = vec![make!(Violation {
             nodes: vec!["n2".to_owned()],
             rule: "ended".to_owned(),
             text: "the stack on n2 exited".to_owned(),

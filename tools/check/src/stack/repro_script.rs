@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use uo2cb_lab::env_vars::exe_dir;
 use uo2cb_lab::rpc::{ScheduledFault, selected_links};
-use uo2cb_protocol::{Cables, Fault, FaultKind, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 use uo2cb_sys::escape::shell_quote;
 
 use super::config::REGION;
@@ -140,7 +140,7 @@ fn network_commands(fault: &Fault, still_active: &[&Fault], nodes: u8) -> (Strin
 /// Returns the `uo2cb lab` commands that apply `action` to `links`. If these are exactly the links of one
 /// node, a single command suffices.
 fn link_commands(action: &str, links: &BTreeSet<(u8, u8)>, nodes: u8) -> String {
-    let is_all = |node: &u8| selected_links(&make!(Cables { node: Some(*node) }), 1..=nodes) == *links;
+    let is_all = |node: &u8| selected_links(&make!(LinkSet { node: Some(*node) }), 1..=nodes) == *links;
     if let Some(node) = (1..=nodes).find(is_all) {
         return format!("uo2cb lab {action} n{node}");
     }
@@ -163,12 +163,12 @@ mod tests {
 
     #[test]
     fn healing_preserves_other_active_faults() {
-        let at = |node, other| make!(Cables { node: Some(node), other });
+        let at = |node, other| make!(LinkSet { node: Some(node), other });
         let cut = |node, other| make!(Fault { kind: FaultKind::Cut, cables: at(node, other) });
         let loss = make!(Fault { kind: FaultKind::Lose, ppm: Some(50_000), cables: at(1, None) });
         let delay =
             |node, other| make!(Fault { kind: FaultKind::Delay, ms: Some(9), cables: at(node, other) });
-        let out = make!(Cables { node: Some(1), one_way: true });
+        let out = make!(LinkSet { node: Some(1), one_way: true });
         let out = make!(Fault { kind: FaultKind::Cut, cables: out });
         let delay_reapplied = "heal n1 n3; delay 9ms n1 n3";
         for (fault, still_active, begin, end) in [

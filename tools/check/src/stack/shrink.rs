@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::set_progress_line;
-use uo2cb_protocol::{Broken, Enough, StackRule, make};
+use uo2cb_protocol::{Reproducer, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 
 use super::context::StackContext;
@@ -14,7 +14,7 @@ use super::generator::shift_to_start;
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
-use super::shrink_report::{Reproducer, save_sample};
+use super::shrink_report::{MinimizedRun, save_sample};
 use crate::owned_files::clear;
 
 /// How many times each set of faults is tried. A single run may pass by chance.
@@ -29,7 +29,7 @@ pub(super) fn shrink(
     check: &StackContext<'_>,
     run: &Run,
     rule: &StackRule,
-) -> Result<Option<Reproducer>, CommandError> {
+) -> Result<Option<MinimizedRun>, CommandError> {
     let start_time = Instant::now();
     let mut tried = Vec::<Vec<ScheduledFault>>::new();
     let mut remaining = shift_to_start(run.faults.clone());
@@ -72,8 +72,8 @@ pub(super) fn shrink(
     set_progress_line("");
     let faults = remaining.iter().map(|fault| fault.number).collect();
     let record =
-        make!(Enough { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule: rule.to_string() });
-    Ok(sample.map(|sample| Reproducer { faults: remaining, record, sample }))
+        make!(Reproducer { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule: rule.to_string() });
+    Ok(sample.map(|sample| MinimizedRun { faults: remaining, record, sample }))
 }
 
 /// Whether a trial reproduces the original violation. The trial violated `found`, and the original run
@@ -129,7 +129,7 @@ fn run_trials(
 /// Returns the violation of a trial in which the stack did not start. Such a trial injected no faults, so it
 /// does not show which faults are needed. Returns `None` if that violation is of `rule`, which the trial was
 /// meant to reproduce.
-fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Broken> {
+fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Violation> {
     let first = outcome.violations.first()?;
     let found = first.stack_rule();
     let is_startup = matches!(found, StackRule::Start | StackRule::Ended);
@@ -177,7 +177,7 @@ mod tests {
             (Rule::Survivors, StackRule::Survivors),
             (Rule::Ended, StackRule::Ended),
         ] {
-            assert_eq!(make!(Broken { rule: rule.to_string() }).stack_rule(), expected);
+            assert_eq!(make!(Violation { rule: rule.to_string() }).stack_rule(), expected);
         }
     }
 }

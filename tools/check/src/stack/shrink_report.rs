@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::plural;
-use uo2cb_protocol::{Broken, Enough};
+use uo2cb_protocol::{Reproducer, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{Link, Subject, Timeline, seconds_since};
@@ -19,10 +19,10 @@ use crate::artifact_paths::{
 use crate::text_format::INDENT;
 
 /// The smallest set of faults that still caused a violation.
-pub(super) struct Reproducer {
+pub(super) struct MinimizedRun {
     pub(super) faults: Vec<ScheduledFault>,
     /// The reproducer's entry in the JSON output.
-    pub(super) record: Enough,
+    pub(super) record: Reproducer,
     /// The console lines of one failed run that injected `faults`. The timeline shows the same run.
     pub(super) sample: String,
 }
@@ -34,7 +34,7 @@ pub(super) fn save_sample(
     original: &Run,
     trial: &Run,
     outcome: &RunOutcome,
-    violation: &Broken,
+    violation: &Violation,
 ) -> Result<String, CommandError> {
     let minimal = original.dir.join(MINIMAL_DIR);
     fs::create_dir_all(&minimal).map_err(|error| CommandError::at(&minimal, error))?;
@@ -52,9 +52,9 @@ pub(super) fn save_sample(
     Ok(format!("{faults}{INDENT}violation at {at}: {headline}\n"))
 }
 
-impl Reproducer {
+impl MinimizedRun {
     pub(super) fn title(&self, original: &Run) -> String {
-        let Enough { breaks, of, .. } = self.record;
+        let Reproducer { breaks, of, .. } = self.record;
         let faults = match self.faults.len() {
             0 => "no scheduled fault needed".to_owned(),
             remaining => format!("{remaining} of {}", plural(original.faults.len(), "fault")),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use uo2cb_lan::Wire;
+use uo2cb_lan::Impairment;
 use uo2cb_protocol::Fault;
 
 use super::network::{LinkTable, impair, is_between_nodes, is_impaired};
@@ -58,7 +58,7 @@ impl ActiveFaults {
     /// Adds a manual fault on the network links `links`. If the fault sets the loss or delay to zero, this
     /// instead heals all faults of that kind on those links.
     pub(super) fn inject(&mut self, fault: &Fault, links: Links) {
-        let is_zero = is_impaired(Wire::default(), fault);
+        let is_zero = is_impaired(Impairment::default(), fault);
         self.remove_links(|active, link| {
             active.fault().kind == fault.kind && (is_zero || active.is_manual()) && links.contains(link)
         });
@@ -115,14 +115,14 @@ mod tests {
     use std::time::Duration;
 
     use uo2cb_lan::GATEWAY;
-    use uo2cb_protocol::{Cables, FaultKind, make};
+    use uo2cb_protocol::{FaultKind, LinkSet, make};
 
     use super::*;
 
     const PORTS: RangeInclusive<u8> = GATEWAY..=3;
 
-    fn cables(node: u8, other: Option<u8>) -> Cables {
-        make!(Cables { node: Some(node), other })
+    fn cables(node: u8, other: Option<u8>) -> LinkSet {
+        make!(LinkSet { node: Some(node), other })
     }
 
     fn cut(node: u8) -> Fault {
@@ -170,7 +170,7 @@ mod tests {
         let (first, second) = (scheduled(1, cut(1)), scheduled(2, loss(2, 20)));
         let mut faults = ActiveFaults::default();
         faults.sync_schedule(&[&first], PORTS);
-        faults.heal(&selected_links(&Cables::default(), PORTS));
+        faults.heal(&selected_links(&LinkSet::default(), PORTS));
         faults.sync_schedule(&[&first, &second], PORTS);
         assert!(faults.link_table().values().all(|wire| !wire.cut && wire.loss == 20));
     }

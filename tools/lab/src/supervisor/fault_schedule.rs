@@ -126,7 +126,7 @@ fn downed_node(fault: &Fault) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use uo2cb_protocol::{Cables, make};
+    use uo2cb_protocol::{LinkSet, make};
 
     use super::*;
 
@@ -136,7 +136,7 @@ mod tests {
             (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
         let at = |seconds| start + second * seconds;
         let (up, down) = (BTreeSet::new(), BTreeSet::from([2]));
-        let kill = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(2) }) });
+        let kill = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(2) }) });
         let scheduled = ScheduledFault { number: 1, fault: kill.clone(), at: second, duration: second };
         schedule.add(start, vec![scheduled]);
         assert_eq!(schedule.due(at(2), &up), Some(Duration::ZERO), "the injection");
@@ -156,7 +156,7 @@ mod tests {
         let (mut schedule, start) = (FaultSchedule::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let scheduled = |number, kind, at, duration| {
-            let fault = make!(Fault { kind, cables: make!(Cables { node: Some(2) }) });
+            let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
             let (at, duration) = (Duration::from_millis(at), Duration::from_millis(duration));
             ScheduledFault { number, fault, at, duration }
         };

@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use uo2cb_lan::{GATEWAY, Wire};
-use uo2cb_protocol::{Cables, Fault, FaultKind, LabNodeState, make};
+use uo2cb_lan::{GATEWAY, Impairment};
+use uo2cb_protocol::{Fault, FaultKind, LabNodeState, LinkSet, make};
 
 use super::active_faults::Links;
 use super::fault_schedule::Step;
@@ -111,7 +111,7 @@ impl Supervisor {
         if let Some(observer) = &self.observer {
             observer.record_kill(by, num);
         }
-        let cables = make!(Cables { node: Some(num) });
+        let cables = make!(LinkSet { node: Some(num) });
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, cables }), incarnation);
     }
 
@@ -121,7 +121,7 @@ impl Supervisor {
         self.network_faults.inject(&fault, links);
         self.network.set_link_table(self.network_faults.link_table())?;
         // A loss or delay of zero only heals an earlier fault, so it is not recorded as a new one.
-        if is_impaired(Wire::default(), &fault) {
+        if is_impaired(Impairment::default(), &fault) {
             self.journal.log_line(&fault.to_string());
         } else {
             self.journal.record_unscheduled_fault(fault, (0, 0));
@@ -129,7 +129,7 @@ impl Supervisor {
         Ok(LabAnswer::Done("impaired".into()))
     }
 
-    pub(super) fn heal(&mut self, cables: &Cables) -> Result<LabAnswer, String> {
+    pub(super) fn heal(&mut self, cables: &LinkSet) -> Result<LabAnswer, String> {
         let links = self.resolve_links(cables)?;
         self.network_faults.heal(&links);
         self.network.set_link_table(self.network_faults.link_table())?;
@@ -138,7 +138,7 @@ impl Supervisor {
     }
 
     /// Fails if `cables` names an unknown node.
-    fn resolve_links(&mut self, cables: &Cables) -> Result<Links, String> {
+    fn resolve_links(&mut self, cables: &LinkSet) -> Result<Links, String> {
         for num in [cables.node, cables.other].into_iter().flatten() {
             find_node(&mut self.nodes, num)?;
         }

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, FaultNames};
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Broken, Fault, Time, make};
+use uo2cb_protocol::{Fault, Time, Violation, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::FaultSchedule;
@@ -132,7 +132,7 @@ impl Journal {
         }
     }
 
-    pub(super) fn record_violation(&mut self, violation: Broken) {
+    pub(super) fn record_violation(&mut self, violation: Violation) {
         let text = format!("{}: {}", violation.rule, violation.text);
         self.log_line(&format!("FAIL  {}: {}", stack_violation(&violation.rule), violation.text));
         // Write the violation as a fault entry followed by a heal entry. A program that does not know the
@@ -173,7 +173,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use tempfile::NamedTempFile;
-    use uo2cb_protocol::{Cables, FaultKind};
+    use uo2cb_protocol::{FaultKind, LinkSet};
 
     use super::*;
 
@@ -201,7 +201,7 @@ mod tests {
     fn a_fault_is_recorded_with_the_names_of_its_nodes() {
         let file = NamedTempFile::new().unwrap();
         let mut journal = Journal { names: vec!["a".into(), "b".into()], ..journal(&file) };
-        let cables = make!(Cables { node: Some(2) });
+        let cables = make!(LinkSet { node: Some(2) });
         journal.record_fault(make!(Fault { kind: FaultKind::Kill, by: Some(1), cables }), (0, 0));
 
         let entry: FaultLine = serde_json::from_slice(&std::fs::read(file.path()).unwrap()).unwrap();
@@ -213,7 +213,7 @@ mod tests {
     fn a_manual_fault_is_recorded_beside_an_identical_scheduled_one() {
         let file = NamedTempFile::new().unwrap();
         let mut journal = journal(&file);
-        let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(Cables { node: Some(2) }) });
+        let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(LinkSet { node: Some(2) }) });
         let (mut schedule, start, second) =
             (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
         schedule
@@ -233,7 +233,7 @@ mod tests {
     fn identical_scheduled_faults_are_recorded_separately() {
         let file = NamedTempFile::new().unwrap();
         let mut journal = journal(&file);
-        let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(Cables { node: Some(2) }) });
+        let cut = make!(Fault { kind: FaultKind::Cut, cables: make!(LinkSet { node: Some(2) }) });
         let (mut schedule, start, second) =
             (FaultSchedule::default(), Instant::now(), Duration::from_secs(1));
         let scheduled = |number| ScheduledFault {

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 use uo2cb_process::json_server::{error, reply};
-use uo2cb_protocol::{Broken, LabNodeState, make};
+use uo2cb_protocol::{LabNodeState, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, now, unix_now};
 use uo2cb_vm::Snapshot;
@@ -58,7 +58,7 @@ enum Event {
     KernelCrashed(Incarnation, String),
     /// A write to the log of this node has failed. The string gives the reason.
     LogFailed(u8, String),
-    Violation(Broken),
+    Violation(Violation),
     /// The observer's state has changed, so each [`Subscriber`] may need a new snapshot.
     Observed,
     /// A request from a lab command, with the connection for the reply.
@@ -103,7 +103,7 @@ pub struct Supervisor {
     observer: Option<Arc<Observer>>,
     /// The crashes of guest kernels, which `lab status` reports. Unused if there is an observer, which keeps
     /// its own list.
-    crashes: Vec<Broken>,
+    crashes: Vec<Violation>,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,
     /// Whether the lab's processes run in a user namespace. If so, the nodes' mounts are visible only inside
@@ -308,8 +308,8 @@ fn find_node(nodes: &mut [Node], num: u8) -> Result<&mut Node, String> {
     node.ok_or_else(|| unknown_node_message(&format!("n{num}"), count))
 }
 
-fn kernel_crash_violation(num: u8, why: &str) -> Broken {
+fn kernel_crash_violation(num: u8, why: &str) -> Violation {
     let text = format!("the kernel of n{num} crashed (not caused by the cluster stack): {why}");
     let time = unix_now(None).into();
-    make!(Broken { nodes: vec![format!("n{num}")], rule: "kernel".to_owned(), text, time })
+    make!(Violation { nodes: vec![format!("n{num}")], rule: "kernel".to_owned(), text, time })
 }

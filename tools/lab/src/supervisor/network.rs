@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::fd::OwnedFd;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
-use uo2cb_lan::{Cable, GATEWAY, Gateway, Switch, Wire, frame, netns};
+use uo2cb_lan::{GATEWAY, Gateway, Impairment, RingPort, Switch, frame, netns};
 use uo2cb_node::setup::PORT;
 use uo2cb_protocol::{Fault, FaultKind};
 use uo2cb_sys::error::CommandError;
@@ -68,7 +68,7 @@ impl Network {
     pub(super) fn create_netns(&self, node: u8) -> io::Result<Option<File>> {
         let Self::Lan { switch, nodes } = self else { return Ok(None) };
         let (namespace, device) = netns::with_peers(node, *nodes)?;
-        switch.plug(node, Box::new(Cable::new(device)?));
+        switch.plug(node, Box::new(RingPort::new(device)?));
         Ok(Some(namespace))
     }
 
@@ -87,7 +87,7 @@ impl Network {
 }
 
 /// The impairment of each directed link, keyed by sender and receiver.
-pub(super) type LinkTable = BTreeMap<(u8, u8), Wire>;
+pub(super) type LinkTable = BTreeMap<(u8, u8), Impairment>;
 
 /// Whether both ends of a network link are nodes. The gateway is not a node.
 pub(super) fn is_between_nodes((from, to): &(u8, u8)) -> bool {
@@ -95,7 +95,7 @@ pub(super) fn is_between_nodes((from, to): &(u8, u8)) -> bool {
 }
 
 /// Applies `fault` to a link, replacing any earlier impairment of the same kind.
-pub(super) fn impair(wire: &mut Wire, fault: &Fault) {
+pub(super) fn impair(wire: &mut Impairment, fault: &Fault) {
     let time = |ms: Option<u64>| Duration::from_millis(ms.unwrap_or_default());
     match fault.kind {
         FaultKind::Cut => wire.cut = true,
@@ -106,7 +106,7 @@ pub(super) fn impair(wire: &mut Wire, fault: &Fault) {
 }
 
 /// Whether a link already has exactly the impairment of `fault`. Impairments of other kinds are ignored.
-pub(super) fn is_impaired(wire: Wire, fault: &Fault) -> bool {
+pub(super) fn is_impaired(wire: Impairment, fault: &Fault) -> bool {
     let mut impaired = wire;
     impair(&mut impaired, fault);
     impaired == wire
@@ -153,7 +153,7 @@ mod tests {
         let (first, second) = (delay(100, Some(300)), delay(100, None));
         let cut = make!(Fault { kind: FaultKind::Cut });
         let loss = make!(Fault { kind: FaultKind::Lose, ppm: Some(1) });
-        let mut wire = Wire::default();
+        let mut wire = Impairment::default();
         [&first, &cut, &loss].into_iter().for_each(|fault| impair(&mut wire, fault));
         let has_all = |wire, faults: [&Fault; 3]| faults.into_iter().all(|fault| is_impaired(wire, fault));
         assert!(has_all(wire, [&first, &cut, &loss]) && !is_impaired(wire, &second));

@@ -27,7 +27,7 @@ use uo2cb_core::{Name, NodeNum};
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::spawn;
 use uo2cb_protocol as protocol;
-use uo2cb_protocol::{Blind, Broken, Edge, Request, Time, make};
+use uo2cb_protocol::{Edge, ObservationGap, Request, Time, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::process_tree::{self, has_exited};
@@ -52,7 +52,7 @@ pub(super) struct Observer {
     started_unix: Duration,
     state: Mutex<State>,
     /// Called with each new violation, and with `None` after any other state change.
-    notify: Box<dyn Fn(Option<Broken>) + Send + Sync>,
+    notify: Box<dyn Fn(Option<Violation>) + Send + Sync>,
 }
 
 #[derive(Default)]
@@ -105,7 +105,7 @@ impl State {
                 gap.nodes.retain(|other| *other != name);
                 gap.nodes.push(name);
             }
-            None => push_bounded(gaps, make!(Blind { from: since, nodes: vec![name] })),
+            None => push_bounded(gaps, make!(ObservationGap { from: since, nodes: vec![name] })),
         }
     }
 }
@@ -114,7 +114,7 @@ impl State {
 type Links = Vec<(Name, NodeNum)>;
 
 impl Observer {
-    pub(super) fn new(notify: impl Fn(Option<Broken>) + Send + Sync + 'static) -> Arc<Self> {
+    pub(super) fn new(notify: impl Fn(Option<Violation>) + Send + Sync + 'static) -> Arc<Self> {
         let started_unix = unix_now(None);
         let started = Instant::now();
         Arc::new(Self { started, started_unix, state: Mutex::default(), notify: Box::new(notify) })
@@ -165,9 +165,9 @@ impl Observer {
         (self.notify)(None);
     }
 
-    fn to_violation(&self, verdict: &Verdict) -> Broken {
+    fn to_violation(&self, verdict: &Verdict) -> Violation {
         let Verdict { at, region, breach } = verdict;
-        make!(Broken {
+        make!(Violation {
             by: breach.by().map(|node| format!("n{node}")),
             nodes: breach.nodes().iter().map(|node| format!("n{node}")).collect(),
             region: region.to_string(),
@@ -178,7 +178,7 @@ impl Observer {
     }
 
     /// Records a violation that was detected outside the checker, such as a guest kernel crash.
-    pub(super) fn record_violation(&self, violation: Broken) {
+    pub(super) fn record_violation(&self, violation: Violation) {
         push_bounded(&mut self.state.lock().snapshot.violations, violation.clone());
         (self.notify)(Some(violation));
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use uo2cb_node::LogFormat;
 use uo2cb_node::control::{describe_clock, peer_pid};
 use uo2cb_process::json_server::{error, reply};
-use uo2cb_protocol::{Cables, Fault, FaultKind, Lab, LabNodeState, Late, Lost, make};
+use uo2cb_protocol::{Fault, FaultKind, Lab, LabNodeState, LinkDelay, LinkLoss, LinkSet, make};
 use uo2cb_sys::process_tree;
 
 use super::network::is_between_nodes;
@@ -146,7 +146,7 @@ impl Supervisor {
             // Fencing must be idempotent, so killing a node that is already down succeeds.
             NodeAction::Kill if node.is_down() => {}
             NodeAction::Kill if after_ms.is_some() => {
-                let cables = make!(Cables { node: Some(num) });
+                let cables = make!(LinkSet { node: Some(num) });
                 let fault = make!(Fault { kind: FaultKind::Kill, by, cables });
                 let at = Duration::from_millis(after_ms.unwrap_or_default());
                 self.journal.log_line(&format!("{fault} in {at:?}"));
@@ -170,7 +170,7 @@ impl Supervisor {
             NodeAction::Pause => {
                 node.running()?.pause();
                 let incarnation = node.incarnation();
-                let cables = make!(Cables { node: Some(num) });
+                let cables = make!(LinkSet { node: Some(num) });
                 self.journal.record_fault(make!(Fault { kind: FaultKind::Pause, cables }), incarnation);
             }
             NodeAction::Resume => node.running()?.resume(),
@@ -242,10 +242,10 @@ impl Supervisor {
                 lab.cut.push((from, to));
             }
             if wire.is_late() {
-                lab.late.push(make!(Late { from, jitter_ms, ms, to }));
+                lab.late.push(make!(LinkDelay { from, jitter_ms, ms, to }));
             }
             if wire.loss > 0 {
-                lab.lost.push(make!(Lost { from, ppm: wire.loss, to }));
+                lab.lost.push(make!(LinkLoss { from, ppm: wire.loss, to }));
             }
         }
 

@@ -12,7 +12,7 @@ use uo2cb_node::control::Client;
 use uo2cb_node::{Error, mountpoint};
 use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
-use uo2cb_protocol::{Broken, LabNodeState};
+use uo2cb_protocol::{LabNodeState, Violation};
 use uo2cb_sandbox::namespaces;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -162,7 +162,7 @@ impl Supervisor {
         fs::write(lab_dir.cluster_conf(), layout.cluster.to_conf()).map_err(failed)?;
 
         let observer_sender = sender.clone();
-        let notify = move |violation: Option<Broken>| {
+        let notify = move |violation: Option<Violation>| {
             let _ = observer_sender.send(violation.map_or(Event::Observed, Event::Violation));
         };
         let observer = if layout.uses_user_heartbeat() { Some(Observer::new(notify)) } else { None };

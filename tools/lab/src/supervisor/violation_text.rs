@@ -1,6 +1,6 @@
 //! Formats the checker's verdicts as human-readable text.
 
-use uo2cb_core::judge::{Aim, Lack, Verdict, Violation};
+use uo2cb_core::judge::{LivenessGoal, UnmetCondition, Verdict, Violation};
 
 const MAX_LISTED_CONDITIONS: usize = 3;
 
@@ -27,18 +27,20 @@ pub(super) fn describe_violation(verdict: &Verdict) -> String {
         }
         Violation::Late(aim, unmet) => {
             let summary = match aim {
-                Aim::Start => "timed out waiting for all nodes to join".to_owned(),
-                Aim::Rest => "timed out waiting for all nodes to rejoin after the last fault".to_owned(),
-                Aim::Dead(node) => format!("timed out waiting for the removal of dead node n{node}"),
-                Aim::Survivors(node) => {
+                LivenessGoal::Start => "timed out waiting for all nodes to join".to_owned(),
+                LivenessGoal::Rest => {
+                    "timed out waiting for all nodes to rejoin after the last fault".to_owned()
+                }
+                LivenessGoal::Dead(node) => format!("timed out waiting for the removal of dead node n{node}"),
+                LivenessGoal::Survivors(node) => {
                     format!("timed out waiting for the survivors to continue without n{node}")
                 }
             };
-            let describe = |condition: &Lack| match condition {
-                Lack::Off(node) => format!("n{node} is not running"),
-                Lack::Out(node) => format!("n{node} is not a member of region {region}"),
-                Lack::Missing(on, of) => format!("n{on} has no symlink to n{of}"),
-                Lack::Left(on, of) => format!("n{on} still has a symlink to n{of}"),
+            let describe = |condition: &UnmetCondition| match condition {
+                UnmetCondition::Off(node) => format!("n{node} is not running"),
+                UnmetCondition::Out(node) => format!("n{node} is not a member of region {region}"),
+                UnmetCondition::Missing(on, of) => format!("n{on} has no symlink to n{of}"),
+                UnmetCondition::Left(on, of) => format!("n{on} still has a symlink to n{of}"),
             };
             let unmet: Vec<_> = unmet.iter().take(MAX_LISTED_CONDITIONS).map(describe).collect();
             format!("{summary} ({})", unmet.join(", "))

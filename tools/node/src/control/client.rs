@@ -150,7 +150,17 @@ impl Client {
         let since = utc(unix_now(None).saturating_sub(Duration::from_secs(60)));
         let socket = socket.to_owned();
         let no_timeout = AtomicBool::new(false);
-        Ok(Self { stream, lines, partial_line: Vec::new(), pid, socket, since, no_timeout, backlog_full, last_error_code: None })
+        Ok(Self {
+            stream,
+            lines,
+            partial_line: Vec::new(),
+            pid,
+            socket,
+            since,
+            no_timeout,
+            backlog_full,
+            last_error_code: None,
+        })
     }
 
     /// The node's PID, as reported by the kernel.

@@ -43,6 +43,5 @@ pub(crate) const MAX_LINE_BYTES: usize = 4096;
 /// Default time within which a client must acknowledge an event to avoid being disconnected.
 pub(crate) const DEFAULT_ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
-// Aliases for the names that were used up to version 0.3.0.
 #[doc(hidden)]
-pub use escape_path as shown;
+pub use crate::old_names::control::*;

@@ -381,7 +381,7 @@ impl Node {
     }
 
     /// A handle for requesting a shutdown from any thread.
-    pub fn stopper(&self) -> ShutdownHandle {
+    pub fn shutdown_handle(&self) -> ShutdownHandle {
         self.stop.clone()
     }
 

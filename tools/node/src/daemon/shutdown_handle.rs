@@ -37,12 +37,12 @@ impl ShutdownHandle {
     }
 
     /// Whether a shutdown has been requested and the node has not reacted yet.
-    pub fn is_asked(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         !self.requests.is_empty()
     }
 
     /// Whether a requested shutdown is deferred until the kernel's OCFS2 volumes have been unmounted.
-    pub fn is_put_off(&self) -> bool {
+    pub fn is_deferred(&self) -> bool {
         self.deferred.load(Ordering::Relaxed)
     }
 
@@ -117,10 +117,10 @@ mod tests {
         let volume = Arc::new(Volume(AtomicBool::new(true)));
         let mirror: Arc<dyn MirrorHandle> = volume.clone();
         assert!(node.monitor().mirror.set(Arc::downgrade(&mirror)).is_ok());
-        let stopper = node.stopper();
+        let stopper = node.shutdown_handle();
         let finisher = thread::spawn(move || node.finish());
         stopper.stop("a signal");
-        until("the stop is deferred", || stopper.is_put_off());
+        until("the stop is deferred", || stopper.is_deferred());
         assert!(!finisher.is_finished());
         volume.0.store(false, Ordering::SeqCst);
         finisher.join().unwrap();

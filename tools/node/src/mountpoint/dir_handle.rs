@@ -80,7 +80,7 @@ impl LinkWatcher {
 
 /// An open handle to the directory, or other file, that a path resolves to.
 #[derive(Debug)]
-pub struct Place {
+pub struct PathHandle {
     pub(crate) fd: OwnedFd,
     /// The absolute path with all symlinks resolved.
     pub(crate) path: PathBuf,
@@ -97,7 +97,7 @@ pub(crate) enum Follow {
     IntoTree,
 }
 
-impl Place {
+impl PathHandle {
     /// Opens the file that `path` resolves to. Fails on a symlink owned by another user, who could redirect
     /// it at any time.
     pub(crate) fn open(path: &Path, follow: Follow) -> Result<Self, Error> {
@@ -169,7 +169,7 @@ pub(super) fn mount_point_error(path: &Path, error: io::Error) -> Error {
     }
 }
 
-fn walk(path: &Path, how: Follow) -> Result<Place, Error> {
+fn walk(path: &Path, how: Follow) -> Result<PathHandle, Error> {
     let failed = |errno: Errno| mount_point_error(path, errno.into());
     let start = if path.is_absolute() { "/" } else { "." };
     let start = open(CWD, start, OFlags::NOFOLLOW).map_err(failed)?;
@@ -194,7 +194,7 @@ fn walk(path: &Path, how: Follow) -> Result<Place, Error> {
     {
         return Err(failed(Errno::NOENT));
     }
-    Ok(Place { fd, path: resolved, id, links, watcher })
+    Ok(PathHandle { fd, path: resolved, id, links, watcher })
 }
 
 /// Appends `.` to a path with a trailing slash, so that its last component must be a directory.

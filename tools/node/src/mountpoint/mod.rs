@@ -21,7 +21,7 @@ use uo2cb_sys::mountinfo::{Device, Id, Mounts};
 use crate::error::Error;
 pub(crate) use dir_handle::fd_path;
 use dir_handle::{Follow, mount_point_error};
-pub use dir_handle::{Place, SETTLED};
+pub use dir_handle::{PathHandle, SETTLED};
 
 /// How long to wait for another uo2cb process that is mounting on the same directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The absolute path with all symlinks resolved. Works even on a stale mount, or on a mount whose daemon does
 /// not respond.
 pub fn canonical(dir: &Path) -> Result<PathBuf, Error> {
-    Ok(Place::open(dir, Follow::All)?.path)
+    Ok(PathHandle::open(dir, Follow::All)?.path)
 }
 
 /// Whether this process may call mount(2) itself (`CAP_SYS_ADMIN`). Other processes need fusermount3.
@@ -86,7 +86,7 @@ pub struct Tree {
 impl Tree {
     /// The tree that contains `path`, if any. Its daemon may be dead or unresponsive.
     pub fn at(path: &Path) -> Result<Option<Self>, Error> {
-        let handle = Place::open(path, Follow::IntoTree)?;
+        let handle = PathHandle::open(path, Follow::IntoTree)?;
         let mounts = Mounts::read().map_err(Error::System)?;
         let mount = mounts.get(handle.id).filter(|mount| mount.ours);
         Ok(mount.map(|mount| Self { device: mount.device, id: handle.id }))
@@ -115,7 +115,7 @@ impl Tree {
 
     /// Whether the tree's daemon has exited. A running but unresponsive daemon does not count as dead.
     pub fn is_dead(&self, path: &Path) -> bool {
-        let Ok(handle) = Place::open(path, Follow::IntoTree) else { return false };
+        let Ok(handle) = PathHandle::open(path, Follow::IntoTree) else { return false };
         handle.id == self.id
             && run_with_timeout(PROBE_TIMEOUT, move || uo2cb_fusefs::has_lost_its_server(handle.fd.as_fd()))
                 .unwrap_or(false)
@@ -127,27 +127,28 @@ impl Tree {
 pub struct Prepared {
     /// Whether a stale mount of a killed daemon was removed from the directory.
     pub recovered: bool,
-    pub(crate) handle: Place,
+    pub(crate) handle: PathHandle,
     _lock: Option<File>,
 }
 
 impl Prepared {
     /// Whether `dir` now resolves to the mount `mounted`, through the same symlinks as before mounting.
     pub(crate) fn confirms(&self, dir: &Path, mounted: Id) -> bool {
-        Place::open(dir, Follow::IntoTree).is_ok_and(|now| now.id == mounted && self.handle.same_links(&now))
+        PathHandle::open(dir, Follow::IntoTree)
+            .is_ok_and(|now| now.id == mounted && self.handle.same_links(&now))
     }
 }
 
 /// Resolves `dir`, and returns a string that identifies the resulting directory. Pass the string to
 /// [`Builder::seen`](crate::Builder::seen).
 pub fn identity(dir: &Path) -> Result<String, Error> {
-    Ok(Place::open(dir, Follow::All)?.identity())
+    Ok(PathHandle::open(dir, Follow::All)?.identity())
 }
 
 /// Opens and validates a mount point, after removing any stale mounts of killed daemons from it.
 pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
     let recovered = recover(dir)?;
-    let handle = Place::open(dir, Follow::All)?;
+    let handle = PathHandle::open(dir, Follow::All)?;
     ensure_not_mounted(dir, &handle)?;
     if !handle.links_are_stable() {
         return Err(Error::Replaced(dir.to_owned()));
@@ -175,7 +176,7 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
     }
 
     // Another uo2cb process may have mounted on the directory before the lock was acquired.
-    let reopened = Place::open(dir, Follow::All)?;
+    let reopened = PathHandle::open(dir, Follow::All)?;
     ensure_not_mounted(dir, &reopened)?;
     if !reopened.same(&handle) {
         return Err(Error::Replaced(dir.to_owned()));
@@ -184,7 +185,7 @@ pub fn prepare(dir: &Path) -> Result<Prepared, Error> {
 }
 
 /// Fails if the directory is the root of a uo2cb mount.
-fn ensure_not_mounted(dir: &Path, handle: &Place) -> Result<(), Error> {
+fn ensure_not_mounted(dir: &Path, handle: &PathHandle) -> Result<(), Error> {
     let mounts = Mounts::read().map_err(Error::System)?;
     match mounts.get(handle.id) {
         Some(mount) if mount.ours && mount.point == handle.path => {
@@ -222,9 +223,8 @@ pub fn detach(dir: &Path) -> io::Result<()> {
     }
 }
 
-// Aliases for the names that were used up to version 0.3.0.
 #[doc(hidden)]
-pub use parallel_map as side_by_side;
+pub use crate::old_names::mountpoint::*;
 
 #[cfg(test)]
 mod tests {

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::net::SocketAddrV4;
 
 use super::conf_syntax::{KINDS, Stanza, decode, stanzas};
-use super::validation::{Diagnostics, Mistake, bad_name, conflicts, ip, number, port};
-use super::{Cluster, Member, Mistakes, Settings};
+use super::validation::{ConfigProblem, Diagnostics, bad_name, conflicts, ip, number, port};
+use super::{Cluster, ConfigProblems, Member, Settings};
 
 /// The cluster from a `cluster.conf`, and the warnings about that file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,7 +16,7 @@ pub struct Conf {
     pub cluster: Cluster,
     /// Warnings about parts of the file that ocfs2-tools would ignore or reject. Such parts could keep a real
     /// host from joining its cluster.
-    pub warnings: Vec<Mistake>,
+    pub warnings: Vec<ConfigProblem>,
 }
 
 impl Conf {
@@ -25,7 +25,7 @@ impl Conf {
     ///
     /// If ocfs2-tools would reject the file but its meaning is clear, the file is accepted with a warning. If
     /// the kernel would reject a value, that is an error even if ocfs2-tools accepts the value.
-    pub fn read(file: &[u8], name: Option<&str>) -> Result<Self, Mistakes> {
+    pub fn read(file: &[u8], name: Option<&str>) -> Result<Self, ConfigProblems> {
         let mut diagnostics = Diagnostics::default();
         let text = decode(file, &mut diagnostics);
         let stanzas = stanzas(&text, &mut diagnostics);
@@ -125,7 +125,7 @@ fn is_global(stanza: &Stanza<'_>, diagnostics: &mut Diagnostics) -> bool {
 fn choose<'a>(
     clusters: &'a [ClusterStanza<'a>],
     name: Option<&str>,
-) -> Result<&'a ClusterStanza<'a>, Mistakes> {
+) -> Result<&'a ClusterStanza<'a>, ConfigProblems> {
     let names = || clusters.iter().map(|one| one.name).collect::<Vec<_>>().join(", ");
     let why = match (name, clusters) {
         (_, []) => "the file has no cluster stanza".into(),
@@ -136,7 +136,7 @@ fn choose<'a>(
             None => format!("cluster {name} is not defined (found {}); select one with --cluster", names()),
         },
     };
-    Err(Mistakes::one(why))
+    Err(ConfigProblems::one(why))
 }
 
 /// Validates a cluster name. ocfs2-tools starts a cluster only if its name is alphanumeric and at most 16
@@ -201,7 +201,7 @@ fn check_non_negative(text: &str) -> Result<(), String> {
 
 impl Cluster {
     /// Reads a cluster from the text of a `cluster.conf`: [`Conf::read`] without its warnings.
-    pub fn from_conf(text: &str, name: Option<&str>) -> Result<Self, Mistakes> {
+    pub fn from_conf(text: &str, name: Option<&str>) -> Result<Self, ConfigProblems> {
         Conf::read(text.as_bytes(), name).map(|conf| conf.cluster)
     }
 

@@ -26,7 +26,7 @@ use std::net::SocketAddrV4;
 pub use cluster_conf::Conf;
 pub use settings::Settings;
 pub(crate) use validation::bad_name;
-pub use validation::{Mistake, Mistakes};
+pub use validation::{ConfigProblem, ConfigProblems};
 
 /// The default port of a node, as in ocfs2-tools.
 pub const PORT: u16 = 7777;
@@ -68,7 +68,7 @@ impl fmt::Display for Member {
 impl Cluster {
     /// Returns the member that represents this host. The member is found by `name`, which defaults to the
     /// host name. As in ocfs2-tools, case is ignored, and so is the host name's domain suffix.
-    pub fn local(&self, name: Option<&str>) -> Result<&Member, Mistakes> {
+    pub fn local(&self, name: Option<&str>) -> Result<&Member, ConfigProblems> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let wanted = name.unwrap_or(&host);
         let is_called = |member: &&Member| {
@@ -79,10 +79,13 @@ impl Cluster {
         let exact = self.members.iter().find(|member| member.name == wanted);
         exact.or_else(|| self.members.iter().find(is_called)).ok_or_else(|| {
             let names = self.members.iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
-            Mistakes::one(match name {
+            ConfigProblems::one(match name {
                 Some(name) => format!("the local node {name} is not one of the configured nodes ({names})"),
                 None => format!("the host name {host} does not match any configured node ({names})"),
             })
         })
     }
 }
+
+#[doc(hidden)]
+pub use crate::old_names::setup::*;

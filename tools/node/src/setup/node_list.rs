@@ -3,16 +3,16 @@
 use std::net::SocketAddrV4;
 use std::str::FromStr;
 
-use super::validation::{Mistake, bad_name, conflicts, ip, number, port};
-use super::{Cluster, Member, Mistakes, NAME, PORT, Settings};
+use super::validation::{ConfigProblem, bad_name, conflicts, ip, number, port};
+use super::{Cluster, ConfigProblems, Member, NAME, PORT, Settings};
 
 impl FromStr for Cluster {
-    type Err = Mistakes;
+    type Err = ConfigProblems;
 
     /// Parses a comma-separated list of `NAME[:NUMBER]=ADDRESS[:PORT]`, with optional spaces. By default, the
     /// first node gets number 1 and each other node gets the previous node's number plus one. The default
     /// port is 7777. The cluster is named `c`.
-    fn from_str(text: &str) -> Result<Self, Mistakes> {
+    fn from_str(text: &str) -> Result<Self, ConfigProblems> {
         let mut members = Vec::new();
         let mut errors = Vec::new();
         let mut next = 1;
@@ -22,12 +22,12 @@ impl FromStr for Cluster {
                     next = u32::from(member.num) + 1;
                     members.push((None, member));
                 }
-                Err(what) => errors.push(Mistake { line: None, what }),
+                Err(what) => errors.push(ConfigProblem { line: None, what }),
             }
         }
 
         errors.extend(conflicts(&members));
-        Mistakes::check(errors)?;
+        ConfigProblems::check(errors)?;
         Ok(Self {
             name: NAME.to_owned(),
             members: members.into_iter().map(|(_, member)| member).collect(),

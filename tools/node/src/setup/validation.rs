@@ -9,7 +9,7 @@ use super::Member;
 
 /// An error or warning about a cluster description.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mistake {
+pub struct ConfigProblem {
     /// The line number, starting at 1, or `None` if the problem does not concern a line of a file.
     pub line: Option<usize>,
     /// The description of the problem.
@@ -19,27 +19,27 @@ pub struct Mistake {
 /// All errors in a cluster description, ordered by line. An error that occurs on several lines is listed
 /// once.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mistakes(Vec<Mistake>);
+pub struct ConfigProblems(Vec<ConfigProblem>);
 
-impl Mistakes {
+impl ConfigProblems {
     pub(crate) fn one(what: String) -> Self {
-        Self(vec![Mistake { line: None, what }])
+        Self(vec![ConfigProblem { line: None, what }])
     }
 
-    pub(super) fn check(mut mistakes: Vec<Mistake>) -> Result<(), Self> {
+    pub(super) fn check(mut mistakes: Vec<ConfigProblem>) -> Result<(), Self> {
         mistakes.sort_by_key(|mistake| mistake.line);
         if mistakes.is_empty() { Ok(()) } else { Err(Self(mistakes)) }
     }
 
     /// Iterates over the errors.
-    pub fn iter(&self) -> impl Iterator<Item = &Mistake> {
+    pub fn iter(&self) -> impl Iterator<Item = &ConfigProblem> {
         self.0.iter()
     }
 }
 
-impl fmt::Display for Mistakes {
+impl fmt::Display for ConfigProblems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, Mistake { line, what }) in self.0.iter().enumerate() {
+        for (index, ConfigProblem { line, what }) in self.0.iter().enumerate() {
             let before = if index > 0 { "\n" } else { "" };
             match line {
                 Some(line) => write!(f, "{before}line {line}: {what}")?,
@@ -50,21 +50,21 @@ impl fmt::Display for Mistakes {
     }
 }
 
-impl error::Error for Mistakes {}
+impl error::Error for ConfigProblems {}
 
 #[derive(Default)]
 pub(super) struct Diagnostics {
-    pub(super) errors: Vec<Mistake>,
-    warnings: Vec<Mistake>,
+    pub(super) errors: Vec<ConfigProblem>,
+    warnings: Vec<ConfigProblem>,
 }
 
 impl Diagnostics {
     pub(super) fn error(&mut self, line: usize, message: String) {
-        self.errors.push(Mistake { line: Some(line), what: message });
+        self.errors.push(ConfigProblem { line: Some(line), what: message });
     }
 
     pub(super) fn warning(&mut self, line: usize, message: String) {
-        self.warnings.push(Mistake { line: Some(line), what: message });
+        self.warnings.push(ConfigProblem { line: Some(line), what: message });
     }
 
     /// Warns about a problem that would make ocfs2-tools reject the file. uo2cb can still read the file, but
@@ -77,19 +77,19 @@ impl Diagnostics {
         self.warnings.extend(others.errors);
     }
 
-    pub(super) fn check(&self) -> Result<(), Mistakes> {
-        Mistakes::check(merged(self.errors.clone()))
+    pub(super) fn check(&self) -> Result<(), ConfigProblems> {
+        ConfigProblems::check(merged(self.errors.clone()))
     }
 
-    pub(super) fn warnings(self) -> Vec<Mistake> {
+    pub(super) fn warnings(self) -> Vec<ConfigProblem> {
         merged(self.warnings)
     }
 }
 
 /// Merges identical messages on different lines into one, and sorts the result by line.
-fn merged(mut all: Vec<Mistake>) -> Vec<Mistake> {
+fn merged(mut all: Vec<ConfigProblem>) -> Vec<ConfigProblem> {
     all.sort_by_key(|one| one.line);
-    let mut merged: Vec<(Mistake, Vec<usize>)> = Vec::new();
+    let mut merged: Vec<(ConfigProblem, Vec<usize>)> = Vec::new();
     let mut indices = HashMap::<String, usize>::new();
     for one in all {
         match indices.get(&one.what) {
@@ -101,24 +101,24 @@ fn merged(mut all: Vec<Mistake>) -> Vec<Mistake> {
         }
     }
 
-    let merged = merged.into_iter().map(|(Mistake { line, what }, more)| {
+    let merged = merged.into_iter().map(|(ConfigProblem { line, what }, more)| {
         let also = match &more[..] {
             [] => String::new(),
             [one] => format!(" (also on line {one})"),
             many => format!(" (and {} more lines)", many.len()),
         };
-        Mistake { line, what: what + &also }
+        ConfigProblem { line, what: what + &also }
     });
     merged.collect()
 }
 
 /// Finds members with a duplicate name, number or address. Each entry of `members` also has the member's line
 /// number, if the member comes from a file.
-pub(super) fn conflicts(members: &[(Option<usize>, Member)]) -> Vec<Mistake> {
+pub(super) fn conflicts(members: &[(Option<usize>, Member)]) -> Vec<ConfigProblem> {
     let mut errors = Vec::new();
     for (index, (line, one)) in members.iter().enumerate() {
         let name = &one.name;
-        let mut report = |what| errors.push(Mistake { line: *line, what });
+        let mut report = |what| errors.push(ConfigProblem { line: *line, what });
         let before = || members[..index].iter().map(|(_, other)| other);
         if before().any(|other| other.name == *name) {
             report(format!("duplicate node {name}"));

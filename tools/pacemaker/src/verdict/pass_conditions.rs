@@ -13,7 +13,9 @@ impl Replay<'_> {
     /// Describes the first requirement for a pass that the history does not prove.
     pub(super) fn missing_evidence(&self) -> Option<String> {
         let timeout = |when| {
-            Some(format!("the cluster did not stabilize {when} within the time limit; try a larger --timeout"))
+            Some(format!(
+                "the cluster did not stabilize {when} within the time limit; try a larger --timeout"
+            ))
         };
         let is_cold = self.is_scenario(Scenario::PartitionedStart);
         let (planned, busy) =

@@ -33,13 +33,16 @@ const STACK_ONLY_OPTIONS: [&str; 8] =
 /// INCONCLUSIVE (for example, the lab or the stack did not start).
 #[derive(Args)]
 // The report suggests appending options to the same command, so a later option overrides an earlier one.
-#[command(args_override_self = true, after_help = "\
+#[command(
+    args_override_self = true,
+    after_help = "\
 Examples:
   uo2cb lab check -- ./my-stack
   # Inject only partitions and crashes, one at a time
   uo2cb lab check --faults partition,kill --max-concurrent-faults 1 -- ./stack
   # Run only seed 17
-  uo2cb lab check --seed 17 -- ./my-stack")]
+  uo2cb lab check --seed 17 -- ./my-stack"
+)]
 #[command(mut_args(|arg| match arg.get_id().as_str() {
     "timeout" => arg.help(
         "Time limit for the nodes to agree on membership. The limit is extended while the host is short of CPU \

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use clap::Args;
 use uo2cb::mountpoint::parallel_map;
-use uo2cb::protocol::{Cables, Lab, LabNode, LabNodeState, make};
+use uo2cb::protocol::{Lab, LabNode, LabNodeState, LinkSet, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, query_status, send_request};
 use uo2cb_lab::rpc::{LabRequest, NodeAction};
@@ -171,7 +171,11 @@ pub(crate) struct LinkSelector {
 }
 
 impl LinkSelector {
-    pub(super) fn apply(&self, dir: &Path, request: impl Fn(Cables) -> LabRequest) -> Result<(), CommandError> {
+    pub(super) fn apply(
+        &self,
+        dir: &Path,
+        request: impl Fn(LinkSet) -> LabRequest,
+    ) -> Result<(), CommandError> {
         if let (Some(NodeList::Listed(nodes)), Some(NodeList::Listed(others))) = (&self.node, &self.other) {
             if nodes.iter().any(|node| others.contains(node)) {
                 return Err(CommandError::usage("NODES and OTHERS must be different nodes"));
@@ -180,7 +184,7 @@ impl LinkSelector {
 
         let lab_dir = LabDir::open(dir)?;
         for [node, other] in self.endpoints(&query_status(&lab_dir)?)? {
-            send_request(&lab_dir, request(make!(Cables { node, other, one_way: self.one_way })))?;
+            send_request(&lab_dir, request(make!(LinkSet { node, other, one_way: self.one_way })))?;
         }
         Ok(())
     }

@@ -97,7 +97,9 @@ impl Run {
     pub(super) fn run(mut self, dir: &Path) -> Result<(), CommandError> {
         match self.nodes.single() {
             Some(node) => self.node = node,
-            None if self.misplaced.is_empty() => return self.run_on_all(dir).map_err(CommandError::for_wrapper),
+            None if self.misplaced.is_empty() => {
+                return self.run_on_all(dir).map_err(CommandError::for_wrapper);
+            }
             None => {}
         }
 
@@ -255,7 +257,8 @@ impl Run {
         let command_for = |node: u8| {
             let mut run = client::command(dir)?;
             run.args(["run", &node.to_string()]);
-            run.args(self.no_sandbox.then_some("--no-sandbox")).args(self.shared_namespaces.then_some("--shared-namespaces"));
+            run.args(self.no_sandbox.then_some("--no-sandbox"))
+                .args(self.shared_namespaces.then_some("--shared-namespaces"));
             // Pass name and value as one argument, because a path may start with a hyphen.
             let option = |name: &str, value: OsString| OsString::from_iter([name.into(), value]);
             run.args(self.device.iter().map(|device| option("--device=", device.to_arg())));

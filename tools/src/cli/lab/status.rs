@@ -6,7 +6,8 @@ use std::path::Path;
 
 use clap::Args;
 use uo2cb::protocol::{
-    Blind, Broken, Lab, LabNodeState, Late, Lost, Peer, PeerPhase, Region, Status as NodeStatus,
+    Lab, LabNodeState, LinkDelay, LinkLoss, ObservationGap, Peer, PeerPhase, Region, Status as NodeStatus,
+    Violation,
 };
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
@@ -77,8 +78,9 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
         let _ = writeln!(out, "clock: {clock}");
     }
     let cut = |(from, to): &(u8, u8)| format!("n{from} -> n{to}");
-    let lost = |link: &Lost| format!("n{} -> n{} {} %", link.from, link.to, f64::from(link.ppm) / 10_000.0);
-    let late = |Late { from, to, ms, jitter_ms, .. }: &Late| match jitter_ms {
+    let lost =
+        |link: &LinkLoss| format!("n{} -> n{} {} %", link.from, link.to, f64::from(link.ppm) / 10_000.0);
+    let late = |LinkDelay { from, to, ms, jitter_ms, .. }: &LinkDelay| match jitter_ms {
         0 => format!("n{from} -> n{to} by {ms} ms"),
         jitter => format!("n{from} -> n{to} by {ms} to {} ms", ms.saturating_add(*jitter)),
     };
@@ -90,13 +92,13 @@ fn format_table(lab: &Lab<NodeReport<NodeStatus>>) -> String {
     for (label, links) in links.iter().filter(|(_, links)| !links.is_empty()) {
         let _ = writeln!(out, "{label:<10} {}", links.join(", "));
     }
-    for Broken { rule, text, time, .. } in lab.broken.iter().take(MAX_SHOWN_VIOLATIONS) {
+    for Violation { rule, text, time, .. } in lab.broken.iter().take(MAX_SHOWN_VIOLATIONS) {
         let _ = writeln!(out, "FAIL  {}: {text} (at {time})", stack_violation(rule));
     }
     if let more @ 1.. = lab.broken.len().saturating_sub(MAX_SHOWN_VIOLATIONS) {
         let _ = writeln!(out, "      ... and {more} more (see --json)");
     }
-    for Blind { from, nodes, to, .. } in &lab.blind {
+    for ObservationGap { from, nodes, to, .. } in &lab.blind {
         let (nodes, to) = (nodes.join(", "), to.map_or_else(String::new, |to| format!(" to {to}")));
         let _ = writeln!(
             out,

@@ -25,7 +25,8 @@ use uo2cb_sys::fast_clock::Waiter;
 use super::node_args::{NodeList, parse_nodes};
 use crate::cli::common_args;
 use crate::cli::wait::{
-    self, ALL_NODES, Satisfied, Wait, WaitOptions, json_result, matches_node, open_clock_for_waiting, progress_message, split_nodes,
+    self, ALL_NODES, Satisfied, Wait, WaitOptions, json_result, matches_node, open_clock_for_waiting,
+    progress_message, split_nodes,
 };
 
 /// The interval, in real time, for polling a condition about the whole lab.

@@ -79,9 +79,11 @@ pub(super) fn choose(from: Option<&Path>, modules: &[&str]) -> Result<Kernel, Co
     let search = |dirs: &[PathBuf], hint: &str| {
         Kernel::for_machines(dirs, modules).map_err(|error| CommandError::new(format!("{error}; {hint}")))
     };
-    let named = KERNEL_IMAGE_VARS.into_iter().filter_map(env::var_os).find(|dir| !dir.is_empty()).map(PathBuf::from);
+    let named =
+        KERNEL_IMAGE_VARS.into_iter().filter_map(env::var_os).find(|dir| !dir.is_empty()).map(PathBuf::from);
     if let Some(dir) = from.map(Path::to_owned).or(named) {
-        let hint = "download one with `uo2cb vm kernel`, then omit --kernel-image and unset UO2CB_KERNEL_IMAGE";
+        let hint =
+            "download one with `uo2cb vm kernel`, then omit --kernel-image and unset UO2CB_KERNEL_IMAGE";
         return search(&[dir], hint);
     }
     // A developer who runs this inside a kernel build tree wants to boot that kernel.

@@ -182,7 +182,8 @@ impl Condition {
     pub(super) fn matches_event(&self, event: &Event) -> bool {
         let Self::Event { what, node, region } = self else { return false };
         let is_subject = |wanted: &str| matches_node(&event.node.name, Some(event.node.num), wanted);
-        let is_listed = |names: &str| names == ALL_NODES || is_subject(names) || split_nodes(names).any(is_subject);
+        let is_listed =
+            |names: &str| names == ALL_NODES || is_subject(names) || split_nodes(names).any(is_subject);
         [event.edge.word(), event.cause.word()].contains(&what.as_str())
             && node.as_deref().is_none_or(is_listed)
             && region
@@ -397,7 +398,15 @@ mod tests {
     fn event_conditions_match_by_kind_node_and_region() {
         let event = json!({"edge": "up", "cause": "linked", "region": "R", "node": {"name": "n1", "num": 1}});
         let event = serde_json::from_value(event).unwrap();
-        for line in ["event up", "event linked", "event linked n1", "event up 1", "event up n1 R", "event up 2,1", "event up all"] {
+        for line in [
+            "event up",
+            "event linked",
+            "event linked n1",
+            "event up 1",
+            "event up n1 R",
+            "event up 2,1",
+            "event up all",
+        ] {
             assert!(condition(line).matches_event(&event), "{line}");
         }
         for line in ["event down", "event silent", "event up n2", "event up n1 S", "up n1 R"] {

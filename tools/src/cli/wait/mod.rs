@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use uo2cb::control::running;
-use uo2cb::protocol::{Event, Waited, make};
+use uo2cb::protocol::{Event, WaitResult, make};
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::fast_clock::Waiter;
@@ -114,12 +114,12 @@ pub(super) fn json_result(
     waiter: &Waiter,
     condition: impl fmt::Display,
     result: &Result<Satisfied, CommandError>,
-) -> Waited {
+) -> WaitResult {
     let (text, event) = match result {
         Ok(satisfied) => (satisfied.text.clone(), satisfied.event.clone()),
         Err(error) => (error.message.clone(), None),
     };
-    make!(Waited {
+    make!(WaitResult {
         after_ms: waiter.elapsed().as_millis() as u64,
         condition: condition.to_string(),
         event,
@@ -153,7 +153,7 @@ impl Wait {
         &self,
         mut waiter: Waiter,
         on_progress: &mut dyn FnMut(&str, Duration),
-    ) -> (Waited, Result<Option<String>, CommandError>) {
+    ) -> (WaitResult, Result<Option<String>, CommandError>) {
         let result = self.wait(&mut waiter, on_progress);
         (json_result(&waiter, &self.condition, &result), result.map(|satisfied| satisfied.warning))
     }

@@ -156,20 +156,20 @@ fn own_slot_mismatch_is_logged_with_both_values() {
     let mut sim = Sim::started();
     let other_node: fn(Block) -> Block = |own| Block { node: 5, seq: 1, ..own };
     for (beats, (change, own, line, meaning)) in (1..).zip([
-        (other_node, Own::OtherNode, "Another node is heartbeating", "another node"),
+        (other_node, OwnSlotCheck::OtherNode, "Another node is heartbeating", "another node"),
         (
             |own| Block { generation: 0x11, seq: 1, ..own },
-            Own::Generation,
+            OwnSlotCheck::Generation,
             "Heartbeat generation mismatch",
             "another daemon with the same node number",
         ),
         (
             |own| Block { seq: own.seq - 1, ..own },
-            Own::Seq,
+            OwnSlotCheck::Seq,
             "Heartbeat sequence mismatch",
             "a write was lost",
         ),
-        (|_| Block::default(), Own::Generation, "Heartbeat generation mismatch", "zeroed"),
+        (|_| Block::default(), OwnSlotCheck::Generation, "Heartbeat generation mismatch", "zeroed"),
     ]) {
         let expected = sim.slot(0).block;
         let found = change(expected);

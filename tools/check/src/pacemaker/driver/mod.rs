@@ -18,7 +18,7 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
 use uo2cb_pacemaker::{Replay, Rule, Scenario, Violation};
-use uo2cb_protocol::{Broken, make};
+use uo2cb_protocol::make;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
@@ -329,7 +329,7 @@ impl<'a> Driver<'a> {
 
         // By default, keep the node off for longer than Corosync needs to detect the failure, as a real reboot would.
         let boot_time = common
-            .boot
+            .reboot_delay
             .unwrap_or_else(|| MIN_BOOT_TIME.max(model.network().detection_time + Duration::from_secs(3)));
         for node in self.all_nodes() {
             if let Some(node_pid) = self.snapshot.running.get(&lab_number(node)) {
@@ -360,10 +360,10 @@ impl<'a> Driver<'a> {
 
     /// Converts a violation to an entry for the lab's journal. The entry's time, nodes and resource determine
     /// where the timeline shows the violation.
-    fn journal_entry(&self, violation: &Violation) -> Broken {
+    fn journal_entry(&self, violation: &Violation) -> uo2cb_protocol::Violation {
         let model = self.params.model;
         let resource = violation.roles.first().map(|role| model.resources[role.resource].name.clone());
-        make!(Broken {
+        make!(uo2cb_protocol::Violation {
             nodes: violation.nodes.iter().map(|node| model.nodes()[*node].clone()).collect(),
             region: resource.unwrap_or_default(),
             rule: violation.rule.name().to_owned(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault};
 use uo2cb_pacemaker::{Event, Scenario, status_parser};
-use uo2cb_protocol::{Cables, FaultKind, make};
+use uo2cb_protocol::{FaultKind, LinkSet, make};
 use uo2cb_sys::error::CommandError;
 
 use super::{Driver, lab_number};
@@ -58,7 +58,7 @@ impl Driver<'_> {
         let target = self.outcome.target;
         let number = lab_number(target);
         let fault = format!("fault {}", scenario.name());
-        let cables = make!(Cables { node: Some(number) });
+        let cables = make!(LinkSet { node: Some(number) });
 
         self.keeps_nodes_off = self.params.common.reboot_delay.is_none();
         self.earlier_stalls = self.count_stalls();
@@ -150,7 +150,7 @@ impl Driver<'_> {
             // The request fails if the node has just been fenced, which is harmless.
             let _ = self.request_on_target(NodeAction::Resume);
         }
-        self.send(LabRequest::Heal(Cables::default()))
+        self.send(LabRequest::Heal(LinkSet::default()))
     }
 
     pub(super) fn write_marker(&self, name: &str, text: &str) -> Result<(), CommandError> {

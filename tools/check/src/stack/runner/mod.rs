@@ -22,7 +22,7 @@ use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Fence, Goal, InjectedFault, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
-use uo2cb_protocol::{Broken, Cables, Fault, FaultKind, StackRule, Time, make};
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, StackRule, Time, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
@@ -243,7 +243,7 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Recovery)?;
 
         let target = self.run.final_kill_target(self.check.config.nodes);
-        let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(Cables { node: Some(target) }) });
+        let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(target) }) });
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT_DOWNTIME };
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
@@ -293,8 +293,7 @@ impl<'a> Runner<'a> {
             Goal::Recovery => Some(StackRule::Rest),
             Goal::Dead(_) | Goal::Survivors(_) => None,
         };
-        let is_enforced =
-            rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
+        let is_enforced = rule.is_some_and(|rule| !self.check.config.ignored_rules.contains(&rule));
         self.crash_loops = if is_enforced { Some((goal, self.check.crash_loops())) } else { None };
         self.run_until(|runner| runner.snapshot.decided == Some(goal))?;
         self.crash_loops = None;
@@ -331,7 +330,7 @@ impl<'a> Runner<'a> {
         // The supervisor cannot detect data loss itself, so report the violation to it.
         let region = self.launcher.region.clone();
         let rule = StackRule::Data.to_string();
-        let violation = make!(Broken { region, rule, text, time: unix_now(None).into() });
+        let violation = make!(Violation { region, rule, text, time: unix_now(None).into() });
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
     }
@@ -413,7 +412,7 @@ impl<'a> Runner<'a> {
     fn apply_snapshot(&mut self, snapshot: LabSnapshot) {
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
         let is_enforced =
-            |violation: &&Broken| !self.check.config.ignored_rules.contains(&violation.stack_rule());
+            |violation: &&Violation| !self.check.config.ignored_rules.contains(&violation.stack_rule());
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
 
         let injected = self.snapshot.injected.clone();

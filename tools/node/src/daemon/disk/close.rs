@@ -89,7 +89,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::{Duration, Instant};
 
-    use uo2cb_blockio::{MemDisk, Room, best};
+    use uo2cb_blockio::{BufferSizes, MemDisk, select_queue};
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -141,13 +141,13 @@ mod tests {
                 let (allowed, closed) = (allowed.clone(), Arc::clone(&closed));
                 closer.wrap(Arc::new(Hanging { disk, file, allowed, closed }))
             };
-            let mut queue = best().unwrap().queue;
-            let key = queue.add(device(&allowed), Room { read: 512, write: 512 }).unwrap();
+            let mut queue = select_queue().unwrap().queue;
+            let key = queue.add(device(&allowed), BufferSizes { read: 512, write: 512 }).unwrap();
             let begin = Instant::now();
             queue.remove(key);
             // Neither dropping an unused device nor dropping a queue that contains a device may block.
             drop(device(&allowed));
-            queue.add(device(&allowed), Room { read: 512, write: 512 }).unwrap();
+            queue.add(device(&allowed), BufferSizes { read: 512, write: 512 }).unwrap();
             drop(queue);
             assert!(begin.elapsed() < TIMEOUT, "{:?}", begin.elapsed());
             assert_eq!(closed.load(Ordering::SeqCst), 0);

@@ -7,7 +7,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
-use uo2cb_blockio::{Completion, DiskKey, IoPriority, Op, Queue, Room, best};
+use uo2cb_blockio::{BufferSizes, Completion, DiskKey, IoPriority, Op, Queue, select_queue};
 use uo2cb_core::heartbeat::disk::{Access, DiskResult, Extent};
 use uo2cb_core::{Errno, ItemId, OpId};
 use uo2cb_sys::escape::strip_errno;
@@ -44,7 +44,7 @@ pub(super) fn run(
     log: &Log,
     ready: &Sender<Result<(), Errno>>,
 ) {
-    let best = match best() {
+    let best = match select_queue() {
         Ok(best) => best,
         Err(errno) => {
             let _ = ready.send(Err(to_core_errno(errno)));
@@ -153,7 +153,7 @@ impl OpenDisks {
                 self.close(disk);
                 self.tasks.insert(disk, (task, self.priority));
                 let slot = extent.block_bytes as usize;
-                let room = Room { read: slot * extent.blocks as usize, write: slot };
+                let room = BufferSizes { read: slot * extent.blocks as usize, write: slot };
                 let key = self.queue.add(device, room).map_err(to_core_errno);
                 if let Ok(key) = key {
                     self.regions.insert(key, (disk, slot));

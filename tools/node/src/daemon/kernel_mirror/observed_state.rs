@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_core::heartbeat::kernel_mirror::STEP;
 use uo2cb_core::{ClusterStatus, Engine, NodeNum, NodeSet, Now};
-use uo2cb_protocol::{Facts, Note, make};
+use uo2cb_protocol::{LogFields, Note, make};
 
 use super::Shared;
 use crate::daemon::monitor::{KernelState, Recovery};
@@ -284,7 +284,7 @@ fn log_record(at: Duration, region: String, change: Change, cluster: Option<&Clu
 
     make!(Note {
         about: "kernel".into(),
-        facts: make!(Facts {
+        facts: make!(LogFields {
             peer,
             peer_num: node.map(NodeNum::get),
             region: Some(region.clone()),
@@ -414,7 +414,7 @@ mod tests {
         let took = Duration::from_millis(3_149);
         let note = log_record(Duration::ZERO, "R".into(), Change::Recovered(node(7), took), None);
         assert_eq!(note.text, "region R: the kernel recovered node 7 in 3.1 s; I/O has resumed");
-        let facts = make!(Facts {
+        let facts = make!(LogFields {
             peer_num: Some(7),
             region: Some("R".into()),
             took_ms: Some(3_149),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 use slog::{KV, Level, Logger, Record, Serializer};
-use uo2cb_protocol::{Details, Facts, LogLine};
+use uo2cb_protocol::{Details, LogFields, LogLine};
 
 /// After a logger panics, it gets no lines for this long. Most loggers would panic again, and each panic
 /// prints a message.
@@ -88,7 +88,7 @@ impl KV for Keys {
     )]
     fn serialize(&self, _: &Record<'_>, to: &mut dyn Serializer) -> slog::Result {
         // slog requires `'static` keys, so iterate over the known keys.
-        for key in [LogLine::KEYS, Details::KEYS, Facts::KEYS].into_iter().flatten().copied() {
+        for key in [LogLine::KEYS, Details::KEYS, LogFields::KEYS].into_iter().flatten().copied() {
             match self.0.get(key) {
                 Some(Value::String(text)) => to.emit_str(key.into(), text)?,
                 Some(Value::Number(number)) => match number.as_u64() {

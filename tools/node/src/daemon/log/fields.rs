@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use uo2cb_core::heartbeat::disk::DiskNote;
 use uo2cb_core::heartbeat::{Cause, Edge, Event, NodeName};
-use uo2cb_core::net::{Endpoint, NetNote, Stranger};
+use uo2cb_core::net::{Endpoint, NetNote, RejectReason};
 use uo2cb_core::quorum::QuorumNote;
 use uo2cb_core::{FenceReason, NodeNum, Note, Topic, escape_bytes};
-use uo2cb_protocol::{self as protocol, Details, Facts, make};
+use uo2cb_protocol::{self as protocol, Details, LogFields, make};
 
 /// Returns the structured fields of a log record. The field `what` holds the event type. `peer` and
 /// `peer_num` identify the node that the record is about, which may be the local node.
-pub(crate) fn fields(record: &Note) -> Facts {
+pub(crate) fn fields(record: &Note) -> LogFields {
     match record {
         Note::Event(record) => event(record),
         Note::Net(record) => net(record),
@@ -29,19 +29,19 @@ pub(crate) fn fields(record: &Note) -> Facts {
                 FenceReason::Network { .. } => "network",
                 FenceReason::Quorum(_) => "quorum",
             };
-            make!(Facts { what: Some("fenced".into()), why: Some(why.into()) })
+            make!(LogFields { what: Some("fenced".into()), why: Some(why.into()) })
         }
         Note::LeftOut { last, .. } => fields(last),
-        _ => Facts::default(),
+        _ => LogFields::default(),
     }
 }
 
-fn fields_for(what: &str) -> Facts {
-    make!(Facts { what: Some(what.into()) })
+fn fields_for(what: &str) -> LogFields {
+    make!(LogFields { what: Some(what.into()) })
 }
 
-fn fields_for_node(what: &str, node: NodeNum) -> Facts {
-    make!(Facts { peer_num: Some(node.get()), what: Some(what.into()) })
+fn fields_for_node(what: &str, node: NodeNum) -> LogFields {
+    make!(LogFields { peer_num: Some(node.get()), what: Some(what.into()) })
 }
 
 pub(crate) fn edge(edge: Edge) -> protocol::Edge {
@@ -62,9 +62,9 @@ pub(crate) fn cause(cause: Cause) -> protocol::Cause {
     }
 }
 
-fn event(event: &Event) -> Facts {
+fn event(event: &Event) -> LogFields {
     let NodeName { name, num } = &event.node;
-    make!(Facts {
+    make!(LogFields {
         cause: Some(cause(event.cause)),
         edge: Some(edge(event.edge)),
         peer: Some(name.to_string()),
@@ -77,7 +77,7 @@ fn ms(time: Duration) -> Option<u64> {
     Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn net(record: &NetNote) -> Facts {
+fn net(record: &NetNote) -> LogFields {
     let about = |what, node: &Endpoint| {
         let mut facts = fields_for_node(what, node.num);
         facts.peer = Some(node.name.to_string());
@@ -106,17 +106,17 @@ fn net(record: &NetNote) -> Facts {
         NetNote::HalfIdle(node, time) => silent("silent", node, *time),
         NetNote::Idle(node, time) => silent("idle", node, *time),
         NetNote::NotEstablished(num, _) => fields_for_node("not connected", *num),
-        NetNote::Stranger(Stranger::Unknown { .. }) => fields_for("stranger"),
+        NetNote::Stranger(RejectReason::Unknown { .. }) => fields_for("stranger"),
         NetNote::Stranger(
-            Stranger::Lower { node, .. }
-            | Stranger::NotHeartbeating { node, .. }
-            | Stranger::Second { node, .. },
+            RejectReason::Lower { node, .. }
+            | RejectReason::NotHeartbeating { node, .. }
+            | RejectReason::Second { node, .. },
         ) => about("stranger", node),
         NetNote::Agreed(..) => fields_for("agreed"),
     }
 }
 
-fn quorum(record: &QuorumNote) -> Facts {
+fn quorum(record: &QuorumNote) -> LogFields {
     match record {
         QuorumNote::Decided(decision) => fields_for(if decision.fences() { "fence" } else { "stay" }),
         QuorumNote::Held { node, .. } => fields_for_node("held", *node),
@@ -126,17 +126,17 @@ fn quorum(record: &QuorumNote) -> Facts {
             facts.held_ms = ms(*held);
             facts
         }
-        QuorumNote::Moved(..) => Facts::default(),
+        QuorumNote::Moved(..) => LogFields::default(),
     }
 }
 
-fn disk(record: &DiskNote) -> Facts {
+fn disk(record: &DiskNote) -> LogFields {
     let silent = |what: &str, time, timeout: Option<Duration>| {
-        make!(Facts { silent_ms: ms(time), timeout_ms: timeout.and_then(ms), what: Some(what.into()) })
+        make!(LogFields { silent_ms: ms(time), timeout_ms: timeout.and_then(ms), what: Some(what.into()) })
     };
     match record {
         DiskNote::BeatFailed(errno) => {
-            make!(Facts { errno: Some(errno.to_string()), what: Some("failed".into()) })
+            make!(LogFields { errno: Some(errno.to_string()), what: Some("failed".into()) })
         }
         DiskNote::WriteTimeout(time) => silent("timeout", *time, None),
         DiskNote::HalfSilent { silent: time, timeout, .. } => silent("silent", *time, Some(*timeout)),
@@ -145,7 +145,7 @@ fn disk(record: &DiskNote) -> Facts {
         DiskNote::AllHung => fields_for("all hung"),
         DiskNote::TimeGiven => fields_for("time given"),
         DiskNote::NotSent { node, .. } => fields_for_node("not sent", *node),
-        _ => Facts::default(),
+        _ => LogFields::default(),
     }
 }
 
@@ -155,7 +155,7 @@ pub(super) fn details(record: &Note) -> Details {
             let details = make!(Details {
                 call: Some((*call).to_owned()),
                 detail: detail.clone(),
-                facts: make!(Facts { errno: Some(refusal.errno().to_string()) }),
+                facts: make!(LogFields { errno: Some(refusal.errno().to_string()) }),
                 path: Some(escape_bytes(path)),
                 rule: Some(refusal.rule().to_owned()),
                 value: value.as_deref().map(escape_bytes),
@@ -168,7 +168,7 @@ pub(super) fn details(record: &Note) -> Details {
                 about: Some("call".to_owned()),
                 answer: answer.as_ref().ok().and_then(|text| text.as_deref()).map(escape_bytes),
                 call: Some((*call).to_owned()),
-                facts: make!(Facts { errno, took_ms: ms(*took) }),
+                facts: make!(LogFields { errno, took_ms: ms(*took) }),
                 path: Some(escape_bytes(path)),
                 program: program.as_deref().map(escape_bytes),
                 rule: answer.as_ref().err().map(|refusal| refusal.rule().to_owned()),

@@ -38,7 +38,7 @@ pub(super) fn traced(
 ) -> Respond {
     // Resolve the path now, because the call may remove it.
     let Some((call, path, value)) = op.described(engine.tree(view).items()) else { return respond };
-    let read_only = op.looks();
+    let read_only = op.is_lookup();
     let clock = monitor.clock.clone();
     let log = monitor.log.clone();
     let begin = clock.mono();

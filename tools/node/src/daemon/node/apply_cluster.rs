@@ -5,7 +5,7 @@ use uo2cb_core::{Refusal, not_bound};
 use super::Node;
 use crate::daemon::net::LOOPBACK_ONLY;
 use crate::error::Error;
-use crate::setup::{Cluster, Member, Mistakes, bad_name};
+use crate::setup::{Cluster, ConfigProblems, Member, bad_name};
 
 impl Cluster {
     /// Creates this cluster in the tree of `node`, like `o2cb register-cluster`. The node must not have a
@@ -74,7 +74,7 @@ impl Cluster {
 }
 
 fn invalid(why: String) -> Error {
-    Error::Cluster(Mistakes::one(why))
+    Error::Cluster(ConfigProblems::one(why))
 }
 
 /// Creates directories and writes attributes in a cluster's directory. Its errors name the path and the

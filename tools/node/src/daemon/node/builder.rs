@@ -22,7 +22,7 @@ use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::threads;
 use crate::error::Error;
 use crate::mountpoint::{self, Prepared};
-use crate::setup::Mistakes;
+use crate::setup::ConfigProblems;
 
 /// Configures and starts a node. By default, the node has no mount, no control socket and no log.
 #[derive(Debug, Default)]
@@ -57,9 +57,9 @@ impl Builder {
     }
 
     /// Emulate the given kernel version wherever its behavior differs from 6.1, as in
-    /// `.like("7.3".parse()?)`.
+    /// `.kernel_version("7.3".parse()?)`.
     #[must_use]
-    pub fn like(mut self, kernel: Release) -> Self {
+    pub fn kernel_version(mut self, kernel: Release) -> Self {
         self.like = kernel;
         self
     }
@@ -174,7 +174,7 @@ impl Builder {
 
     /// Accept only block devices as disks, as the kernel does. By default, regular files are accepted, too.
     #[must_use]
-    pub fn strict(mut self, strict: bool) -> Self {
+    pub fn block_devices_only(mut self, strict: bool) -> Self {
         self.monitor.disks.strict = strict;
         self
     }
@@ -259,14 +259,14 @@ impl Builder {
     /// result of [`mountpoint::identity`] for each mount point, in the order in which the mount points were
     /// added to this builder.
     #[must_use]
-    pub fn seen(mut self, seen: Vec<String>) -> Self {
+    pub fn mount_identities(mut self, seen: Vec<String>) -> Self {
         self.dir_identities = seen;
         self
     }
 
     /// Add empty directories next to `cluster`, on which other configfs subsystems can be mounted.
     #[must_use]
-    pub fn others(mut self, names: Vec<String>) -> Self {
+    pub fn other_subsystems(mut self, names: Vec<String>) -> Self {
         self.subsystem_dirs = names;
         self
     }
@@ -284,12 +284,12 @@ impl Builder {
     }
 
     /// A handle for requesting a shutdown, which also works while the node is starting.
-    pub fn stopper(&self) -> ShutdownHandle {
+    pub fn shutdown_handle(&self) -> ShutdownHandle {
         self.stop.clone()
     }
 
     fn check(&self) -> Result<(), Error> {
-        let conflict = |why: &str| Err(Error::Cluster(Mistakes::one(why.to_owned())));
+        let conflict = |why: &str| Err(Error::Cluster(ConfigProblems::one(why.to_owned())));
         if self.monitor.clock.is_some() {
             if let Some(why) = self.fence.fast_clock_conflict(self.kernel) {
                 return conflict(why);
@@ -376,11 +376,4 @@ impl Builder {
     }
 }
 
-impl Builder {
-    /// The name of [`client_timeout`](Self::client_timeout) up to version 0.3.0.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn patience(self, timeout: Duration) -> Self {
-        self.client_timeout(timeout)
-    }
-}
+impl Builder {}

@@ -14,7 +14,7 @@ use uo2cb_core::net::{PeerPhase, PeerStatus};
 use uo2cb_core::nodeman::Node;
 use uo2cb_core::quorum::{Hold, QuorumStatus};
 use uo2cb_core::{Engine, Instant, NodeNum, NodeSet, Now, Status, StoppingStatus};
-use uo2cb_protocol::{self as protocol, About, Decided, Line, Net, Peer, Quorum, Time, make};
+use uo2cb_protocol::{self as protocol, About, Line, Net, Peer, Quorum, QuorumDecision, Time, make};
 
 use super::monitor::{KernelState, Monitor, Recovery};
 use crate::control::describe_clock;
@@ -100,7 +100,7 @@ fn kernel_region(
     region: String,
     state: &KernelState,
     cluster: Option<&protocol::Cluster>,
-) -> protocol::Followed {
+) -> protocol::MirroredRegion {
     let live = |(node, since): (&NodeNum, &Duration)| {
         let name = name(cluster, *node).unwrap_or_default();
         make!(protocol::Member { name, num: node.get(), since: (*since).into() })
@@ -114,7 +114,7 @@ fn kernel_region(
         })
     };
 
-    make!(protocol::Followed {
+    make!(protocol::MirroredRegion {
         live: state.live.iter().map(live).collect(),
         mounted: state.mounted.map(Time::from),
         recoveries: state.recoveries.iter().map(recovery).collect(),
@@ -210,7 +210,7 @@ fn quorum(status: &Status, cluster: Option<&protocol::Cluster>, now: Now) -> Opt
         })
     };
     let decided = decided.as_ref().map(|(at, decision)| {
-        make!(Decided { fences: decision.fences(), text: decision.to_string(), time: time(*at, now) })
+        make!(QuorumDecision { fences: decision.fences(), text: decision.to_string(), time: time(*at, now) })
     });
 
     Some(make!(Quorum {

@@ -1,7 +1,7 @@
 //! Decides when to ping the watchdog and with which timeout. The logic is pure and needs no device.
 //!
 //! The host must start to reboot before the other nodes declare this node dead. The earliest time for that is
-//! `Good::dead`, one heartbeat period after this node's write timeout. The policy must meet this deadline
+//! `FenceDeadlines::dead`, one heartbeat period after this node's write timeout. The policy must meet this deadline
 //! whatever happens to this process between two polls:
 //!
 //! - If the process stalls (stopped, hung or starved of CPU), the device reboots the host one timeout after
@@ -118,7 +118,7 @@ pub(super) fn step(beats: Beats, now: Instant, range: RebootRange) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use uo2cb_core::Good;
+    use uo2cb_core::FenceDeadlines;
 
     const SOFT: RebootRange = range(1, 60);
 
@@ -135,7 +135,7 @@ mod tests {
     fn good(dead_threshold: u32) -> (Beats, Duration, Duration) {
         let beat = Duration::from_secs(2);
         let (timeout, dead) = ((dead_threshold - 1) * beat, dead_threshold * beat);
-        (Beats::Good(Good { until: at(timeout), dead: at(dead), timeout }), timeout, dead)
+        (Beats::Good(FenceDeadlines { until: at(timeout), dead: at(dead), timeout }), timeout, dead)
     }
 
     #[test]
