@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""A small, correct cluster stack for the ocfs2 user heartbeat. Use it as a starting point for your own.
+"""A small cluster stack for one region of the ocfs2 user heartbeat. Use it as a starting point.
 
 Check it with: chmod +x stack.py; uo2cb lab check -- ./stack.py
 

@@ -68,7 +68,7 @@ fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
     labs.ok("lab start 3");
     labs.ok("lab wait agreed R");
     labs.ok("lab down --timeline page.html");
-    assert_contains_all(&labs.read("page.html"), &["cut n3", "2 is needed to make a quorum"]);
+    assert_contains_all(&labs.read("page.html"), &["partition n3", "2 is needed to make a quorum"]);
 }
 for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time);
 

@@ -8,7 +8,22 @@ use crate::{Fault, FaultKind, LinkSet};
 const PERCENT: f64 = 10_000.0;
 
 impl Fault {
-    /// Formats a network fault as the `uo2cb lab` subcommand that injects it, such as `lose 5%`.
+    /// Formats a network fault as the `uo2cb lab` subcommand that injects it, such as `loss 5%`.
+    pub fn command(&self) -> String {
+        match self.kind {
+            FaultKind::Cut => "partition".into(),
+            FaultKind::Lose => format!("loss {}%", f64::from(self.ppm.unwrap_or_default()) / PERCENT),
+            _ => self.order(),
+        }
+    }
+
+    /// Describes the fault for people, for example as `partition n2 <-> all`.
+    pub fn describe(&self) -> String {
+        if self.is_of_network() { format!("{} {}", self.command(), self.cables) } else { self.to_string() }
+    }
+
+    /// Like [`command`](Self::command), but with the words that a journal stores, such as `lose 5%`.
+    #[doc(hidden)]
     pub fn order(&self) -> String {
         let delay_ms = self.ms.unwrap_or_default();
         match (&self.kind, self.jitter_ms) {
@@ -50,7 +65,7 @@ impl Fault {
     }
 }
 
-/// Formats the fault as, for example, `n2 killed by n1` or `cut n2 <-> all`.
+/// Formats the fault as a journal stores it, for example as `n2 killed by n1` or `cut n2 <-> all`.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.describe(&default_name))

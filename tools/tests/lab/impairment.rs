@@ -74,5 +74,5 @@ fn frames_are_lost_and_reordered() {
     assert!(lab.lost.is_empty() && lab.late.is_empty());
     labs.ok("lab down --timeline page.html");
     let page = labs.read("page.html");
-    assert_contains_all(&page, &["lose 30% n1 -&gt; n2", "delay 50ms --jitter 100ms n1 &lt;-&gt; n2"]);
+    assert_contains_all(&page, &["loss 30% n1 -&gt; n2", "delay 50ms --jitter 100ms n1 &lt;-&gt; n2"]);
 }

@@ -114,6 +114,11 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
     if let Some(text) = fault_line.fault.or(fault_line.healed) {
         let (details, number) = (fault_line.details.map(Box::new), fault_line.fault_number);
         let names = fault_line.names.or_else(|| legacy_journal::parse_names(&text, details.as_deref()?));
+        let text = match &details {
+            // The journal has the names that these commands had up to version 0.4.0.
+            Some(fault) if fault.is_of_network() => fault.describe(),
+            _ => text,
+        };
         let kind = match fault_line.broken {
             Some(_) if healed => EntryKind::Ignored,
             Some(broken) => EntryKind::Violation(Box::new(broken)),

@@ -124,13 +124,13 @@ fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Durat
 fn network_commands(fault: &Fault, still_active: &[&Fault], nodes: u8) -> (String, String) {
     let pairs = |fault: &Fault| selected_links(&fault.cables, 1..=nodes);
     let all = pairs(fault);
-    let begin = link_commands(&fault.order(), &all, nodes);
+    let begin = link_commands(&fault.command(), &all, nodes);
     // Do not heal network links that another active fault also cuts. Healing them and cutting them again
     // would briefly let frames through.
     let cuts = still_active.iter().filter(|other| other.kind == FaultKind::Cut);
     let healed = cuts.fold(all, |all, cut| &all - &pairs(cut));
     let reapply =
-        still_active.iter().map(|other| link_commands(&other.order(), &(&healed & &pairs(other)), nodes));
+        still_active.iter().map(|other| link_commands(&other.command(), &(&healed & &pairs(other)), nodes));
     let end = std::iter::once(link_commands("heal", &healed, nodes))
         .chain(reapply)
         .filter(|commands| !commands.is_empty());
@@ -172,11 +172,11 @@ mod tests {
         let out = make!(Fault { kind: FaultKind::Cut, cables: out });
         let delay_reapplied = "heal n1 n3; delay 9ms n1 n3";
         for (fault, still_active, begin, end) in [
-            (cut(1, None), vec![], "cut n1", "heal n1"),
-            (delay(1, None), vec![loss.clone()], "delay 9ms n1", "heal n1; lose 5% n1"),
-            (loss, vec![cut(2, None), delay(3, Some(1))], "lose 5% n1", delay_reapplied),
-            (cut(1, Some(2)), vec![cut(2, None)], "cut n1 n2", ""),
-            (cut(1, Some(2)), vec![out], "cut n1 n2", "heal --one-way n2 n1"),
+            (cut(1, None), vec![], "partition n1", "heal n1"),
+            (delay(1, None), vec![loss.clone()], "delay 9ms n1", "heal n1; loss 5% n1"),
+            (loss, vec![cut(2, None), delay(3, Some(1))], "loss 5% n1", delay_reapplied),
+            (cut(1, Some(2)), vec![cut(2, None)], "partition n1 n2", ""),
+            (cut(1, Some(2)), vec![out], "partition n1 n2", "heal --one-way n2 n1"),
         ] {
             let commands = network_commands(&fault, &still_active.iter().collect::<Vec<_>>(), 3);
             let commands = [commands.0, commands.1].map(|commands| commands.replace("uo2cb lab ", ""));

@@ -269,7 +269,7 @@ mod tests {
         for (text, ppm) in [("20%", 200_000), ("0.5%", 5_000), ("100%", 1_000_000), ("0%", 0)] {
             assert_eq!(parse_ppm(text), Ok(ppm));
             let fault = make!(Fault { kind: FaultKind::Lose, ppm: Some(ppm) });
-            assert_eq!(fault.order(), format!("lose {text}"));
+            assert_eq!(fault.command(), format!("loss {text}"));
         }
         for invalid in ["", "%", "20", "0.2", "101%", "-1%", "NaN%", "inf%", "x%"] {
             parse_ppm(invalid).unwrap_err();
