@@ -18,7 +18,7 @@ impl Fault {
     }
 
     /// Describes the fault for people, for example as `partition n2 <-> all`.
-    pub fn describe(&self) -> String {
+    pub fn title(&self) -> String {
         if self.is_of_network() { format!("{} {}", self.command(), self.cables) } else { self.to_string() }
     }
 

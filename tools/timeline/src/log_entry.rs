@@ -116,7 +116,7 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
         let names = fault_line.names.or_else(|| legacy_journal::parse_names(&text, details.as_deref()?));
         let text = match &details {
             // The journal has the names that these commands had up to version 0.4.0.
-            Some(fault) if fault.is_of_network() => fault.describe(),
+            Some(fault) if fault.is_of_network() => fault.title(),
             _ => text,
         };
         let kind = match fault_line.broken {
