@@ -33,7 +33,7 @@ use uo2cb_protocol::violation_names::stack_violation;
 pub use uo2cb_protocol::violation_names::violation_name;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
-use crate::{Faults, protocol};
+use crate::{CallFault, Faults, protocol};
 
 /// Configures the directory of a lab and the program that starts it.
 #[derive(Clone, Debug)]
@@ -185,6 +185,11 @@ impl Lab {
     pub fn set_disk_faults(&self, node: u8, faults: &Faults) -> Result<(), Error> {
         let faults = if *faults == Faults::default() { "none".to_owned() } else { faults.to_string() };
         self.run(&["disk-fault", &node.to_string(), &faults]).map(drop)
+    }
+
+    /// Makes calls on a node's trees fail, wait or hang, until the node goes down.
+    pub fn add_call_fault(&self, node: u8, fault: &CallFault) -> Result<(), Error> {
+        self.run(&["call-fault", &node.to_string(), &fault.to_string()]).map(drop)
     }
 
     /// Lets time pass on the lab's clock.

@@ -75,7 +75,10 @@ fn one_node_is_killed_and_another_is_isolated() {
     labs.ok("lab down --timeline page.html");
     assert!(!labs.path("lab").exists());
     let page = labs.read("page.html");
-    assert_contains_all(&page, &["n3 killed", "partition n2 &lt;-&gt; all", "include the lowest active node"]);
+    assert_contains_all(
+        &page,
+        &["n3 killed", "partition n2 &lt;-&gt; all", "include the lowest active node"],
+    );
     assert!(!page.contains("Skipped "), "the timeline parses every log line");
 }
 

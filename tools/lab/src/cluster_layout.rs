@@ -159,6 +159,9 @@ impl LabLayout {
         }
 
         options.extend(["--own-disks".into(), "--report-log-errors".into()]);
+        if self.mode == "user" {
+            options.push("--log-directories".into());
+        }
         if self.trace {
             options.push("--trace".into());
         }

@@ -6,6 +6,7 @@
 //! A [`Builder`] starts a [`Node`]. [`control`] is the client side of a node's control socket, [`mountpoint`] prepares
 //! and cleans up mount points, and [`setup`] creates a cluster in a node's tree.
 
+mod call_fault;
 pub mod control;
 mod daemon;
 #[doc(hidden)]
@@ -17,6 +18,7 @@ mod old_names;
 pub mod setup;
 mod version;
 
+pub use call_fault::{CallFault, CallFaultError};
 #[doc(hidden)]
 pub use daemon::disk::region_pid_proxy::HeartbeatProxies;
 #[doc(hidden)]

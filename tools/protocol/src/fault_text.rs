@@ -1,11 +1,25 @@
-//! Formats lab faults as text.
+//! Formats faults as text.
 
 use std::fmt;
 
-use crate::{Fault, FaultKind, LinkSet};
+use crate::{CallFaultState, Fault, FaultKind, LinkSet};
 
 /// One percent, in parts per million.
 const PERCENT: f64 = 10_000.0;
+
+impl CallFaultState {
+    /// A warning if the rule has affected no call. A test with such a rule has not tested what it meant to.
+    pub fn unused_warning(&self) -> Option<String> {
+        match (self.injected, self.matched) {
+            (1.., _) => None,
+            (0, 0) => Some(format!("the call fault {} never matched", self.rule)),
+            (0, 1) => Some(format!("the call fault {} was never injected; only 1 call matched", self.rule)),
+            (0, matched) => {
+                Some(format!("the call fault {} was never injected; {matched} calls matched", self.rule))
+            }
+        }
+    }
+}
 
 impl Fault {
     /// Formats a network fault as the `uo2cb lab` subcommand that injects it, such as `loss 5%`.

@@ -65,6 +65,12 @@ pub enum Request<'a> {
     Faults {
         faults: Cow<'a, str>,
     },
+    CallFaults {
+        #[serde(default)]
+        add: Vec<String>,
+        #[serde(default)]
+        clear: bool,
+    },
     Stop,
 }
 
@@ -175,6 +181,8 @@ tables! {
         /// The fields of the log record. For a failed operation, they include the errno.
         #[serde(flatten)]
         facts: LogFields,
+        /// The rule of an injected call fault.
+        injected: Option<String> | missing,
         path: Option<String> | missing,
         pid: Option<u32> | missing,
         program: Option<String> | missing,
@@ -641,6 +649,23 @@ tables! {
         breaks: usize,
         faults: Vec<usize>,
         of: usize,
+        rule: String,
+    }
+
+    /// The result of `uo2cb call-fault`.
+    CallFaults {
+        call_faults: Vec<CallFaultState>,
+        /// The name of the node, in a lab.
+        node: Option<String> | missing,
+    }
+
+    /// A rule that injects faults into calls on the trees, with its counters.
+    CallFaultState {
+        /// The first call that the rule affected, such as `mkdir cluster/c`.
+        first_call: Option<String>,
+        first_time: Option<Time>,
+        injected: u64,
+        matched: u64,
         rule: String,
     }
 

@@ -2,6 +2,7 @@
 //! `cluster_args`, and shared text formatting is in `status_text`.
 
 mod bridge;
+mod call_fault;
 mod cluster_args;
 mod common_args;
 mod completions;
@@ -56,7 +57,7 @@ struct Cli {
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Getting started", &["demo", "examples", "completions"]),
     ("Test clusters", &["lab", "timeline", "vm"]),
-    ("Single node", &["mount", "umount", "run", "status", "top", "watch", "hold", "wait"]),
+    ("Single node", &["mount", "umount", "run", "status", "top", "watch", "hold", "wait", "call-fault"]),
     ("Disk heartbeat", &["format", "region", "dump"]),
     ("Integration", &["bridge", "metrics"]),
 ];
@@ -108,6 +109,7 @@ enum Command {
     Top(top::Top),
     Watch(watch::Watch),
     Hold(watch::Hold),
+    CallFault(call_fault::CallFaultCommand),
     Lab(Box<lab::Lab>),
     Bridge(bridge::Bridge),
     Run(Box<run::Run>),
@@ -137,6 +139,7 @@ impl Command {
             Self::Top(command) => command.run(),
             Self::Watch(command) => command.run(),
             Self::Hold(command) => command.run(),
+            Self::CallFault(command) => command.run(),
             Self::Lab(command) => command.run(),
             Self::Bridge(command) => command.run(),
             Self::Run(command) => command.run(),

@@ -13,7 +13,9 @@ use clap::{Args, ValueEnum, ValueHint};
 use uo2cb::control::{self, escape_path};
 use uo2cb::core::heartbeat::{mainline_methods, methods};
 use uo2cb::core::{Release, View};
-use uo2cb::{Builder, Faults, FenceAction, LogFormat, LogTarget, Node, ShutdownHandle, mountpoint};
+use uo2cb::{
+    Builder, CallFault, Faults, FenceAction, LogFormat, LogTarget, Node, ShutdownHandle, mountpoint,
+};
 use uo2cb_process::log_file::{STDERR, open_log};
 use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
@@ -23,6 +25,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::hang_detection::run_with_timeout;
 
+use super::call_fault;
 use super::cluster_args::{ClusterArgs, ClusterSetup};
 use crate::cli::common_args::{self, OwnerOptions};
 
@@ -101,6 +104,9 @@ pub(crate) struct Mount {
     /// Internal: create empty directories next to `cluster` for other configfs subsystems
     #[arg(long, hide = true, value_name = "NAMES", value_delimiter = ',')]
     others: Vec<String>,
+    /// Internal: log mkdir(2) and rmdir(2), for `uo2cb lab logs`
+    #[arg(long, hide = true)]
+    log_directories: bool,
     /// Internal: the caller waits for this daemon to exit, and its standard error may be used until then
     #[arg(long, hide = true)]
     attached: bool,
@@ -135,6 +141,9 @@ pub(super) struct NodeOptions {
     /// Inject faults into all heartbeat devices
     #[arg(long, alias = "fault", value_name = "SPEC", long_help = fault_help(), help_heading = "Faults and time")]
     disk_fault: Option<Faults>,
+    /// Make calls on the trees fail, wait or hang, as in mkdir:node/*=ENOMEM@2. May be repeated
+    #[arg(long, value_name = "RULE", help_heading = "Faults and time", long_help = call_fault::help("Make calls on the trees fail, wait or hang. May be repeated"))]
+    pub(super) call_fault: Vec<CallFault>,
     /// Log every operation on the trees, with its caller and result
     #[arg(long, help_heading = "Logging")]
     pub(super) trace: bool,
@@ -165,6 +174,7 @@ impl NodeOptions {
         options.extend(self.block_devices_only.then(|| "--block-devices-only".into()));
         options.extend(self.trace.then(|| "--trace".into()));
         options.extend(self.disk_fault.iter().map(|fault| format!("--disk-fault={fault}").into()));
+        options.extend(self.call_fault.iter().map(|fault| format!("--call-fault={fault}").into()));
         options
     }
 }
@@ -425,7 +435,11 @@ impl Mount {
             .changeable_faults(self.changeable_faults)
             .other_subsystems(self.others.clone())
             .private(self.private_network, self.attached)
+            .log_directories(self.log_directories)
             .kernel(self.kernel);
+        for fault in &self.node_options.call_fault {
+            builder = builder.call_fault(fault.clone());
+        }
         if let Ok(Some(timeout)) = self.consumer_timeout() {
             builder = builder.client_timeout(timeout);
         }

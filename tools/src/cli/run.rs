@@ -100,7 +100,8 @@ pub(crate) struct Run {
 }
 
 /// The options that configure the node and its sandbox. They conflict with `--vm`.
-const SANDBOX_OPTIONS: [&str; 14] = [
+const SANDBOX_OPTIONS: [&str; 15] = [
+    "call_fault",
     "hostname",
     "net",
     "device",

@@ -190,6 +190,7 @@ fn from_log_line(line: LogLine) -> Option<LogEntry> {
         (Some("daemon"), Some("stopped")) => EntryKind::Stopped,
         (Some("daemon"), Some("ended")) => EntryKind::Fenced(String::new()),
         (Some("daemon"), _) => EntryKind::Ignored,
+        (Some("call"), _) if details.injected.is_some() => EntryKind::Ignored,
         (Some("call"), _) if details.answer.is_some() || details.facts.errno.is_some() => EntryKind::Ignored,
         (Some("call"), _) => EntryKind::TreeChanged,
         (Some("fault"), what) => EntryKind::FaultyDisk(what.unwrap_or_default().into()),

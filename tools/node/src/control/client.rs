@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value};
-use uo2cb_protocol::{About, ErrorCode, Line, Refused, Request, Status, utc};
+use uo2cb_protocol::{About, CallFaultState, ErrorCode, Line, Refused, Request, Status, utc};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::hang_detection::{self, WaitTarget};
@@ -18,6 +18,7 @@ use uo2cb_sys::unix_socket::connect_with_timeout;
 
 use super::socket_file::{error_with_path, peer_pid, pid_from_socket_name};
 use super::{Fenced, error_code};
+use crate::CallFault;
 
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after acknowledging a stop request. The node waits up to a few seconds
@@ -289,6 +290,19 @@ impl Client {
     pub fn state(&mut self) -> Result<Status, Failure> {
         self.request(&Request::Status)?;
         Ok(self.receive_line()?.status.map(|status| *status).unwrap_or_default())
+    }
+
+    /// Adds rules that make calls on the node's trees fail, wait or hang. Returns all of its rules.
+    pub fn add_call_faults(&mut self, faults: &[CallFault]) -> Result<Vec<CallFaultState>, Failure> {
+        let add = faults.iter().map(CallFault::to_string).collect();
+        let states = self.query(&Request::CallFaults { add, clear: false }, "call_faults")?;
+        Ok(from_value(states).unwrap_or_default())
+    }
+
+    /// Removes the node's call faults, and returns them.
+    pub fn clear_call_faults(&mut self) -> Result<Vec<CallFaultState>, Failure> {
+        let states = self.query(&Request::CallFaults { add: Vec::new(), clear: true }, "call_faults")?;
+        Ok(from_value(states).unwrap_or_default())
     }
 
     fn query(&mut self, request: &Request<'_>, reply_key: &str) -> Result<Value, Failure> {

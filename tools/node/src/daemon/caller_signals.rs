@@ -110,6 +110,19 @@ impl Callers {
     }
 }
 
+/// Whether a signal interrupts the call in which `thread` is blocked. May take [`RECHECK_DELAY`].
+pub(crate) fn is_interrupted(thread: u32, interrupt_on: InterruptOn) -> bool {
+    let caller = Caller { request: RequestId(0), thread, interrupt_on };
+    match caller.poll() {
+        CallerState::Waiting => false,
+        CallerState::Interrupted => true,
+        CallerState::MaybeInterrupted => {
+            std::thread::sleep(RECHECK_DELAY);
+            caller.poll() != CallerState::Waiting
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum CallerState {
     Waiting,

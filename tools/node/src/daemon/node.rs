@@ -33,6 +33,7 @@ use super::monitor::{Monitor, SubscriptionOptions};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use super::{failpoint, fence, fence_exit, prefault, status};
+use crate::CallFault;
 use crate::control::{self, NodeInfo};
 use crate::error::{Error, view_name, with_context};
 use crate::last_failed_call;
@@ -360,6 +361,25 @@ impl Node {
         Ok(())
     }
 
+    /// Adds a rule that makes calls on the mounted trees fail, wait or hang. This node's own methods, such as
+    /// [`mkdir`](Self::mkdir), are not affected.
+    ///
+    /// # Errors
+    /// Fails if the node already has 64 rules.
+    pub fn add_call_fault(&self, fault: CallFault) -> Result<(), Error> {
+        self.monitor.call_faults.add(vec![fault]).map_err(|why| Error::System(io::Error::other(why)))
+    }
+
+    /// The rules from [`add_call_fault`](Self::add_call_fault), and how often each has affected a call.
+    pub fn call_faults(&self) -> Vec<uo2cb_protocol::CallFaultState> {
+        self.monitor.call_faults.states()
+    }
+
+    /// Removes all call faults, and releases the calls that they block.
+    pub fn clear_call_faults(&self) {
+        self.monitor.call_faults.clear();
+    }
+
     /// The node's fast clock, or `None` if it runs in real time.
     pub fn clock(&self) -> Option<&FastClock> {
         self.monitor.fast_clock()
@@ -406,12 +426,16 @@ impl Node {
     /// Like [`finish`](Self::finish), but also waits until the log has been written. Use this in a process
     /// that exits afterwards. The wait ends early if the log accepts no data for the duration `stall`.
     ///
-    /// Returns a warning if lines were lost and their count could not be written to the log.
+    /// Returns a warning if lines were lost and their count could not be written to the log, or if a call fault
+    /// affected no call.
     #[doc(hidden)]
     pub fn finish_and_drain_log(self, stall: Duration) -> Option<String> {
-        let log = self.monitor.log.clone();
+        let monitor = Arc::clone(&self.monitor);
         self.finish();
-        log.drain(stall)
+
+        let mut warnings = std::mem::take(&mut *monitor.unused_call_faults.lock());
+        warnings.extend(monitor.log.drain(stall));
+        if warnings.is_empty() { None } else { Some(warnings.join("\nuo2cb: ")) }
     }
 
     /// Waits until a [`ShutdownHandle`], a control client, an unmount or a [fence](Builder::stop_on_fence) requests a

@@ -7,7 +7,7 @@ use uo2cb::Faults;
 use uo2cb::control::Client;
 use uo2cb::protocol::Request;
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::{find_node, query_status};
+use uo2cb_lab::client::query_status;
 use uo2cb_sys::error::CommandError;
 
 use super::node_args::{NodeList, parse_nodes};
@@ -53,19 +53,7 @@ impl Disk {
             return Err(CommandError::new("this lab has no disks because it uses the user heartbeat"));
         }
 
-        let mut pids = Vec::new();
-        for num in self.nodes.resolve(&lab)? {
-            match find_node(&lab, num)?.pid {
-                Some(pid) => pids.push(pid),
-                None if self.nodes == NodeList::All => {}
-                None => return Err(CommandError::new(format!("n{num} is not running"))),
-            }
-        }
-        if pids.is_empty() {
-            return Err(CommandError::new("no node is running"));
-        }
-
-        for pid in pids {
+        for (_, pid) in self.nodes.running(&lab)? {
             let mut node = Client::connect(&lab_dir.control_socket(pid))?;
             node.request(&Request::Faults { faults: (&self.faults).into() })?;
             node.receive()?;

@@ -1,5 +1,6 @@
 //! The `uo2cb lab` command and its subcommands. The lab itself is implemented in `uo2cb_lab`.
 
+mod call_fault;
 mod check;
 mod check_args;
 mod check_pacemaker;
@@ -185,6 +186,7 @@ Examples:
     Heal(node_args::LinkSelector),
     #[command(alias = "disk")]
     DiskFault(disk::Disk),
+    CallFault(call_fault::CallFault),
     Check(Box<check::Check>),
     CheckPacemaker(Box<check_pacemaker::CheckPacemaker>),
     Down(down::Down),
@@ -219,6 +221,7 @@ impl Lab {
             }
             Command::Heal(between) => between.apply(dir, LabRequest::Heal),
             Command::DiskFault(disk) => disk.run(dir),
+            Command::CallFault(fault) => fault.run(dir),
             Command::Check(check) => check.run(),
             Command::CheckPacemaker(check) => check.run(),
             Command::Down(down) => down.run(dir),

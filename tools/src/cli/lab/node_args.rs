@@ -10,7 +10,7 @@ use clap::Args;
 use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{Lab, LabNode, LabNodeState, LinkSet, make};
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::{check_nodes, query_status, send_request};
+use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
 use uo2cb_lab::rpc::{LabRequest, NodeAction};
 use uo2cb_process::Progress;
 use uo2cb_sys::error::CommandError;
@@ -51,6 +51,24 @@ impl NodeList {
                 Ok(nodes.clone())
             }
         }
+    }
+
+    /// Returns the names and PIDs of the nodes. `all` skips the nodes that are down, and a list must have none.
+    pub(super) fn running(&self, lab: &Lab) -> Result<Vec<(String, u32)>, CommandError> {
+        let mut running = Vec::new();
+        for num in self.resolve(lab)? {
+            let node = find_node(lab, num)?;
+            match node.pid {
+                Some(pid) => running.push((node.name.clone(), pid)),
+                None if *self == Self::All => {}
+                None => return Err(CommandError::new(format!("n{num} is not running"))),
+            }
+        }
+
+        if running.is_empty() {
+            return Err(CommandError::new("no node is running"));
+        }
+        Ok(running)
     }
 
     /// The node, if the argument names exactly one.

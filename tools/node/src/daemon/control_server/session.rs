@@ -21,6 +21,7 @@ use super::ephemeral_links::EphemeralLinks;
 use super::outgoing::Outgoing;
 use super::protocol_conversion;
 use super::starvation_check::StarvationCheck;
+use crate::CallFault;
 use crate::control::{MAX_LINE_BYTES, NodeInfo, peer_pid};
 use crate::daemon::monitor::{CloseReason, Consumer, Monitor, SubscriptionOptions};
 use crate::daemon::shutdown_handle::ShutdownHandle;
@@ -227,6 +228,7 @@ impl Session {
                 Some(self.links.identify_client(&self.out.stream).expect(within_ms))
             }
             Request::Faults { faults } => Some(change_faults(&faults, node)),
+            Request::CallFaults { add, clear } => Some(change_call_faults(&add, clear, node)),
             Request::Stop => {
                 if let Some(blocker) = node.monitor.kernel_mirror().and_then(|mirror| mirror.stop_blocker()) {
                     return Some(protocol_conversion::error(&blocker));
@@ -372,6 +374,7 @@ fn usage_error(request: Option<&Value>) -> Value {
     let usage: String = match request.and_then(Value::as_str) {
         Some("hold") => "hold requires a region and accepts an optional priority".into(),
         Some("tie" | "untie") => "tie and untie require a link, such as cluster/c/heartbeat/R/n1".into(),
+        Some("callfaults") => "callfaults accepts a list of rules in `add`, and a boolean `clear`".into(),
         Some("expect") => EphemeralLinks::expect_usage(),
         Some("faults") => "faults requires a fault specification as for `mount --disk-fault`, or none".into(),
         _ => return protocol_conversion::unknown_request(),
@@ -391,6 +394,21 @@ fn change_faults(faults: &str, node: &Backend) -> Value {
         return protocol_conversion::error("this node was started without --changeable-faults");
     }
     json!({"faults": faults})
+}
+
+/// With `clear`, the reply lists the removed rules instead of the current ones.
+fn change_call_faults(add: &[String], clear: bool, node: &Backend) -> Value {
+    let faults = match add.iter().map(|rule| rule.parse::<CallFault>()).collect::<Result<Vec<_>, _>>() {
+        Ok(faults) => faults,
+        Err(error) => return protocol_conversion::error(&error.to_string()),
+    };
+
+    let rules = &node.monitor.call_faults;
+    let removed = if clear { Some(rules.clear()) } else { None };
+    if let Err(why) = rules.add(faults) {
+        return protocol_conversion::error(&why);
+    }
+    json!(make!(protocol::CallFaults { call_faults: removed.unwrap_or_else(|| rules.states()) }))
 }
 
 struct ClientConsumer {

@@ -186,8 +186,14 @@ impl Log {
     }
 
     /// A trace is not rate-limited, because the user has asked for every call.
-    pub(crate) fn traced_call(&self, record: &Note) {
-        self.line(record.level(), Limit::Exempt, &record.to_string(), || details(record));
+    pub(crate) fn traced_call(&self, record: &Note, is_trace: bool) {
+        let limit = if is_trace { Limit::Exempt } else { Limit::by_call_site() };
+        self.line(record.level(), limit, &record.to_string(), || details(record));
+    }
+
+    pub(crate) fn injected_fault(&self, line: &str, is_trace: bool, details: impl Fn() -> Details) {
+        let limit = if is_trace { Limit::Exempt } else { Limit::by_call_site() };
+        self.line(Level::Info, limit, line, details);
     }
 
     /// A human-readable description of the log's destination. For a file, this is its current path.

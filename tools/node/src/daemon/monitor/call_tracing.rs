@@ -41,6 +41,7 @@ pub(super) fn traced(
     let read_only = op.is_lookup();
     let clock = monitor.clock.clone();
     let log = monitor.log.clone();
+    let is_trace = monitor.traces;
     let begin = clock.mono();
 
     Box::new(move |result| {
@@ -55,7 +56,10 @@ pub(super) fn traced(
         };
         if read_only || answer.is_ok() {
             let took = clock.mono().since(begin);
-            log.traced_call(&Note::Called { view, call, path, value, answer, took, caller, program });
+            log.traced_call(
+                &Note::Called { view, call, path, value, answer, took, caller, program },
+                is_trace,
+            );
         }
         respond(result);
     })

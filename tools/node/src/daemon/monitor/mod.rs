@@ -8,6 +8,7 @@
 //! and log lines go to a queue. Code that runs under the lock must not call into the monitor again.
 
 mod actions;
+mod call_faults;
 mod call_tracing;
 mod consumers;
 mod kernel_mirror;
@@ -44,6 +45,7 @@ use super::log::Log;
 use super::net::{NetEvents, Sockets};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
+use call_faults::CallFaults;
 use call_tracing::TracedCaller;
 pub use consumers::UpIn;
 pub(crate) use consumers::{CloseReason, Consumer, InitialState, RegistrationCallback, SubscriptionOptions};
@@ -56,6 +58,8 @@ pub(crate) struct MonitorConfig {
     pub(crate) disks: DiskConfig,
     /// Whether each call on the trees is logged.
     pub(crate) trace: bool,
+    /// Whether mkdir(2) and rmdir(2) are logged even without `trace`.
+    pub(crate) log_directories: bool,
     /// The clock of the node, or `None` for real time.
     pub(crate) clock: Option<FastClock>,
     /// Whether all nodes in this node's network are known to share its clock.
@@ -87,6 +91,11 @@ pub(crate) struct Monitor {
     stopped: StopLatch,
     /// Whether each call on the trees is logged.
     traces: bool,
+    logs_directories: bool,
+    pub(crate) call_faults: CallFaults,
+    /// After the shutdown, a warning for each call fault that affected no call.
+    pub(crate) unused_call_faults: Mutex<Vec<String>>,
+    this: Weak<Self>,
     /// The kernel mirror, if the node has one.
     pub(crate) mirror: OnceLock<Weak<dyn MirrorHandle>>,
 }
@@ -139,7 +148,8 @@ impl Monitor {
         log: Log,
     ) -> io::Result<Arc<Self>> {
         threads::install_panic_hook();
-        let MonitorConfig { disks, trace: traces, clock, private_network, stop_on_fence } = options;
+        let MonitorConfig { disks, trace: traces, log_directories, clock, private_network, stop_on_fence } =
+            options;
         let activity = clock.as_ref().map(Activity::join).transpose()?;
         let clock = Clock::start(clock);
         let timer = Timer::new(clock.clone())?;
@@ -170,6 +180,10 @@ impl Monitor {
             record: OnceLock::new(),
             stopped: StopLatch::default(),
             traces,
+            logs_directories: log_directories,
+            call_faults: CallFaults::default(),
+            unused_call_faults: Mutex::default(),
+            this: me.clone(),
             mirror: OnceLock::new(),
         }))
     }
@@ -192,6 +206,19 @@ impl Monitor {
         self.submit(through, view, caller, op, &mut Some(respond));
     }
 
+    #[inline]
+    fn submit_from_mount(&self, view: View, caller: Caller, op: Op<'_>, responder: &mut dyn Responder) {
+        if matches!(op, Op::Mkdir { .. }) {
+            failpoint::hit("fuse");
+        }
+        if matches!(op, Op::Rmdir { .. }) {
+            if let Some(mirror) = self.kernel_mirror() {
+                mirror.pin_mounted_regions();
+            }
+        }
+        self.submit(Some(view), view, caller, op, responder);
+    }
+
     fn submit(
         &self,
         through: Option<View>,
@@ -208,7 +235,11 @@ impl Monitor {
             Op::Rmdir { .. } => Some(InterruptOn::Death),
             _ => None,
         };
-        let traced = if self.traces { TracedCaller::of(caller, &op) } else { None };
+        let is_logged = self.traces
+            || self.logs_directories
+                && through.is_some()
+                && matches!(op, Op::Mkdir { .. } | Op::Rmdir { .. });
+        let traced = if is_logged { TracedCaller::of(caller, &op) } else { None };
 
         self.with_lock(|state| {
             let now = self.begin_input(state);
@@ -458,15 +489,11 @@ impl Service for Monitor {
         // Mark this thread as one of the node's threads. A FUSE thread works only for the node, even if the
         // node did not start it.
         threads::mark_node_thread();
-        if matches!(op, Op::Mkdir { .. }) {
-            failpoint::hit("fuse");
+        if self.call_faults.is_active() {
+            self.submit_with_faults(view, caller, op, responder);
+        } else {
+            self.submit_from_mount(view, caller, op, responder);
         }
-        if matches!(op, Op::Rmdir { .. }) {
-            if let Some(mirror) = self.kernel_mirror() {
-                mirror.pin_mounted_regions();
-            }
-        }
-        self.submit(Some(view), view, caller, op, responder);
     }
 
     fn look(&self, view: View, look: &mut dyn FnMut(&Tree)) {
@@ -477,8 +504,9 @@ impl Service for Monitor {
 
     fn show(&self, view: View, item: ItemId, attribute: u8, show: &mut dyn FnMut(Vec<u8>)) {
         threads::mark_node_thread();
-        if self.traces {
-            // Do not answer the read on this fast path. It then arrives as a regular call, which is traced.
+        if self.traces || self.call_faults.is_active() {
+            // Do not answer the read on this fast path. It then arrives as a regular call, which is traced and
+            // can fail.
             return;
         }
 

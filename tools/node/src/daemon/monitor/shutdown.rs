@@ -5,6 +5,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use uo2cb_core::{FenceReason, Input, Refusal, View};
 use uo2cb_fusefs::Mounted;
+use uo2cb_protocol::CallFaultState;
 
 use super::{Activity, CloseReason, LockedState, Monitor};
 use crate::daemon::fence_exit;
@@ -44,6 +45,12 @@ impl Monitor {
     /// [`FINAL_HEARTBEAT_TIMEOUT`].
     pub(crate) fn shut_down(&self) -> bool {
         self.enter(|state, now| state.engine.handle(now, Input::Shutdown));
+        // Release the calls that rules block. The engine now rejects them.
+        for warning in self.call_faults.clear().iter().filter_map(CallFaultState::unused_warning) {
+            self.log.warn(&warning);
+            self.unused_call_faults.lock().push(warning);
+        }
+
         let written = match self.fast_clock() {
             Some(clock) => clock.wait_until(FINAL_HEARTBEAT_TIMEOUT, || self.stopped.is_set()),
             None => self.stopped.wait(FINAL_HEARTBEAT_TIMEOUT),

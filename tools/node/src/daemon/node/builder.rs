@@ -40,6 +40,7 @@ pub struct Builder {
     control: Option<PathBuf>,
     ack_timeout: Option<Duration>,
     monitor: MonitorConfig,
+    call_faults: Vec<crate::CallFault>,
     fence: FenceAction,
     stop: ShutdownHandle,
     dir_identities: Vec<String>,
@@ -169,6 +170,21 @@ impl Builder {
     #[must_use]
     pub fn trace(mut self, trace: bool) -> Self {
         self.monitor.trace = trace;
+        self
+    }
+
+    /// Log mkdir(2) and rmdir(2) on the mounted trees, as labs do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_directories(mut self, log: bool) -> Self {
+        self.monitor.log_directories = log;
+        self
+    }
+
+    /// Make calls on the mounted trees fail, wait or hang from the start. See [`Node::add_call_fault`].
+    #[must_use]
+    pub fn call_fault(mut self, fault: crate::CallFault) -> Self {
+        self.call_faults.push(fault);
         self
     }
 
@@ -369,6 +385,10 @@ impl Builder {
             mirror: None,
             info: NodeInfo { trees: Vec::new(), since },
         };
+        for fault in self.call_faults {
+            node.add_call_fault(fault)?;
+        }
+
         let control =
             self.control.map(|socket| (socket, self.ack_timeout.unwrap_or(control::DEFAULT_ACK_TIMEOUT)));
         node.start_services(dirs, self.mode, self.kernel, self.allow_other, control)?;

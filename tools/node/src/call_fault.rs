@@ -1,0 +1,265 @@
+//! Rules that make calls on the trees fail, wait or hang, and their text form.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use uo2cb_core::Errno;
+
+/// The calls that a rule can select.
+const CALLS: [&str; 6] = ["mkdir", "rmdir", "symlink", "unlink", "write", "read"];
+/// A request to the control socket must have room for a rule.
+const MAX_RULE_BYTES: usize = 1024;
+const MAX_ERRNO: i32 = 133;
+
+/// A rule that injects a fault into calls on a node's mounted trees. Parse one from the syntax in
+/// [`CallFault::HELP`]:
+///
+/// ```
+/// # use uo2cb_node as uo2cb;
+/// let second_node_fails: uo2cb::CallFault = "mkdir:node/*=ENOMEM@2".parse()?;
+/// # Ok::<(), uo2cb::CallFaultError>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CallFault {
+    text: String,
+    calls: Vec<&'static str>,
+    pattern: String,
+    pub(crate) effect: Effect,
+    /// The number of the only matching call that is affected, counted from 1.
+    pub(crate) only: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    Fail(Errno),
+    /// Blocks the caller before the call takes effect.
+    Before(Wait),
+    /// Blocks the caller after the call has taken effect.
+    After(Wait),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Wait {
+    For(Duration),
+    /// Until a signal arrives or the rule is removed.
+    Hang,
+}
+
+/// The reason why a text is not a [`CallFault`].
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CallFaultError {
+    /// The rule lacks one of its parts.
+    #[error("expected CALLS:PATH=EFFECT[@N], such as mkdir:node/*=ENOMEM@2")]
+    Syntax,
+    /// The rule is too long.
+    #[error("a rule can have at most {MAX_RULE_BYTES} bytes")]
+    TooLong,
+    /// A call is unknown.
+    #[error("unknown call `{0}`; expected mkdir, rmdir, symlink, unlink, write, read or *")]
+    Call(String),
+    /// The pattern can match no path.
+    #[error("the path `{0}` can never match; give the end of a path in the tree, such as node/*")]
+    Path(String),
+    /// The effect is unknown.
+    #[error(
+        "unknown effect `{0}`; expected an errno such as EIO, delay:TIME, delay-after:TIME, hang or hang-after"
+    )]
+    Effect(String),
+    /// The time of a delay is invalid.
+    #[error("invalid delay `{0}`; expected a time with a unit, such as 500ms")]
+    Time(String),
+    /// The number after `@` is invalid.
+    #[error("invalid call number `{0}`; the first matching call is @1")]
+    Number(String),
+}
+
+impl CallFault {
+    /// A description of the syntax, for help texts.
+    pub const HELP: &str = "\
+A rule is CALLS:PATH=EFFECT, or CALLS:PATH=EFFECT@N for only the Nth
+matching call. Example: mkdir:node/*=ENOMEM@2
+
+CALLS  mkdir, rmdir, symlink, unlink, write, read; several with
+       commas, or * for all
+PATH   The last components of the path, with * and ? as in a shell.
+       A leading / stands for the root of the tree.
+EFFECT is one of:
+  ENOMEM, EIO, ...   Fail with this errno and change nothing
+  delay:TIME         Wait, then make the call
+  delay-after:TIME   Make the call, then wait before returning
+  hang, hang-after   The same, until a signal arrives or the rule is
+                     removed. After a signal, `hang` fails with EINTR";
+
+    /// Whether the rule selects this call. `path` is relative to the root of the tree.
+    pub(crate) fn matches(&self, call: &str, path: &[u8]) -> bool {
+        if !self.calls.contains(&call) {
+            return false;
+        }
+
+        let mut names = path.rsplit(|byte| *byte == b'/');
+        for pattern in self.pattern.trim_start_matches('/').rsplit('/') {
+            if !names.next().is_some_and(|name| matches_name(pattern.as_bytes(), name)) {
+                return false;
+            }
+        }
+        !self.pattern.starts_with('/') || names.next().is_none()
+    }
+}
+
+/// Matches one component of a path. On a mismatch, only the latest `*` has to take more bytes.
+fn matches_name(pattern: &[u8], name: &[u8]) -> bool {
+    let mut in_pattern = 0;
+    let mut in_name = 0;
+    let mut latest_star = None;
+    while in_name < name.len() {
+        match pattern.get(in_pattern) {
+            Some(b'*') => {
+                in_pattern += 1;
+                latest_star = Some((in_pattern, in_name));
+            }
+            Some(byte) if *byte == b'?' || *byte == name[in_name] => {
+                in_pattern += 1;
+                in_name += 1;
+            }
+            _ => {
+                let Some((after_star, taken_until)) = &mut latest_star else { return false };
+                *taken_until += 1;
+                in_pattern = *after_star;
+                in_name = *taken_until;
+            }
+        }
+    }
+    pattern[in_pattern..].iter().all(|byte| *byte == b'*')
+}
+
+impl FromStr for CallFault {
+    type Err = CallFaultError;
+
+    fn from_str(text: &str) -> Result<Self, CallFaultError> {
+        let text = text.trim();
+        if text.len() > MAX_RULE_BYTES {
+            return Err(CallFaultError::TooLong);
+        }
+        let (calls, rest) = text.split_once(':').ok_or(CallFaultError::Syntax)?;
+        let (pattern, effect) = rest.rsplit_once('=').ok_or(CallFaultError::Syntax)?;
+
+        let (effect, only) = match effect.split_once('@') {
+            None => (effect, None),
+            Some((effect, number)) => match number.parse() {
+                Ok(number @ 1..) => (effect, Some(number)),
+                _ => return Err(CallFaultError::Number(number.into())),
+            },
+        };
+
+        Ok(Self {
+            text: text.into(),
+            calls: parse_calls(calls)?,
+            pattern: parse_pattern(pattern)?,
+            effect: parse_effect(effect)?,
+            only,
+        })
+    }
+}
+
+fn parse_calls(text: &str) -> Result<Vec<&'static str>, CallFaultError> {
+    if text == "*" {
+        return Ok(CALLS.into());
+    }
+    // The log calls a write `store`, as configfs does.
+    let find = |name: &str| {
+        let wanted = if name == "store" { "write" } else { name };
+        CALLS.into_iter().find(|call| *call == wanted).ok_or_else(|| CallFaultError::Call(name.into()))
+    };
+    text.split(',').map(str::trim).map(find).collect()
+}
+
+fn parse_pattern(text: &str) -> Result<String, CallFaultError> {
+    let pattern = text.strip_prefix("/sys/kernel/config").unwrap_or(text).trim_end_matches('/');
+    let names = pattern.strip_prefix('/').unwrap_or(pattern);
+    if names.split('/').any(|name| matches!(name, "" | "." | "..")) {
+        return Err(CallFaultError::Path(text.into()));
+    }
+    Ok(pattern.into())
+}
+
+fn parse_effect(text: &str) -> Result<Effect, CallFaultError> {
+    let wait = |time: &str| match uo2cb_blockio::duration(time) {
+        Ok(duration) if time.ends_with(char::is_alphabetic) => Ok(Wait::For(duration)),
+        _ => Err(CallFaultError::Time(time.into())),
+    };
+    match text.split_once(':') {
+        Some(("delay", time)) => return Ok(Effect::Before(wait(time)?)),
+        Some(("delay-after", time)) => return Ok(Effect::After(wait(time)?)),
+        None if text == "hang" => return Ok(Effect::Before(Wait::Hang)),
+        None if text == "hang-after" => return Ok(Effect::After(Wait::Hang)),
+        _ => {}
+    }
+
+    let is_named = |errno: &Errno| errno.name().is_some_and(|name| name.eq_ignore_ascii_case(text));
+    let errno = (1..=MAX_ERRNO).map(Errno).find(is_named);
+    errno.map(Effect::Fail).ok_or_else(|| CallFaultError::Effect(text.into()))
+}
+
+impl fmt::Display for CallFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_matches_the_end_of_a_path() {
+        let matches = |pattern: &str| {
+            let rule: CallFault = format!("mkdir,rmdir:{pattern}=EIO").parse().unwrap();
+            assert!(!rule.matches("write", b"cluster/c/node/n12"));
+            rule.matches("rmdir", b"cluster/c/node/n12")
+        };
+        for pattern in
+            ["*", "n12", "node/*", "node/n*2/", "*/n??", "/cluster/*/node/*", "/sys/kernel/config/*/c/*/*1*"]
+        {
+            assert!(matches(pattern), "{pattern}");
+        }
+        for pattern in ["n1", "12", "node", "c/*", "n?", "/node/*", "*/cluster/c/node/n12", "n*1"] {
+            assert!(!matches(pattern), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn effects_and_call_numbers_are_parsed() {
+        let second = Wait::For(Duration::from_secs(1));
+        for (text, effect, only) in [
+            ("write:dev=EIO", Effect::Fail(Errno::EIO), None),
+            ("store:a=b=enomem@2", Effect::Fail(Errno::ENOMEM), Some(2)),
+            ("*:*=delay:1s@1", Effect::Before(second), Some(1)),
+            ("unlink:R/*=delay-after:1000ms", Effect::After(second), None),
+            ("read:num=hang", Effect::Before(Wait::Hang), None),
+            ("symlink:n1=hang-after", Effect::After(Wait::Hang), None),
+        ] {
+            let rule: CallFault = text.parse().unwrap();
+            assert_eq!((rule.effect, rule.only, rule.to_string()), (effect, only, text.into()));
+        }
+    }
+
+    #[test]
+    fn each_mistake_is_named() {
+        for (text, error) in [
+            ("", CallFaultError::Syntax),
+            ("mkdir=EIO", CallFaultError::Syntax),
+            ("mkdir:node/*", CallFaultError::Syntax),
+            ("open:*=EIO", CallFaultError::Call("open".into())),
+            ("mkdir:=EIO", CallFaultError::Path(String::new())),
+            ("mkdir:./node=EIO", CallFaultError::Path("./node".into())),
+            ("mkdir:*=EWHAT", CallFaultError::Effect("EWHAT".into())),
+            ("mkdir:*=delay:5", CallFaultError::Time("5".into())),
+            ("mkdir:*=EIO@0", CallFaultError::Number("0".into())),
+            (&format!("mkdir:{}=EIO", "x".repeat(2000)), CallFaultError::TooLong),
+        ] {
+            assert_eq!(text.parse::<CallFault>(), Err(error), "{text}");
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Applies [`CallFault`] rules to the calls that arrive through a mount.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::bounded;
+use parking_lot::Mutex;
+use uo2cb_core::tree::{NoTarget, Object, Op};
+use uo2cb_core::{Caller, Errno, ItemId, Refusal, View, escape_bytes};
+use uo2cb_fusefs::{Respond, Responder};
+use uo2cb_protocol::{CallFaultState, Details, LogFields, make};
+use uo2cb_sys::fast_clock::unix_now;
+
+use super::Monitor;
+use crate::call_fault::{CallFault, Effect, Wait};
+use crate::daemon::caller_signals::{InterruptOn, is_interrupted};
+use crate::daemon::threads::{self, ThreadKind};
+
+const MAX_RULES: usize = 64;
+/// How often a blocked call looks for a signal and for the removal of its rule.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The rules of a node.
+#[derive(Debug, Default)]
+pub(crate) struct CallFaults {
+    /// Whether `rules` is not empty. Calls on a node without rules read only this flag.
+    is_active: AtomicBool,
+    rules: Mutex<Vec<Rule>>,
+}
+
+#[derive(Debug)]
+struct Rule {
+    fault: CallFault,
+    state: CallFaultState,
+    is_removed: Arc<AtomicBool>,
+}
+
+impl CallFaults {
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Relaxed)
+    }
+
+    /// Adds all of `faults`, or none. A rule that the node already has starts counting anew.
+    pub(crate) fn add(&self, faults: Vec<CallFault>) -> Result<(), String> {
+        let mut rules = self.rules.lock();
+        let new = faults.iter().filter(|fault| rules.iter().all(|rule| rule.fault != **fault));
+        if rules.len() + new.count() > MAX_RULES {
+            return Err(format!("a node can have at most {MAX_RULES} call faults; remove them with `none`"));
+        }
+
+        for fault in faults {
+            let state = make!(CallFaultState { rule: fault.to_string() });
+            match rules.iter_mut().find(|rule| rule.fault == fault) {
+                Some(rule) => rule.state = state,
+                None => rules.push(Rule { fault, state, is_removed: Arc::default() }),
+            }
+        }
+        self.is_active.store(!rules.is_empty(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Removes all rules, which releases the calls that they block. Returns their final states.
+    pub(crate) fn clear(&self) -> Vec<CallFaultState> {
+        let mut rules = self.rules.lock();
+        self.is_active.store(false, Ordering::Relaxed);
+
+        let mut states = Vec::new();
+        for rule in rules.drain(..) {
+            rule.is_removed.store(true, Ordering::Relaxed);
+            states.push(rule.state);
+        }
+        states
+    }
+
+    pub(crate) fn states(&self) -> Vec<CallFaultState> {
+        self.rules.lock().iter().map(|rule| rule.state.clone()).collect()
+    }
+}
+
+/// A call that a rule blocks.
+struct BlockedCall {
+    caller: Caller,
+    wait: Wait,
+    is_rule_removed: Arc<AtomicBool>,
+}
+
+impl BlockedCall {
+    /// Returns false if a signal has ended the wait.
+    fn wait(&self) -> bool {
+        let started = Instant::now();
+        let (time, interrupt_on) = match self.wait {
+            Wait::For(time) => (time, InterruptOn::Death),
+            Wait::Hang => (Duration::MAX, InterruptOn::AnySignal),
+        };
+
+        while started.elapsed() < time && !self.is_rule_removed.load(Ordering::Relaxed) {
+            std::thread::sleep(time.saturating_sub(started.elapsed()).min(POLL_INTERVAL));
+            if self.caller.pid != 0 && is_interrupted(self.caller.pid, interrupt_on) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// An [`Op`] that owns its data, so that it can wait in another thread.
+enum OwnedOp {
+    Show(ItemId, u8),
+    Store(ItemId, u8, Vec<u8>),
+    Mkdir(ItemId, Vec<u8>),
+    Rmdir(ItemId, Vec<u8>),
+    Symlink(ItemId, Vec<u8>, Result<Object, Refusal>),
+    Unlink(ItemId, Vec<u8>),
+}
+
+impl OwnedOp {
+    /// Returns the call's name in a rule, too. Returns `None` for the calls that no rule can select.
+    fn of(op: &Op<'_>) -> Option<(&'static str, Self)> {
+        Some(match *op {
+            Op::Show { item, attribute } => ("read", Self::Show(item, attribute)),
+            Op::Store { item, attribute, data } => ("write", Self::Store(item, attribute, data.into())),
+            Op::Mkdir { dir, name } => ("mkdir", Self::Mkdir(dir, name.into())),
+            Op::Rmdir { dir, name } => ("rmdir", Self::Rmdir(dir, name.into())),
+            Op::Symlink { dir, name, target } => {
+                ("symlink", Self::Symlink(dir, name.into(), target.map_err(|error| error.refusal)))
+            }
+            Op::Unlink { dir, name } => ("unlink", Self::Unlink(dir, name.into())),
+            _ => return None,
+        })
+    }
+
+    fn borrow(&self) -> Op<'_> {
+        match self {
+            Self::Show(item, attribute) => Op::Show { item: *item, attribute: *attribute },
+            Self::Store(item, attribute, data) => Op::Store { item: *item, attribute: *attribute, data },
+            Self::Mkdir(dir, name) => Op::Mkdir { dir: *dir, name },
+            Self::Rmdir(dir, name) => Op::Rmdir { dir: *dir, name },
+            Self::Symlink(dir, name, target) => {
+                Op::Symlink { dir: *dir, name, target: target.map_err(NoTarget::from) }
+            }
+            Self::Unlink(dir, name) => Op::Unlink { dir: *dir, name },
+        }
+    }
+}
+
+fn injected(errno: Errno) -> Refusal {
+    Refusal::Subsystem(errno, "injected fault")
+}
+
+impl Monitor {
+    /// Submits a call, unless a rule makes it fail or blocks it first.
+    #[cold]
+    pub(super) fn submit_with_faults(
+        &self,
+        view: View,
+        caller: Caller,
+        op: Op<'_>,
+        responder: &mut dyn Responder,
+    ) {
+        let Some((call, owned)) = OwnedOp::of(&op) else {
+            return self.submit_from_mount(view, caller, op, responder);
+        };
+        let Some((effect, is_rule_removed)) = self.select_effect(view, caller, call, &op) else {
+            return self.submit_from_mount(view, caller, op, responder);
+        };
+
+        // If no thread can be started, the dropped `Respond` answers with EIO.
+        match effect {
+            Effect::Fail(errno) => responder.respond(Err(injected(errno))),
+            Effect::Before(wait) => {
+                let blocked = BlockedCall { caller, wait, is_rule_removed };
+                let monitor = self.this.clone();
+                let respond = responder.defer();
+                let _ = threads::spawn("call-fault", ThreadKind::Monitor, move || {
+                    if !blocked.wait() {
+                        return respond(Err(injected(Errno::EINTR)));
+                    }
+                    match monitor.upgrade() {
+                        Some(monitor) => {
+                            monitor.submit_from_mount(view, caller, owned.borrow(), &mut Some(respond))
+                        }
+                        None => respond(Err(Refusal::ShuttingDown)),
+                    }
+                });
+            }
+            Effect::After(wait) => {
+                let blocked = BlockedCall { caller, wait, is_rule_removed };
+                let respond = responder.defer();
+                let (sender, results) = bounded(1);
+                let started = threads::spawn("call-fault", ThreadKind::Monitor, move || {
+                    let Ok(result) = results.recv() else { return };
+                    blocked.wait();
+                    respond(result);
+                });
+                if started.is_ok() {
+                    let forward: Respond = Box::new(move |result| drop(sender.send(result)));
+                    self.submit_from_mount(view, caller, op, &mut Some(forward));
+                }
+            }
+        }
+    }
+
+    /// Counts the call in each matching rule. If one of them affects the call, logs that and returns the first
+    /// such rule's effect and removal flag.
+    fn select_effect(
+        &self,
+        view: View,
+        caller: Caller,
+        call: &str,
+        op: &Op<'_>,
+    ) -> Option<(Effect, Arc<AtomicBool>)> {
+        let (logged_call, path, value) =
+            self.with_lock(|state| op.described(state.engine.tree(view).items()))?;
+        let mut rules = self.call_faults.rules.lock();
+
+        let mut selected = None;
+        for rule in rules.iter_mut().filter(|rule| rule.fault.matches(call, &path)) {
+            rule.state.matched += 1;
+            if selected.is_none() && rule.fault.only.is_none_or(|only| only == rule.state.matched) {
+                selected = Some(rule);
+            }
+        }
+        let rule = selected?;
+
+        let path = escape_bytes(&path);
+        rule.state.injected += 1;
+        if rule.state.first_call.is_none() {
+            rule.state.first_call = Some(format!("{call} {path}"));
+            rule.state.first_time = Some(unix_now(self.fast_clock()).into());
+        }
+
+        let errno = match rule.fault.effect {
+            Effect::Fail(errno) => Some(errno.to_string()),
+            Effect::Before(_) | Effect::After(_) => None,
+        };
+        let line = format!("{call} {path}: injected fault {} (pid {})", rule.fault, caller.pid);
+        self.log.injected_fault(&line, self.traces, || {
+            make!(Details {
+                about: Some("call".to_owned()),
+                call: Some(logged_call.to_owned()),
+                facts: make!(LogFields { errno: errno.clone() }),
+                injected: Some(rule.fault.to_string()),
+                path: Some(path.clone()),
+                pid: Some(caller.pid),
+                uid: Some(caller.uid),
+                value: value.as_deref().map(escape_bytes),
+            })
+        });
+        Some((rule.fault.effect, Arc::clone(&rule.is_removed)))
+    }
+}
