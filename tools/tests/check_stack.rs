@@ -344,7 +344,7 @@ fn inconclusive_check_replaces_stale_results() {
     for (command, why) in [
         ("-- ./nothing", "run: ./nothing: No such file or directory"),
         ("-- no-such-command", "run: no-such-command: No such file or directory"),
-        ("-- ./file", "run: ./file: Permission denied"),
+        ("-- ./file", "run: ./file: Permission denied; make it executable with: chmod +x ./file"),
         ("--output file/check -- ./stack.sh", "file/check: Not a directory"),
         ("--faults clock -- ./stack.sh", "--faults clock requires --vm"),
     ] {

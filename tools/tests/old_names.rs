@@ -12,7 +12,7 @@ const PAGE: &str = include_str!("../docs/renamed.md");
 const SESSION: &[(&str, i32, &str)] = &[
     ("format disk", 0, ""),
     ("dump disk --once --blocks 2", 0, ""),
-    ("mount config --fence machine --fast", 2, "--fast-clock"),
+    ("mount config --fence machine --fast", 2, "a fence that reboots the host"),
     ("mount config --patience 0s", 2, "must be greater than 0"),
     (
         "mount config --like 7.3 --strict --fault eio --patience 60s --nodes n1=127.0.0.1:PORT --local n1",

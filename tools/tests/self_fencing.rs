@@ -554,7 +554,7 @@ fn unusable_fence_actions_are_rejected_at_startup() {
             assert!(!mountpoint::ours(&env.mount));
         }
     }
-    for action in ["reboot", "exec=", "watchdog=", "machine=1"] {
+    for action in ["restart", "exec=", "watchdog=", "machine=1"] {
         env.expect_error(&format!("mount config --fence {action}"), 2, "--fence");
     }
 }

@@ -42,7 +42,8 @@ Examples:
   # Configure the cluster from a cluster.conf
   uo2cb mount /tmp/o2cb --cluster-conf /etc/ocfs2/cluster.conf
   # Start a region on a file without waiting for its heartbeats
-  uo2cb mount /tmp/o2cb --fast-clock --nodes n1=127.0.0.1 --local n1 --region R=disk
+  uo2cb mount /tmp/o2cb --fast-clock \\
+    --nodes n1=127.0.0.1 --local n1 --region R=disk
   # Make disk writes hang after 30 seconds
   uo2cb mount /tmp/o2cb --disk-fault hang=write@30s..
   # Run a program when the node self-fences

@@ -42,7 +42,8 @@ Examples:
   # Set up a cluster and a heartbeat region before running a test
   uo2cb run --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
   # Run the same test without waiting for heartbeats
-  uo2cb run --fast-clock --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
+  uo2cb run --fast-clock \\
+    --nodes n1=127.0.0.1 --local n1 --region R=disk.img -- ./test
   # Join the network of the `uo2cb run` process with pid 1234
   uo2cb run --net 1234 -- ./node2
   # Run a command in a VM

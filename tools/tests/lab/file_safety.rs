@@ -95,7 +95,7 @@ fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
     let dir = fs::File::open(labs.path("slow")).unwrap();
     let (input, _writer) = UnixStream::pair().unwrap();
     let mut mock = labs.external("sh");
-    mock.args(["-c", "read line <&2"]).stdin(dir).stderr(OwnedFd::from(input));
+    mock.args(["-c", "(read line <&2); true"]).stdin(dir).stderr(OwnedFd::from(input));
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { mock.pre_exec(|| Ok(flock(rustix::stdio::stdin(), FlockOperation::LockExclusive)?)) };
     let mut mock = mock.spawn().unwrap();

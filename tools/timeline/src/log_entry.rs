@@ -116,7 +116,7 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
         let names = fault_line.names.or_else(|| legacy_journal::parse_names(&text, details.as_deref()?));
         let text = match &details {
             // The journal has the names that these commands had up to version 0.4.0.
-            Some(fault) if fault.is_of_network() => fault.title(),
+            Some(fault) if fault.is_of_network() && has_default_names(fault, names.as_ref()) => fault.title(),
             _ => text,
         };
         let kind = match fault_line.broken {
@@ -147,6 +147,11 @@ pub(super) fn parse(mut line: Value, raw_time: &mut Option<String>) -> Option<Lo
     let origin = Origin { cluster, node: node.and_then(node_id), lab: None };
     let kind = EntryKind::Watching(up);
     Some(LogEntry { at: timestamp(time), origin, text: "watch started".into(), kind })
+}
+
+/// Whether the fault's nodes are called n1, n2, ...
+fn has_default_names(fault: &protocol::Fault, names: Option<&FaultNames>) -> bool {
+    names.zip(fault.cables.node).is_none_or(|(names, num)| names.node == format!("n{num}"))
 }
 
 /// Restores a line to the form in which the node wrote it.

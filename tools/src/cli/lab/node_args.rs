@@ -90,7 +90,7 @@ impl Nodes {
     /// Sends the request for all nodes in parallel. `after_ms` is the delay before a kill.
     fn apply_after(self, dir: &Path, request: NodeAction, after_ms: Option<u64>) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
-        let names: Vec<_> = self.nodes.iter().map(NodeList::to_string).collect();
+        let names: Vec<_> = self.nodes.iter().map(|list| list.to_string().replace(',', ", ")).collect();
         let label = format!("lab {}: {}", request.name(), names.join(", "));
         let progress = Progress::show(&label);
 

@@ -151,7 +151,7 @@ pub(crate) const ALL_NODES: &str = "all";
 
 /// Splits a node argument into names or numbers. The result has at least one item.
 pub(crate) fn split_nodes(names: &str) -> impl Iterator<Item = &str> {
-    names.trim_end_matches(',').split(',').map(str::trim)
+    names.trim_end_matches(',').split(',').map(|name| name.trim_matches(' '))
 }
 
 /// Whether `wanted` is this node's name or number.
@@ -207,7 +207,7 @@ impl Condition {
         // A node's name may itself be `all` or contain a comma.
         let is_one_node = cluster.nodes.iter().any(|node| matches_node(&node.name, node.num, names));
         let mut nodes: Vec<&str> = match names {
-            _ if is_one_node => vec![names],
+            _ if is_one_node || names != ALL_NODES && !names.contains(',') => vec![names],
             ALL_NODES => cluster.nodes.iter().map(|node| node.name.as_str()).collect(),
             _ => split_nodes(names).collect(),
         };

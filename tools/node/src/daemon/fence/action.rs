@@ -178,7 +178,7 @@ mod tests {
             ("", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
             ("Machine", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
             ("machine=1", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
-            ("reboot", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
+            ("restart", "expected exit, exec PROGRAM, watchdog DEVICE or reboot"),
         ] {
             assert_eq!(text.parse::<FenceAction>(), Err(line.to_owned()), "{text}");
         }
