@@ -195,17 +195,66 @@ pub enum UnmetCondition {
     Out(NodeNum),
     /// The first node has not linked the second one.
     Missing(NodeNum, NodeNum),
-    /// The second node is dead, but the first node still has a link for it.
+    /// The second node is dead or has left, but the first node still has a link for it.
     Left(NodeNum, NodeNum),
+}
+
+/// The nodes that must be members of a region for a goal to be reached.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum RequiredMembers {
+    /// All nodes that have ever started.
+    All,
+    /// These nodes. No member may have a link for any other node.
+    Exactly(NodeSet),
 }
 
 #[derive(Debug)]
 struct PendingGoal {
     goal: LivenessGoal,
-    region: Name,
+    /// The regions whose members are prescribed.
+    required: Vec<(Name, RequiredMembers)>,
+    /// The links that the other regions must lose. `None` if the other regions are not checked.
+    outdated: Option<Vec<Link>>,
     deadline: Instant,
     /// The time since which the goal's conditions have held.
     reached: Option<Instant>,
+}
+
+impl PendingGoal {
+    /// Returns the first region with unmet conditions, and those conditions.
+    fn first_unmet(
+        &mut self,
+        regions: &BTreeMap<Name, Region>,
+        incarnations: &Incarnations,
+    ) -> Option<(Name, Vec<UnmetCondition>)> {
+        let goal = self.goal;
+        if let Some(outdated) = &mut self.outdated {
+            outdated.retain(|link| {
+                let region = regions.get(&link.region);
+                region.is_some_and(|region| region.is_outdated(link.on, link.of, goal.dead(), incarnations))
+            });
+        }
+
+        for (name, region) in regions {
+            let required = self.required.iter().find(|(required, _)| required == name);
+            let unmet = match (required, &self.outdated) {
+                (Some((_, members)), _) => region.unmet_conditions(goal, *members, incarnations),
+                (None, None) => continue,
+                (None, Some(_)) if region.is_static(incarnations) => {
+                    region.unmet_conditions(goal, RequiredMembers::All, incarnations)
+                }
+                (None, Some(outdated)) => {
+                    let here = outdated.iter().filter(|link| link.region == *name);
+                    here.map(|link| UnmetCondition::Left(link.on, link.of)).collect()
+                }
+            };
+            if !unmet.is_empty() {
+                return Some((name.clone(), unmet));
+            }
+        }
+        None
+    }
 }
 
 /// A goal counts as reached once its conditions have held for this long, because a stack may still be about
@@ -291,9 +340,49 @@ impl Checker {
 
     /// Requires that `aim` is reached in `region` within `limit` from now. This replaces any pending goal.
     pub fn expect(&mut self, now: Instant, aim: LivenessGoal, region: Name, limit: Duration) {
-        self.expected = Some(PendingGoal { goal: aim, region, deadline: now.after(limit), reached: None });
+        self.start_goal(now, aim, Vec::from([(region, RequiredMembers::All)]), None, limit);
+    }
+
+    /// Like [`expect`](Self::expect), but for all regions.
+    ///
+    /// The cluster stack decides the members of the regions that are not in `required`, and may change them at
+    /// any time. There, members must remove the links that they now have for nodes that have left or died. In
+    /// addition, a region that all nodes have joined and none has left must keep all nodes.
+    pub fn expect_everywhere(
+        &mut self,
+        now: Instant,
+        aim: LivenessGoal,
+        required: Vec<(Name, RequiredMembers)>,
+        limit: Duration,
+    ) {
+        let mut outdated = Vec::new();
+        for (name, region) in &self.regions {
+            let links = region.outdated_links(aim.dead(), &self.incarnations);
+            outdated.extend(links.map(|(on, of)| Link { on, of, region: name.clone() }));
+        }
+        self.start_goal(now, aim, required, Some(outdated), limit);
+    }
+
+    fn start_goal(
+        &mut self,
+        now: Instant,
+        goal: LivenessGoal,
+        required: Vec<(Name, RequiredMembers)>,
+        outdated: Option<Vec<Link>>,
+        limit: Duration,
+    ) {
+        for (name, _) in &required {
+            self.regions.entry(name.clone()).or_default();
+        }
+        self.expected =
+            Some(PendingGoal { goal, required, outdated, deadline: now.after(limit), reached: None });
         self.reached = None;
         self.handle_timeout(now);
+    }
+
+    /// The regions that have had a member.
+    pub fn used_regions(&self) -> impl Iterator<Item = &Name> {
+        self.regions.iter().filter(|(_, region)| region.has_had_members()).map(|(name, _)| name)
     }
 
     /// Extends the deadline of the pending goal by `by`. Use this to compensate for time in which the nodes
@@ -332,20 +421,23 @@ impl Checker {
 
     /// Checks whether the pending goal has been reached or has missed its deadline.
     pub fn handle_timeout(&mut self, now: Instant) {
-        let Some(PendingGoal { goal, region, deadline, reached }) = &mut self.expected else { return };
-        let unmet =
-            self.regions.entry(region.clone()).or_default().unmet_conditions(*goal, &self.incarnations);
-        if unmet.is_empty() {
-            let since = *reached.get_or_insert(now);
+        let Some(pending) = &mut self.expected else { return };
+        let Some((region, unmet)) = pending.first_unmet(&self.regions, &self.incarnations) else {
+            let since = *pending.reached.get_or_insert(now);
             if now >= since.after(GOAL_SETTLE_TIME) {
-                (self.expected, self.reached) = (None, Some(since));
+                self.expected = None;
+                self.reached = Some(since);
             }
             return;
-        }
-        *reached = None;
-        if now >= *deadline {
-            let breach = Violation::Late(*goal, unmet);
-            self.verdicts.push_back(Verdict { at: now, region: region.clone(), breach });
+        };
+
+        pending.reached = None;
+        if now >= pending.deadline {
+            self.verdicts.push_back(Verdict {
+                at: now,
+                region,
+                breach: Violation::Late(pending.goal, unmet),
+            });
             self.expected = None;
         }
     }

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::{Incarnations, LivenessGoal, UnmetCondition, Violation};
+use super::{Incarnations, LivenessGoal, RequiredMembers, UnmetCondition, Violation};
 use crate::ids::NodeNum;
 
 #[derive(Debug, Default)]
@@ -13,6 +13,8 @@ pub(super) struct Region {
     links: BTreeMap<(NodeNum, NodeNum), u32>,
     /// The incarnation in which each node first became a member.
     first_joined: BTreeMap<NodeNum, u32>,
+    /// Whether a node has ever removed its own link.
+    has_been_left: bool,
 }
 
 impl Region {
@@ -57,6 +59,7 @@ impl Region {
 
     pub(super) fn unlink(&mut self, on: NodeNum, of: NodeNum, incarnations: &Incarnations) -> Vec<Violation> {
         let made = self.links.remove(&(on, of));
+        self.has_been_left |= on == of;
         let evicts_live_member =
             made == Some(incarnations.of(of)) && on != of && self.is_member(on) && self.is_member(of);
         if evicts_live_member { Vec::from([Violation::Alive { by: on, of }]) } else { Vec::new() }
@@ -82,30 +85,69 @@ impl Region {
         self.links.retain(|(on, _), _| *on != node);
     }
 
+    pub(super) fn has_had_members(&self) -> bool {
+        !self.first_joined.is_empty()
+    }
+
+    /// Whether all nodes have joined and none has left, other than by going down.
+    pub(super) fn is_static(&self, incarnations: &Incarnations) -> bool {
+        !self.has_been_left && incarnations.0.keys().all(|node| self.first_joined.contains_key(node))
+    }
+
+    /// Whether the member `on` has a link for a node that is down, or that was a member and is none now. The
+    /// node `dead` counts as down, because its exit may not have been observed yet.
+    pub(super) fn is_outdated(
+        &self,
+        on: NodeNum,
+        of: NodeNum,
+        dead: Option<NodeNum>,
+        incarnations: &Incarnations,
+    ) -> bool {
+        let is_down = dead == Some(of) || !incarnations.is_running(of);
+        let has_left = self.first_joined.contains_key(&of) && !self.is_member(of);
+        on != of && self.is_member(on) && self.links.contains_key(&(on, of)) && (is_down || has_left)
+    }
+
+    pub(super) fn outdated_links(
+        &self,
+        dead: Option<NodeNum>,
+        incarnations: &Incarnations,
+    ) -> impl Iterator<Item = (NodeNum, NodeNum)> {
+        self.links.keys().copied().filter(move |(on, of)| self.is_outdated(*on, *of, dead, incarnations))
+    }
+
     pub(super) fn unmet_conditions(
         &self,
         goal: LivenessGoal,
+        required: RequiredMembers,
         incarnations: &Incarnations,
     ) -> Vec<UnmetCondition> {
-        let all = || incarnations.0.keys().copied().filter(|node| goal.dead() != Some(*node));
+        let (is_exact, nodes) = match required {
+            RequiredMembers::All => (false, incarnations.0.keys().copied().collect()),
+            RequiredMembers::Exactly(nodes) => (true, nodes),
+        };
+        let nodes: Vec<_> = nodes.iter().filter(|node| goal.dead() != Some(*node)).collect();
+        let left = |(on, of): &(NodeNum, NodeNum)| UnmetCondition::Left(*on, *of);
+
+        if let LivenessGoal::Dead(dead) = goal {
+            let remains = |(on, of): &&(NodeNum, NodeNum)| *of == dead && (!is_exact || self.is_member(*on));
+            return self.links.keys().filter(remains).map(left).collect();
+        }
+
         let mut unmet = Vec::new();
-        match goal {
-            LivenessGoal::Dead(dead) => {
-                let left = self.links.keys().filter(|(_, of)| *of == dead);
-                unmet.extend(left.map(|(on, of)| UnmetCondition::Left(*on, *of)));
+        for node in nodes.iter().copied() {
+            if !incarnations.is_running(node) {
+                unmet.push(UnmetCondition::Off(node));
+            } else if !self.is_member(node) {
+                unmet.push(UnmetCondition::Out(node));
+            } else {
+                let missing = nodes.iter().filter(|of| !self.links.contains_key(&(node, **of)));
+                unmet.extend(missing.map(|of| UnmetCondition::Missing(node, *of)));
             }
-            LivenessGoal::Start | LivenessGoal::Rest | LivenessGoal::Survivors(_) => {
-                for node in all() {
-                    if !incarnations.is_running(node) {
-                        unmet.push(UnmetCondition::Off(node));
-                    } else if !self.is_member(node) {
-                        unmet.push(UnmetCondition::Out(node));
-                    } else {
-                        let missing = all().filter(|of| !self.links.contains_key(&(node, *of)));
-                        unmet.extend(missing.map(|of| UnmetCondition::Missing(node, of)));
-                    }
-                }
-            }
+        }
+        if is_exact {
+            let is_extra = |(on, of): &&(NodeNum, NodeNum)| self.is_member(*on) && !nodes.contains(of);
+            unmet.extend(self.links.keys().filter(is_extra).map(left));
         }
         unmet
     }
