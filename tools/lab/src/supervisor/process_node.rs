@@ -135,6 +135,10 @@ impl NodeBackend for ProcessNode {
         if signal == Signal::CONT {
             self.processes.resume();
         }
+        // Kill the node's programs before its daemon, so that they cannot react to the loss of the trees.
+        if signal == Signal::KILL {
+            self.processes.kill();
+        }
         // Fails if the process has just exited. The monitor thread reports that exit.
         let _ = pidfd_send_signal(&self.pidfd, signal);
         if signal == Signal::STOP {
@@ -166,7 +170,6 @@ impl NodeBackend for ProcessNode {
 impl Drop for ProcessNode {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
-        self.processes.kill();
     }
 }
 
