@@ -6,7 +6,9 @@
 #     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
 #
 # The options are passed to `uo2cb bridge corosync`. The default is `--fence-policy confirm`.
+# With `lab check --regions N`, this script is also the mount helper.
 set -eu
+case ${1:-} in join | leave) exec uo2cb bridge "$@" ;; esac
 [ $# -gt 0 ] || set -- --fence-policy confirm
 region=${UO2CB_REGION:-R}
 cd /sys/kernel/config/cluster/c/node
@@ -82,7 +84,7 @@ while sleep 0.3 && kill -0 "$bridge" 2>/dev/null; do
         # Fence each missing node once, even if it was never seen. The bridge joins an empty region immediately, and
         # cannot know whether a missing node is still using it.
         gone=$(missing) || continue
-        dead=$(echo "$status" | sed -n 's/.*"unfenced":\[\([^]]*\)\].*/\1/p' | tr -d '"' | tr , ' ')
+        dead=$(echo "$status" | grep -o '"unfenced":\[[^]]*' | cut -d [ -f 2 | tr -d '"' | tr , '\n' | sort -u)
         for node in $gone $dead; do
             case " $off " in *" $node "*) ;; *) uo2cb lab kill "$node" || continue 2 ;; esac
         done

@@ -43,6 +43,7 @@ const FILES: &[File] = files! {
     "examples/stack.py": "small cluster stack that passes the stack check",
     "examples/cib.xml": "typical CIB for `uo2cb lab check-pacemaker`",
     "examples/corosync.conf": "Corosync configuration for cib.xml",
+    "examples/groups.py": "cluster stack that joins and leaves several regions",
     "examples/corosync.sh": "start Corosync and the bridge on a lab node",
     "examples/pacemaker.sh": "start Corosync, Pacemaker and the agent in a lab",
     "examples/demo.sh": "`uo2cb demo`: nodes join, leave and crash",
