@@ -22,12 +22,23 @@ pub fn check_fenced(lab: &Lab, num: u8) -> Result<Evaluation, CommandError> {
 }
 
 /// Checks that each selected node sees exactly the running nodes as up in a region.
+///
+/// Not all nodes need to join a region that the lab did not create. There, a node that is not selected counts
+/// only if it is a member.
 pub fn check_agreement(
     lab: &Lab<NodeReport<Status>>,
     region: &str,
     is_selected: impl Fn(&LabNode) -> bool,
 ) -> Evaluation {
-    let running: Vec<_> = lab.nodes.iter().filter(|report| report.node.pid.is_some()).collect();
+    let is_lab_region = lab.regions.iter().any(|one| escaped_names::name_matches(&one.name, region));
+    let may_be_member = |NodeReport { node, status }: &NodeReport<Status>| {
+        let Some(status) = status else { return true };
+        let found = escaped_names::find_by_name(&status.regions, |one| &one.name, region);
+        found.is_some_and(|region| region.up.iter().any(|up| up.name == node.name))
+    };
+    let mut running: Vec<_> = lab.nodes.iter().filter(|report| report.node.pid.is_some()).collect();
+    running.retain(|report| is_lab_region || is_selected(&report.node) || may_be_member(report));
+
     let all: Vec<_> = running.iter().map(|report| report.node.name.clone()).collect();
     if all.is_empty() {
         return Err("no node is running".into());
@@ -69,7 +80,8 @@ mod tests {
             let node = json!({"name": format!("n{num}"), "num": num, "pid": pid, "state": state});
             NodeReport { node: from_value(node).unwrap(), status: from_value(json!(status)).unwrap() }
         };
-        Lab::default().of((1..).zip(nodes.split(' ')).map(node).collect())
+        let lab: Lab = from_value(json!({"regions": [{"name": "R"}]})).unwrap();
+        lab.of((1..).zip(nodes.split(' ')).map(node).collect())
     }
 
     #[test]

@@ -12,6 +12,8 @@ use uo2cb_process::{signals, spawn};
 use uo2cb_sandbox::{forwarded_signals, reraise_signal};
 use uo2cb_sys::error::CommandError;
 
+use crate::LabDir;
+use crate::output_log::LoggedOutput;
 use crate::prefixed_output::copy_with_prefix;
 
 /// The exit status if `lab run` itself fails, as with env(1).
@@ -19,6 +21,14 @@ const WRAPPER_FAILED: i32 = 125;
 /// After a signal, how long the output may stay open once all commands have exited. A background process can
 /// keep it open forever.
 const OUTPUT_GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+/// What happens to the output of the commands.
+pub struct OutputOptions {
+    /// Whether each line is prefixed with its node's name.
+    pub prefix: bool,
+    /// The lab whose node logs get a copy.
+    pub log: Option<LabDir>,
+}
 
 enum Event {
     ChildExited,
@@ -43,13 +53,13 @@ struct Running {
 /// died of a signal that this process received, this process dies of it too.
 ///
 /// Must be called before other threads exist, because each thread has its own signal mask.
-pub fn run_all(commands: Vec<(u8, Command)>) -> Result<i32, CommandError> {
+pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i32, CommandError> {
     let (sender, events) = unbounded();
     let original_mask = receive_signals(sender.clone())?;
 
     let mut all = Vec::new();
     for (node, command) in commands {
-        all.push(start(node, command, original_mask, &sender)?);
+        all.push(start(node, command, output, original_mask, &sender)?);
     }
     let last_signal = wait_for_all(&mut all, &events);
 
@@ -105,6 +115,7 @@ fn receive_signals(events: Sender<Event>) -> Result<libc::sigset_t, CommandError
 fn start(
     node: u8,
     mut command: Command,
+    options: &OutputOptions,
     signal_mask: libc::sigset_t,
     events: &Sender<Event>,
 ) -> Result<Running, CommandError> {
@@ -121,11 +132,11 @@ fn start(
 
     let mut open_streams = 0;
     if let Some(output) = child.stdout.take() {
-        start_copying(node, output, io::stdout(), events.clone())?;
+        start_copying(node, options, output, io::stdout(), events.clone())?;
         open_streams += 1;
     }
     if let Some(errors) = child.stderr.take() {
-        start_copying(node, errors, io::stderr(), events.clone())?;
+        start_copying(node, options, errors, io::stderr(), events.clone())?;
         open_streams += 1;
     }
     Ok(Running { node, child, status: None, open_streams, write_error: None })
@@ -133,12 +144,20 @@ fn start(
 
 fn start_copying(
     node: u8,
+    options: &OutputOptions,
     from: impl Read + Send + 'static,
-    to: impl Write + Send + 'static,
+    mut to: impl Write + Send + 'static,
     events: Sender<Event>,
 ) -> Result<(), CommandError> {
+    let mut from: Box<dyn Read + Send> = match &options.log {
+        Some(lab_dir) => Box::new(LoggedOutput::new(from, lab_dir, node)?),
+        None => Box::new(from),
+    };
+    let prefix = options.prefix;
     spawn("output", move || {
-        let _ = events.send(Event::OutputEnded(node, copy_with_prefix(node, from, to)));
+        let result =
+            if prefix { copy_with_prefix(node, from, to) } else { io::copy(&mut from, &mut to).map(drop) };
+        let _ = events.send(Event::OutputEnded(node, result));
     })
 }
 

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 use uo2cb_core::NodeNum;
 use uo2cb_core::judge::LivenessGoal;
-use uo2cb_protocol::{Fault, Lab, LinkSet, ObservationGap, Time, Violation};
+use uo2cb_lan::GATEWAY;
+use uo2cb_protocol::{Fault, FaultKind, Lab, LinkSet, ObservationGap, Time, Violation};
 
 /// A request to the lab supervisor.
 #[derive(Serialize, Deserialize)]
@@ -72,8 +73,8 @@ pub enum LabRequest {
         /// The delay in milliseconds before a node that is down restarts. With `None`, nodes stay down.
         boot_ms: Option<u64>,
     },
-    /// Schedules faults, with start times relative to now. A fault that targets a node's cluster stack is
-    /// only recorded by the supervisor. The process that started the stack must inject it.
+    /// Schedules faults, with start times relative to now. The process that started the cluster
+    /// stack must inject the faults that target it; see [`is_delegated`].
     #[serde(rename = "play")]
     Schedule {
         /// The faults to add to the schedule.
@@ -83,10 +84,20 @@ pub enum LabRequest {
     Expect {
         /// The liveness goal.
         goal: Goal,
-        /// The heartbeat region.
+        /// The region of which all nodes must be members.
         region: String,
         /// The time limit in milliseconds.
         ms: u64,
+        /// Further regions, each with exactly the nodes that must be its members.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        mounted: BTreeMap<String, BTreeSet<u8>>,
+    },
+    /// Returns the [`Membership`] of a node in a region.
+    Membership {
+        /// The node's number.
+        node: u8,
+        /// The heartbeat region.
+        region: String,
     },
     /// Reports that the stack on a node has exited by itself.
     #[serde(rename = "stackended")]
@@ -153,6 +164,9 @@ pub struct LabSnapshot {
     pub members: BTreeSet<u8>,
     /// The most recent liveness goal, once it has been reached or has timed out.
     pub decided: Option<Goal>,
+    /// The number of goals that have been requested.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub goals: usize,
     /// When the goal in `decided` was reached, or `None` if it timed out.
     pub reached: Option<Time>,
     /// The periods in which the checker could not observe the nodes.
@@ -170,6 +184,22 @@ pub struct LabSnapshot {
     /// The scheduled faults that have been injected so far.
     #[serde(rename = "made")]
     pub injected: Vec<InjectedFault>,
+    /// The first regions, by name, that have had a member.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<String>,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+/// What the lab has observed about a node in a region.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Membership {
+    /// Whether the node has its own symlink.
+    pub is_member: bool,
+    /// When the node last removed its own symlink.
+    pub left: Option<Time>,
 }
 
 /// A node kill that was requested from inside the lab, by a process on one of the nodes.
@@ -208,6 +238,19 @@ pub struct InjectedFault {
     /// Whether the fault has healed.
     #[serde(rename = "over")]
     pub healed: bool,
+    /// Whether the fault was dropped, because its node was down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
+    /// Whether the supervisor has seen the fault take effect. Never set for a [delegated](is_delegated) fault.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub effective: bool,
+}
+
+/// Whether the supervisor only keeps the times of this scheduled fault. Its subscriber injects the fault, and
+/// records it in the journal if it has an effect.
+pub fn is_delegated(fault: &Fault) -> bool {
+    use FaultKind::{CrashAtCall, HangStack, KillStack, Mount, Slow, SlowCall};
+    matches!(fault.kind, KillStack | HangStack | Slow | SlowCall | CrashAtCall | Mount)
 }
 
 /// An action that changes a node's state.
@@ -247,6 +290,8 @@ pub enum LabAnswer {
     Lab(Lab),
     /// A description of the completed action or of the node's new state.
     Done(String),
+    /// The answer to [`LabRequest::Membership`].
+    Membership(Membership),
     /// The answer to [`LabRequest::Enter`].
     #[serde(untagged)]
     Entry(NodeEntry),
@@ -305,6 +350,17 @@ pub fn selected_links(cables: &LinkSet, ports: RangeInclusive<u8>) -> BTreeSet<(
         from != to && (forward || !one_way && matches_endpoint(node, *to) && matches_endpoint(other, *from))
     };
     all.filter(is_selected).collect()
+}
+
+/// Returns the directed links that a network fault affects.
+pub fn affected_links(fault: &Fault, ports: RangeInclusive<u8>) -> BTreeSet<(u8, u8)> {
+    let mut links = selected_links(&fault.cables, ports);
+    if let Some(group) = &fault.group {
+        links.retain(|(from, to)| {
+            ![*from, *to].contains(&GATEWAY) && group.contains(from) != group.contains(to)
+        });
+    }
+    links
 }
 
 /// Returns the error message for an unknown node name in a lab with `nodes` nodes.

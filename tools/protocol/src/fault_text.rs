@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{CallFaultState, Fault, FaultKind, LinkSet};
+use crate::{CallFaultState, Fault, FaultKind, LinkSet, TreeCall};
 
 /// One percent, in parts per million.
 const PERCENT: f64 = 10_000.0;
@@ -33,7 +33,11 @@ impl Fault {
 
     /// Describes the fault for people, for example as `partition n2 <-> all`.
     pub fn title(&self) -> String {
-        if self.is_of_network() { format!("{} {}", self.command(), self.cables) } else { self.to_string() }
+        if self.is_of_network() {
+            format!("{} {}", self.command(), self.describe_ends(&default_name))
+        } else {
+            self.to_string()
+        }
     }
 
     /// Like [`command`](Self::command), but with the words that a journal stores, such as `lose 5%`.
@@ -53,9 +57,25 @@ impl Fault {
         matches!(self.kind, FaultKind::Cut | FaultKind::Delay | FaultKind::Lose)
     }
 
-    /// Returns whether the fault explicitly names this node.
+    /// Returns whether the fault explicitly names this node. A partition into groups concerns all nodes.
     pub fn concerns(&self, node: u8) -> bool {
-        [self.cables.node, self.cables.other].contains(&Some(node))
+        [self.cables.node, self.cables.other].contains(&Some(node)) || self.group.is_some()
+    }
+
+    fn describe_ends(&self, name: &dyn Fn(u8) -> String) -> String {
+        let Some(group) = &self.group else { return describe_links(&self.cables, name) };
+        let names: Vec<_> = group.iter().map(|node| name(*node)).collect();
+        format!("{} <-> others", names.join(","))
+    }
+
+    fn describe_call(&self) -> String {
+        let TreeCall { after, name, own } = self.call.clone().unwrap_or_default();
+        let object = match own {
+            None => "a region",
+            Some(true) => "the local node",
+            Some(false) => "a peer",
+        };
+        format!("{} {name} of {object}", if after { "after" } else { "before" })
     }
 
     /// Like the `Display` form, but `name` gives the name of each node.
@@ -70,7 +90,12 @@ impl Fault {
             FaultKind::HangStack => format!("stack on {node} hung"),
             FaultKind::Slow => format!("file system on {node} slow"),
             FaultKind::Clock => format!("clock on {node} skewed by {} s", self.seconds.unwrap_or_default()),
-            _ => format!("{} {}", self.order(), describe_links(&self.cables, name)),
+            FaultKind::Mount => format!("{node} mounts {}", self.region.as_deref().unwrap_or_default()),
+            FaultKind::SlowCall => {
+                format!("all nodes wait {} ms {}", self.ms.unwrap_or_default(), self.describe_call())
+            }
+            FaultKind::CrashAtCall => format!("{node} crashes {}", self.describe_call()),
+            _ => format!("{} {}", self.order(), self.describe_ends(name)),
         };
         match self.by {
             Some(by) => format!("{text} by {}", name(by)),

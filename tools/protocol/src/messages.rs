@@ -531,10 +531,16 @@ tables! {
         /// The nodes that the fault affects. For a fault on a single node, `cables.node` is that node.
         #[serde(flatten)]
         cables: LinkSet,
+        /// For `slow-call` and `crash-at-call`, the calls on the tree that the fault affects.
+        call: Option<TreeCall> | missing,
+        /// For a partition into two groups, the nodes of one group. `cables` is then unused.
+        group: Option<Vec<u8>> | missing,
         jitter_ms: Option<u64> | missing,
         kind: FaultKind,
         ms: Option<u64> | missing,
         ppm: Option<u32> | missing,
+        /// For `mount`, the region.
+        region: Option<String> | missing,
         seconds: Option<i64> | missing,
     }
 
@@ -592,7 +598,12 @@ tables! {
         links: usize,
         longer: usize,
         ms: u64,
+        /// With `--regions`, the number of joins and leaves that the stack completed.
+        joins: Option<usize> | missing,
+        leaves: Option<usize> | missing,
         notice_ms: Option<u64>,
+        /// In the stack check, the regions that had a member.
+        regions: Option<BTreeSet<String>> | missing,
         runs: usize,
         /// In the Pacemaker check, the result of each run.
         scenarios: Option<Vec<CheckedScenario>> | missing,
@@ -650,6 +661,16 @@ tables! {
         faults: Vec<usize>,
         of: usize,
         rule: String,
+    }
+
+    /// A step of the membership protocol, at which the stack check aims a fault.
+    TreeCall {
+        /// Whether the fault hits after the call has taken effect.
+        after: bool,
+        /// `mkdir`, `rmdir`, `symlink` or `unlink`.
+        name: String,
+        /// For a symlink, whether it is the one of the calling node itself.
+        own: Option<bool>,
     }
 
     /// The result of `uo2cb call-fault`.

@@ -113,14 +113,17 @@ string_enums! {
     /// The kind of a lab fault.
     FaultKind {
         Clock = "clock",
+        CrashAtCall = "crash-at-call",
         Cut = "cut",
         Delay = "delay",
         HangStack = "hang-stack",
         Kill = "kill",
         KillStack = "kill-stack",
         Lose = "lose",
+        Mount = "mount",
         Pause = "pause",
         Slow = "slow",
+        SlowCall = "slow-call",
         Stop = "stop",
     }
 
@@ -138,11 +141,15 @@ string_enums! {
     /// A rule of the stack check, as the key `rule` of a violation names it.
     StackRule {
         Alive = "alive",
+        BusyLeave = "busy-leave",
         Data = "data",
         Dead = "dead",
         Ended = "ended",
         FormerLife = "former life",
+        Join = "join-failure",
         Kernel = "kernel",
+        Leave = "leave-failure",
+        Left = "left-not-removed",
         Rest = "rest",
         Start = "start",
         Survivors = "survivors",

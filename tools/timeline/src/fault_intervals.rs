@@ -35,6 +35,11 @@ impl Fault {
         self.details.as_ref().is_some_and(|fault| fault.concerns(node))
     }
 
+    /// The region, if this is not a fault but a mount of the stack check's workload.
+    pub fn mounted_region(&self) -> Option<&str> {
+        self.details.as_ref()?.region.as_deref()
+    }
+
     pub(super) fn is_instantaneous(&self) -> bool {
         self.to == Some(self.from)
     }

@@ -7,7 +7,7 @@ use uo2cb_lan::Impairment;
 use uo2cb_protocol::Fault;
 
 use super::network::{LinkTable, impair, is_between_nodes, is_impaired};
-use crate::rpc::{ScheduledFault, selected_links};
+use crate::rpc::{ScheduledFault, affected_links};
 
 /// A set of directed network links. Each is a pair of switch ports: sender and receiver.
 pub(super) type Links = BTreeSet<(u8, u8)>;
@@ -83,7 +83,7 @@ impl ActiveFaults {
         self.faults.retain(|active| active.scheduled().is_none_or(|scheduled| schedule.contains(&scheduled)));
         for &scheduled in schedule.iter().filter(|scheduled| scheduled.fault.is_of_network()) {
             if !self.faults.iter().any(|active| active.scheduled() == Some(scheduled)) {
-                let links = selected_links(&scheduled.fault.cables, ports.clone());
+                let links = affected_links(&scheduled.fault, ports.clone());
                 self.faults.push(ActiveFault { origin: Origin::Scheduled(scheduled.clone()), links });
             }
         }
@@ -118,6 +118,7 @@ mod tests {
     use uo2cb_protocol::{FaultKind, LinkSet, make};
 
     use super::*;
+    use crate::rpc::selected_links;
 
     const PORTS: RangeInclusive<u8> = GATEWAY..=3;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use uo2cb_protocol::{Fault, FaultKind};
 use uo2cb_sys::fast_clock::unix_now;
 
-use crate::rpc::{InjectedFault, ScheduledFault};
+use crate::rpc::{InjectedFault, ScheduledFault, is_delegated};
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
@@ -40,6 +40,8 @@ impl FaultSchedule {
 
     /// Returns the next step if one is due.
     pub(super) fn next(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
+        self.mark_effective(down);
+
         let is_over =
             |(end, scheduled): &(Instant, ScheduledFault)| *end <= now && can_heal(&scheduled.fault, down);
         if let Some(at) = self.active.iter().position(is_over) {
@@ -57,12 +59,20 @@ impl FaultSchedule {
             return Some(Step::Heal(fault));
         }
 
-        if let Some(at) = self.pending.iter().position(|(start, _)| *start <= now) {
+        while let Some(at) = self.pending.iter().position(|(start, _)| *start <= now) {
             let scheduled = self.pending.remove(at).1;
+            let number = scheduled.number;
+            let skipped =
+                number > 0 && needs_running_node(&scheduled.fault) && is_down(&scheduled.fault, down);
             let time = unix_now(None).into();
-            self.injected.push(InjectedFault { number: scheduled.number, time, healed: false });
+            self.injected.push(InjectedFault { number, time, healed: skipped, skipped, effective: false });
+            if skipped {
+                continue;
+            }
+
             let fault = scheduled.fault.clone();
             self.active.push((now + scheduled.duration, scheduled));
+            self.mark_effective(down);
             return Some(Step::Inject(fault));
         }
 
@@ -75,6 +85,19 @@ impl FaultSchedule {
             self.reboot_times.iter().find(|(node, at)| **at <= now && !self.keeps_down(**node))?;
         self.reboot_times.remove(&node);
         Some(Step::Boot(node))
+    }
+
+    /// Marks the active faults whose nodes are running. A network fault has no effect until then.
+    fn mark_effective(&mut self, down: &BTreeSet<u8>) {
+        for (_, scheduled) in &self.active {
+            if !is_delegated(&scheduled.fault) && !is_down(&scheduled.fault, down) {
+                for injected in
+                    self.injected.iter_mut().filter(|injected| injected.number == scheduled.number)
+                {
+                    injected.effective = true;
+                }
+            }
+        }
     }
 
     /// Returns the time until the next injection, heal or reboot, or zero if one is overdue. Ignores heals
@@ -96,10 +119,11 @@ impl FaultSchedule {
         self.active().map(|scheduled| &scheduled.fault)
     }
 
-    /// Returns the active faults that come from a check's schedule. Other faults, such as delayed fences, are
+    /// Returns the active faults of a check's schedule that have taken effect. Other faults, such as delayed fences, are
     /// left out. They are recognized by a `number` of 0.
     pub(super) fn scheduled(&self) -> impl Iterator<Item = &ScheduledFault> {
-        self.active().filter(|scheduled| scheduled.number > 0)
+        let is_effective = |number| self.injected.iter().any(|one| one.number == number && one.effective);
+        self.active().filter(move |scheduled| scheduled.number > 0 && is_effective(scheduled.number))
     }
 
     pub(super) fn injected(&self) -> &[InjectedFault] {
@@ -109,6 +133,17 @@ impl FaultSchedule {
     fn keeps_down(&self, node: u8) -> bool {
         self.active_faults().any(|fault| downed_node(fault) == Some(node))
     }
+}
+
+/// Whether the fault does nothing, now or later, if its node is down when it starts.
+fn needs_running_node(fault: &Fault) -> bool {
+    use FaultKind::{Clock, HangStack, Kill, KillStack, Pause, Stop};
+    matches!(fault.kind, Kill | Stop | Pause | KillStack | HangStack | Clock)
+}
+
+/// Whether a node that the fault names is down.
+fn is_down(fault: &Fault, down: &BTreeSet<u8>) -> bool {
+    [fault.cables.node, fault.cables.other].iter().flatten().any(|node| down.contains(node))
 }
 
 /// A kill or stop cannot be healed until its node is down.
@@ -152,6 +187,28 @@ mod tests {
     }
 
     #[test]
+    fn a_fault_on_a_node_that_is_down_has_no_effect() {
+        let mut schedule = FaultSchedule::default();
+        let start = Instant::now();
+        let scheduled = |number, kind| {
+            let fault = make!(Fault { kind, cables: make!(LinkSet { node: Some(2) }) });
+            ScheduledFault { number, fault, at: Duration::ZERO, duration: Duration::from_secs(9) }
+        };
+        let partition = scheduled(3, FaultKind::Cut);
+        schedule.add(
+            start,
+            vec![scheduled(1, FaultKind::Pause), scheduled(2, FaultKind::KillStack), partition.clone()],
+        );
+
+        assert_eq!(schedule.next(start, &BTreeSet::from([2])), Some(Step::Inject(partition.fault.clone())));
+        let skipped: Vec<_> = schedule.injected().iter().map(|fault| fault.skipped).collect();
+        assert_eq!((skipped, schedule.scheduled().count()), (vec![true, true, false], 0));
+
+        assert_eq!(schedule.next(start, &BTreeSet::new()), None);
+        assert!(schedule.scheduled().eq([&partition]), "the partition affects the restarted node");
+    }
+
+    #[test]
     fn a_node_reboots_when_no_fault_keeps_it_down() {
         let (mut schedule, start) = (FaultSchedule::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
@@ -167,7 +224,7 @@ mod tests {
         assert_eq!(schedule.due(start, &down), Some(Duration::from_millis(10)));
         schedule.set_reboot_delay(Some(Duration::from_millis(40)));
         assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone())));
-        assert_eq!(schedule.next(at(60), &down), Some(Step::Inject(stop.fault.clone())));
+        assert_eq!(schedule.next(at(60), &up), Some(Step::Inject(stop.fault.clone())));
         assert_eq!(schedule.next(at(110), &up), None, "the node has not exited yet");
         assert_eq!(schedule.next(at(115), &down), Some(Step::Heal(kill.fault)));
         assert_eq!(schedule.next(at(200), &down), None, "the other fault is still active");

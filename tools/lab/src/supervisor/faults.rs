@@ -15,7 +15,10 @@ use crate::rpc::{self, LabAnswer};
 impl Supervisor {
     pub(super) fn run_schedule(&mut self) {
         while self.shutdown_started.is_none() {
-            let Some(step) = self.schedule.next(self.now(), &self.nodes_down()) else { return };
+            let Some(step) = self.schedule.next(self.now(), &self.nodes_down()) else {
+                // A network fault may have taken effect because a node has started.
+                return self.journal.record_schedule(&self.schedule);
+            };
             self.journal.record_schedule(&self.schedule);
             match step {
                 Step::Inject(fault) => self.inject_scheduled(fault),
@@ -39,7 +42,11 @@ impl Supervisor {
             _ if fault.is_of_network() => self.update_switch(),
             _ => {}
         }
-        self.journal.record_fault(fault, incarnation);
+
+        // The journal records the faults of a check's schedule separately, once they have an effect.
+        if !self.schedule.active().any(|active| active.number > 0 && active.fault == fault) {
+            self.journal.record_fault(fault, incarnation);
+        }
     }
 
     /// Heals a scheduled fault whose duration is over. If another fault of the same kind is still active on

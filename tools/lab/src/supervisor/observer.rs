@@ -22,7 +22,7 @@ use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use serde_json::json;
 use uo2cb_core as core;
-use uo2cb_core::judge::{Checker, Event, Link, Verdict};
+use uo2cb_core::judge::{Checker, Event, Link, RequiredMembers, Verdict};
 use uo2cb_core::{Name, NodeNum};
 use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::spawn;
@@ -33,8 +33,8 @@ use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::process_tree::{self, has_exited};
 use uo2cb_sys::psi::cpu_stall_time;
 
-use super::violation_text::describe_violation;
-use crate::rpc::{Fence, Goal, LabSnapshot};
+use super::violation_text::{describe_violation, rule_key};
+use crate::rpc::{Fence, Goal, LabSnapshot, Membership};
 
 /// Maximum time between a node closing its connections and the exit of its process.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +45,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum length of each stored list: violations, fences and observation gaps. A limit is needed because
 /// a stack may repeat an error indefinitely. The oldest records are kept, because they show the cause.
 pub(super) const MAX_RECORDS: usize = 100;
+
+/// Limits the size of a snapshot. Further regions are checked too.
+const MAX_LISTED_REGIONS: usize = 32;
 
 pub(super) struct Observer {
     started: Instant,
@@ -65,6 +68,8 @@ struct State {
     dying: BTreeSet<u8>,
     /// Nodes whose symlinks are currently unknown.
     unobserved: BTreeSet<u8>,
+    /// When each node last removed its own symlink from each region.
+    leave_times: BTreeMap<(Name, NodeNum), Time>,
     /// The current or most recent liveness goal.
     goal: Option<Goal>,
     /// The time of the last poll, and the total CPU stall time (PSI) at that moment.
@@ -171,7 +176,7 @@ impl Observer {
             by: breach.by().map(|node| format!("n{node}")),
             nodes: breach.nodes().iter().map(|node| format!("n{node}")).collect(),
             region: region.to_string(),
-            rule: breach.rule().to_string(),
+            rule: rule_key(breach),
             text: describe_violation(verdict),
             time: self.time(*at),
         })
@@ -198,6 +203,7 @@ impl Observer {
             members: members.unwrap_or_default().iter().map(NodeNum::get).collect(),
             decided: if checker.expects() { None } else { state.goal },
             reached: checker.reached().map(|at| self.time(at)),
+            regions: checker.used_regions().take(MAX_LISTED_REGIONS).map(Name::to_string).collect(),
             ..state.snapshot.clone()
         }
     }
@@ -208,14 +214,38 @@ impl Observer {
         Some(due.since_start().saturating_sub(self.started.elapsed()))
     }
 
-    pub(super) fn expect(&self, goal: Goal, region: &str, limit: Duration) {
-        if let Some((aim, region)) = goal.to_aim().zip(parse_region(region)) {
-            self.update(|state, now| {
-                state.goal = Some(goal);
-                state.last_poll = (now, cpu_stall_time());
-                state.checker.expect(now, aim, region, limit);
-            });
+    /// Starts waiting for a goal in all regions. `mounted` has regions other than `region` whose members are
+    /// prescribed.
+    pub(super) fn expect(
+        &self,
+        goal: Goal,
+        region: &str,
+        mounted: &BTreeMap<String, BTreeSet<u8>>,
+        limit: Duration,
+    ) {
+        let Some(aim) = goal.to_aim() else { return };
+        let mut required = Vec::from_iter(parse_region(region).map(|name| (name, RequiredMembers::All)));
+        for (region, nodes) in mounted {
+            let nodes = nodes.iter().filter_map(|node| NodeNum::new((*node).into())).collect();
+            required.extend(parse_region(region).map(|name| (name, RequiredMembers::Exactly(nodes))));
         }
+
+        self.update(|state, now| {
+            state.goal = Some(goal);
+            state.snapshot.goals += 1;
+            state.last_poll = (now, cpu_stall_time());
+            state.checker.expect_everywhere(now, aim, required, limit);
+        });
+    }
+
+    pub(super) fn membership(&self, node: u8, region: &str) -> Membership {
+        let (Some(node), Some(region)) = (NodeNum::new(node.into()), parse_region(region)) else {
+            return Membership::default();
+        };
+        self.with_state(|state, _| Membership {
+            is_member: state.checker.members(&region).contains(node),
+            left: state.leave_times.get(&(region, node)).copied(),
+        })
     }
 
     /// Records that `node` is being killed. If the node `by` requested the kill, also records a fence.
@@ -347,6 +377,9 @@ impl Observer {
                             state.checker.handle(now, Event::Linked(link));
                         } else {
                             state.snapshot.unlinks += 1;
+                            if on == of {
+                                state.leave_times.insert((link.region.clone(), on), self.time(now));
+                            }
                             state.checker.handle(now, Event::Unlinked(link));
                         }
                     });

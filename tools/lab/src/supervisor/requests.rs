@@ -94,13 +94,16 @@ impl Supervisor {
                 self.schedule.add(self.now(), faults);
                 Ok(LabAnswer::Done("planned".into()))
             }
-            LabRequest::Expect { goal, region, ms } => match self.require_observer() {
+            LabRequest::Expect { goal, region, ms, mounted } => match self.require_observer() {
                 Ok(observer) => {
-                    observer.expect(goal, &region, Duration::from_millis(ms));
+                    observer.expect(goal, &region, &mounted, Duration::from_millis(ms));
                     Ok(LabAnswer::Done("expected".into()))
                 }
                 Err(why) => Err(why),
             },
+            LabRequest::Membership { node, region } => self
+                .require_observer()
+                .map(|observer| LabAnswer::Membership(observer.membership(node, &region))),
             LabRequest::StackExited { node, process } => match self.require_observer() {
                 Ok(observer) => {
                     observer.stack_exited(node, process);

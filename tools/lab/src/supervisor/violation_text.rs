@@ -1,8 +1,26 @@
 //! Formats the checker's verdicts as human-readable text.
 
 use uo2cb_core::judge::{LivenessGoal, UnmetCondition, Verdict, Violation};
+use uo2cb_protocol::StackRule;
 
 const MAX_LISTED_CONDITIONS: usize = 3;
+
+/// The value of the JSON key `rule`.
+pub(super) fn rule_key(violation: &Violation) -> String {
+    if is_about_former_members(violation) {
+        StackRule::Left.to_string()
+    } else {
+        violation.rule().to_string()
+    }
+}
+
+/// Whether the cluster has recovered, except that members keep symlinks for nodes that are none.
+fn is_about_former_members(violation: &Violation) -> bool {
+    let Violation::Late(LivenessGoal::Rest | LivenessGoal::Survivors(_), unmet) = violation else {
+        return false;
+    };
+    unmet.iter().all(|condition| matches!(condition, UnmetCondition::Left(..)))
+}
 
 /// Describes a violation as a lowercase clause without a final period.
 pub(super) fn describe_violation(verdict: &Verdict) -> String {
@@ -27,6 +45,9 @@ pub(super) fn describe_violation(verdict: &Verdict) -> String {
         }
         Violation::Late(aim, unmet) => {
             let summary = match aim {
+                _ if is_about_former_members(&verdict.breach) => {
+                    "timed out waiting for the removal of a node that is not a member".to_owned()
+                }
                 LivenessGoal::Start => "timed out waiting for all nodes to join".to_owned(),
                 LivenessGoal::Rest => {
                     "timed out waiting for all nodes to rejoin after the last fault".to_owned()
@@ -39,8 +60,12 @@ pub(super) fn describe_violation(verdict: &Verdict) -> String {
             let describe = |condition: &UnmetCondition| match condition {
                 UnmetCondition::Off(node) => format!("n{node} is not running"),
                 UnmetCondition::Out(node) => format!("n{node} is not a member of region {region}"),
-                UnmetCondition::Missing(on, of) => format!("n{on} has no symlink to n{of}"),
-                UnmetCondition::Left(on, of) => format!("n{on} still has a symlink to n{of}"),
+                UnmetCondition::Missing(on, of) => {
+                    format!("n{on} has no symlink to n{of} in region {region}")
+                }
+                UnmetCondition::Left(on, of) => {
+                    format!("n{on} still has a symlink to n{of} in region {region}")
+                }
             };
             let unmet: Vec<_> = unmet.iter().take(MAX_LISTED_CONDITIONS).map(describe).collect();
             format!("{summary} ({})", unmet.join(", "))

@@ -6,6 +6,7 @@ mod check_args;
 mod check_pacemaker;
 mod disk;
 mod down;
+mod logs;
 mod node_args;
 mod run;
 mod run_join;
@@ -68,6 +69,7 @@ Examples:
   uo2cb lab --dir other top")]
     #[command(about = "Show a live view of the lab's heartbeats, connections and events")]
     Top(top::Top),
+    Logs(logs::Logs),
     Wait(wait::WaitAll),
     Sleep(sleep::Sleep),
     Run(run::Run),
@@ -206,6 +208,7 @@ impl Lab {
             Command::Up(up) => up.run(dir),
             Command::Status(status) => status.run(dir),
             Command::Top(top) => top.run_in(LabDir::open(dir)?.runtime_dir()),
+            Command::Logs(logs) => logs.run(dir),
             Command::Wait(wait) => wait.run(dir),
             Command::Sleep(sleep) => sleep.run(dir),
             Command::Run(run) => run.run(dir),

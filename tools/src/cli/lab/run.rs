@@ -15,7 +15,7 @@ use rustix::fs::{CWD, Mode, OFlags, openat, statfs};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
-use uo2cb_lab::parallel_commands::run_all;
+use uo2cb_lab::parallel_commands::{OutputOptions, run_all};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
 use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
 use uo2cb_sandbox::isolation::shared_paths::{self, HostMounts};
@@ -81,6 +81,9 @@ pub(crate) struct Run {
     device: Vec<Device>,
     #[command(flatten)]
     shared: ShareOption,
+    /// Also write the command's output to the node's log, so that `uo2cb lab logs` shows it
+    #[arg(long, requires = "command")]
+    log: bool,
     /// If the command cannot be started, write the reason to FILE (the exit status alone is ambiguous)
     #[arg(long, hide = true, value_name = "FILE")]
     failure: Option<PathBuf>,
@@ -96,11 +99,11 @@ pub(crate) struct Run {
 impl Run {
     pub(super) fn run(mut self, dir: &Path) -> Result<(), CommandError> {
         match self.nodes.single() {
-            Some(node) => self.node = node,
-            None if self.misplaced.is_empty() => {
+            Some(node) if !self.log => self.node = node,
+            _ if self.misplaced.is_empty() => {
                 return self.run_on_all(dir).map_err(CommandError::for_wrapper);
             }
-            None => {}
+            _ => {}
         }
 
         // Open the file now, because its path may not exist in the node's mount namespace.
@@ -267,7 +270,9 @@ impl Run {
             Ok((node, run))
         };
         let commands = nodes.into_iter().map(command_for).collect::<io::Result<_>>();
-        std::process::exit(run_all(commands.map_err(|error| CommandError::new(error.to_string()))?)?)
+        let commands = commands.map_err(|error| CommandError::new(error.to_string()))?;
+        let log = if self.log { Some(LabDir::open(dir)?) } else { None };
+        std::process::exit(run_all(commands, &OutputOptions { prefix: self.nodes.single().is_none(), log })?)
     }
 
     fn run_in_sandbox(

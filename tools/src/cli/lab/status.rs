@@ -31,17 +31,24 @@ use crate::cli::status_text::or_dash;
 #[command(after_help = "\
 Examples:
   uo2cb lab status
-  uo2cb lab status --json")]
+  uo2cb lab status --json
+  # Fail a script if the stack has violated a rule
+  uo2cb lab status --check")]
 pub(crate) struct Status {
     /// Print one line of JSON that includes the full status of each node
     #[arg(long)]
     json: bool,
+    /// Exit with 1 if a rule was violated, and with 3 if the lab could not observe all nodes at all times
+    #[arg(long)]
+    check: bool,
 }
 
 impl Status {
     pub(super) fn run(&self, dir: &Path) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
         let lab = query_status(&lab_dir)?;
+        let verdict = if self.check { verdict(&lab) } else { Ok(()) };
+
         print_text(&if self.json {
             // Use the untyped status, to preserve fields that only a newer node reports.
             let lab = query_all(lab, lab_dir, |client| client.status().ok());
@@ -49,6 +56,19 @@ impl Status {
         } else {
             format_table(&query_all(lab, lab_dir, |client| client.state().ok()))
         });
+        verdict
+    }
+}
+
+fn verdict(lab: &Lab) -> Result<(), CommandError> {
+    let inconclusive = |why| Err(CommandError::with_status(3, format!("INCONCLUSIVE: {why}")));
+    if let Some(Violation { rule, text, .. }) = lab.broken.first() {
+        Err(CommandError::new(format!("FAIL: {}: {text}", stack_violation(rule))))
+    } else if !lab.blind.is_empty() {
+        inconclusive("the lab could not observe all nodes at all times")
+    } else if lab.heartbeat_mode != "user" {
+        inconclusive("only a lab with --mode user checks the rules")
+    } else {
         Ok(())
     }
 }

@@ -38,8 +38,8 @@ const VM_DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Wait until a condition is true on all running nodes
 ///
 /// Works like `uo2cb wait`, but for the whole lab. Nodes that go down during the wait are ignored, unless
-/// --on names them. An unknown node or region name is an error. The exception is a region named by a UUID,
-/// because a program may create that region later.
+/// --on names them. An unknown node name is an error. So is an unknown region name, unless a program may
+/// create that region later: if it is a UUID, or in a lab with --mode user.
 #[derive(Args)]
 // --mount is hidden, because this command waits on all nodes or on those given with --on.
 #[command(
@@ -75,9 +75,13 @@ enum Condition {
     #[command(flatten)]
     OnEach(wait::Condition),
     /// Wait until each running node sees all running nodes, and no others, as up in a region
+    ///
+    /// With --on, in a region that the lab did not create, the other nodes count only if they are members.
     #[command(after_help = "\
 Examples:
-  uo2cb lab wait agreed R --timeout 20s")]
+  uo2cb lab wait agreed R --timeout 20s
+  # Only n1 and n2 have joined region A
+  uo2cb lab wait agreed A --on 1,2")]
     Agreed {
         /// Name of the region
         #[arg(value_parser = common_args::region(), add = ArgValueCompleter::new(common_args::regions))]
@@ -114,7 +118,10 @@ impl WaitAll {
             }
             Condition::Fenced { .. } => (None, None),
         };
-        validate_names(names, &lab, &lab_dir)?;
+        // A cluster stack creates its own regions. `down` would be true at once, so it still reveals a typo.
+        let is_down = matches!(self.condition, Condition::OnEach(wait::Condition::Down(_)));
+        let may_appear = lab.heartbeat_mode == "user" && !is_down;
+        validate_names((names.0, if may_appear { None } else { names.1 }), &lab, &lab_dir)?;
         let on = match &self.on {
             Some(NodeList::Listed(nums)) => Some(find_running_nodes(&lab, nums)?),
             Some(NodeList::All) | None => None,

@@ -1,0 +1,111 @@
+//! Merges the fault journal and the node logs of a lab into one text, in the order of time.
+
+use std::fmt::Write;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+
+use uo2cb_core::escape_control_chars;
+use uo2cb_protocol::journal::FaultLine;
+use uo2cb_protocol::violation_names::stack_violation;
+use uo2cb_protocol::{FaultKind, LogLine, Time};
+use uo2cb_sys::error::CommandError;
+
+use crate::output_log::OUTPUT;
+
+struct Entry {
+    time: Time,
+    source: String,
+    text: String,
+}
+
+/// Merges `faults.log` and `n1.log`, `n2.log`, ... in `dir`. If the journal is from a check, times are in
+/// seconds on the clock of the check's report.
+pub fn merge(dir: &Path) -> Result<String, CommandError> {
+    let mut entries = Vec::new();
+    let mut zero = None;
+    let journal = dir.join("faults.log");
+    let read = for_each_line(&journal, |line| {
+        let Ok(line) = serde_json::from_str::<FaultLine>(line) else { return };
+        if line.time_zero.is_some() {
+            zero = Some(line.time.unix());
+        }
+        entries.extend(describe_fault(&line).map(|text| Entry {
+            time: line.time,
+            source: "lab".into(),
+            text,
+        }));
+    });
+    read.map_err(|error| CommandError::at(&journal, error))?;
+
+    for node in 1..u8::MAX {
+        let path = dir.join(format!("n{node}.log"));
+        let mut time = Time::default();
+        let read = for_each_line(&path, |line| {
+            let text = parse_node_line(line, &mut time);
+            entries.push(Entry { time, source: format!("n{node}"), text });
+        });
+        match read {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(CommandError::at(&path, error)),
+        }
+    }
+
+    // The sort is stable, so a fault precedes its effects in the same millisecond.
+    entries.sort_by_key(|entry| entry.time);
+    let mut merged = String::new();
+    for Entry { time, source, text } in entries {
+        let time = match zero {
+            Some(zero) => format!("{:8.3} s", time.unix().as_secs_f64() - zero.as_secs_f64()),
+            None => time.to_string(),
+        };
+        // Writing to a String cannot fail.
+        let _ = writeln!(merged, "{time}  {source:<3}  {}", escape_control_chars(&text));
+    }
+    Ok(merged)
+}
+
+fn for_each_line(path: &Path, mut handle: impl FnMut(&str)) -> io::Result<()> {
+    for line in BufReader::new(File::open(path)?).split(b'\n') {
+        handle(&String::from_utf8_lossy(&line?));
+    }
+    Ok(())
+}
+
+fn describe_fault(line: &FaultLine) -> Option<String> {
+    let text = line.fault.as_ref().or(line.healed.as_ref())?;
+    let is_healed = line.healed.is_some();
+    if let Some(violation) = &line.broken {
+        // The journal has two lines for each violation.
+        return (!is_healed)
+            .then(|| format!("FAIL  {}: {}", stack_violation(&violation.rule), violation.text));
+    }
+
+    let fault = line.details.clone().unwrap_or_default();
+    let text = if fault.is_of_network() { fault.title() } else { text.clone() };
+    match (fault.kind, is_healed) {
+        // The requests to join and leave are in the node's log.
+        (FaultKind::Mount, _) | (FaultKind::KillStack | FaultKind::CrashAtCall, true) => None,
+        (_, true) => Some(format!("healed: {text}")),
+        (_, false) if fault.by.is_some() => Some(format!("fence: {text}")),
+        (_, false) => Some(format!("fault: {text}")),
+    }
+}
+
+/// Returns the text of a line of a JSON or text log. Updates `time` if the line has a timestamp.
+fn parse_node_line(line: &str, time: &mut Time) -> String {
+    if let Ok(LogLine { details, message, time: logged, .. }) = serde_json::from_str(line) {
+        *time = logged;
+        return match (details.about.as_deref(), details.facts.what.as_deref()) {
+            (Some(OUTPUT), _) => format!("| {message}"),
+            (Some("daemon"), Some("started")) => format!("booted: {message}"),
+            _ => message,
+        };
+    }
+
+    let (first_word, rest) = line.split_once(' ').unwrap_or_default();
+    let Ok(logged) = first_word.parse() else { return line.into() };
+    *time = logged;
+    rest.into()
+}

@@ -1,0 +1,87 @@
+//! Copies the output of a command on a node into the node's log, with a timestamp for each line.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+
+use uo2cb_process::json_line;
+use uo2cb_protocol::{Details, LogLine, Time, make};
+use uo2cb_sys::error::CommandError;
+use uo2cb_sys::fast_clock::{FastClock, unix_now};
+
+use crate::LabDir;
+
+/// The value of `about` in the log lines that hold a command's output.
+pub(crate) const OUTPUT: &str = "output";
+/// A longer line is logged in pieces.
+const MAX_LINE_BYTES: usize = 2000;
+/// Output is no longer logged once the node's log has this size.
+const MAX_LOG_BYTES: u64 = 8 << 20;
+
+/// A reader of a command's output that logs each line that passes through it.
+pub struct LoggedOutput<R> {
+    output: R,
+    /// `None` once the log is full.
+    log: Option<File>,
+    is_json: bool,
+    clock: Option<FastClock>,
+    line: Vec<u8>,
+}
+
+impl<R: Read> LoggedOutput<R> {
+    /// Wraps the output of a command that runs on `node`.
+    pub fn new(output: R, lab_dir: &LabDir, node: u8) -> Result<Self, CommandError> {
+        let path = lab_dir.node_path(node, "log");
+        let log = File::options().read(true).append(true).open(&path);
+        let mut log = log.map_err(|error| CommandError::at(&path, error))?;
+
+        let mut first_byte = [b'{'];
+        let _ = log.read(&mut first_byte);
+        let clock = FastClock::open_existing(&lab_dir.clock_file()).ok();
+        Ok(Self { output, log: Some(log), is_json: first_byte == [b'{'], clock, line: Vec::new() })
+    }
+
+    fn log_line(&mut self) {
+        let line = std::mem::take(&mut self.line);
+        let Some(log) = &mut self.log else { return };
+        let is_full = log.metadata().is_ok_and(|file| file.len() > MAX_LOG_BYTES);
+        let message = if is_full {
+            "further output is not logged, because the log is too large".into()
+        } else {
+            String::from_utf8_lossy(&line).trim_end().replace(char::is_control, " ")
+        };
+
+        let time = Time::from(unix_now(self.clock.as_ref()));
+        let text = if self.is_json {
+            let details = make!(Details { about: Some(OUTPUT.into()) });
+            json_line(&make!(LogLine { details, level: "INFO".to_owned(), message, time }))
+        } else {
+            format!("{time} INFO  | {message}\n")
+        };
+        // The node's own writes to the log fail as well, and the lab reports that.
+        let _ = log.write_all(text.as_bytes());
+
+        if is_full {
+            self.log = None;
+        }
+    }
+}
+
+impl<R: Read> Read for LoggedOutput<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.output.read(buffer)?;
+        if self.log.is_none() {
+            return Ok(count);
+        }
+
+        for byte in &buffer[..count] {
+            self.line.push(*byte);
+            if *byte == b'\n' || self.line.len() == MAX_LINE_BYTES {
+                self.log_line();
+            }
+        }
+        if count == 0 && !self.line.is_empty() {
+            self.log_line();
+        }
+        Ok(count)
+    }
+}
