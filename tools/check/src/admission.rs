@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use parking_lot::Mutex;
 
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct AdmissionControl {
     /// The number of labs that may run regardless of the load. Without this minimum, other programs could

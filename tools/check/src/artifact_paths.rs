@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use uo2cb_lab::merged_log;
 use uo2cb_sys::error::CommandError;
 
 pub(crate) const TIMELINE_FILE: &str = "timeline.html";
@@ -11,6 +12,9 @@ pub(crate) const TIMELINE_FILE: &str = "timeline.html";
 /// If a run is minimized, this file keeps its original HTML timeline, and [`TIMELINE_FILE`] shows the minimal
 /// reproducer.
 pub(crate) const FULL_TIMELINE_FILE: &str = "timeline-full.html";
+
+/// The faults, the node logs and the stack's output in one text.
+pub(crate) const MERGED_LOG_FILE: &str = "merged.log";
 
 pub(crate) const MINIMAL_DIR: &str = "minimal";
 
@@ -44,10 +48,16 @@ pub(crate) fn log_paths(lab: &Path, nodes: u8) -> Vec<PathBuf> {
     (1..=nodes).map(|node| lab.join(format!("n{node}.log"))).chain([lab.join("faults.log")]).collect()
 }
 
+/// Merges the logs in the directory `logs` into a file in `dir`.
+pub(crate) fn write_merged_log(logs: &Path, dir: &Path) -> Result<(), CommandError> {
+    let path = dir.join(MERGED_LOG_FILE);
+    fs::write(&path, merged_log::merge(logs)?).map_err(|error| CommandError::at(&path, error))
+}
+
 pub(crate) fn clear_minimal(dir: &Path, nodes: u8) {
     let minimal = dir.join(MINIMAL_DIR);
     let outputs = (1..=nodes).map(|node| output_path(&minimal, node));
-    for file in log_paths(&minimal, nodes).into_iter().chain(outputs) {
+    for file in log_paths(&minimal, nodes).into_iter().chain(outputs).chain([minimal.join(MERGED_LOG_FILE)]) {
         let _ = fs::remove_file(file);
     }
     let _ = fs::remove_dir(minimal);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use uo2cb_lab::LabDir;
+use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_pacemaker::Scenario;
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, TimeZero};
@@ -14,6 +15,32 @@ use crate::artifact_paths::append_line;
 /// Records the start of a run of the stack check. The console and the timeline count time from `started`.
 pub(crate) fn record_run_start(lab_dir: &LabDir, started: Duration) -> Result<(), CommandError> {
     append(lab_dir, started, FaultLine { time_zero: Some(TimeZero::Run), ..FaultLine::default() })
+}
+
+/// Records that a fault which the check itself injects has taken effect.
+pub(crate) fn record_fault(
+    lab_dir: &LabDir,
+    planned: &ScheduledFault,
+    time: Duration,
+) -> Result<(), CommandError> {
+    append(lab_dir, time, FaultLine { fault: Some(planned.fault.to_string()), ..details(planned) })
+}
+
+/// Records the end of a fault from [`record_fault`].
+pub(crate) fn record_heal(
+    lab_dir: &LabDir,
+    planned: &ScheduledFault,
+    time: Duration,
+) -> Result<(), CommandError> {
+    append(lab_dir, time, FaultLine { healed: Some(planned.fault.to_string()), ..details(planned) })
+}
+
+fn details(planned: &ScheduledFault) -> FaultLine {
+    FaultLine {
+        details: Some(planned.fault.clone()),
+        fault_number: Some(planned.number),
+        ..FaultLine::default()
+    }
 }
 
 /// Records a scenario of the Pacemaker check whose fault has just been healed. The console and the timeline

@@ -20,8 +20,8 @@ use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
 
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, REPRO_SCRIPT_FILE, TIMELINE_FILE, VIOLATION_FILE,
-    failure_path, log_paths, output_path, volume_path, write_log_path,
+    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, TIMELINE_FILE,
+    VIOLATION_FILE, failure_path, log_paths, output_path, volume_path, write_log_path,
 };
 use crate::lab_command::run_lab_command;
 
@@ -69,14 +69,17 @@ impl Layout {
         let inner: Vec<_> = match self {
             Self::Stack { vm: true, .. } => {
                 paths.extend((1..=nodes).map(|node| write_log_path(dir, node)));
-                paths.extend([volume_path(dir), dir.join(VIOLATION_FILE)]);
+                paths.extend([volume_path(dir), dir.join(VIOLATION_FILE), dir.join(MERGED_LOG_FILE)]);
                 Vec::new()
             }
             Self::Stack { vm: false, .. } => {
-                let names = [FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, VIOLATION_FILE];
+                let names = [FULL_TIMELINE_FILE, REPRO_SCRIPT_FILE, VIOLATION_FILE, MERGED_LOG_FILE];
                 paths.extend(names.map(|name| dir.join(name)));
                 let outputs = (1..=nodes).map(|node| output_path(&subdirectory, node));
-                outputs.chain(log_paths(&subdirectory, nodes)).collect()
+                outputs
+                    .chain(log_paths(&subdirectory, nodes))
+                    .chain([subdirectory.join(MERGED_LOG_FILE)])
+                    .collect()
             }
             Self::Pacemaker { .. } => {
                 paths.extend(SCENARIO_FILES.map(|name| dir.join(name)));

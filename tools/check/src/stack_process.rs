@@ -6,13 +6,16 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::fd::OwnedFd;
+use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open};
-use uo2cb_lab::client;
 use uo2cb_lab::env_vars::exe_dir;
+use uo2cb_lab::output_log::LoggedOutput;
+use uo2cb_lab::{LabDir, client};
+use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::{exec_error, which};
@@ -40,6 +43,8 @@ pub(crate) struct StackLauncher {
     /// Host directories that the command must be able to see. They stay visible even below a directory such
     /// as /var, which the sandbox replaces with a private one.
     pub(crate) shared_dirs: Vec<PathBuf>,
+    /// The seed of a run of the stack check. If set, the output also goes to the nodes' logs.
+    pub(crate) seed: Option<u64>,
 }
 
 impl StackLauncher {
@@ -64,10 +69,46 @@ impl StackLauncher {
         let mut options = vec!["--failure".into(), failure.clone().into_os_string()];
         options.extend(self.shared_dirs.iter().flat_map(|dir| ["--share".into(), dir.into()]));
         let mut command = self.command(node, &options, &self.command)?;
-        let output = File::options().append(true).open(output_path(dir, node))?;
+        let output = self.open_output(node, dir)?;
         let child = command.stdout(output.try_clone()?).stderr(output).spawn()?;
+        self.supervise(child, Some(failure), node_pid)
+    }
+
+    /// Starts another command on `node`, with pipes for its standard input and output. Its standard error
+    /// joins the stack's output.
+    pub(crate) fn spawn_piped(
+        &self,
+        node: u8,
+        node_pid: u32,
+        args: &[OsString],
+        dir: &Path,
+    ) -> io::Result<(StackProcess, ChildStdin, ChildStdout)> {
+        let mut command = self.command(node, &[], args)?;
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(self.open_output(node, dir)?);
+        let mut child = command.spawn()?;
+        let (input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok((self.supervise(child, None, node_pid)?, input, output))
+    }
+
+    fn supervise(&self, child: Child, failure: Option<PathBuf>, node_pid: u32) -> io::Result<StackProcess> {
         let pidfd = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
         Ok(StackProcess { child, pidfd, killed: None, stopped: Vec::new(), failure, node_pid, vm: self.vm })
+    }
+
+    /// Returns a descriptor that appends to the node's output file.
+    fn open_output(&self, node: u8, dir: &Path) -> io::Result<OwnedFd> {
+        let mut file = File::options().append(true).open(output_path(dir, node))?;
+        if self.seed.is_none() {
+            return Ok(file.into());
+        }
+
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+        let failed = |error: CommandError| io::Error::other(error.message);
+        let lab_dir = LabDir::open(&self.lab).map_err(failed)?;
+        let mut output = LoggedOutput::new(File::from(reader), &lab_dir, node).map_err(failed)?;
+        // On a full disk, keep reading, so that the stack does not get SIGPIPE.
+        spawn("output", move || while io::copy(&mut output, &mut file).is_err() {}).map_err(failed)?;
+        Ok(writer)
     }
 
     /// Builds a `lab run` command that runs `args` on a node. The processes that it starts and the contents
@@ -76,6 +117,9 @@ impl StackLauncher {
         let mut command = client::command(&self.lab)?;
         command.args(["run", &format!("n{node}"), "--shared-namespaces"]).args(options).arg("--").args(args);
         command.env("UO2CB_REGION", &self.region);
+        if let Some(seed) = self.seed {
+            command.env("UO2CB_SEED", seed.to_string());
+        }
         Ok(command)
     }
 }
@@ -99,7 +143,8 @@ pub(crate) struct StackProcess {
     killed: Option<Vec<OwnedFd>>,
     /// The processes that are stopped to simulate a hang. Dropping an entry resumes them.
     stopped: Vec<Stopped>,
-    failure: PathBuf,
+    /// The file in which `lab run` reports that it cannot start the command.
+    failure: Option<PathBuf>,
     /// The PID of the node's process, which identifies the node's incarnation.
     pub(crate) node_pid: u32,
     vm: bool,
@@ -120,14 +165,26 @@ impl StackProcess {
         }
         // `try_wait` fails only if the child was reaped elsewhere.
         let status = self.child.try_wait().ok()??;
-        let why = fs::read_to_string(&self.failure).unwrap_or_default();
-        let _ = fs::remove_file(&self.failure);
+        let why = self.take_failure();
         Some(match status.code() {
             _ if self.killed.is_some() => StackExit::Expected,
             _ if why.is_empty() => StackExit::Unprompted,
             Some(code) if EXEC_FAILURE_STATUSES.contains(&code) => StackExit::ExecFailed(why),
             _ => StackExit::Expected,
         })
+    }
+
+    /// Reads and removes the failure file.
+    fn take_failure(&self) -> String {
+        let Some(path) = &self.failure else { return String::new() };
+        let why = fs::read_to_string(path).unwrap_or_default();
+        let _ = fs::remove_file(path);
+        why
+    }
+
+    /// Whether the stack is running, and has not been told to exit.
+    pub(crate) fn is_running(&self) -> bool {
+        self.killed.is_none() && !process_tree::has_exited(&self.pidfd, Duration::ZERO)
     }
 
     /// The exit status of a stack that exited by itself. `None` if the stack is still running or the check
@@ -180,6 +237,6 @@ impl Drop for StackProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let _ = fs::remove_file(&self.failure);
+        self.take_failure();
     }
 }

@@ -2,8 +2,10 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use uo2cb_lab::rpc::Goal;
 use uo2cb_process::{json_line, set_progress_line};
 use uo2cb_protocol::{CheckViolation, Reproducer, StackRule, Violation};
@@ -12,7 +14,7 @@ use uo2cb_sys::escape::escape_path;
 
 use super::config::StackConfig;
 use super::context::StackContext;
-use super::generator::{FaultType, schedule, shift_to_start};
+use super::generator::{FaultType, plan};
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::{Report, headline, pass_line, startup_failure};
@@ -32,7 +34,7 @@ use crate::{owned_files, stack_process};
 /// check created.
 pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Result<(), CommandError> {
     let (first, runs) = config.seeds();
-    let (seeds, repetitions) = if config.only.is_some() { (1, runs) } else { (runs, 1) };
+    let (seeds, repetitions) = if config.repeats() { (1, runs) } else { (runs, 1) };
     let number = |text: &str| text.parse::<u64>().ok().filter(|number| number.to_string() == text);
     let failed = |error| CommandError::at(&common.output, error);
 
@@ -91,27 +93,7 @@ impl Campaign<'_> {
         let proceed = !needs_measurement || self.measure_detection_time(first, report)?;
         report.detection_time = self.check.config.detection_time;
 
-        let result = if proceed { self.run_seeds(first, count, report) } else { Ok(()) };
-        set_progress_line("");
-        result?;
-
-        let Some((run, rule)) = report.first_failure.take() else { return Ok(()) };
-        if !self.check.config.minimizes() {
-            return Ok(());
-        }
-
-        // Save the results now, because the user or a CI timeout may interrupt the minimization.
-        self.reporter.update_junit(&report.summary(), true)?;
-        match self.shrink(&run, &rule) {
-            Ok(Some(minimal)) => report.set_reproducer(run.seed, minimal),
-            Ok(None) => {}
-            // The violation still counts if the minimization fails.
-            Err(error) => {
-                clear_minimal(&run.dir, self.check.config.nodes);
-                CommandError::new(format!("minimization stopped: {}", error.message)).report();
-            }
-        }
-        Ok(())
+        self.run_seeds(first, if proceed { count } else { 0 }, report)
     }
 
     /// Measures the stack's failure detection time in a run without generated faults. Returns false if that
@@ -122,11 +104,16 @@ impl Campaign<'_> {
         let run = Run { seed: first_seed, faults: Vec::new(), dir, trial: false, keep: true };
         let mut detection_time = None;
         let mut violated = false;
-        execute_runs(&self.check, [run].into_iter(), |run, outcome| {
-            detection_time = outcome.detection_time;
-            violated = !outcome.violations.is_empty();
-            if violated { self.record_outcome(&run, &outcome, report) } else { Ok(()) }
-        })?;
+        execute_runs(
+            &self.check,
+            [run].into_iter(),
+            || {},
+            |run, outcome| {
+                detection_time = outcome.detection_time;
+                violated = !outcome.violations.is_empty();
+                if violated { self.record_outcome(&run, &outcome, report) } else { Ok(()) }
+            },
+        )?;
 
         // Round up to tenths of a second, so that the value in use equals the printed value.
         self.check.config.detection_time =
@@ -138,14 +125,62 @@ impl Campaign<'_> {
         Ok(!violated)
     }
 
+    /// Performs the runs, and minimizes the first failure beside them. No further run starts until that is done.
     fn run_seeds(&self, first_seed: u64, count: u64, report: &mut Report) -> Result<(), CommandError> {
-        set_progress_line(&report.progress(count));
-        let runs = (0..count).map(|run| self.plan_run(first_seed, run));
-        execute_runs(&self.check, runs, |run, outcome| {
-            self.record_outcome(&run, &outcome, report)?;
+        let minimizing = Mutex::new(());
+        let minimize = |run: Run, violation: Violation| {
+            let _turn = minimizing.lock();
+            self.minimize(&run, &violation).map(|reproducer| (run.seed, reproducer))
+        };
+
+        thread::scope(|scope| {
+            let mut minimizer = None;
+            let mut start_minimizer = |report: &Report| {
+                let Some((run, violation)) = report.first_failure.clone() else { return Ok(()) };
+                if minimizer.is_none() && self.check.config.minimizes() {
+                    let started = thread::Builder::new().spawn_scoped(scope, || minimize(run, violation));
+                    minimizer = Some(
+                        started
+                            .map_err(|error| CommandError::new(format!("cannot start a thread: {error}")))?,
+                    );
+                }
+                Ok::<_, CommandError>(())
+            };
+            // The run that measures the detection time may have failed already.
+            start_minimizer(report)?;
+
             set_progress_line(&report.progress(count));
-            Ok(())
+            let runs = (0..count).map(|run| self.plan_run(first_seed, run));
+            let wait_for_minimizer = || drop(minimizing.lock());
+            let mut result = execute_runs(&self.check, runs, wait_for_minimizer, |run, outcome| {
+                self.record_outcome(&run, &outcome, report)?;
+                set_progress_line(&report.progress(count));
+                start_minimizer(report)
+            });
+
+            if let Some(minimizer) = minimizer {
+                // Save the results now, because the user or a CI timeout may interrupt the minimization.
+                result = result.and_then(|()| self.reporter.update_junit(&report.summary(), true));
+                // The panic hook has already printed the message of a panic.
+                if let Ok(Some((seed, reproducer))) = minimizer.join() {
+                    report.set_reproducer(seed, reproducer);
+                }
+            }
+            set_progress_line("");
+            result
         })
+    }
+
+    /// The violation still counts if the minimization fails, so this only reports an error.
+    fn minimize(&self, run: &Run, violation: &Violation) -> Option<Reproducer> {
+        match self.shrink(run, violation) {
+            Ok(reproducer) => reproducer,
+            Err(error) => {
+                clear_minimal(&run.dir, self.check.config.nodes);
+                CommandError::new(format!("minimization stopped: {}", error.message)).report();
+                None
+            }
+        }
     }
 
     /// Prints and saves a violation immediately, without waiting for the other runs.
@@ -217,24 +252,21 @@ impl Campaign<'_> {
     /// `index` is zero-based.
     fn plan_run(&self, first_seed: u64, index: u64) -> Run {
         let config = &self.check.config;
-        // With `--only-faults`, every run repeats the same faults, to measure how often they cause a violation.
-        let repetition = if config.only.is_some() { index } else { 0 };
+        let repetition = if config.repeats() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
-        let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
-        let mut faults =
-            schedule(seed, config.nodes, &config.faults, max_concurrent, self.check.detection_time());
-        if let Some(numbers) = &config.only {
-            faults.retain(|fault| numbers.contains(&fault.number));
-            faults = shift_to_start(faults);
-        }
+        let faults = plan(seed, config, self.check.detection_time());
         let dir = if repetition > 0 { format!("{seed}-{}", repetition + 1) } else { seed.to_string() };
         Run { seed, faults, dir: self.check.common.output.join(dir), trial: false, keep: true }
     }
 
-    /// Stops the check with an error if the stack has never started and `run` violated the `start` rule.
+    /// Stops the check with an error if the stack has never started, or its mount helper has always failed.
     /// Injected faults cannot be the cause of such a failure.
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
-        let is_start = |first: &&Violation| first.stack_rule() == StackRule::Start && !report.started;
+        let is_start = |first: &&Violation| match first.stack_rule() {
+            StackRule::Start => !report.started,
+            StackRule::Join => report.joins + outcome.joins == 0 && outcome.failed_joins > 0,
+            _ => false,
+        };
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };
         let why = startup_failure(first, run, outcome, self.check.config.nodes);
         Err(CommandError::new(format!("{why}; see {}", escape_path(&run.dir))))
@@ -250,18 +282,17 @@ impl Campaign<'_> {
         } else {
             Some(FinalKill { node, timeout: self.check.timeout_for(Goal::Dead(node)) })
         };
-        let text =
-            script(title, config.nodes, self.check.boot_time(), &config.command, &run.faults, final_kill);
+        let text = script(title, config, self.check.boot_time(), run, final_kill);
 
         let failed = |error: std::io::Error| CommandError::at(&path, error);
         fs::write(&path, text.map_err(failed)?).map_err(failed)?;
         fs::set_permissions(&path, Permissions::from_mode(0o755)).map_err(failed)
     }
 
-    /// Searches for a minimal set of faults that violates `rule`, and reports it. `run` contains the faults
+    /// Searches for a minimal set of faults that causes `violation`, and reports it. `run` contains the faults
     /// that preceded the violation.
-    fn shrink(&self, run: &Run, rule: &StackRule) -> Result<Option<Reproducer>, CommandError> {
-        let Some(reproducer) = shrink(&self.check, run, rule)? else {
+    fn shrink(&self, run: &Run, violation: &Violation) -> Result<Option<Reproducer>, CommandError> {
+        let Some(reproducer) = shrink(&self.check, run, violation)? else {
             let seed = run.seed;
             let rerun = rerun_line(run.seed, None, self.check.config.detection_time);
             self.reporter.print(&format!(

@@ -8,11 +8,12 @@ use uo2cb_protocol::StackRule;
 use super::generator::FaultType;
 use crate::owned_files::Layout;
 
-/// The heartbeat region whose membership is checked.
+/// The region of which all nodes must be members.
 pub(super) const REGION: &str = "R";
 const DEFAULT_RUNS: u64 = 20;
 
 /// Settings of the stack check, which runs a user's cluster stack under generated faults.
+#[derive(Default)]
 pub struct StackConfig {
     /// The command that runs the stack on a node, and its arguments.
     pub command: Vec<OsString>,
@@ -20,12 +21,17 @@ pub struct StackConfig {
     pub nodes: u8,
     /// The number of runs. The default is 20, or 1 if `seed` is set.
     pub runs: Option<u64>,
+    /// Whether all runs use the first seed. That is also the case with `only`.
+    pub repeat: bool,
+    /// The number of regions that the nodes are asked to join and leave.
+    pub regions: u8,
+    /// The shell command that joins or leaves a region. The default is `command`.
+    pub mount_helper: Option<OsString>,
     /// The seed of the first run. The default is 1.
     pub seed: Option<u64>,
     /// The fault types to inject, from those in [`FaultType::all`]. An empty list selects all of them.
     pub faults: Vec<FaultType>,
-    /// The faults to inject, as positions in the fault schedule of `seed`. Positions start at 1. If this is
-    /// set, every run uses that same schedule.
+    /// The numbers of the faults to inject, from the schedule of `seed`.
     pub only: Option<Vec<usize>>,
     /// The failure detection time of the stack. If unset, a first run measures it.
     pub detection_time: Option<Duration>,
@@ -33,7 +39,7 @@ pub struct StackConfig {
     pub max_concurrent_faults: Option<u64>,
     /// The rules to ignore.
     pub ignored_rules: Vec<StackRule>,
-    /// Whether to minimize the first failed run. Has no effect with `vm` or `only`.
+    /// Whether to minimize the first failed run. Has no effect with `vm`, `repeat` or `only`.
     pub minimize: bool,
     /// Whether the nodes are VMs that write to a shared ocfs2 volume.
     pub vm: bool,
@@ -48,7 +54,19 @@ impl StackConfig {
     }
 
     pub(super) fn minimizes(&self) -> bool {
-        self.minimize && !self.vm && self.only.is_none()
+        self.minimize && !self.vm && !self.repeats()
+    }
+
+    pub(super) fn repeats(&self) -> bool {
+        self.repeat || self.only.is_some()
+    }
+
+    /// The command line to which `join REGION` or `leave REGION` is appended.
+    pub(super) fn helper(&self) -> Vec<OsString> {
+        let Some(helper) = &self.mount_helper else { return self.command.clone() };
+        let mut script = helper.clone();
+        script.push(" \"$@\"");
+        vec!["sh".into(), "-c".into(), script, "sh".into()]
     }
 
     pub(super) fn layout(&self) -> Layout {

@@ -7,6 +7,12 @@ use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 use uo2cb_sys::random::Random;
 
+use super::config::StackConfig;
+use super::{call_faults, mount_generator};
+
+/// The duration of a fault or mount that does not end.
+pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);
+const GROUP_PARTITION_NUMBER: usize = 61;
 /// The minimum length of the period in which faults are injected.
 const MIN_SCHEDULE_LENGTH: Duration = Duration::from_secs(12);
 /// The length of the fault injection period, as a multiple of the failure detection time.
@@ -52,11 +58,17 @@ pub enum FaultType {
     Slow,
     /// Step a node's clock by minutes, then restore it (VMs only).
     Clock,
+    /// Split the nodes into two groups. Needs at least four nodes.
+    CutGroups,
+    /// Delay one kind of call on the tree, on all nodes.
+    SlowCall,
+    /// Crash a node at one of its calls on the tree.
+    CrashAtCall,
 }
 
 impl FaultType {
     /// All fault types. Changing their order changes the schedule that a seed generates.
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::Kill,
         Self::Stop,
         Self::Pause,
@@ -71,6 +83,9 @@ impl FaultType {
         Self::HangStack,
         Self::Slow,
         Self::Clock,
+        Self::CutGroups,
+        Self::SlowCall,
+        Self::CrashAtCall,
     ];
 
     /// The name on the command line.
@@ -90,6 +105,9 @@ impl FaultType {
             Self::HangStack => "hang-stack",
             Self::Slow => "slow",
             Self::Clock => "clock",
+            Self::CutGroups => "partition-groups",
+            Self::SlowCall => "slow-call",
+            Self::CrashAtCall => "crash-at-call",
         }
     }
 
@@ -103,15 +121,21 @@ impl FaultType {
     pub fn all(vm: bool) -> Vec<Self> {
         let is_supported = |kind: &Self| match kind {
             Self::Clock => vm,
-            Self::Stop | Self::Slow => !vm,
+            Self::Stop | Self::Slow | Self::SlowCall | Self::CrashAtCall => !vm,
             _ => true,
         };
         Self::ALL.into_iter().filter(is_supported).collect()
     }
 
     pub(super) fn is_network_fault(self) -> bool {
-        use FaultType::{Cut, CutIn, CutOut, CutPair, Delay, Jitter, Loss};
-        matches!(self, Cut | CutOut | CutIn | CutPair | Delay | Jitter | Loss)
+        use FaultType::{Cut, CutGroups, CutIn, CutOut, CutPair, Delay, Jitter, Loss};
+        matches!(self, Cut | CutOut | CutIn | CutPair | CutGroups | Delay | Jitter | Loss)
+    }
+
+    /// Whether [`schedule`] draws faults of this type. [`plan`] adds the others afterwards, so that a seed keeps
+    /// the faults and fault numbers that it had before those types existed.
+    fn is_basic(self) -> bool {
+        !matches!(self, Self::CutGroups | Self::SlowCall | Self::CrashAtCall)
     }
 
     /// Builds a fault of this type on `node`. `other` is the peer for a fault between two nodes. `delay_ms`
@@ -125,7 +149,9 @@ impl FaultType {
             Self::KillStack => (FaultKind::KillStack, all),
             Self::HangStack => (FaultKind::HangStack, all),
             Self::Slow => (FaultKind::Slow, all),
-            Self::Cut => (FaultKind::Cut, all),
+            Self::SlowCall => (FaultKind::SlowCall, all),
+            Self::CrashAtCall => (FaultKind::CrashAtCall, all),
+            Self::Cut | Self::CutGroups => (FaultKind::Cut, all),
             Self::CutOut => (FaultKind::Cut, make!(LinkSet { node: Some(node), one_way: true })),
             Self::CutIn => (FaultKind::Cut, make!(LinkSet { other: Some(node), one_way: true })),
             Self::CutPair => (FaultKind::Cut, make!(LinkSet { node: Some(node), other: Some(other) })),
@@ -171,7 +197,72 @@ fn choose_fault_mix(seed: u64, kinds: &[FaultType], random: &mut Random) -> Vec<
     if groups.is_empty() { vec![kinds.to_vec()] } else { groups }
 }
 
-/// Generates the faults of a run, ordered by start time.
+fn schedule_length(detection_time: Duration) -> Duration {
+    MIN_SCHEDULE_LENGTH.max(detection_time * SCHEDULE_LENGTH_FACTOR)
+}
+
+/// Returns the faults and mounts of a run, ordered by start time.
+pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) -> Vec<ScheduledFault> {
+    let max_concurrent = config.max_concurrent_faults.unwrap_or(u64::MAX) as usize;
+    let length = schedule_length(detection_time);
+    let mut faults = schedule(seed, config.nodes, &config.faults, max_concurrent, detection_time);
+    // A separate random sequence for each part keeps it independent of the options that select the others.
+    let random = |part: u64| Random(seed ^ part << 56);
+
+    // Joins and leaves make progress only in a cluster that works, so most runs with them get fewer faults.
+    let has_workload = config.regions > 0;
+    if has_workload {
+        let stride = [usize::MAX, 3, 2, 3, 1][(seed % 5) as usize];
+        faults.retain(|fault| fault.number % stride == 0);
+        faults.extend(mount_generator::mounts(&mut random(1), config.nodes, config.regions, length, &faults));
+    }
+
+    // The remaining faults can overlap any other, so a limit on concurrent faults excludes them.
+    let is_alone = !config.faults.iter().any(|kind| kind.is_basic());
+    let is_selected = |kind, for_this_seed: bool| {
+        config.faults.contains(&kind) && (is_alone || config.max_concurrent_faults.is_none() && for_this_seed)
+    };
+    if is_selected(FaultType::CutGroups, seed % 3 == 1) && config.nodes >= 4 {
+        faults.push(group_partition(&mut random(2), config.nodes, length, detection_time));
+    }
+    if is_selected(
+        FaultType::CrashAtCall,
+        if has_workload { matches!(seed % 5, 1 | 2) } else { seed % 5 == 2 },
+    ) {
+        faults.extend(call_faults::crashes(&mut random(3), config.nodes, length));
+    }
+    if config.only.is_some() && !config.vm {
+        // The minimizer may have chosen any of the delays.
+        faults.extend(call_faults::all_delays(detection_time));
+    } else if is_selected(FaultType::SlowCall, true) {
+        faults.push(call_faults::delay(seed, detection_time));
+    }
+
+    faults.sort_by_key(|fault| fault.at);
+    let Some(numbers) = &config.only else { return faults };
+    faults.retain(|fault| numbers.contains(&fault.number));
+    shift_to_start(faults)
+}
+
+fn group_partition(
+    random: &mut Random,
+    nodes: u8,
+    length: Duration,
+    detection_time: Duration,
+) -> ScheduledFault {
+    let mut group: Vec<_> = (1..=nodes).collect();
+    while group.len() > usize::from(nodes / 2) {
+        group.remove(random.below(group.len() as u64) as usize);
+    }
+    ScheduledFault {
+        number: GROUP_PARTITION_NUMBER,
+        fault: make!(Fault { kind: FaultKind::Cut, group: Some(group) }),
+        at: length * random.below(70) as u32 / 100,
+        duration: detection_time * *random.pick(&DURATION_PERCENTS[1..]) / 100,
+    }
+}
+
+/// Generates the faults of the basic types in `kinds`, ordered by start time.
 pub(super) fn schedule(
     seed: u64,
     nodes: u8,
@@ -179,9 +270,13 @@ pub(super) fn schedule(
     max_concurrent: usize,
     detection_time: Duration,
 ) -> Vec<ScheduledFault> {
+    let kinds: Vec<_> = kinds.iter().copied().filter(|kind| kind.is_basic()).collect();
+    if kinds.is_empty() {
+        return Vec::new();
+    }
     let mut random = Random(seed);
-    let groups = choose_fault_mix(seed, kinds, &mut random);
-    let length = MIN_SCHEDULE_LENGTH.max(detection_time * SCHEDULE_LENGTH_FACTOR);
+    let groups = choose_fault_mix(seed, &kinds, &mut random);
+    let length = schedule_length(detection_time);
 
     let mut faults = Vec::<ScheduledFault>::new();
     let mut at = Duration::ZERO;
@@ -212,9 +307,11 @@ pub(super) fn schedule(
     }
 }
 
+/// Removes the idle time before the first fault. A `slow-call` fault stays at the start.
 pub(super) fn shift_to_start(mut faults: Vec<ScheduledFault>) -> Vec<ScheduledFault> {
-    let first = faults.iter().map(|fault| fault.at).min().unwrap_or_default();
-    for fault in &mut faults {
+    let is_timed = |fault: &ScheduledFault| fault.fault.kind != FaultKind::SlowCall;
+    let first = faults.iter().filter(|fault| is_timed(fault)).map(|fault| fault.at).min().unwrap_or_default();
+    for fault in faults.iter_mut().filter(|fault| is_timed(fault)) {
         fault.at = fault.at - first + FIRST_FAULT_DELAY;
     }
     faults

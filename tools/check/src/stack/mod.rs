@@ -1,15 +1,19 @@
 //! The stack check: injects generated faults into a user's cluster stack, and reports the rules that it violates.
 //!
-//! [`campaign`] has the phases of the check, and [`generator`] generates the faults of each run from a seed.
+//! [`campaign`] has the phases of the check, and [`generator`] generates the faults of each run from a seed,
+//! with the help of [`call_faults`] and [`mount_generator`].
 //! In a run, the lab supervisor injects most faults and checks the rules, while [`runner`] starts the stack
 //! on each node and follows the supervisor's observations. [`shrink`] reduces a failed run to the faults that
 //! are needed to reproduce it.
 
+mod call_faults;
 pub(crate) mod campaign;
 pub(crate) mod config;
 mod context;
 mod crash_loop_detector;
 pub(crate) mod generator;
+mod mount_generator;
+mod mount_helper;
 mod outcome;
 mod parallel;
 mod report;

@@ -1,11 +1,11 @@
 //! The input and the result of one run of the stack check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
-use uo2cb_protocol::Violation;
+use uo2cb_protocol::{FaultKind, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::random::Random;
 use uo2cb_timeline::RecordedFault;
@@ -39,7 +39,7 @@ pub(super) struct RunOutcome {
     pub(super) duration: Duration,
     /// Whether the stack started on all nodes.
     pub(super) started: bool,
-    /// The injected faults, each with its time relative to the start of the run.
+    /// The faults and mounts that had an effect, each with its time relative to the start of the run.
     pub(super) faults: Vec<(Duration, ScheduledFault)>,
     /// The faults as the timeline shows them. Empty if the run's directory was removed.
     pub(super) recorded: Vec<RecordedFault>,
@@ -60,4 +60,21 @@ pub(super) struct RunOutcome {
     pub(super) unlinks: usize,
     pub(super) fences: usize,
     pub(super) delayed_calls: usize,
+    /// The number of joins that the stack completed on request. `leaves` counts the leaves.
+    pub(super) joins: usize,
+    pub(super) leaves: usize,
+    /// The number of joins for which the mount helper reported a failure.
+    pub(super) failed_joins: usize,
+    /// The regions that had a member.
+    pub(super) regions: BTreeSet<String>,
+}
+
+impl RunOutcome {
+    /// The faults that had an effect, without the mounts.
+    pub(super) fn real_faults(&self) -> impl Iterator<Item = &ScheduledFault> {
+        self.faults
+            .iter()
+            .map(|(_, planned)| planned)
+            .filter(|planned| planned.fault.kind != FaultKind::Mount)
+    }
 }

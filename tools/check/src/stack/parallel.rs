@@ -9,11 +9,13 @@ use crate::admission::AdmissionControl;
 use crate::parallel::run_parallel;
 
 /// The default number of parallel runs per CPU. It is high because a run spends most of its time waiting.
-const LABS_PER_CPU: usize = 8;
+const LABS_PER_CPU: usize = 10;
 
+/// `wait_for_turn` is called before each run.
 pub(super) fn execute_runs(
     check: &StackContext<'_>,
     runs: impl Iterator<Item = Run> + Send,
+    wait_for_turn: impl Fn() + Sync,
     mut on_result: impl FnMut(Run, RunOutcome) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let jobs = if check.config.vm {
@@ -23,6 +25,8 @@ pub(super) fn execute_runs(
     };
 
     let work = |run| {
+        wait_for_turn();
+
         // Retry once, because an overloaded host may have caused the check to miss events.
         let outcome = match execute_run(check, &run) {
             Ok(outcome) => outcome,

@@ -1,5 +1,6 @@
 //! Collects the results of all runs of a stack check and formats them for the console, JSON and JUnit.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::{Fence, ScheduledFault};
@@ -10,14 +11,14 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{RecordedFault, seconds_since};
 
 use super::outcome::{Run, RunOutcome};
-use crate::artifact_paths::output_path;
+use crate::artifact_paths::{MERGED_LOG_FILE, output_path};
 use crate::error_extraction::last_error_in;
 use crate::junit::TestCase;
 use crate::summary::Summary;
 use crate::text_format::{INDENT, format_elapsed};
 
-/// The maximum number of preceding faults that are listed with a violation.
-const MAX_LISTED_FAULTS: usize = 5;
+/// The maximum number of mounts that are listed with a violation.
+const MAX_LISTED_MOUNTS: usize = 6;
 
 pub(super) struct Report {
     start_time: Instant,
@@ -28,14 +29,19 @@ pub(super) struct Report {
     /// Counters of stack activity: symlinks created, symlinks removed, nodes fenced, and calls delayed by a
     /// slow file system.
     activity: [usize; 4],
+    /// The number of joins and leaves that the stack completed on request.
+    pub(super) joins: usize,
+    leaves: usize,
+    /// The regions that had a member.
+    regions: BTreeSet<String>,
     /// The runs, each with only its first violation.
     runs: Vec<TestCase>,
     hints: Vec<Hint>,
     /// Whether the cluster formed in at least one run.
     pub(super) started: bool,
-    /// The first failed run and the name of the rule that it violated. The run contains only the faults that
+    /// The first failed run and its first violation. The run contains only the faults that
     /// preceded the violation.
-    pub(super) first_failure: Option<(Run, StackRule)>,
+    pub(super) first_failure: Option<(Run, Violation)>,
 }
 
 impl Report {
@@ -46,6 +52,9 @@ impl Report {
             detection_time: None,
             long_faults: 0,
             activity: [0; 4],
+            joins: 0,
+            leaves: 0,
+            regions: BTreeSet::new(),
             runs: Vec::new(),
             hints: Vec::new(),
             started: false,
@@ -62,11 +71,14 @@ impl Report {
         page: &str,
     ) -> Option<(String, CheckViolation)> {
         self.started |= outcome.started;
-        self.faults += outcome.faults.len();
-        let is_longer = |(_, planned): &&(_, ScheduledFault)| {
-            self.detection_time.is_some_and(|detection_time| planned.duration > detection_time)
+        self.faults += outcome.real_faults().count();
+        self.joins += outcome.joins;
+        self.leaves += outcome.leaves;
+        self.regions.extend(outcome.regions.iter().cloned());
+        let is_longer = |planned: &&ScheduledFault| {
+            planned.fault.call.is_none() && self.detection_time.is_some_and(|time| planned.duration > time)
         };
-        self.long_faults += outcome.faults.iter().filter(is_longer).count();
+        self.long_faults += outcome.real_faults().filter(is_longer).count();
         let activity = [outcome.links, outcome.unlinks, outcome.fences, outcome.delayed_calls];
         for (sum, new) in self.activity.iter_mut().zip(activity) {
             *sum += new;
@@ -85,7 +97,7 @@ impl Report {
                 // The last phase of a full run kills one node permanently, and trial runs omit that phase. So
                 // if this run reached the phase, reproduce its violation with full runs.
                 let rerun = Run { faults, trial: !outcome.killed_permanently, ..run.clone() };
-                self.first_failure = Some((rerun, violation.stack_rule()));
+                self.first_failure = Some((rerun, violation.clone()));
             }
 
             let Violation { nodes, region, rule, text, .. } = violation.clone();
@@ -123,6 +135,19 @@ impl Report {
     fn totals(&self) -> String {
         let time = format_elapsed(self.start_time);
         format!("{} ({}, {time})", plural(self.runs.len(), "run"), plural(self.faults, "fault"))
+    }
+
+    fn region_summary(&self) -> String {
+        let names: Vec<_> = self.regions.iter().map(String::as_str).collect();
+        let names = if names.is_empty() { "none".into() } else { names.join(", ") };
+        match self.joins {
+            0 => format!("regions checked: {names}\n"),
+            joins => format!(
+                "regions checked: {names} ({}, {})\n",
+                plural(joins, "join"),
+                plural(self.leaves, "leave")
+            ),
+        }
     }
 
     /// Summarizes the stack's activity, so that the user can see if a stack passed only because it did
@@ -167,6 +192,9 @@ impl Report {
             longer: self.long_faults,
             ms: self.start_time.elapsed().as_millis() as u64,
             notice_ms: self.detection_time.map(|time| time.as_millis() as u64),
+            joins: Some(self.joins).filter(|joins| *joins > 0),
+            leaves: Some(self.leaves).filter(|leaves| *leaves > 0),
+            regions: Some(self.regions.clone()),
             runs: self.runs.len(),
             unlinks,
             waited: delayed_calls,
@@ -174,7 +202,7 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> Summary {
-        let notes = self.warning().unwrap_or_default() + &self.activity_summary();
+        let notes = self.warning().unwrap_or_default() + &self.region_summary() + &self.activity_summary();
         Summary { json: self.json(), tests: self.runs.clone(), notes, totals: self.totals() }
     }
 }
@@ -184,14 +212,30 @@ pub(super) fn headline(rule: &str, details: &str) -> String {
     format!("{}: {details}", stack_violation(rule))
 }
 
-/// The faults that the check injected up to `at`. Fences are omitted, because the stack requested them.
-pub(super) fn faults_before(outcome: &RunOutcome, at: Duration) -> impl Iterator<Item = &RecordedFault> {
-    outcome.recorded.iter().filter(move |fault| fault.from <= at && !fault.is_fence())
-}
+/// Lists all faults that took effect before `violation`, because even the oldest can be its cause. Adds the
+/// latest mounts of its region. Fences are omitted, because the stack requested them.
+///
+/// Each line has the same text as the label of its bar in the timeline.
+pub(super) fn fault_lines(outcome: &RunOutcome, violation: &Violation) -> String {
+    let is_earlier = |fault: &&RecordedFault| fault.from <= violation.time.unix() && !fault.is_fence();
+    let earlier = || outcome.recorded.iter().filter(is_earlier);
+    let line = |kind, fault: &RecordedFault| format!("{INDENT}{kind}: {}\n", fault.label(outcome.start_time));
 
-/// Uses the same text as the label of the fault's bar in the timeline.
-pub(super) fn fault_line(fault: &RecordedFault, run_start: Duration) -> String {
-    format!("{INDENT}fault: {}\n", fault.label(run_start))
+    let mut lines = String::new();
+    for fault in earlier().filter(|fault| fault.mounted_region().is_none()) {
+        lines += &line("fault", fault);
+    }
+
+    let mounts: Vec<_> =
+        earlier().filter(|fault| fault.mounted_region() == Some(&violation.region)).collect();
+    let omitted = mounts.len().saturating_sub(MAX_LISTED_MOUNTS);
+    if omitted > 0 {
+        lines += &format!("{INDENT}mount: {omitted} earlier\n");
+    }
+    for mount in &mounts[omitted..] {
+        lines += &line("mount", mount);
+    }
+    lines
 }
 
 /// Describes how the stack exited on each node that `violation` names. Returns an empty list for rules whose
@@ -225,29 +269,25 @@ pub(super) fn startup_failure(violation: &Violation, run: &Run, outcome: &RunOut
 }
 
 pub(super) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
-    let faults = plural(outcome.faults.len(), "fault");
+    let faults = plural(outcome.real_faults().count(), "fault");
     format!("PASS  seed {} ({faults}, {} s)\n", run.seed, outcome.duration.as_secs())
 }
 
 /// The console report of a failed run. `page` is the file name of its timeline.
 fn failure_text(violation: &Violation, run: &Run, outcome: &RunOutcome, page: &str) -> String {
-    // Start the list with the faults on the offending node. One of them is usually the cause, even if it is
-    // old. Fill the rest of the list with the latest faults on other nodes.
-    let by = violation.by.as_ref().and_then(|by| by.strip_prefix('n')?.parse().ok());
-    let is_own = |fault: &&RecordedFault| by.is_some_and(|by| fault.concerns(by));
-    let (own, others): (Vec<_>, Vec<_>) = faults_before(outcome, violation.time.unix()).partition(is_own);
-    let own = &own[own.len().saturating_sub(MAX_LISTED_FAULTS)..];
-    let others = &others[others.len().saturating_sub(MAX_LISTED_FAULTS - own.len())..];
-    let last = own.iter().chain(others).map(|fault| fault_line(fault, outcome.start_time));
-    let lost =
-        outcome.violations.iter().skip(1).filter(|violation| violation.stack_rule() == StackRule::Data);
-    let lost = lost.map(|lost| format!("{INDENT}{}\n", headline(&lost.rule, &lost.text)));
-    let exits = causes(violation, run, outcome).into_iter().map(|cause| format!("{INDENT}cause: {cause}\n"));
-    let headline = headline(&violation.rule, &violation.text);
     let at = seconds_since(outcome.start_time, violation.time.unix());
-    let more = exits.chain(last).chain(lost).collect::<String>();
-    let page = escape_path(&run.dir.join(page));
-    format!("FAIL  {headline}\n{INDENT}seed {}, at {at}\n{more}{INDENT}timeline: {page}\n", run.seed)
+    let mut text =
+        format!("FAIL  {}\n{INDENT}seed {}, at {at}\n", headline(&violation.rule, &violation.text), run.seed);
+    for cause in causes(violation, run, outcome) {
+        text += &format!("{INDENT}cause: {cause}\n");
+    }
+    text += &fault_lines(outcome, violation);
+
+    for lost in outcome.violations.iter().skip(1).filter(|other| other.stack_rule() == StackRule::Data) {
+        text += &format!("{INDENT}{}\n", headline(&lost.rule, &lost.text));
+    }
+    text += &format!("{INDENT}log: {}\n", escape_path(&run.dir.join(MERGED_LOG_FILE)));
+    text + &format!("{INDENT}timeline: {}\n", escape_path(&run.dir.join(page)))
 }
 
 #[cfg(test)]

@@ -2,17 +2,19 @@
 //! inspect the lab.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::fmt::Write;
 use std::io;
 use std::time::Duration;
 
 use uo2cb_lab::env_vars::exe_dir;
-use uo2cb_lab::rpc::{ScheduledFault, selected_links};
+use uo2cb_lab::rpc::{ScheduledFault, affected_links, selected_links};
 use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 use uo2cb_sys::escape::shell_quote;
 
-use super::config::REGION;
+use super::call_faults::rules;
+use super::config::{REGION, StackConfig};
+use super::generator::PERMANENT;
+use super::outcome::Run;
 use super::runner::RESTART_DELAY;
 
 /// The last phase of a full run, which kills one node permanently.
@@ -23,20 +25,23 @@ pub(super) struct FinalKill {
     pub(super) timeout: Duration,
 }
 
-/// Returns a shell script that replays `faults`. `boot` is how long a fenced node takes to reboot.
+/// Returns a shell script that replays the faults and mounts of `run`. `boot` is how long a fenced node takes to reboot.
 pub(super) fn script(
     title: &str,
-    nodes: u8,
+    config: &StackConfig,
     boot: Duration,
-    command: &[OsString],
-    faults: &[ScheduledFault],
+    run: &Run,
     final_kill: Option<FinalKill>,
 ) -> io::Result<String> {
+    let nodes = config.nodes;
+    let Run { faults, seed, .. } = run;
     let names: Vec<_> = (1..=nodes).map(|node| format!("n{node}")).collect();
     let names = names.join(" ");
-    let command = shell_quote(command);
+    let command = shell_quote(&config.command);
     let boot = boot.as_secs_f64();
     let restart_delay = RESTART_DELAY.as_secs_f64();
+    let delays = delay_commands(faults, nodes);
+    let mounts = if config.regions > 0 { mount_functions(config) } else { String::new() };
     let path = shell_quote([exe_dir()?]);
 
     let mut text = format!(
@@ -44,12 +49,12 @@ pub(super) fn script(
 # {title}
 # Replays the faults in a new lab. Run this script from the directory in which you ran the check.
 # To watch the lab from another terminal, run: uo2cb lab --dir by-hand top
-export UO2CB_LAB=by-hand UO2CB_REGION={REGION} UO2CB_NODES='{names}' PATH="$PATH":{path}
+export UO2CB_LAB=by-hand UO2CB_REGION={REGION} UO2CB_NODES='{names}' UO2CB_SEED={seed} PATH="$PATH":{path}
 # Runs the stack on a node. Restarts the stack when it exits, and reboots the node after it is fenced.
 node() {{
     while uo2cb lab status >/dev/null 2>&1; do
         if uo2cb lab run $1 --shared-namespaces -- true 2>/dev/null; then
-            uo2cb lab run $1 --shared-namespaces -- {command}
+{delays}            uo2cb lab run $1 --shared-namespaces --log -- {command}
             sleep {restart_delay}
         else
             sleep {boot}; uo2cb lab start $1 2>/dev/null
@@ -60,7 +65,7 @@ all() {{ for pid in $(pgrep -P $1); do echo $pid; all $pid; done; }}
 stack() {{ all $(pgrep -P $1); }}
 uo2cb lab up --nodes {nodes} --mode user --net namespaces --die-with-parent || exit
 for node in $UO2CB_NODES; do node $node & eval $node=$!; done
-for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
+{mounts}for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
 "#
     );
 
@@ -78,12 +83,50 @@ for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
         text += &format!(
             "# Once the cluster has recovered, n{node} dies permanently.
 uo2cb lab wait agreed {REGION} --timeout {timeout}s
+uo2cb lab call-fault all none
 kill -STOP $n{node}; uo2cb lab kill n{node}; kill -KILL $n{node}
-uo2cb lab wait down n{node} {REGION} --timeout {timeout}s && sleep {timeout}
+uo2cb lab wait down n{node} --timeout {timeout}s && sleep {timeout}
 "
         );
     }
     Ok(text + "sleep 2; uo2cb lab status; uo2cb lab down --timeline by-hand.html\n")
+}
+
+/// Returns the shell code that runs the mount helper, and that asks all nodes to join the first region.
+fn mount_functions(config: &StackConfig) -> String {
+    let helper = shell_quote(config.helper());
+    format!(
+        r#"# Usage: ask NODE join|leave REGION
+ask() {{
+    until uo2cb lab run $1 --shared-namespaces --log -- {helper} $2 $3; do
+        sleep 0.3; uo2cb lab status >/dev/null 2>&1 || exit
+    done
+}}
+# Usage: mount_for NODE REGION SECONDS. With 0 seconds, the region stays in use.
+mount_for() {{
+    ask $1 join $2
+    uo2cb lab run $1 --no-sandbox -- timeout $3 uo2cb hold $2 >/dev/null
+    [ $3 = 0 ] || ask $1 leave $2
+}}
+for node in $UO2CB_NODES; do ask $node join {REGION} & done
+"#
+    )
+}
+
+/// Returns the lines of the function `node` that install the `slow-call` faults after each boot.
+fn delay_commands(faults: &[ScheduledFault], nodes: u8) -> String {
+    let mut lines = String::new();
+    for planned in faults.iter().filter(|planned| planned.fault.kind == FaultKind::SlowCall) {
+        for node in 1..=nodes {
+            let rules = quoted_rules(&planned.fault, node, nodes);
+            lines += &format!("            [ $1 != n{node} ] || uo2cb lab call-fault $1 {rules}\n");
+        }
+    }
+    lines
+}
+
+fn quoted_rules(fault: &Fault, node: u8, nodes: u8) -> String {
+    shell_quote(rules(fault, node, nodes).iter().map(ToString::to_string))
 }
 
 /// Returns the shell commands that inject and heal one fault, each with its time.
@@ -103,6 +146,21 @@ fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Durat
             format!("uo2cb lab start {name}; kill -CONT ${name}"),
         ),
         FaultKind::Pause => (format!("uo2cb lab pause {name}"), format!("uo2cb lab resume {name}")),
+        FaultKind::Mount => {
+            let seconds = if *duration == PERMANENT { 0.0 } else { duration.as_secs_f64() };
+            (
+                format!("mount_for {name} {} {seconds} &", fault.region.as_deref().unwrap_or_default()),
+                String::new(),
+            )
+        }
+        FaultKind::SlowCall => (String::new(), String::new()),
+        FaultKind::CrashAtCall => {
+            let rules = quoted_rules(fault, fault.cables.node.unwrap_or_default(), nodes);
+            (
+                format!("(uo2cb lab call-fault {name} {rules} --wait && uo2cb lab kill {name}) &"),
+                String::new(),
+            )
+        }
         FaultKind::KillStack => (format!("kill -KILL $(stack ${name})"), String::new()),
         FaultKind::HangStack => {
             (format!("kill -STOP $(stack ${name})"), format!("kill -CONT $(stack ${name})"))
@@ -114,7 +172,7 @@ fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Durat
             let still_active: Vec<_> = still_active.filter(|other| other.is_of_network()).collect();
             network_commands(fault, &still_active, nodes)
         }
-        // The script runs no consumer or workload, so the remaining fault types become no-ops.
+        // The remaining fault types need the check's consumer or a VM.
         _ => (format!(": {fault}"), String::new()),
     };
     [(*at, begin), (heal_at, end)]
@@ -122,7 +180,7 @@ fn steps(planned: &ScheduledFault, all: &[ScheduledFault], nodes: u8) -> [(Durat
 
 /// Returns the commands that inject and heal a network fault. Healing preserves the faults in `still_active`.
 fn network_commands(fault: &Fault, still_active: &[&Fault], nodes: u8) -> (String, String) {
-    let pairs = |fault: &Fault| selected_links(&fault.cables, 1..=nodes);
+    let pairs = |fault: &Fault| affected_links(fault, 1..=nodes);
     let all = pairs(fault);
     let begin = link_commands(&fault.command(), &all, nodes);
     // Do not heal network links that another active fault also cuts. Healing them and cutting them again
@@ -158,7 +216,7 @@ fn link_commands(action: &str, links: &BTreeSet<(u8, u8)>, nodes: u8) -> String 
 
 #[cfg(test)]
 mod tests {
-    use super::super::generator::{FaultType, schedule};
+    use super::super::generator::{FaultType, plan};
     use super::*;
 
     #[test]
@@ -186,11 +244,20 @@ mod tests {
 
     #[test]
     fn script_is_valid_shell_syntax() {
-        let faults = schedule(1, 3, &FaultType::ALL, usize::MAX, Duration::from_secs(2));
-        let command = ["./it's".into(), "a b".into(), "--c=1".into()];
+        let command = vec!["./it's".into(), "a b".into(), "--c=1".into()];
+        let config = StackConfig {
+            command,
+            nodes: 3,
+            regions: 2,
+            faults: FaultType::ALL.into(),
+            ..StackConfig::default()
+        };
+        let faults = plan(2, &config, Duration::from_secs(2));
+        let run = Run { seed: 2, faults, dir: "2".into(), trial: false, keep: false };
         let final_kill = Some(FinalKill { node: 2, timeout: Duration::from_secs(3) });
-        let text = script("title", 3, Duration::from_secs(4), &command, &faults, final_kill).unwrap();
+        let text = script("title", &config, Duration::from_secs(4), &run, final_kill).unwrap();
         assert!(text.contains(r"-- './it'\''s' 'a b' --c=1"), "{text}");
+        assert!(text.contains("; mount_for n") && text.contains("--wait && uo2cb lab kill"), "{text}");
         let checked = std::process::Command::new("sh").args(["-nc", &text]).status();
         assert!(checked.unwrap().success(), "{text}");
     }

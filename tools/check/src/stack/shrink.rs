@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::set_progress_line;
-use uo2cb_protocol::{Reproducer, StackRule, Violation, make};
+use uo2cb_protocol::{FaultKind, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 
+use super::call_faults::all_delays;
 use super::context::StackContext;
-use super::generator::shift_to_start;
+use super::generator::{FaultType, shift_to_start};
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
@@ -21,59 +22,214 @@ use crate::owned_files::clear;
 const ATTEMPTS_PER_SET: usize = 2;
 /// How many times the minimal set is re-run at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
-const SHRINK_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_ALTERNATIVE_DELAYS: usize = 2;
+const FEW_FAULTS: usize = 2;
+const FEW_MOUNTS: usize = 3;
+/// The time limit for trying smaller sets is this many times the failure detection time, which is several full
+/// runs, and at least [`MIN_SHRINK_TIME`].
+const SHRINK_TIME_FACTOR: u32 = 40;
+const MIN_SHRINK_TIME: Duration = Duration::from_secs(120);
 
 /// Re-runs `run` with fewer and fewer faults. `run` must contain only the faults that started before the
 /// violation. Returns `None` if the violation did not recur.
 pub(super) fn shrink(
     check: &StackContext<'_>,
     run: &Run,
-    rule: &StackRule,
+    violation: &Violation,
 ) -> Result<Option<MinimizedRun>, CommandError> {
-    let start_time = Instant::now();
-    let mut tried = Vec::<Vec<ScheduledFault>>::new();
-    let mut remaining = shift_to_start(run.faults.clone());
-    let mut rule = rule.clone();
-    let mut sample = None;
-    while start_time.elapsed() < SHRINK_TIMEOUT {
-        let mut sets = candidate_subsets(&remaining);
-        sets.retain(|set| tried.iter().filter(|other| *other == set).count() < ATTEMPTS_PER_SET);
-        if sets.is_empty() {
+    let mut minimizer = Minimizer {
+        check,
+        run,
+        region: &violation.region,
+        best: Candidate { faults: shift_to_start(run.faults.clone()), rule: violation.stack_rule() },
+        sample: None,
+    };
+    let mut larger_sets = minimizer.reduce()?;
+
+    // Start at 1 to count the earlier run in which this set of faults failed.
+    let mut failures = 1 + minimizer.confirm(&minimizer.best.clone())?;
+    let mut alternatives = Vec::new();
+    if failures <= CONFIRMATION_RUNS {
+        alternatives = minimizer.find_delays()?;
+        alternatives.extend(larger_sets.pop());
+    }
+    for alternative in alternatives {
+        if failures > CONFIRMATION_RUNS {
             break;
         }
-        let (count, of) = (remaining.len(), run.faults.len());
-        set_progress_line(&format!("minimizing seed {}: {count} of {of} faults left", run.seed));
-        let found = AtomicBool::new(false);
-        let is_over = || found.load(Ordering::Relaxed) || start_time.elapsed() >= SHRINK_TIMEOUT;
-        let sets = sets.into_iter().take_while(|_| !is_over());
-        run_trials(check, run, &rule.clone(), sets, |trial, outcome| {
-            let violation =
-                outcome.violations.iter().find(|one| counts_as_reproduction(&one.stack_rule(), &rule));
-            found.fetch_or(violation.is_some(), Ordering::Relaxed);
-            if let Some(violation) = violation.filter(|_| trial.faults.len() < remaining.len()) {
-                remaining = trial.faults.clone();
-                rule = violation.stack_rule();
-                sample = Some(save_sample(check, run, trial, outcome, violation)?);
+        let alternative_failures = 1 + minimizer.confirm(&alternative)?;
+        if alternative_failures > failures {
+            failures = alternative_failures;
+            minimizer.best = alternative;
+            minimizer.sample = None;
+            minimizer.confirm(&minimizer.best.clone())?;
+        }
+    }
+    set_progress_line("");
+
+    let Minimizer { best: Candidate { faults, rule }, sample, .. } = minimizer;
+    let mut numbers: Vec<_> = faults.iter().map(|fault| fault.number).collect();
+    numbers.sort_unstable();
+    let record = make!(Reproducer {
+        breaks: failures,
+        faults: numbers,
+        of: 1 + CONFIRMATION_RUNS,
+        rule: rule.to_string()
+    });
+    Ok(sample.map(|sample| MinimizedRun { faults, record, sample }))
+}
+
+/// A set of faults that has violated `rule` at least once.
+#[derive(Clone, PartialEq)]
+struct Candidate {
+    faults: Vec<ScheduledFault>,
+    rule: StackRule,
+}
+
+struct Minimizer<'a> {
+    check: &'a StackContext<'a>,
+    run: &'a Run,
+    /// The region of the original violation.
+    region: &'a str,
+    best: Candidate,
+    /// The console lines of a failed run of `best`, whose logs have been saved.
+    sample: Option<String>,
+}
+
+impl Minimizer<'_> {
+    /// Replaces `best` by smaller and smaller subsets. Returns the sets that it has replaced.
+    fn reduce(&mut self) -> Result<Vec<Candidate>, CommandError> {
+        let deadline = Instant::now() + MIN_SHRINK_TIME.max(self.check.detection_time() * SHRINK_TIME_FACTOR);
+        let mut tried = Vec::<Vec<ScheduledFault>>::new();
+        let mut replaced = Vec::new();
+
+        while Instant::now() < deadline {
+            let mut sets = candidate_sets(&self.best.faults, self.region);
+            // Mounts are tried only once. There are many of them, and a few too many do little harm.
+            let has_mounts = self.best.faults.iter().any(is_mount);
+            let attempts = if has_mounts { 1 } else { ATTEMPTS_PER_SET };
+            sets.retain(|set| tried.iter().filter(|other| *other == set).count() < attempts);
+            if sets.is_empty() {
+                break;
             }
-            tried.push(trial.faults.clone());
+            let counts = format!("{} of {}", self.best.faults.len(), self.run.faults.len());
+            set_progress_line(&format!("minimizing seed {}: {counts} faults left", self.run.seed));
+
+            let before = self.best.clone();
+            let found = AtomicBool::new(false);
+            let sets =
+                sets.into_iter().take_while(|_| !found.load(Ordering::Relaxed) && Instant::now() < deadline);
+            run_trials(self.check, self.run, &before.rule, sets, |trial, outcome| {
+                tried.push(trial.faults.clone());
+                let Some(violation) = reproduction(outcome, &before.rule) else { return Ok(()) };
+                found.store(true, Ordering::Relaxed);
+                if trial.faults.len() < self.best.faults.len() {
+                    self.best = Candidate { faults: trial.faults.clone(), rule: violation.stack_rule() };
+                    self.sample = Some(save_sample(self.check, self.run, trial, outcome, violation)?);
+                }
+                Ok(())
+            })?;
+            if self.best != before {
+                replaced.push(before);
+            }
+        }
+        Ok(replaced)
+    }
+
+    /// Re-runs a candidate, and returns how many of the runs failed.
+    fn confirm(&mut self, candidate: &Candidate) -> Result<usize, CommandError> {
+        let mut failures = 0;
+        let sets = repeat_n(candidate.faults.clone(), CONFIRMATION_RUNS);
+        run_trials(self.check, self.run, &candidate.rule, sets, |trial, outcome| {
+            let Some(violation) = reproduction(outcome, &candidate.rule) else { return Ok(()) };
+            failures += 1;
+            if self.sample.is_none() && *candidate == self.best {
+                self.sample = Some(save_sample(self.check, self.run, trial, outcome, violation)?);
+            }
             Ok(())
         })?;
+        Ok(failures)
     }
-    // Start at 1 to count the earlier run in which this set of faults failed.
-    let mut failures = 1;
-    run_trials(check, run, &rule, repeat_n(remaining.clone(), CONFIRMATION_RUNS), |trial, outcome| {
-        let violation = outcome.violations.iter().find(|violation| violation.stack_rule() == rule);
-        failures += usize::from(violation.is_some());
-        if let Some(violation) = violation.filter(|_| sample.is_none()) {
-            sample = Some(save_sample(check, run, trial, outcome, violation)?);
+
+    /// Tries `best` with each `slow-call` fault, because a failure that depends on timing is usually a race that one
+    /// of them turns into a certainty. Returns the first few sets that failed.
+    fn find_delays(&self) -> Result<Vec<Candidate>, CommandError> {
+        if !self.check.config.faults.contains(&FaultType::SlowCall) {
+            return Ok(Vec::new());
         }
-        Ok(())
-    })?;
-    set_progress_line("");
-    let faults = remaining.iter().map(|fault| fault.number).collect();
-    let record =
-        make!(Reproducer { breaks: failures, faults, of: 1 + CONFIRMATION_RUNS, rule: rule.to_string() });
-    Ok(sample.map(|sample| MinimizedRun { faults: remaining, record, sample }))
+        let mut undelayed = self.best.faults.clone();
+        undelayed.retain(|planned| !is_delay(planned));
+        let delays = all_delays(self.check.detection_time())
+            .into_iter()
+            .filter(|delay| !self.best.faults.contains(delay));
+        let sets: Vec<_> = delays.map(|delay| [&[delay], &undelayed[..]].concat()).collect();
+
+        let mut failed = Vec::new();
+        run_trials(self.check, self.run, &self.best.rule, sets.into_iter(), |trial, outcome| {
+            if let Some(violation) = reproduction(outcome, &self.best.rule) {
+                failed.push(Candidate { faults: trial.faults.clone(), rule: violation.stack_rule() });
+            }
+            Ok(())
+        })?;
+        failed.truncate(MAX_ALTERNATIVE_DELAYS);
+        Ok(failed)
+    }
+}
+
+fn reproduction<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Violation> {
+    outcome.violations.iter().find(|violation| counts_as_reproduction(&violation.stack_rule(), rule))
+}
+
+fn is_mount(planned: &ScheduledFault) -> bool {
+    planned.fault.kind == FaultKind::Mount
+}
+
+fn is_delay(planned: &ScheduledFault) -> bool {
+    planned.fault.kind == FaultKind::SlowCall
+}
+
+/// Returns the sets to try instead of `all`, smallest first.
+///
+/// The `slow-call` fault is dropped only at the end, because it makes the other trials more reliable. The mounts
+/// of `region`, in which the violation occurred, are the likeliest to be needed.
+fn candidate_sets(all: &[ScheduledFault], region: &str) -> Vec<Vec<ScheduledFault>> {
+    let select = |wanted: &dyn Fn(&ScheduledFault) -> bool| -> Vec<_> {
+        all.iter().filter(|one| wanted(one)).cloned().collect()
+    };
+    let delays = select(&is_delay);
+    let mounts = select(&is_mount);
+    let local_mounts = select(&|planned| planned.fault.region.as_deref() == Some(region));
+    let faults = select(&|planned| !is_delay(planned) && !is_mount(planned));
+
+    let mut sets = Vec::new();
+    for fewer_faults in subsets(&faults) {
+        sets.push([&delays[..], &fewer_faults, &local_mounts].concat());
+        if local_mounts.len() < mounts.len() && fewer_faults.is_empty() {
+            sets.push([&delays[..], &mounts].concat());
+        }
+    }
+    sets.push([&delays[..], &faults, &local_mounts].concat());
+    sets.push([&delays[..], &faults].concat());
+    // Reduce the mounts once few faults are left, or if the other regions turn out to be needed.
+    if faults.len() <= FEW_FAULTS {
+        for fewer_mounts in
+            subsets(&mounts).into_iter().filter(|set| set.len() > 1 || mounts.len() <= FEW_MOUNTS)
+        {
+            sets.push([&delays[..], &faults, &fewer_mounts].concat());
+        }
+    }
+    if faults.len() <= FEW_FAULTS && mounts.is_empty() {
+        sets.push(faults);
+    }
+
+    let mut distinct = Vec::new();
+    for set in sets.into_iter().filter(|set| set.len() < all.len()).map(shift_to_start) {
+        if !distinct.contains(&set) {
+            distinct.push(set);
+        }
+    }
+    distinct.sort_by_key(Vec::len);
+    distinct
 }
 
 /// Whether a trial reproduces the original violation. The trial violated `found`, and the original run
@@ -85,14 +241,14 @@ fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
 
 /// Returns the subsets of `faults` to try. Small subsets come first, because most violations need at most one
 /// fault. Later faults are preferred because they are the likelier cause.
-fn candidate_subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
+fn subsets(faults: &[ScheduledFault]) -> Vec<Vec<ScheduledFault>> {
     let count = faults.len();
     let singles = faults.iter().rev().map(|fault| vec![fault.clone()]);
     let last = [2, 3, 5].into_iter().filter(|last| *last < count).map(|last| faults[count - last..].to_vec());
     let all_but_one =
         (0..count).filter(|_| count > 2).map(|index| [&faults[..index], &faults[index + 1..]].concat());
     let sets = [Vec::new()].into_iter().chain(singles).chain(last).chain(all_but_one);
-    let mut sets: Vec<_> = sets.filter(|set| set.len() < count).map(shift_to_start).collect();
+    let mut sets: Vec<_> = sets.filter(|set| set.len() < count).collect();
     sets.sort_by_key(Vec::len);
     sets.dedup();
     sets
@@ -107,23 +263,34 @@ fn run_trials(
 ) -> Result<(), CommandError> {
     // Use full runs to reproduce the violation of a liveness rule. A trial run would stop before the rule's
     // deadline.
-    let is_liveness_rule =
-        matches!(rule, StackRule::Start | StackRule::Rest | StackRule::Dead | StackRule::Survivors);
+    let is_liveness_rule = !matches!(
+        rule,
+        StackRule::Alive
+            | StackRule::Unknown
+            | StackRule::FormerLife
+            | StackRule::Ended
+            | StackRule::BusyLeave
+    );
     let trial = run.trial && !is_liveness_rule;
     let runs = sets.zip(0..).map(|(faults, number)| {
         let dir = check.common.output.join(format!("{}-{number}", run.seed));
         Run { seed: run.seed, faults, dir, trial, keep: false }
     });
-    execute_runs(check, runs, |run, outcome| {
-        let result = match unrelated_startup_failure(&outcome, rule) {
-            Some(violation) => {
-                let reason = startup_failure(violation, &run, &outcome, check.config.nodes);
-                Err(CommandError::new(format!("the stack no longer starts: {reason}")))
-            }
-            None => on_result(&run, &outcome),
-        };
-        result.and(clear(&run.dir))
-    })
+    execute_runs(
+        check,
+        runs,
+        || {},
+        |run, outcome| {
+            let result = match unrelated_startup_failure(&outcome, rule) {
+                Some(violation) => {
+                    let reason = startup_failure(violation, &run, &outcome, check.config.nodes);
+                    Err(CommandError::new(format!("the stack no longer starts: {reason}")))
+                }
+                None => on_result(&run, &outcome),
+            };
+            result.and(clear(&run.dir))
+        },
+    )
 }
 
 /// Returns the violation of a trial in which the stack did not start. Such a trial injected no faults, so it
@@ -138,7 +305,7 @@ fn unrelated_startup_failure<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> O
 
 #[cfg(test)]
 mod tests {
-    use super::super::generator::{FaultType, schedule};
+    use super::super::generator::schedule;
     use super::*;
 
     #[test]
@@ -146,7 +313,7 @@ mod tests {
         let faults = schedule(1, 3, &FaultType::ALL, usize::MAX, Duration::from_secs(2));
         let parts = |count: usize| -> Vec<Vec<usize>> {
             let numbers = |set: Vec<ScheduledFault>| set.iter().map(|fault| fault.number).collect();
-            candidate_subsets(&faults[..count]).into_iter().map(numbers).collect()
+            subsets(&faults[..count]).into_iter().map(numbers).collect()
         };
         assert_eq!(parts(0).len(), 0);
         assert_eq!(parts(2), [vec![], vec![2], vec![1]]);

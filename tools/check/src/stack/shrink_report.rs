@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::plural;
-use uo2cb_protocol::{Reproducer, Violation};
+use uo2cb_protocol::{FaultKind, Reproducer, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{Link, Subject, Timeline, seconds_since};
 
 use super::context::StackContext;
 use super::outcome::{Run, RunOutcome};
-use super::report::{fault_line, faults_before, headline};
+use super::report::{fault_lines, headline};
 use crate::artifact_paths::{
-    FULL_TIMELINE_FILE, LAB_SUBDIR, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path,
+    FULL_TIMELINE_FILE, LAB_SUBDIR, MERGED_LOG_FILE, MINIMAL_DIR, TIMELINE_FILE, log_paths, output_path,
+    write_merged_log,
 };
 use crate::text_format::INDENT;
 
@@ -44,21 +45,29 @@ pub(super) fn save_sample(
         fs::copy(&file, &copy).map_err(|error| CommandError::at(&copy, error))?;
     }
 
-    let start = outcome.start_time;
-    let time = violation.time.unix();
-    let faults: String = faults_before(outcome, time).map(|fault| fault_line(fault, start)).collect();
-    let at = seconds_since(start, time);
+    write_merged_log(&minimal, &minimal)?;
+
+    let at = seconds_since(outcome.start_time, violation.time.unix());
     let headline = headline(&violation.rule, &violation.text);
-    Ok(format!("{faults}{INDENT}violation at {at}: {headline}\n"))
+    Ok(format!("{}{INDENT}violation at {at}: {headline}\n", fault_lines(outcome, violation)))
 }
 
 impl MinimizedRun {
     pub(super) fn title(&self, original: &Run) -> String {
         let Reproducer { breaks, of, .. } = self.record;
-        let faults = match self.faults.len() {
-            0 => "no scheduled fault needed".to_owned(),
-            remaining => format!("{remaining} of {}", plural(original.faults.len(), "fault")),
+        let count = |faults: &[ScheduledFault], is_mount: bool| {
+            faults.iter().filter(|planned| (planned.fault.kind == FaultKind::Mount) == is_mount).count()
         };
+        let mut faults = match count(&self.faults, false) {
+            0 => "no scheduled fault needed".to_owned(),
+            // The minimizer may have added a delay.
+            remaining => {
+                format!("{remaining} of {}", plural(count(&original.faults, false).max(remaining), "fault"))
+            }
+        };
+        if let all @ 1.. = count(&original.faults, true) {
+            faults += &format!(", {} of {}", count(&self.faults, true), plural(all, "mount"));
+        }
         format!("minimal reproducer for seed {}: {faults}, failed in {breaks} of {of} runs", original.seed)
     }
 
@@ -71,7 +80,8 @@ impl MinimizedRun {
         };
         let title = self.title(original);
         let page = escape_path(&original.dir.join(TIMELINE_FILE));
-        format!("{title}\n{}{INDENT}timeline: {page}\n{rerun}", self.sample)
+        let log = escape_path(&original.dir.join(MINIMAL_DIR).join(MERGED_LOG_FILE));
+        format!("{title}\n{}{INDENT}log: {log}\n{INDENT}timeline: {page}\n{rerun}", self.sample)
     }
 }
 

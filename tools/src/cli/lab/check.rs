@@ -15,8 +15,18 @@ use super::check_args::CheckArgs;
 use crate::cli::common_args;
 use crate::cli::vm::VmOptions;
 
-const STACK_ONLY_OPTIONS: [&str; 8] =
-    ["command", "vm", "seed", "nodes", "runs", "detection_time", "max_concurrent_faults", "ignore_rule"];
+const STACK_ONLY_OPTIONS: [&str; 10] = [
+    "command",
+    "regions",
+    "repeat",
+    "vm",
+    "seed",
+    "nodes",
+    "runs",
+    "detection_time",
+    "max_concurrent_faults",
+    "ignore_rule",
+];
 
 /// Test a cluster stack by injecting faults
 ///
@@ -40,8 +50,10 @@ Examples:
   uo2cb lab check -- ./my-stack
   # Inject only partitions and crashes, one at a time
   uo2cb lab check --faults partition,kill --max-concurrent-faults 1 -- ./stack
-  # Run only seed 17
-  uo2cb lab check --seed 17 -- ./my-stack"
+  # Mount and unmount three volumes; this runs `./my-stack join V1` and so on
+  uo2cb lab check --regions 3 -- ./my-stack
+  # Repeat the run of seed 17 ten times
+  uo2cb lab check --seed 17 --repeat 10 -- ./my-stack"
 )]
 #[command(mut_args(|arg| match arg.get_id().as_str() {
     "timeout" => arg.help(
@@ -50,7 +62,7 @@ Examples:
     ),
     "reboot_delay" => arg.help("Reboot time of a fenced node [default: 4s; longer if failure detection is slow]"),
     "jobs" => arg.help(
-        "Maximum number of parallel labs. Fewer run on a busy host [default: 8 per CPU, or 1 with --vm]"
+        "Maximum number of parallel labs. Fewer run on a busy host [default: 10 per CPU, or 1 with --vm]"
     ),
     _ => arg,
 }))]
@@ -64,6 +76,15 @@ pub(crate) struct Check {
     /// Seed of the first run. The same seed and the same --detection-time produce the same faults
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
+    /// Repeat the run of --seed this many times, with the same faults
+    #[arg(long, value_name = "M", requires = "seed", conflicts_with = "runs", value_parser = clap::value_parser!(u64).range(1..))]
+    repeat: Option<u64>,
+    /// Ask the nodes to join and leave N further regions (V1, V2, ...), concurrently and during faults
+    #[arg(long, value_name = "N", conflicts_with = "vm", value_parser = clap::value_parser!(u8).range(1..=8), help_heading = "Workload")]
+    regions: Option<u8>,
+    /// Shell command that is run on a node with the arguments `join REGION` or `leave REGION` [default: COMMAND]
+    #[arg(long, value_name = "HELPER", requires = "regions", help_heading = "Workload")]
+    mount_helper: Option<OsString>,
     /// Rules to ignore. For example, ignore `survivors-stopped` if the stack is designed to stop when a node dies
     #[arg(long, alias = "without", value_name = "RULES", value_delimiter = ',', value_parser = rule_parser())]
     ignore_rule: Vec<String>,
@@ -73,7 +94,7 @@ pub(crate) struct Check {
     /// Fault types to inject; each run uses a subset [default: all]
     #[arg(long, value_name = "FAULTS", value_enum, value_delimiter = ',', help_heading = "Faults")]
     faults: Vec<FaultArg>,
-    /// Inject only the faults with these numbers, such as 2,5 or `none`. With --runs, every run repeats them
+    /// Inject only the faults with these numbers, such as 2,5 or `none`. All runs then use the same seed
     #[arg(long, alias = "only", value_name = "NUMBERS", requires = "seed", value_parser = parse_fault_numbers, help_heading = "Faults")]
     only_faults: Option<FaultNumbers>,
     /// Maximum number of simultaneous faults
@@ -138,6 +159,8 @@ enum FaultArg {
     /// Drop all packets between two nodes
     #[value(alias = "cut-pair")]
     PartitionPair,
+    /// Split the nodes into two groups (needs at least four nodes)
+    PartitionGroups,
     /// Delay all packets to and from a node
     Delay,
     /// Delay packets to and from a node by random amounts, which reorders them
@@ -150,6 +173,10 @@ enum FaultArg {
     HangStack,
     /// Make a node's file system slow to acknowledge up/down events
     Slow,
+    /// Delay one kind of call on the tree, such as the unlink of a node's own symlink
+    SlowCall,
+    /// Crash a node just before or after one of its calls on the tree
+    CrashAtCall,
     /// Step a node's clock by minutes, then restore it (--vm only)
     Clock,
     // The remaining values are scenarios of `lab check --pacemaker`.
@@ -212,7 +239,10 @@ impl Check {
             None => Target::Stack(StackConfig {
                 command: self.command,
                 nodes: self.nodes,
-                runs: self.runs,
+                runs: self.repeat.or(self.runs),
+                repeat: self.repeat.is_some(),
+                regions: self.regions.unwrap_or(0),
+                mount_helper: self.mount_helper,
                 seed: self.seed,
                 faults: faults.filter_map(FaultArg::fault_type).collect(),
                 only: self.only_faults,
@@ -254,6 +284,7 @@ impl Check {
         }
         match fault.fault_type() {
             None => Some("is a scenario of `uo2cb lab check-pacemaker`"),
+            Some(FaultType::CutGroups) if self.nodes < 4 => Some("requires --nodes 4 or more"),
             Some(kind) if FaultType::all(self.vm).contains(&kind) => None,
             Some(_) if self.vm => Some("cannot be used with --vm"),
             Some(_) => Some("requires --vm"),

@@ -87,6 +87,7 @@ impl<'a> Driver<'a> {
                 region: NO_REGION.into(),
                 vm: false,
                 shared_dirs,
+                seed: None,
             },
             snapshot: LabSnapshot::default(),
             stacks: BTreeMap::new(),

@@ -1,85 +1,139 @@
 //! Injects and heals the faults that the lab supervisor delegates to the check: stack, consumer and clock
-//! faults.
+//! faults. Records the faults that have an effect.
 
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_lab::rpc::{ScheduledFault, is_delegated};
 use uo2cb_process::spawn;
-use uo2cb_protocol::{Fault, FaultKind};
+use uo2cb_protocol::FaultKind;
+use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
+use crate::journal_writer::{record_fault, record_heal};
 
 /// How long a stack may take to exit when its node is shut down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Runner<'_> {
-    pub(super) fn has_active_fault(&self, num: u8, kind: &FaultKind) -> bool {
-        let is_active = |planned: &ScheduledFault| {
-            planned.fault.kind == *kind
-                && planned.fault.cables.node == Some(num)
-                && self.snapshot.injected.iter().any(|one| one.number == planned.number && !one.healed)
-        };
-        self.run.faults.iter().any(is_active)
+impl<'a> Runner<'a> {
+    /// The faults and mounts that have started and not ended.
+    pub(super) fn active_faults(&self) -> Vec<&'a ScheduledFault> {
+        let is_active = |number| self.snapshot.injected.iter().any(|one| one.number == number && !one.healed);
+        self.run.faults.iter().filter(|planned| is_active(planned.number)).collect()
     }
 
-    pub(super) fn inject(&mut self, fault: &Fault) {
-        let Some(num) = fault.cables.node else { return };
-        let Some(node) = self.nodes.get_mut(&num) else { return };
+    pub(super) fn has_active_fault(&self, num: u8, kind: &FaultKind) -> bool {
+        self.active_faults()
+            .iter()
+            .any(|planned| planned.fault.kind == *kind && planned.fault.cables.node == Some(num))
+    }
 
-        match fault.kind {
-            FaultKind::Stop => {
+    pub(super) fn has_had_effect(&self, number: usize) -> bool {
+        self.outcome.faults.iter().any(|(_, planned)| planned.number == number)
+    }
+
+    /// Counts a fault that has taken effect at `time`. Adds it to the journal unless the supervisor does that.
+    pub(super) fn record_effect(&mut self, number: usize, time: Duration) -> Result<(), CommandError> {
+        let Some(planned) = self.run.faults.iter().find(|planned| planned.number == number) else {
+            return Ok(());
+        };
+        if !self.has_had_effect(number) {
+            self.outcome.faults.push((time.saturating_sub(self.outcome.start_time), planned.clone()));
+        }
+        if !is_delegated(&planned.fault) || !self.journaled.insert(number) {
+            return Ok(());
+        }
+
+        record_fault(&self.lab_dir, planned, time)?;
+        if matches!(planned.fault.kind, FaultKind::KillStack | FaultKind::CrashAtCall) {
+            self.journaled.remove(&number);
+            record_heal(&self.lab_dir, planned, time)?;
+        }
+        Ok(())
+    }
+
+    /// Ends a fault that [`record_effect`](Self::record_effect) has added to the journal.
+    pub(super) fn record_end(&mut self, number: usize) -> Result<(), CommandError> {
+        match self.run.faults.iter().find(|planned| planned.number == number) {
+            Some(planned) if self.journaled.remove(&number) => {
+                record_heal(&self.lab_dir, planned, unix_now(None))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Records the `slow` faults that have delayed a call.
+    pub(super) fn record_slow_faults(&mut self) -> Result<(), CommandError> {
+        for planned in self.active_faults() {
+            let node = planned.fault.cables.node.and_then(|num| self.nodes.get(&num));
+            let Some(node) = node.filter(|_| planned.fault.kind == FaultKind::Slow) else { continue };
+            let Some((since, earlier_calls)) = node.slow_since else { continue };
+            if node.slowness.delayed_calls.load(Ordering::Relaxed) > earlier_calls {
+                self.record_effect(planned.number, since)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn inject(&mut self, planned: &ScheduledFault) -> Result<(), CommandError> {
+        let fault = &planned.fault;
+        let Some(num) = fault.cables.node else { return Ok(()) };
+        let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
+        let now = unix_now(None);
+
+        match (&fault.kind, node.stack.as_mut().filter(|stack| stack.is_running())) {
+            (FaultKind::Stop, stack) => {
                 node.shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
-                if let Some(consumer) = &node.consumer {
+                for consumer in node.consumer.iter().chain(node.mounts.consumers()) {
                     consumer.release();
                 }
-                if let Some(stack) = &mut node.stack {
+                if let Some(stack) = stack {
                     stack.terminate();
                 }
             }
-            FaultKind::KillStack => {
-                if let Some(stack) = &mut node.stack {
-                    stack.kill();
-                }
+            (FaultKind::KillStack, Some(stack)) => {
+                stack.kill();
+                self.record_effect(planned.number, now)?;
             }
-            FaultKind::HangStack => {
-                if let Some(stack) = &mut node.stack {
-                    stack.set_paused(true);
-                }
+            (FaultKind::HangStack, Some(stack)) => {
+                stack.set_paused(true);
+                self.record_effect(planned.number, now)?;
             }
-            FaultKind::Slow => {
-                if let Some(consumer) = &node.consumer {
-                    consumer.set_slow(true);
-                }
+            (FaultKind::Slow, _) => {
+                node.slow_since = Some((now, node.slowness.delayed_calls.load(Ordering::Relaxed)));
+                node.slowness.is_slow.store(true, Ordering::Relaxed);
             }
-            FaultKind::Clock => self.set_clock(num, fault.seconds.unwrap_or_default()),
+            (FaultKind::Clock, _) => self.set_clock(num, fault.seconds.unwrap_or_default()),
             _ => {}
         }
+        Ok(())
     }
 
-    pub(super) fn heal(&mut self, fault: &Fault) {
-        let Some(num) = fault.cables.node else { return };
-        if self.has_active_fault(num, &fault.kind) {
-            return;
+    pub(super) fn heal(&mut self, planned: &ScheduledFault) -> Result<(), CommandError> {
+        let fault = &planned.fault;
+        // A mount ends only when the node has left the region.
+        if fault.kind != FaultKind::Mount {
+            self.record_end(planned.number)?;
         }
-        let Some(node) = self.nodes.get_mut(&num) else { return };
 
+        let Some(num) = fault.cables.node.filter(|num| !self.has_active_fault(*num, &fault.kind)) else {
+            return Ok(());
+        };
+        let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         match fault.kind {
             FaultKind::HangStack => {
                 if let Some(stack) = &mut node.stack {
                     stack.set_paused(false);
                 }
             }
-            FaultKind::Slow => {
-                if let Some(consumer) = &node.consumer {
-                    consumer.set_slow(false);
-                }
-            }
+            FaultKind::Slow => node.slowness.is_slow.store(false, Ordering::Relaxed),
             FaultKind::Clock => self.set_clock(num, 0),
             _ => {}
         }
+        Ok(())
     }
 
     /// Sets a VM's clock to the current time plus `offset_secs`. A VM that is still booting is not affected

@@ -4,16 +4,18 @@
 //! The lab supervisor injects node and network faults and runs the checker. This module starts the stacks and
 //! injects the faults that target a stack, a consumer or a clock.
 
+mod aimed_faults;
 mod injector;
+mod mounts;
 mod service_manager;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitStatus;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -28,18 +30,22 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
+use self::aimed_faults::AimedFaults;
+use self::mounts::NodeMounts;
 use super::context::StackContext;
 use super::crash_loop_detector::CrashLoops;
+use super::generator::PERMANENT;
 use super::outcome::{Run, RunOutcome};
-use super::simulated_mount::Consumer;
+use super::simulated_mount::{Consumer, Slowness};
 use super::workload::Workload;
-use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path};
+use crate::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
 use crate::journal_writer::record_run_start;
 use crate::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::owned_files::{claim, clear};
 use crate::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const DISARM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// How long a run continues after a violation, so that the logs show its consequences.
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
@@ -51,7 +57,8 @@ const VM_POST_VIOLATION_TIME: Duration = Duration::from_secs(20);
 const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a trial run continues after its last fault is healed.
 const TRIAL_TAIL_TIME: Duration = Duration::from_secs(2);
-const PERMANENT_DOWNTIME: Duration = Duration::from_secs(u32::MAX as u64);
+/// How long a trial run waits for joins and leaves.
+const TRIAL_MOUNT_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Node {
@@ -68,6 +75,10 @@ struct Node {
     /// The incarnation for which the check has sent a stop request to the supervisor.
     stopped_incarnation: Option<u32>,
     consumer: Option<Consumer>,
+    slowness: Arc<Slowness>,
+    /// When the latest `slow` fault started, as Unix time, and the number of delayed calls until then.
+    slow_since: Option<(Duration, usize)>,
+    mounts: NodeMounts,
     /// The stack's last exit status. An exit does not count if the whole node went down. The status therefore
     /// waits here, and moves to `outcome.exits` only if the node is still running.
     exit: Option<ExitStatus>,
@@ -114,6 +125,7 @@ fn clean_up(check: &StackContext<'_>, run: &Run, outcome: &mut RunOutcome) -> Re
     let failed = !outcome.violations.is_empty();
     if run.keep && (check.common.keep || failed || outcome.error.is_some()) {
         stop_with_timeline(&run.dir, &format!("lab check, seed {}", run.seed), &[])?;
+        write_merged_log(&lab, &run.dir)?;
     } else if failed {
         run_lab_command(&lab, &["down", "--keep"])?;
     } else {
@@ -133,7 +145,8 @@ fn unprovoked_fences(
     let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
     let is_unprovoked = |fence: &&Fence| {
         let time = offset_of(fence);
-        let faults = outcome.faults.iter().filter(|(_, planned)| planned.fault.concerns(fence.node));
+        let is_cause = |fault: &Fault| fault.kind != FaultKind::Mount && fault.concerns(fence.node);
+        let faults = outcome.faults.iter().filter(|(_, planned)| is_cause(&planned.fault));
         let earlier_fences =
             fences.iter().filter(|other| other.node == fence.node && other.time < fence.time);
         let faults = faults.map(|(begin, planned)| (*begin, *begin + planned.duration));
@@ -155,7 +168,11 @@ struct Runner<'a> {
     snapshot: LabSnapshot,
     nodes: BTreeMap<u8, Node>,
     workload: Option<Workload>,
-    delayed_calls: Arc<AtomicUsize>,
+    aimed: AimedFaults,
+    /// The numbers of the faults whose start the check has written to the journal, but not their end.
+    journaled: BTreeSet<usize>,
+    /// The violations that the check itself has found.
+    own_violations: Vec<Violation>,
     /// The liveness goal that the check is waiting for, with its crash loop detector. Set only while the
     /// check waits for all nodes to join.
     crash_loops: Option<(Goal, CrashLoops)>,
@@ -177,6 +194,7 @@ impl<'a> Runner<'a> {
             region,
             vm: check.config.vm,
             shared_dirs: Vec::new(),
+            seed: Some(run.seed),
         };
 
         for node in &lab.nodes {
@@ -198,7 +216,9 @@ impl<'a> Runner<'a> {
             snapshot: LabSnapshot::default(),
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
-            delayed_calls: Arc::default(),
+            aimed: AimedFaults::new(),
+            journaled: BTreeSet::new(),
+            own_violations: Vec::new(),
             crash_loops: None,
             clock_error: Arc::default(),
             outcome: RunOutcome { start_time, ..RunOutcome::default() },
@@ -230,21 +250,26 @@ impl<'a> Runner<'a> {
         self.outcome.started = true;
 
         send_request(&self.lab_dir, LabRequest::Schedule { faults: faults.clone() })?;
-        let is_healed = |runner: &Self| {
-            runner.snapshot.injected.len() == faults.len()
-                && runner.snapshot.injected.iter().all(|fault| fault.healed)
-        };
-        self.run_until(is_healed)?;
+        self.run_until(Self::has_played_schedule)?;
 
         if *trial {
+            let deadline = self.start_time.elapsed() + TRIAL_MOUNT_TIME;
+            self.run_until(|runner| !runner.has_pending_mounts() || runner.start_time.elapsed() >= deadline)?;
             let deadline = self.start_time.elapsed() + TRIAL_TAIL_TIME;
             return self.run_until(|runner| runner.start_time.elapsed() >= deadline);
         }
+
+        // The aimed faults stay in place for the last joins and leaves, and for the rejoin after the last fault.
+        self.await_mounts(self.check.timeout_for(Goal::Recovery))?;
         self.await_goal(Goal::Recovery)?;
+        if self.disarm_aimed_faults()? {
+            self.await_mounts(self.check.timeout_for(Goal::Recovery))?;
+            self.await_goal(Goal::Recovery)?;
+        }
 
         let target = self.run.final_kill_target(self.check.config.nodes);
         let fault = make!(Fault { kind: FaultKind::Kill, cables: make!(LinkSet { node: Some(target) }) });
-        let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT_DOWNTIME };
+        let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT };
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
         self.await_goal(Goal::Dead(target))?;
@@ -260,6 +285,26 @@ impl<'a> Runner<'a> {
         self.await_goal(Goal::Survivors(target))
     }
 
+    /// Whether all faults have started, and those that end have ended.
+    fn has_played_schedule(&self) -> bool {
+        let active = self.active_faults();
+        self.snapshot.injected.len() == self.run.faults.len()
+            && active.iter().all(|one| one.duration == PERMANENT)
+    }
+
+    /// Returns whether a node crashed at a call in the meantime.
+    fn disarm_aimed_faults(&mut self) -> Result<bool, Option<CommandError>> {
+        let earlier_faults = self.outcome.faults.len();
+        self.aimed.disarm();
+        self.run_until(|runner| !runner.aimed.is_disarming())?;
+
+        for planned in self.active_faults().into_iter().filter(|planned| planned.fault.call.is_some()) {
+            self.record_end(planned.number)?;
+        }
+        let later_faults = &self.outcome.faults[earlier_faults..];
+        Ok(later_faults.iter().any(|(_, planned)| planned.fault.kind == FaultKind::CrashAtCall))
+    }
+
     /// Returns the run's outcome, and the `Node` values that own the running stacks. Keep those values until
     /// the lab is down. Dropping them earlier would kill the stacks, and the checker would report their
     /// exits.
@@ -273,12 +318,14 @@ impl<'a> Runner<'a> {
             }
         }
 
-        let LabSnapshot { fences, links, unlinks, .. } = self.snapshot;
+        self.outcome.faults.sort_by_key(|(at, _)| *at);
+        let LabSnapshot { fences, links, unlinks, regions, .. } = self.snapshot;
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
         self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &fences, grace_period);
         self.outcome.duration = self.start_time.elapsed();
-        self.outcome.delayed_calls = self.delayed_calls.load(Ordering::Relaxed);
-        (RunOutcome { links, unlinks, fences: fences.len(), ..self.outcome }, self.nodes)
+        self.outcome.delayed_calls =
+            self.nodes.values().map(|node| node.slowness.delayed_calls.load(Ordering::Relaxed)).sum();
+        (RunOutcome { links, unlinks, regions, fences: fences.len(), ..self.outcome }, self.nodes)
     }
 
     /// Sets a deadline for the liveness goal and runs until the supervisor has decided whether it was met.
@@ -286,7 +333,10 @@ impl<'a> Runner<'a> {
         let timeout = self.check.timeout_for(goal);
         let region = self.launcher.region.clone();
         let ms = timeout.as_millis() as u64;
-        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms })?;
+        let earlier_goals = self.snapshot.goals;
+        send_request(&self.lab_dir, LabRequest::Expect { goal, region, ms, mounted: self.mounted_nodes() })?;
+        // The same goal may have been decided before.
+        self.run_until(|runner| runner.snapshot.goals > earlier_goals)?;
 
         let rule = match goal {
             Goal::Start => Some(StackRule::Start),
@@ -327,10 +377,18 @@ impl<'a> Runner<'a> {
         let nodes: Vec<_> = self.nodes.keys().map(u8::to_string).collect();
         run_lab_command(self.lab_dir.path(), &["kill", &nodes.join(",")])?;
         let Some(text) = workload.find_data_loss()? else { return Ok(()) };
-        // The supervisor cannot detect data loss itself, so report the violation to it.
         let region = self.launcher.region.clone();
         let rule = StackRule::Data.to_string();
         let violation = make!(Violation { region, rule, text, time: unix_now(None).into() });
+        self.record_violation(violation)
+    }
+
+    /// Adds a violation that the supervisor cannot detect to the outcome and the journal.
+    fn record_violation(&mut self, violation: Violation) -> Result<(), CommandError> {
+        if self.check.config.ignored_rules.contains(&violation.stack_rule()) {
+            return Ok(());
+        }
+        self.own_violations.push(violation.clone());
         self.outcome.violations.push(violation.clone());
         send_request(&self.lab_dir, LabRequest::RecordViolation { violation }).map(drop)
     }
@@ -343,7 +401,10 @@ impl<'a> Runner<'a> {
         let mut deadline = None;
         loop {
             self.check.cancel.check()?;
+            self.supervise_aimed_faults()?;
             self.supervise_stacks()?;
+            self.supervise_mounts()?;
+            self.record_slow_faults()?;
             self.cut_crash_loop_short()?;
 
             let now = Instant::now();
@@ -373,20 +434,32 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
 
-        let request = LabRequest::Expect { goal: *goal, region: self.launcher.region.clone(), ms: 0 };
+        let goal = *goal;
+        let request = LabRequest::Expect {
+            goal,
+            region: self.launcher.region.clone(),
+            ms: 0,
+            mounted: self.mounted_nodes(),
+        };
         self.crash_loops = None;
         send_request(&self.lab_dir, request)?;
         Ok(())
     }
 
     fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
-        let timers = self.nodes.values().flat_map(|node| [node.start_at, node.shutdown_deadline]);
-        let due = timers.chain([deadline]).flatten().min();
+        let timers = self
+            .nodes
+            .values()
+            .flat_map(|node| [node.start_at, node.shutdown_deadline, node.mounts.next_retry()]);
+        let disarmed = self.aimed.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
+        let due = timers.chain([deadline, disarmed]).flatten().min();
         let timeout =
             due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL));
 
         let stacks = self.nodes.values().filter_map(|node| node.stack.as_ref()?.pending_pidfd());
         let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
+        let helpers = self.nodes.values().filter_map(|node| node.mounts.helper.as_ref());
+        fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
         fds.push(PollFd::new(&self.subscription_socket, PollFlags::IN));
         // `EINTR` is harmless because the caller polls again.
         let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
@@ -402,33 +475,38 @@ impl<'a> Runner<'a> {
             // snapshot may contain violations that the signal caused.
             self.check.cancel.check()?;
             if let Some(snapshot) = newest {
-                self.apply_snapshot(snapshot);
+                self.apply_snapshot(snapshot)?;
             }
         }
         Ok(())
     }
 
     /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
-    fn apply_snapshot(&mut self, snapshot: LabSnapshot) {
+    fn apply_snapshot(&mut self, snapshot: LabSnapshot) -> Result<(), CommandError> {
         let previous = std::mem::replace(&mut self.snapshot, snapshot);
         let is_enforced =
             |violation: &&Violation| !self.check.config.ignored_rules.contains(&violation.stack_rule());
         self.outcome.violations = self.snapshot.violations.iter().filter(is_enforced).cloned().collect();
+        self.outcome.violations.extend(self.own_violations.iter().cloned());
+        self.outcome.violations.sort_by_key(|violation| violation.time);
 
         let injected = self.snapshot.injected.clone();
-        for (index, InjectedFault { number, time, healed }) in injected.iter().enumerate() {
-            let Some(planned) = self.run.faults.iter().find(|planned| planned.number == *number) else {
-                continue;
-            };
+        for (index, InjectedFault { number, time, healed, skipped, effective }) in injected.iter().enumerate()
+        {
+            let planned = self.run.faults.iter().find(|planned| planned.number == *number);
+            let (Some(planned), false) = (planned, skipped) else { continue };
+
             let known = previous.injected.get(index);
             if known.is_none() {
-                let offset = time.unix().saturating_sub(self.outcome.start_time);
-                self.outcome.faults.push((offset, planned.clone()));
-                self.inject(&planned.fault);
+                self.inject(planned)?;
+            }
+            if *effective {
+                self.record_effect(*number, time.unix())?;
             }
             if *healed && known.is_none_or(|known| !known.healed) {
-                self.heal(&planned.fault);
+                self.heal(planned)?;
             }
         }
+        Ok(())
     }
 }

@@ -11,6 +11,7 @@ use uo2cb_sys::error::CommandError;
 
 use super::{RESTART_DELAY, Runner};
 use crate::artifact_paths::output_path;
+use crate::stack::config::REGION;
 use crate::stack::simulated_mount::Consumer;
 use crate::stack_process::{StackExit, StackProcess};
 
@@ -53,6 +54,8 @@ impl Runner<'_> {
                 }
                 Some(exit) => {
                     node.exit = node.stack.as_mut().and_then(StackProcess::own_exit_status);
+                    // A helper could wait forever for an answer from the old stack.
+                    node.mounts.abort_requests();
                     let process = node.stack.take().map_or(0, |stack| stack.node_pid);
                     if !matches!(exit, StackExit::Expected) {
                         send_request(&self.lab_dir, LabRequest::StackExited { node: num, process })?;
@@ -111,7 +114,6 @@ impl Runner<'_> {
     /// Ensures that each member of the region runs a consumer, or the workload if the nodes are VMs.
     fn ensure_consumers(&mut self) -> Result<(), CommandError> {
         for num in self.snapshot.members.clone() {
-            let slow = self.has_active_fault(num, &FaultKind::Slow);
             let Some(node) = self.nodes.get_mut(&num) else { continue };
             let Some(incarnation) = self.snapshot.running.get(&num) else { continue };
             if node.shutdown_deadline.is_some() || node.stopped_incarnation == Some(*incarnation) {
@@ -122,14 +124,16 @@ impl Runner<'_> {
                 let started = workload.ensure_writer(num, &self.launcher);
                 started.map_err(|error| CommandError::at(&self.run.dir, error))?;
             } else if node.consumer.as_ref().is_none_or(Consumer::has_exited) {
-                if let Some(consumer) = node.consumer.take() {
-                    consumer.join()?;
-                }
-                // Starting the consumer fails if the node has just gone down.
-                let socket = self.lab_dir.control_socket(*incarnation);
-                node.consumer = Consumer::start(num, &socket, slow, Arc::clone(&self.delayed_calls)).ok();
+                let consumer = self.start_consumer(num, *incarnation, REGION);
+                self.nodes.entry(num).or_default().consumer = consumer;
             }
         }
         Ok(())
+    }
+
+    /// Returns `None` if the node has just gone down.
+    pub(super) fn start_consumer(&self, num: u8, incarnation: u32, region: &str) -> Option<Consumer> {
+        let slowness = Arc::clone(&self.nodes.get(&num)?.slowness);
+        Consumer::start(num, &self.lab_dir.control_socket(incarnation), region, slowness).ok()
     }
 }

@@ -1,0 +1,120 @@
+//! Generates the workload of `--regions`: the periods in which each node has each region mounted.
+//!
+//! Each period is one entry of the schedule, so it can be omitted like a fault.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
+use uo2cb_sys::random::Random;
+
+use super::generator::PERMANENT;
+
+const FIRST_MOUNT_NUMBER: usize = 101;
+/// The number of moments at which nodes mount or unmount, apart from those that accompany a fault.
+const EPISODES: u32 = 14;
+/// The minimum time between two requests to one node for one region.
+const MIN_GAP: Duration = Duration::from_millis(20);
+
+pub(super) fn region_name(index: u8) -> String {
+    format!("V{index}")
+}
+
+/// Returns the mounts of a run, ordered by start time. Some requests coincide with each other or with `faults`.
+pub(super) fn mounts(
+    random: &mut Random,
+    nodes: u8,
+    regions: u8,
+    length: Duration,
+    faults: &[ScheduledFault],
+) -> Vec<ScheduledFault> {
+    // The times at which each node toggles between mounted and unmounted, by region and node.
+    let mut toggles = BTreeMap::<(u8, u8), Vec<Duration>>::new();
+    let mut toggle = |region, node, at| toggles.entry((region, node)).or_default().push(at);
+    let pick = |random: &mut Random, count: u8| 1 + random.below(count.into()) as u8;
+    let up_to = |random: &mut Random, ms| Duration::from_millis(random.below(ms));
+
+    for region in 1..=regions {
+        for node in 1..=nodes {
+            if random.below(3) > 0 {
+                toggle(region, node, Duration::from_millis(100));
+            }
+        }
+    }
+
+    for episode in 1..=EPISODES {
+        let at = length * episode / EPISODES;
+        let region = pick(random, regions);
+        let first = pick(random, nodes);
+        toggle(region, first, at);
+        let others = match random.below(5) {
+            0 => 0,
+            // The node changes its mind, possibly before the first request has finished.
+            1 => {
+                toggle(region, first, at + MIN_GAP + up_to(random, 200));
+                0
+            }
+            2 | 3 => 1,
+            _ => (nodes - 1).min(3),
+        };
+        for offset in 0..others {
+            let lag = if random.below(2) == 0 { Duration::ZERO } else { up_to(random, 200) };
+            toggle(region, 1 + (first + offset) % nodes, at + lag);
+        }
+    }
+
+    for fault in faults {
+        let region = pick(random, regions);
+        let node = fault.fault.cables.node.unwrap_or(1);
+        match random.below(4) {
+            // The fault interrupts the node's own request.
+            0 => toggle(region, node, fault.at.saturating_sub(up_to(random, 200))),
+            // Another node's request meets the fault before the stack has detected it.
+            1 => toggle(region, 1 + node % nodes, fault.at + up_to(random, 500)),
+            _ => {}
+        }
+    }
+
+    let mut mounts = Vec::new();
+    for ((region, node), mut times) in toggles {
+        times.sort();
+        times.dedup_by(|later, earlier| *later < *earlier + MIN_GAP);
+        for period in times.chunks(2) {
+            let cables = make!(LinkSet { node: Some(node) });
+            let fault = make!(Fault { kind: FaultKind::Mount, cables, region: Some(region_name(region)) });
+            let duration = period.get(1).map_or(PERMANENT, |end| *end - period[0]);
+            mounts.push(ScheduledFault { number: 0, fault, at: period[0], duration });
+        }
+    }
+
+    mounts.sort_by_key(|mount| mount.at);
+    for (index, mount) in mounts.iter_mut().enumerate() {
+        mount.number = FIRST_MOUNT_NUMBER + index;
+    }
+    mounts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_of_one_node_never_overlap_but_those_of_several_coincide() {
+        for seed in 0..100 {
+            let all = mounts(&mut Random(seed), 3, 3, Duration::from_secs(12), &[]);
+            let mut coincide = false;
+            for (index, earlier) in all.iter().enumerate() {
+                for later in &all[index + 1..] {
+                    assert!(
+                        earlier.fault != later.fault || earlier.at + earlier.duration < later.at,
+                        "seed {seed}"
+                    );
+                    coincide |= earlier.at == later.at;
+                }
+            }
+            assert!(coincide, "seed {seed}");
+            assert!(all.iter().any(|mount| mount.duration != PERMANENT), "seed {seed}");
+        }
+    }
+}
