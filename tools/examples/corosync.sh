@@ -8,7 +8,10 @@
 # The options are passed to `uo2cb bridge corosync`. The default is `--fence-policy confirm`.
 # With `lab check --regions N`, this script is also the mount helper.
 set -eu
-case ${1:-} in join | leave) exec uo2cb bridge "$@" ;; esac
+for argument; do
+    case ${action:-} in join | leave) exec uo2cb bridge "$action" "$argument" ;; esac
+    action=$argument
+done
 [ $# -gt 0 ] || set -- --fence-policy confirm
 region=${UO2CB_REGION:-R}
 cd /sys/kernel/config/cluster/c/node

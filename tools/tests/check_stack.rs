@@ -3,6 +3,7 @@
 mod aborted_checks;
 mod buggy_stacks;
 mod detection_rate;
+mod groups;
 mod timelines;
 
 use std::fs;
@@ -15,9 +16,10 @@ use std::time::{Duration, Instant};
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::labs::{Labs, can_unshare};
-use crate::common::{AS_NOBODY, PYTHON, User, expect_exit, has_file, is_root, text};
+use crate::common::{AS_NOBODY, PYTHON, User, assert_contains_all, expect_exit, has_file, is_root, text};
 use rustix::process::{Pid, Signal, kill_process};
-use uo2cb::protocol::{CheckResult, CheckViolation};
+use uo2cb::protocol::journal::FaultLine;
+use uo2cb::protocol::{CheckResult, CheckViolation, FaultKind};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
@@ -92,6 +94,40 @@ sleep 999"#;
         .map(|line| labs.read("check/1/lab/lab.log").contains(&format!("{line}: killed")));
     let replayed = ["lab kill n1", "lab kill n2"].map(|kill| labs.read("check/1/faults.sh").contains(kill));
     assert!(killed.contains(&true) && replayed == killed, "{killed:?}, {replayed:?}");
+}
+
+/// Seed 5 schedules faults on a node that an earlier fault has powered off.
+#[test]
+#[ignore = "host tier: needs python3"]
+fn faults_on_a_node_that_is_off_are_not_counted() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    let result: CheckResult =
+        labs.json("lab check --json --seed 5 --detection-time 2s --timeout 120s --keep -- ./stack.py");
+
+    let mut off = Vec::new();
+    let mut recorded = 0;
+    for line in labs.read("check/5/lab/faults.log").lines() {
+        let line: FaultLine = serde_json::from_str(line).unwrap();
+        let Some(fault) = line.details.filter(|_| line.fault_number.is_some()) else { continue };
+        if line.healed.is_some() {
+            off.retain(|node| fault.kind != FaultKind::Kill || *node != fault.cables.node);
+            continue;
+        }
+        assert!(!off.contains(&fault.cables.node), "{fault}");
+        recorded += 1;
+        if fault.kind == FaultKind::Kill {
+            off.push(fault.cables.node);
+        }
+    }
+    assert!(recorded > 0 && recorded == result.faults, "{recorded} {}", result.faults);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn example_stack_passes_a_partition_into_groups() {
+    let Some(labs) = labs_with_example(User::Current, "") else { return };
+    labs.ok("lab check --nodes 5 --seed 1 --faults partition-groups --detection-time 2s --timeout 120s --keep -- ./stack.py");
+    assert_contains_all(&labs.read("check/1/merged.log"), &["fault: partition n", " <-> others\n"]);
 }
 
 #[test]

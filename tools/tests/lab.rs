@@ -12,6 +12,7 @@ mod observation_gap;
 mod resource_limits;
 mod run_join;
 mod several_nodes;
+mod stack_support;
 mod user_disks;
 
 use std::fs::{self, Permissions};

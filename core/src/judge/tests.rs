@@ -242,3 +242,67 @@ fn observation_gap_causes_no_violation() {
     checker.handle(at_ms(3), Event::Found(node(2), all(&[])));
     assert!(checker.is_in(node(1)) && !checker.is_in(node(2)));
 }
+
+/// Returns a checker in which nodes 1 and 2 of three are members of region A, and all are members of R.
+fn checker_with_second_region() -> Checker {
+    let mut checker = Checker::default();
+    for on in 1..=3 {
+        checker.handle(at_ms(0), Event::Started(node(on)));
+    }
+    for (region, nodes) in [("R", 3), ("A", 2)] {
+        let pairs = (1..=nodes).flat_map(|on| (1..=nodes).map(move |of| (on, of)));
+        for (on, of) in pairs.clone().filter(|(on, of)| on != of).chain(pairs.filter(|(on, of)| on == of)) {
+            checker.handle(at_ms(0), Event::Linked(Link { region: name(region), ..link(on, of) }));
+        }
+    }
+    checker
+}
+
+/// The region and the unmet conditions if the goal is missed after `events`.
+fn missed(
+    mut checker: Checker,
+    goal: LivenessGoal,
+    members_of_a: Option<&[u8]>,
+    events: Vec<Event>,
+) -> Option<(Name, Vec<UnmetCondition>)> {
+    let exactly =
+        |nodes: &[u8]| (name("A"), RequiredMembers::Exactly(nodes.iter().map(|num| node(*num)).collect()));
+    let required = [(name("R"), RequiredMembers::All)].into_iter().chain(members_of_a.map(exactly));
+    checker.expect_everywhere(at_ms(0), goal, required.collect(), Duration::from_secs(1));
+    for event in events {
+        checker.handle(at_ms(1), event);
+    }
+    checker.handle_timeout(at_ms(2_000));
+
+    assert!(!checker.expects());
+    match checker.poll_verdict()? {
+        Verdict { region, breach: Violation::Late(_, unmet), .. } => Some((region, unmet)),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn goals_cover_every_region() {
+    use LivenessGoal::{Dead, Rest};
+    let unlink_in_a = |on, of| Event::Unlinked(Link { region: name("A"), ..link(on, of) });
+    let left_in_a = |on, of| Some((name("A"), vec![UnmetCondition::Left(node(on), node(of))]));
+
+    let death = vec![Event::Ended(node(2)), Event::Unlinked(link(1, 2)), Event::Unlinked(link(3, 2))];
+    assert_eq!(missed(checker_with_second_region(), Dead(node(2)), None, death.clone()), left_in_a(1, 2));
+    let handled = [death, vec![unlink_in_a(1, 2)]].concat();
+    assert_eq!(missed(checker_with_second_region(), Dead(node(2)), None, handled), None);
+
+    let mut has_left = checker_with_second_region();
+    has_left.handle(at_ms(0), unlink_in_a(2, 2));
+    assert_eq!(missed(has_left, Rest, None, Vec::new()), left_in_a(1, 2));
+    // A stack that manages a region itself may begin another leave at any time.
+    assert_eq!(missed(checker_with_second_region(), Rest, None, vec![unlink_in_a(2, 2)]), None);
+
+    assert_eq!(missed(checker_with_second_region(), Rest, Some(&[1, 2]), Vec::new()), None);
+    assert_eq!(
+        missed(checker_with_second_region(), Rest, Some(&[1]), vec![unlink_in_a(2, 2)]),
+        left_in_a(1, 2)
+    );
+    let (_, unmet) = missed(checker_with_second_region(), Rest, Some(&[1, 2, 3]), Vec::new()).unwrap();
+    assert!(unmet.contains(&UnmetCondition::Out(node(3))), "{unmet:?}");
+}

@@ -169,6 +169,10 @@ struct Runner<'a> {
     nodes: BTreeMap<u8, Node>,
     workload: Option<Workload>,
     aimed: AimedFaults,
+    /// The node that the last phase of the run has killed permanently.
+    dead_node: Option<u8>,
+    /// After that, this node leaves the regions that it has mounted, and joins the others.
+    reversed_node: Option<u8>,
     /// The numbers of the faults whose start the check has written to the journal, but not their end.
     journaled: BTreeSet<usize>,
     /// The violations that the check itself has found.
@@ -217,6 +221,8 @@ impl<'a> Runner<'a> {
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
             aimed: AimedFaults::new(),
+            dead_node: None,
+            reversed_node: None,
             journaled: BTreeSet::new(),
             own_violations: Vec::new(),
             crash_loops: None,
@@ -282,6 +288,10 @@ impl<'a> Runner<'a> {
         if self.check.config.ignored_rules.contains(&StackRule::Survivors) {
             return Ok(());
         }
+
+        self.dead_node = Some(target);
+        self.reversed_node = Some(1 + target % self.check.config.nodes);
+        self.await_mounts(self.check.timeout_for(Goal::Survivors(target)))?;
         self.await_goal(Goal::Survivors(target))
     }
 

@@ -18,6 +18,8 @@ use crate::stack::mount_generator::region_name;
 use crate::stack::mount_helper::MountHelper;
 use crate::stack::simulated_mount::Consumer;
 
+/// The entry number of the mounts after the final crash, which are not in the schedule.
+const UNSCHEDULED_MOUNT: usize = 0;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The workload on one node, from one boot to the next.
@@ -37,7 +39,8 @@ struct Mount {
     consumer: Option<Consumer>,
     /// The open request, with its start time.
     request: Option<(Request, Time)>,
-    has_tried_busy_leave: bool,
+    /// Whether the extra request before the leave has been made.
+    has_probed: bool,
     retry_at: Option<Instant>,
     /// The exit status of the latest request, if it failed.
     failure: Option<i32>,
@@ -49,11 +52,17 @@ enum Request {
     Leave,
     /// A leave while the region is still in use, which the stack must refuse.
     BusyLeave,
+    /// A join of a region that is already joined, which must do no harm.
+    RepeatedJoin,
 }
 
 impl Request {
     fn action(self) -> &'static str {
-        if self == Self::Join { "join" } else { "leave" }
+        if self.is_join() { "join" } else { "leave" }
+    }
+
+    fn is_join(self) -> bool {
+        matches!(self, Self::Join | Self::RepeatedJoin)
     }
 }
 
@@ -66,9 +75,8 @@ impl Mount {
             None => wanted.map(|_| Request::Join),
             // The stack may give up a region, for example without quorum.
             Some(entry) if wanted == Some(entry) => (!is_in_use).then_some(Request::Join),
-            Some(entry) if is_holding && entry % 2 == 1 && !self.has_tried_busy_leave => {
-                Some(Request::BusyLeave)
-            }
+            Some(entry) if is_holding && entry % 2 == 1 && !self.has_probed => Some(Request::BusyLeave),
+            Some(entry) if is_holding && entry % 4 == 0 && !self.has_probed => Some(Request::RepeatedJoin),
             Some(_) => Some(Request::Leave),
         }
     }
@@ -104,7 +112,12 @@ impl Runner<'_> {
         let mut active = self.active_faults().into_iter();
         let found = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
-        found.map(|planned| planned.number)
+        let is_reversed = self.reversed_node == Some(node);
+        match found {
+            Some(planned) if !is_reversed => Some(planned.number),
+            None if is_reversed => Some(UNSCHEDULED_MOUNT),
+            _ => None,
+        }
     }
 
     /// The nodes that must be members of each region of the workload.
@@ -211,11 +224,12 @@ impl Runner<'_> {
                 self.record_effect(entry, unix_now(None))?;
             }
             (Some(Request::BusyLeave), _) => {
-                mount.has_tried_busy_leave = true;
+                mount.has_probed = true;
                 if let Some(consumer) = &mount.consumer {
                     consumer.set_pinned(true);
                 }
             }
+            (Some(Request::RepeatedJoin), _) => mount.has_probed = true,
             (Some(Request::Leave), _) => mount.consumer = None,
             _ => {}
         }
@@ -231,8 +245,10 @@ impl Runner<'_> {
         status: i32,
     ) -> Result<(), CommandError> {
         let Some((request, started)) = mount.request.take() else { return Ok(()) };
-        if request == Request::BusyLeave {
-            return self.check_busy_leave(num, region, mount, status);
+        match request {
+            Request::BusyLeave => return self.check_busy_leave(num, region, mount, status),
+            Request::RepeatedJoin => return Ok(()),
+            Request::Join | Request::Leave => {}
         }
 
         // The stack may join R by itself, so the answers for R do not matter.
@@ -327,7 +343,7 @@ impl Runner<'_> {
     fn pending_mounts(&self) -> Vec<(u8, String, Request)> {
         let unmounted = Mount::default();
         let mut pending = Vec::new();
-        for (num, node) in &self.nodes {
+        for (num, node) in self.nodes.iter().filter(|(num, _)| self.dead_node != Some(**num)) {
             for region in self.workload_regions() {
                 let mount = node.mounts.regions.get(&region).unwrap_or(&unmounted);
                 let open = mount.request.map(|(request, _)| request);
@@ -357,7 +373,7 @@ impl Runner<'_> {
             let failure = self.nodes[&num].mounts.regions.get(&region).and_then(|mount| mount.failure);
             let why = failure.map(|status| format!(" (last exit status: {status})")).unwrap_or_default();
             let text = format!("timed out waiting for `{} {region}` on n{num}{why}", request.action());
-            let rule = if request == Request::Join { StackRule::Join } else { StackRule::Leave };
+            let rule = if request.is_join() { StackRule::Join } else { StackRule::Leave };
             if self.outcome.violations.is_empty() {
                 self.report_violation(rule, num, &region, text)?;
             }

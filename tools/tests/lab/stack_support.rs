@@ -1,0 +1,71 @@
+//! What a lab offers the author of a cluster stack: regions that appear later, the merged log, and crashes.
+
+use std::process::Stdio;
+
+use crate::common::labs::Labs;
+use crate::common::{User, assert_contains_all, until};
+
+#[test]
+fn wait_works_for_a_future_region_and_some_nodes() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("lab up --mode user");
+    let mut wait = labs.command("lab wait agreed A --on 1,2 --timeout 10m").spawn().unwrap();
+    labs.fails("lab wait up n1 A --on 1 --timeout 0", "region A does not exist");
+    labs.fails("lab wait down n1 A", "unknown region A");
+
+    labs.sh(1, "mkdir heartbeat/A; ln -s $PWD/node/n2 heartbeat/A");
+    labs.sh(2, "mkdir heartbeat/A; ln -s $PWD/node/n1 $PWD/node/n2 heartbeat/A");
+    labs.fails("lab wait agreed A --on 1,2 --timeout 0", "n1 sees n2 as up");
+    labs.sh(1, "ln -s $PWD/node/n1 heartbeat/A");
+    assert!(wait.wait().unwrap().success());
+    labs.fails("lab wait agreed A --timeout 0", "the running nodes are: n1");
+}
+
+#[test]
+fn a_violation_is_in_the_merged_log_and_the_exit_status() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("lab up --nodes 2 --mode user");
+    assert_eq!(labs.ok("lab run 2 --log -- echo hello"), "hello\n");
+    labs.sh(1, "mkdir heartbeat/A; ln -s $PWD/node/n1 heartbeat/R");
+    labs.ok("lab status --check");
+
+    labs.sh(2, "ln -s $PWD/node/n2 heartbeat/R");
+    labs.expect_error("lab status --check", 1, "FAIL: premature join");
+    labs.ok("lab status");
+    labs.ok("lab kill 2");
+    labs.ok("lab down --keep");
+
+    let log = labs.ok("lab logs");
+    let parts = [
+        "n1   booted",
+        "n2   | hello",
+        "mkdir cluster/c/heartbeat/A",
+        "lab  FAIL  premature",
+        "fault: n2 killed",
+    ];
+    assert_contains_all(&log, &parts);
+    assert!(parts.map(|part| log.find(part)).is_sorted(), "{log}");
+
+    labs.ok("lab up --nodes 1 --fast-clock");
+    labs.expect_error("lab status --check", 3, "only a lab with --mode user");
+}
+
+#[test]
+fn a_killed_node_runs_no_further_instruction() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.ok("lab up --nodes 1 --mode user");
+    // Only shell builtins, so that the loop notices the loss of the tree within microseconds.
+    let script = "while read mode </sys/kernel/config/cluster/heartbeat_mode; do : >ready; done; : >survived";
+
+    for option in ["--shared-namespaces", "", "--shared-namespaces", ""] {
+        let mut run = labs.command(&format!("lab run 1 {option} -- sh -c"));
+        let mut run = run.arg(script).stderr(Stdio::null()).spawn().unwrap();
+        until("the loop runs", || labs.path("ready").exists());
+        labs.ok("lab kill 1");
+        run.wait().unwrap();
+        assert!(!labs.path("survived").exists(), "{option}");
+
+        std::fs::remove_file(labs.path("ready")).unwrap();
+        labs.ok("lab start 1");
+    }
+}
