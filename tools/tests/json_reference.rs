@@ -110,8 +110,10 @@ fn collect_user_heartbeat(printed: &mut Printed) {
         printed.add_lines(WATCH, subscriber.lines().join("\n"));
     }
     printed.add_lines("log-format json", env.read("log"));
-    env.ok("mount config --log trace --log-format json --trace");
+    env.ok("mount config --log trace --log-format json --trace --call-fault mkdir:*=EIO");
     fs::read(env.at("cluster/heartbeat_mode")).unwrap();
+    fs::create_dir(env.at("cluster/c")).unwrap_err();
+    printed.add_lines("call-fault --json", env.ok("call-fault --json"));
     env.ok("umount config");
     printed.add_lines("log-format json", env.read("trace"));
     env.ok("mount config --fast-clock");

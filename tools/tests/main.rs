@@ -2,6 +2,7 @@
 //! once and the mostly idle tests run in parallel.
 #![allow(clippy::unwrap_used)]
 
+mod call_faults;
 mod check_pacemaker;
 mod check_stack;
 mod ci_examples;
@@ -17,6 +18,7 @@ mod doc_commands;
 mod dump;
 mod escaping;
 mod example_stacks;
+mod fail_each;
 mod fast_clock;
 mod json_reference;
 mod lab;

@@ -10,6 +10,7 @@ mod demo;
 mod dump;
 mod error_record;
 mod examples;
+mod fail_each;
 mod format;
 mod lab;
 mod manual;
@@ -54,10 +55,11 @@ struct Cli {
 }
 
 /// The subcommands, grouped by purpose for `--help`.
-const GROUPS: [(&str, &[&str]); 5] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Getting started", &["demo", "examples", "completions"]),
     ("Test clusters", &["lab", "timeline", "vm"]),
-    ("Single node", &["mount", "umount", "run", "status", "top", "watch", "hold", "wait", "call-fault"]),
+    ("Single node", &["mount", "umount", "run", "status", "top", "watch", "hold", "wait"]),
+    ("Error paths of tools", &["call-fault", "fail-each"]),
     ("Disk heartbeat", &["format", "region", "dump"]),
     ("Integration", &["bridge", "metrics"]),
 ];
@@ -110,6 +112,7 @@ enum Command {
     Watch(watch::Watch),
     Hold(watch::Hold),
     CallFault(call_fault::CallFaultCommand),
+    FailEach(Box<fail_each::FailEach>),
     Lab(Box<lab::Lab>),
     Bridge(bridge::Bridge),
     Run(Box<run::Run>),
@@ -140,6 +143,7 @@ impl Command {
             Self::Watch(command) => command.run(),
             Self::Hold(command) => command.run(),
             Self::CallFault(command) => command.run(),
+            Self::FailEach(command) => command.run(),
             Self::Lab(command) => command.run(),
             Self::Bridge(command) => command.run(),
             Self::Run(command) => command.run(),

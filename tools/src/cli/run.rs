@@ -150,6 +150,25 @@ impl Run {
         result.map_err(CommandError::for_wrapper)
     }
 
+    /// The command to run, for a `subcommand` that needs one and cannot use a VM.
+    pub(super) fn sandbox_command(&self, subcommand: &str) -> Result<&[OsString], CommandError> {
+        if self.vm {
+            return Err(CommandError::usage(format!("{subcommand} cannot be used with --vm")));
+        }
+        if self.command.is_empty() || self.stray.is_some() {
+            return Err(CommandError::usage(format!("put the command after `--`: uo2cb {subcommand} -- COMMAND")));
+        }
+        Ok(&self.command)
+    }
+
+    /// Runs `uo2cb ARGUMENTS -- COMMAND` in the sandbox, instead of the command itself.
+    pub(super) fn run_through_own_program(mut self, arguments: Vec<OsString>) -> Result<(), CommandError> {
+        let program = std::env::current_exe().map_err(|error| CommandError::new(error.to_string()))?;
+        self.shared.share.push(program.clone());
+        self.command.splice(..0, [program.into()].into_iter().chain(arguments).chain(["--".into()]));
+        self.run()
+    }
+
     fn run_in_sandbox(mut self) -> Result<(), CommandError> {
         check_log(self.log.as_deref(), 1..=2)?;
         self.node_options.check()?;

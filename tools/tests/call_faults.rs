@@ -1,0 +1,104 @@
+//! Faults that rules inject into calls on the tree.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+
+use uo2cb::protocol::{CallFaults, LogLine};
+use uo2cb::{CallFault, Node};
+
+use crate::common::labs::Labs;
+use crate::common::{TestEnv, User, assert_contains_all, can_mount, expect_exit, processes, until};
+
+#[test]
+fn the_nth_matching_call_fails_and_changes_nothing() {
+    let options = "--log log --log-format json --call-fault mkdir:node/*=ENOMEM@2 --call-fault rmdir:x=EIO";
+    let Some(env) = TestEnv::mounted(options) else { return };
+    fs::create_dir(env.at("cluster/c")).unwrap();
+    let errnos = ["a", "b", "c"].map(|name| fs::create_dir(env.at("cluster/c/node").join(name)).err()?.raw_os_error());
+    assert_eq!(errnos, [None, Some(libc::ENOMEM), None]);
+    assert_eq!(fs::read_dir(env.at("cluster/c/node")).unwrap().count(), 2);
+
+    env.ok("call-fault write,read:a/num=EIO");
+    let num = env.at("cluster/c/node/a/num");
+    assert_eq!(fs::write(&num, "1").unwrap_err().raw_os_error(), Some(libc::EIO));
+    assert_eq!(fs::read(&num).unwrap_err().raw_os_error(), Some(libc::EIO));
+    assert_contains_all(&env.ok("call-fault"), &["mkdir:node/*=ENOMEM@2: 3 matched, 1 injected\n"]);
+
+    let (_, warning) = env.expect_exit("call-fault none", 0);
+    assert_eq!(warning, "uo2cb: warning: the call fault rmdir:x=EIO never matched\n");
+    assert_eq!(fs::read_to_string(&num).unwrap(), "255\n");
+
+    env.ok("umount config");
+    let log = env.read("log");
+    let mut lines = log.lines().map(|line| serde_json::from_str::<LogLine>(line).unwrap().details);
+    let first = lines.find(|line| line.injected.is_some()).unwrap();
+    assert_eq!((first.path.as_deref(), first.facts.errno.as_deref()), (Some("cluster/c/node/b"), Some("ENOMEM")));
+}
+
+#[test]
+fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
+    let Some(env) = TestEnv::mounted("") else { return };
+    let hang = |effect: &str| {
+        env.ok(&format!("call-fault mkdir:c={effect}"));
+        let mkdir = env.external("mkdir").arg("config/cluster/c").stderr(Stdio::null()).spawn().unwrap();
+        env.ok("call-fault --wait");
+        mkdir
+    };
+
+    let mut mkdir = hang("hang");
+    assert_eq!(env.status().cluster, None);
+    processes::kill(mkdir.id() as i32, libc::SIGINT);
+    assert_eq!(mkdir.wait().unwrap().signal(), Some(libc::SIGINT));
+    env.ok("call-fault none");
+    assert_eq!(env.status().cluster, None, "an interrupted call changes nothing");
+
+    for effect in ["hang", "delay:1h", "hang-after", "delay-after:1h"] {
+        let mut mkdir = hang(effect);
+        until("the effect is visible only after the call", || env.status().cluster.is_some() == effect.contains("after"));
+        assert_eq!(mkdir.try_wait().unwrap(), None, "{effect}");
+        env.ok("call-fault none");
+        assert!(mkdir.wait().unwrap().success(), "{effect}");
+        fs::remove_dir(env.at("cluster/c")).unwrap();
+    }
+
+    let mut mkdir = hang("hang");
+    env.ok("umount config");
+    assert!(!mkdir.wait().unwrap().success());
+}
+
+#[test]
+fn bad_rules_are_rejected_and_unused_ones_are_reported() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    labs.expect_error("run --call-fault mkdir:*=EWHAT -- true", 2, "unknown effect `EWHAT`");
+
+    let mut run = labs.command("run --call-fault mkdir:*=EIO@2 -- mkdir /sys/kernel/config/cluster/c");
+    let warning = "uo2cb: the call fault mkdir:*=EIO@2 was never injected; only 1 call matched\n";
+    assert_eq!(expect_exit(&mut run, 0).1, warning);
+
+    labs.ok("lab up --nodes 2 --mode user");
+    labs.ok("lab call-fault all mkdir:A=EPERM");
+    labs.expect_error("lab run 2 -- mkdir /sys/kernel/config/cluster/c/heartbeat/A", 1, "not permitted");
+    let rules: CallFaults = labs.json("lab call-fault 2 --json");
+    assert_eq!((rules.node.as_deref(), rules.call_faults[0].injected), (Some("n2"), 1));
+
+    let too_many: Vec<_> = (0..64).map(|number| format!("read:{number}=EIO")).collect();
+    labs.fails(&format!("lab call-fault 1 {}", too_many.join(" ")), "at most 64 call faults");
+}
+
+#[test]
+fn the_library_injects_faults_into_its_mount() {
+    if !can_mount() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let rule: CallFault = "mkdir:cluster/*=EACCES".parse().unwrap();
+    let node = Node::builder().mount(dir.path()).call_fault(rule).start().unwrap();
+
+    let mkdir = || fs::create_dir(dir.path().join("cluster/c"));
+    assert_eq!(mkdir().unwrap_err().kind(), ErrorKind::PermissionDenied);
+    assert_eq!(node.call_faults()[0].first_call.as_deref(), Some("mkdir cluster/c"));
+    node.clear_call_faults();
+    mkdir().unwrap();
+}
