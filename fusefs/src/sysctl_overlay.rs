@@ -129,9 +129,20 @@ impl SysctlOverlay {
 /// # Errors
 /// The errors of mount(2). The caller needs the privilege to mount.
 pub fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
+    mount_with_generator(path, overlay, |_| None)
+}
+
+/// Returns the current contents of a file in the overlay, or `None` if the file is not a generated one.
+pub type Generator = fn(&Path) -> Option<Vec<u8>>;
+
+/// Like [`mount`], but `generate` can override the contents of a file each time the file is opened.
+///
+/// # Errors
+/// The same as for [`mount`].
+pub fn mount_with_generator(path: &Path, overlay: SysctlOverlay, generate: Generator) -> io::Result<()> {
     let path = path.to_owned();
     let (sender, mounted) = mpsc::sync_channel(1);
-    let serve = move || match start_session(&path, overlay) {
+    let serve = move || match start_session(&path, overlay, generate) {
         Ok(session) => {
             let _ = sender.send(Ok(()));
             let _ = session.run();
@@ -149,7 +160,11 @@ pub fn mount(path: &Path, overlay: SysctlOverlay) -> io::Result<()> {
 /// That thread gets a private descriptor table, so the FUSE connection closes when the thread exits. This
 /// matters if the process is killed while another of its threads waits for a reply from the overlay. Closing
 /// the connection releases the waiting thread.
-fn start_session(path: &Path, overlay: SysctlOverlay) -> io::Result<Session<OverlayFilesystem>> {
+fn start_session(
+    path: &Path,
+    overlay: SysctlOverlay,
+    generate: Generator,
+) -> io::Result<Session<OverlayFilesystem>> {
     // SAFETY: this thread has not used any descriptor yet, and it closes only its private copies of the other
     // threads' descriptors.
     unsafe {
@@ -161,7 +176,7 @@ fn start_session(path: &Path, overlay: SysctlOverlay) -> io::Result<Session<Over
     let inodes = Mutex::default();
     let open = Mutex::default();
     let next_id = AtomicU64::new(2);
-    let filesystem = OverlayFilesystem { directory, overlay, inodes, open, next_id };
+    let filesystem = OverlayFilesystem { directory, overlay, generate, inodes, open, next_id };
     let mut config = Config::default();
     config.n_threads = Some(FUSE_THREADS);
     Session::from_fd(filesystem, fuse, SessionACL::All, config)
@@ -170,6 +185,7 @@ fn start_session(path: &Path, overlay: SysctlOverlay) -> io::Result<Session<Over
 struct OverlayFilesystem {
     directory: OwnedFd,
     overlay: SysctlOverlay,
+    generate: Generator,
     inodes: Mutex<InodeTable>,
     open: Mutex<HashMap<u64, Arc<OpenFile>>>,
     next_id: AtomicU64,
@@ -357,6 +373,10 @@ impl OverlayFilesystem {
     }
 
     fn overlay_value(&self, path: &Path) -> Option<Vec<u8>> {
+        if let Some(text) = (self.generate)(path) {
+            return Some(text);
+        }
+
         let kept = self.overlay.kept.as_ref().and_then(|kept| fs::read(kept.join(path)).ok());
         kept.or_else(|| self.overlay.texts.lock().get(path).cloned())
     }

@@ -13,6 +13,7 @@ mod network;
 mod ocfs2_tools;
 mod partition_devices;
 mod services;
+mod sudo;
 mod system_config;
 mod terminal;
 
@@ -308,6 +309,30 @@ fn disk_appears_under_its_given_name(user: User) {
 }
 for_each_user!(disk_appears_under_its_given_name);
 
+fn disk_name_may_include_directories(user: User) {
+    if !can_run(user) {
+        return;
+    }
+    let (env, command) = user.command(&["--device", "disk=mapper/uo2cb/mpatha"]);
+    create_disk(&env, user, 2 << 20);
+    let rows = "
+        readlink -f /dev/mapper/uo2cb/mpatha; cat /sys/block/mpatha/size => /dev/mpatha 4096
+        printf text | dd of=/dev/mapper/uo2cb/mpatha conv=notrunc,fsync status=none; head -c 4 disk => text";
+    check_table(command, rows);
+    assert!(!fs::exists("/dev/mapper/uo2cb").unwrap());
+
+    for (name, message) in [
+        ("shm/x", "/dev/shm is already used"),
+        ("fd/x", "/dev/fd is already used"),
+        ("null/x", "/dev/null is already used"),
+        ("mapper/null", "/dev/null is already used"),
+        ("mapper/../../tmp/x", "NAME is relative to /dev"),
+    ] {
+        user.expect_error(&["--device", &format!("disk={name}"), "--", "true"], 2, message);
+    }
+}
+for_each_user!(disk_name_may_include_directories);
+
 /// If a script's interpreter is missing, execve(2) fails with `ENOENT`. That error wrongly suggests that the
 /// script is missing.
 fn a_missing_interpreter_is_named(user: User) {
@@ -494,6 +519,16 @@ fn other_subsystems_stay_visible(user: User) {
     let expected =
         "/sys/kernel/config: cluster nvmet target /sys/kernel/config/cluster: 62656570 3 refused iscsi new";
     assert_eq!(out, expected, "{user:?}: {}", text(&output.stderr));
+
+    // The subsystems are also there without the o2cb modules, and stay read-only.
+    let script = "modprobe configfs; mount -t configfs none /sys/kernel/config; ls /sys/kernel/config/*; \
+                  mkdir /sys/kernel/config/nvmet/new 2>/dev/null; modprobe ocfs2; ls /sys/kernel/config/target; \
+                  mkdir /sys/kernel/config/nvmet/new 2>/dev/null; ls /sys/kernel/config";
+    let (_env, command) = user.command(&["--modules-unloaded", "--", "sh", "-c", script]);
+    let out = collapse_whitespace(&ok(&mut wrap_in_shell(host, &command)));
+    let expected =
+        "/sys/kernel/config/nvmet: /sys/kernel/config/target: iscsi iscsi cluster nvmet target iscsi";
+    assert_eq!(out, expected, "{user:?}");
 }
 for_each_user!(
     other_subsystems_stay_visible,

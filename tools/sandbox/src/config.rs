@@ -54,6 +54,9 @@ pub enum TreeSource {
         options: Vec<OsString>,
         /// The content of /etc/ocfs2/cluster.conf in the sandbox. `None` keeps the host's file.
         cluster_conf: Option<Vec<u8>>,
+        /// Whether the command starts with the emulated modules unloaded and configfs unmounted. If so,
+        /// `options` must not define a cluster.
+        modules_unloaded: bool,
     },
     /// A running daemon has mounted the trees at these paths. The daemon must be in this process's PID
     /// namespace or in an ancestor of it.

@@ -35,10 +35,10 @@ pub(super) fn names() -> Vec<String> {
     subdirectories(Path::new(HOST_CONFIGFS)).filter_map(name).filter(|name| name != "cluster").collect()
 }
 
-/// Bind-mounts the named subsystems into the node's tree, which has a directory for each.
-pub(super) fn bind_subsystems(names: &[String]) -> io::Result<()> {
+/// Bind-mounts the named subsystems into `tree`, which has a directory for each.
+pub(super) fn bind_subsystems(names: &[String], tree: &Path) -> io::Result<()> {
     for name in names {
-        mount_bind_recursive(Path::new(HOST_CONFIGFS).join(name), Path::new(CONFIG).join(name))?;
+        mount_bind_recursive(Path::new(HOST_CONFIGFS).join(name), tree.join(name))?;
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     // That owner has no PID in the sandbox's PID namespace.
     let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
         .map_err(|fail| CommandError { code: 125, ..fail })?;
-    configfs_passthrough::bind_subsystems(&others)
+    configfs_passthrough::bind_subsystems(&others, Path::new(CONFIG))
         .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
     Ok(Pid::from_child(&child))
 }

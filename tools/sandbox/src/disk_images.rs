@@ -13,9 +13,11 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_fusefs::sysctl_overlay::{SysctlOverlay, partition_name, partition_number};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::loop_device;
 
 use super::config::warn_verbatim;
+use super::isolation::dev::NOT_COPIED;
 use super::mount_helpers::with_path;
 
 /// A `--device` option: a host file, and its name in the sandbox's /dev.
@@ -23,7 +25,10 @@ use super::mount_helpers::with_path;
 pub struct Device {
     /// The file on the host.
     pub path: PathBuf,
+    /// The last component of `NAME`, which is the disk's name in /dev and /sys.
     name: String,
+    /// /dev/`NAME`, if `NAME` includes directories. It is a symlink to the disk, as udev would create.
+    link: Option<PathBuf>,
 }
 
 impl Device {
@@ -31,7 +36,10 @@ impl Device {
     pub fn to_arg(&self) -> OsString {
         let mut text = OsString::from(&self.path);
         text.push("=");
-        text.push(&self.name);
+        match self.link.as_ref().and_then(|link| link.strip_prefix("/dev").ok()) {
+            Some(link) => text.push(link),
+            None => text.push(&self.name),
+        }
         text
     }
 
@@ -43,21 +51,31 @@ impl Device {
             None => (bytes, Path::new(text).file_name().unwrap_or_default().as_bytes()),
         };
         let path = Path::new(OsStr::from_bytes(path));
-        let name = String::from_utf8_lossy(name).into_owned();
-        if path.as_os_str().is_empty() || name.is_empty() || name.contains('/') || name.starts_with('.') {
-            return Err("expected PATH or PATH=NAME, where NAME is a file name for /dev".into());
+        let name = String::from_utf8_lossy(name);
+        if path.as_os_str().is_empty() || name.split('/').any(|part| part.is_empty() || part.starts_with('.'))
+        {
+            return Err(
+                "expected PATH or PATH=NAME, where NAME is relative to /dev, such as sdx or mapper/x".into(),
+            );
         }
-        Ok(Self { path: path.to_owned(), name })
+
+        let (name, link) = match name.rsplit_once('/') {
+            Some((_, last)) => (last.to_owned(), Some(Path::new("/dev").join(&*name))),
+            None => (name.into_owned(), None),
+        };
+        Ok(Self { path: path.to_owned(), name, link })
     }
 }
 
 pub(super) fn check(devices: &[Device]) -> Result<(), CommandError> {
-    for (index, Device { name, .. }) in devices.iter().enumerate() {
-        let found = fs::metadata(Path::new("/dev").join(name));
-        if name == "log" || found.is_ok_and(|found| !found.file_type().is_block_device()) {
-            return Err(CommandError::usage(format!(
-                "--device: /dev/{name} is already used for something other than a disk; choose another name"
-            )));
+    for (index, Device { name, link, .. }) in devices.iter().enumerate() {
+        for path in [&Path::new("/dev").join(name)].into_iter().chain(link) {
+            if let Some(taken) = conflicting_entry(path) {
+                return Err(CommandError::usage(format!(
+                    "--device: {} is already used for something other than a disk; choose another name",
+                    escape_path(taken)
+                )));
+            }
         }
         if devices[..index].iter().any(|other| other.name == *name) {
             return Err(CommandError::usage(format!(
@@ -68,9 +86,28 @@ pub(super) fn check(devices: &[Device]) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Returns the entry of /dev that keeps a disk from appearing at `path`, which is `path` or one of its
+/// directories.
+fn conflicting_entry(path: &Path) -> Option<&Path> {
+    for entry in path.ancestors() {
+        let is_reserved = NOT_COPIED.iter().any(|name| entry == Path::new("/dev").join(name));
+        let is_other_type = if entry == path {
+            fs::metadata(entry).is_ok_and(|found| !found.file_type().is_block_device())
+        } else {
+            entry.symlink_metadata().is_ok_and(|found| !found.is_dir())
+        };
+        if is_reserved || is_other_type {
+            return Some(entry);
+        }
+    }
+    None
+}
+
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) name: String,
+    /// The path of a symlink to the disk, in a subdirectory of /dev.
+    pub(super) link: Option<PathBuf>,
     /// The file or device that appears at /dev/`name`.
     pub(super) source: PathBuf,
     backing: Backing,
@@ -205,6 +242,7 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
     let found = fs::metadata(&source)?;
     let mut disk = Disk {
         name: device.name.clone(),
+        link: device.link.clone(),
         source,
         backing: Backing::HostDevice,
         _loop_device: None,
@@ -272,11 +310,12 @@ mod tests {
 
     #[test]
     fn device_arguments_are_parsed() {
-        let device = |path: &str, name: &str| Ok(Device { path: path.into(), name: name.into() });
+        let device = |path: &str, name: &str| Ok(Device { path: path.into(), name: name.into(), link: None });
         let parse = |text: &str| Device::parse(OsStr::new(text));
         assert_eq!(parse("/a/disk.img"), device("/a/disk.img", "disk.img"));
         assert_eq!(parse("a=b=sdx"), device("a=b", "sdx"));
-        for invalid in ["", "=x", "a=", "a=b/c", "a=..", "/"] {
+        assert_eq!(parse("a=disk/by-id/x").unwrap().to_arg(), "a=disk/by-id/x");
+        for invalid in ["", "=x", "a=", "a=/dev/c", "a=b/", "a=b/../c", "a=..", "/"] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
     }

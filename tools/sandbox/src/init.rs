@@ -25,8 +25,8 @@ use uo2cb_sys::error::CommandError;
 use super::disk_images::{self, Disk};
 use super::isolation::capabilities;
 use super::{
-    Net, Sandbox, TreeSource, daemon_process, host_identity, namespaces, partition_devices, paths, rootfs,
-    syslog, user_command,
+    Net, Sandbox, TreeSource, daemon_process, host_identity, kernel_modules, module_files, namespaces,
+    partition_devices, paths, rootfs, syslog, user_command,
 };
 use crate::config::sandbox_error;
 
@@ -221,23 +221,38 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(&device.path).ok());
     sandbox.shared_paths.extend(images.filter(|image| image.is_file()));
 
-    // The new directories must be accessible to all users, regardless of the caller's umask.
-    let mask = umask(Mode::from_raw_mode(0o022));
-    let built = rootfs::build(sandbox, &disks, &program);
-    umask(mask);
-    built.map_err(|error| sandbox_error("cannot set up the sandbox's file systems", error))?;
+    with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
+        .map_err(|error| sandbox_error("cannot set up the sandbox's file systems", error))?;
 
     let log = open_log(&sandbox.log.path)?;
     let syslog = syslog::start(log, sandbox.log.json)
         .map_err(|error| sandbox_error("cannot create /dev/log", error))?;
 
-    let (daemon, proxies) = if let TreeSource::Start { options, .. } = &sandbox.trees {
-        (Some(daemon_process::start(&program, options, &sandbox.log.path)?), None)
+    let (daemon, proxies) = if let TreeSource::Start { options, modules_unloaded, .. } = &sandbox.trees {
+        let daemon = daemon_process::start(&program, options, &sandbox.log.path)?;
+        if let Err(error) = with_standard_umask(|| set_up_modules(*modules_unloaded)) {
+            stop(daemon, Some(&syslog));
+            return Err(sandbox_error("cannot set up the emulated modules", error));
+        }
+        (Some(daemon), None)
     } else {
         let failed = |error| sandbox_error("cannot create the socket for heartbeat threads", error);
         (None, Some(HeartbeatProxies::serve(Path::new(paths::RUNTIME_DIR)).map_err(failed)?))
     };
     Ok(Resources { disks, daemon, syslog: Some(syslog), proxies })
+}
+
+/// Runs `create`, whose new files must be accessible to all users, regardless of the caller's umask.
+fn with_standard_umask<T>(create: impl FnOnce() -> T) -> T {
+    let mask = umask(Mode::from_raw_mode(0o022));
+    let result = create();
+    umask(mask);
+    result
+}
+
+fn set_up_modules(unloaded: bool) -> std::io::Result<()> {
+    module_files::set_up()?;
+    if unloaded { kernel_modules::unload_all() } else { Ok(()) }
 }
 
 /// Releases the descriptors and the working directory that were inherited from the caller. If this process

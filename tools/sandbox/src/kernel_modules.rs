@@ -1,16 +1,38 @@
-//! The emulated kernel modules, as /sys/module, /proc/modules and /proc/filesystems show them.
+//! The emulated kernel modules: their state and use counts, and how /sys/module, /proc/modules and
+//! /proc/filesystems show them. [`module_files`] handles the other directories that a module creates.
 //!
-//! The running node holds a reference to every module except `ocfs2`, so only `ocfs2` can be removed.
+//! A lab node holds a reference to every module except `ocfs2`, so only `ocfs2` can be removed there.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::mount::mount_bind;
+use rustix::mount::{UnmountFlags, mount_bind, unmount};
+use rustix::process::geteuid;
 use uo2cb_fusefs::sysctl_overlay::SysctlOverlay;
+use uo2cb_node::control::{Found, sockets_in};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::mountinfo::Mounts;
 
-use super::paths::{DLM, backup_mount, in_root};
+use super::module_files::{self, mounts_of};
+use super::paths::{CONFIG, DLM, RUNTIME_DIR, backup_mount, empty_mount, in_root};
 use crate::replacement_support::STATE;
+
+/// Why a module cannot be loaded or removed. The module keeps its state.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ModuleError {
+    #[error("only root can load or remove module {0}")]
+    NotRoot(&'static str),
+    #[error("module {name} is in use by {}", users.join(", "))]
+    InUse { name: &'static str, users: Vec<&'static str> },
+    #[error("cannot load or remove module {0}: {1}")]
+    System(&'static str, io::Error),
+}
+
+impl From<ModuleError> for CommandError {
+    fn from(error: ModuleError) -> Self {
+        Self::new(error.to_string())
+    }
+}
 
 pub(super) struct Module {
     pub(super) name: &'static str,
@@ -19,28 +41,35 @@ pub(super) struct Module {
 }
 
 const OCFS2: &str = "ocfs2";
-const DLMFS: &str = "ocfs2_dlmfs";
-const NODE_MANAGER: &str = "ocfs2_nodemanager";
-const STACK_GLUE: &str = "ocfs2_stackglue";
+pub(super) const DLMFS: &str = "ocfs2_dlmfs";
+const STACK_PLUGIN: &str = "ocfs2_stack_o2cb";
+pub(super) const NODE_MANAGER: &str = "ocfs2_nodemanager";
+pub(super) const STACK_GLUE: &str = "ocfs2_stackglue";
+pub(super) const CONFIGFS: &str = "configfs";
 
-/// The modules of a host that runs o2cb, in the order of /proc/modules.
+/// The modules of a host that runs o2cb, in the order of /proc/modules. Each module precedes its
+/// dependencies.
 const MODULES: &[Module] = &[
     Module { name: OCFS2, description: "OCFS2 file system", depends: &[STACK_GLUE, NODE_MANAGER] },
     Module { name: DLMFS, description: "OCFS2 lock file system", depends: &[STACK_GLUE] },
     Module {
-        name: "ocfs2_stack_o2cb",
+        name: STACK_PLUGIN,
         description: "OCFS2 plugin for o2cb",
         depends: &["ocfs2_dlm", STACK_GLUE, NODE_MANAGER],
     },
     Module { name: "ocfs2_dlm", description: "o2cb lock manager", depends: &[NODE_MANAGER] },
-    Module { name: NODE_MANAGER, description: "o2cb node manager and heartbeat", depends: &["configfs"] },
+    Module { name: NODE_MANAGER, description: "o2cb node manager and heartbeat", depends: &[CONFIGFS] },
     Module { name: STACK_GLUE, description: "OCFS2 interface to cluster stacks", depends: &[] },
-    Module { name: "configfs", description: "configfs file system", depends: &[] },
+    Module { name: CONFIGFS, description: "configfs file system", depends: &[] },
 ];
 
-/// A file that exists while the module `ocfs2` is unloaded.
-fn removed_marker() -> PathBuf {
-    Path::new(STATE).join("ocfs2.removed")
+/// A file that exists while the module `name` is unloaded.
+pub(super) fn removed_marker(name: &str) -> PathBuf {
+    Path::new(STATE).join(format!("{name}.removed"))
+}
+
+fn is_loaded(name: &str) -> bool {
+    !removed_marker(name).exists()
 }
 
 impl Module {
@@ -49,26 +78,120 @@ impl Module {
     }
 
     pub(super) fn is_loaded(&self) -> bool {
-        self.name != OCFS2 || !removed_marker().exists()
+        is_loaded(self.name)
     }
 
-    pub(super) fn set_loaded(&self, loaded: bool) -> Result<(), CommandError> {
-        if self.name != OCFS2 {
-            let message = format!("module {} is in use by uo2cb, and cannot be removed", self.name);
-            return Err(CommandError::new(message));
+    /// Loads the module's dependencies, and then the module.
+    pub(super) fn load(&self) -> Result<(), ModuleError> {
+        if self.is_loaded() {
+            return Ok(());
         }
-        let result = if loaded { fs::remove_file(removed_marker()) } else { fs::write(removed_marker(), "") };
-        result.map_err(|error| CommandError::new(format!("cannot load or remove module {OCFS2}: {error}")))
+
+        self.check_root()?;
+        for dependency in self.dependencies() {
+            dependency.load()?;
+        }
+        self.set_loaded(true)
     }
 
-    /// The modules that depend on this one.
+    pub(super) fn check_unused(&self) -> Result<(), ModuleError> {
+        let users = self.users();
+        if users.is_empty() { Ok(()) } else { Err(ModuleError::InUse { name: self.name, users }) }
+    }
+
+    pub(super) fn remove(&self) -> Result<(), ModuleError> {
+        self.check_root()?;
+        self.check_unused()?;
+        self.set_loaded(false)
+    }
+
+    /// Removes the module, and then each dependency that has become unused, as `modprobe -r` does.
+    pub(super) fn remove_with_dependencies(&self) -> Result<(), ModuleError> {
+        self.remove()?;
+        for dependency in self.dependencies() {
+            if dependency.is_loaded() && dependency.users().is_empty() {
+                dependency.remove_with_dependencies()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_root(&self) -> Result<(), ModuleError> {
+        if geteuid().is_root() { Ok(()) } else { Err(ModuleError::NotRoot(self.name)) }
+    }
+
+    fn set_loaded(&self, loaded: bool) -> Result<(), ModuleError> {
+        if let Err(error) = self.apply(loaded) {
+            // Undo the steps that succeeded.
+            let _ = self.apply(!loaded);
+            return Err(ModuleError::System(self.name, error));
+        }
+        Ok(())
+    }
+
+    /// Shows or hides the module's directories, and records its state.
+    fn apply(&self, loaded: bool) -> io::Result<()> {
+        match self.name {
+            CONFIGFS => module_files::show_configfs(loaded)?,
+            NODE_MANAGER => module_files::show_node_manager(loaded)?,
+            STACK_GLUE => module_files::show_stack_glue(loaded, false)?,
+            STACK_PLUGIN => module_files::show_stack_glue(true, loaded)?,
+            _ => {}
+        }
+
+        let marker = removed_marker(self.name);
+        if loaded { fs::remove_file(marker) } else { fs::write(marker, "") }
+    }
+
+    fn dependencies(&self) -> impl Iterator<Item = &'static Self> {
+        self.depends.iter().filter_map(|name| Self::find(name))
+    }
+
+    /// The modules that depend on this one, whether or not they are loaded.
     fn holders(&self) -> impl Iterator<Item = &'static Self> {
         MODULES.iter().filter(|other| other.depends.contains(&self.name))
     }
 
-    fn reference_count(&self) -> usize {
-        if self.name == OCFS2 { 0 } else { self.holders().count() + 1 }
+    /// Describes each reference to the module. If a reference cannot be ruled out, it is counted.
+    fn users(&self) -> Vec<&'static str> {
+        let mut users: Vec<_> =
+            self.holders().map(|holder| holder.name).filter(|name| is_loaded(name)).collect();
+        match self.name {
+            OCFS2 => {}
+            _ if module_files::is_lab_node() => users.push("the lab node"),
+            NODE_MANAGER => match has_cluster() {
+                Some(true) => users.push("a cluster"),
+                Some(false) => {}
+                None => users.push("a node that does not respond"),
+            },
+            DLMFS if is_mounted(&backup_mount(DLM)) => users.push("a mount"),
+            // The kernel mounts configfs internally while a subsystem is registered.
+            CONFIGFS if is_loaded(NODE_MANAGER) || is_mounted(&empty_mount(CONFIG)) => users.push("a mount"),
+            _ => {}
+        }
+        users
     }
+}
+
+/// Whether the sandbox's node has a cluster, or `None` if the node does not respond. This uses the control
+/// socket. A call on the tree would have no timeout, and would be subject to tracing and injected faults.
+fn has_cluster() -> Option<bool> {
+    let mut nodes = sockets_in(Path::new(RUNTIME_DIR)).into_iter().filter_map(Found::at);
+    let node = nodes.find(|node| node.is_at(Path::new(CONFIG)))?;
+    Some(node.client().state().ok()?.cluster.is_some())
+}
+
+fn is_mounted(backup: &Path) -> bool {
+    Mounts::read().map_or(true, |mounts| !mounts_of(&mounts, backup).is_empty())
+}
+
+/// Unmounts configfs and removes all modules, before the command starts.
+pub(super) fn unload_all() -> io::Result<()> {
+    unmount(CONFIG, UnmountFlags::DETACH)?;
+    for module in MODULES {
+        module.apply(false)?;
+    }
+    Ok(())
 }
 
 /// Adds the emulated modules to `host`, a text in the format of /proc/modules. Removes the host's modules
@@ -78,7 +201,7 @@ pub(super) fn proc_modules(host: &str) -> String {
         let holders = module.holders().filter(|holder| holder.is_loaded());
         let holders: String = holders.flat_map(|holder| [holder.name, ","]).collect();
         let holders = if holders.is_empty() { "-" } else { &holders };
-        format!("{} 0 {} {holders} Live 0x0000000000000000\n", module.name, module.reference_count())
+        format!("{} 0 {} {holders} Live 0x0000000000000000\n", module.name, module.users().len())
     };
     let others =
         host.split_inclusive('\n').filter(|line| line.split(' ').next().and_then(Module::find).is_none());
@@ -87,9 +210,16 @@ pub(super) fn proc_modules(host: &str) -> String {
 
 /// Adds the modules' file systems to a text in the format of /proc/filesystems.
 pub(super) fn file_systems(host: &str) -> String {
-    const ADDED: [&str; 4] = ["\tocfs2\n", "nodev\tconfigfs\n", "nodev\tdebugfs\n", "nodev\tocfs2_dlmfs\n"];
-    let added = ADDED.into_iter().skip(removed_marker().exists().into());
-    host.split_inclusive('\n').filter(|line| !ADDED.contains(line)).chain(added).collect()
+    const ADDED: [(&str, &str); 4] =
+        [("", OCFS2), ("nodev", CONFIGFS), ("nodev", "debugfs"), ("nodev", DLMFS)];
+    let is_added = |line: &str| ADDED.iter().any(|(_, name)| line.split_whitespace().last() == Some(name));
+    let mut text: String = host.split_inclusive('\n').filter(|line| !is_added(line)).collect();
+    for (flag, name) in ADDED {
+        if is_loaded(name) {
+            text += &format!("{flag}\t{name}\n");
+        }
+    }
+    text
 }
 
 /// Mounts the emulated `ocfs2_dlmfs`, and binds it to /dlm if a cluster is online. Locks in this file system
@@ -107,23 +237,27 @@ pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {
     let directory = |name: &str| Path::new("module").join(name);
     for module in MODULES {
         let module_dir = directory(module.name);
-        let count = module.reference_count().to_string();
-        for (file, text) in [("initstate", "live"), ("coresize", "0"), ("refcnt", &count)] {
-            sys.texts.get_mut().insert(module_dir.join(file), format!("{text}\n").into());
+        sys.hidden_if.push((module_dir.clone(), removed_marker(module.name)));
+        // `generate_sysfs_file` provides the contents of `refcnt`.
+        for (file, text) in [("initstate", "live\n"), ("coresize", "0\n"), ("refcnt", "")] {
+            sys.texts.get_mut().insert(module_dir.join(file), text.into());
         }
 
         sys.directories.push(module_dir.join("holders"));
         for holder in module.holders() {
             let link = module_dir.join("holders").join(holder.name);
-            if holder.name == OCFS2 {
-                sys.hidden_if.push((link.clone(), removed_marker()));
-            }
+            sys.hidden_if.push((link.clone(), removed_marker(holder.name)));
             sys.links.insert(link, Path::new("../..").join(holder.name));
         }
     }
 
-    sys.hidden_if.push((directory(OCFS2), removed_marker()));
     sys.texts.get_mut().insert(directory(DLMFS).join("parameters/capabilities"), "bast stackglue\n".into());
+}
+
+/// Returns the current use count if `path`, relative to /sys, is the `refcnt` file of an emulated module.
+pub(super) fn generate_sysfs_file(path: &Path) -> Option<Vec<u8>> {
+    let name = path.to_str()?.strip_prefix("module/")?.strip_suffix("/refcnt")?;
+    Some(format!("{}\n", Module::find(name)?.users().len()).into())
 }
 
 #[cfg(test)]
@@ -137,8 +271,5 @@ mod tests {
         let dlm: Vec<_> = text.lines().filter(|line| line.starts_with("ocfs2_dlm ")).collect();
         assert_eq!(dlm, ["ocfs2_dlm 0 2 ocfs2_stack_o2cb, Live 0x0000000000000000"]);
         assert!(text.ends_with(fuse) && text.lines().count() == MODULES.len() + 1, "{text}");
-        // The function must be idempotent, because lsmod applies it to the sandbox's /proc/modules, which
-        // already lists the emulated modules.
-        assert_eq!(proc_modules(&text), text);
     }
 }

@@ -44,6 +44,7 @@ pub mod isolation;
 mod kernel_modules;
 mod launch;
 mod modprobe_replacement;
+mod module_files;
 mod mount_helpers;
 pub mod namespaces;
 mod network;

@@ -2,12 +2,15 @@
 //! emulate go to the host's programs.
 
 use std::ffi::OsStr;
-use std::fs;
+use std::fs::{self, File};
+use std::path::Path;
 
+use rustix::fs::{FlockOperation, flock};
 use uo2cb_sys::error::CommandError;
 
-use super::kernel_modules::{self, Module};
-use crate::replacement_support::{host_program, run_host_program, write_output};
+use super::kernel_modules::Module;
+use super::paths::MODULE_LIST;
+use crate::replacement_support::{STATE, host_program, run_host_program, write_output};
 
 /// The plugin for userspace cluster stacks. The host may have it, but it would not work with the emulated modules.
 const USER_STACK: &str = "ocfs2_stack_user";
@@ -30,6 +33,22 @@ fn find(name: &str) -> Result<&'static Module, CommandError> {
 
 fn unsupported(option: &str) -> CommandError {
     CommandError::new(format!("the option {option} is not supported for the OCFS2 modules in the sandbox"))
+}
+
+/// Fails unless each of `options` is in the space-separated list `supported`.
+fn check_options(options: &[String], supported: &str) -> Result<(), CommandError> {
+    match options.iter().find(|option| !supported.split(' ').any(|known| known == *option)) {
+        Some(option) => Err(unsupported(option)),
+        None => Ok(()),
+    }
+}
+
+/// Keeps other processes from loading or removing modules until the returned file is closed.
+fn lock_modules() -> Result<File, CommandError> {
+    let path = Path::new(STATE);
+    let file = File::open(path).map_err(|error| CommandError::at(path, error))?;
+    flock(&file, FlockOperation::LockExclusive).map_err(|errno| CommandError::at(path, errno))?;
+    Ok(file)
 }
 
 /// Splits a command line into options and operands. Combined short options such as `-rs` are separated.
@@ -74,10 +93,9 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
 
     let supported = "-r --remove -a --all -n --dry-run --first-time -q --quiet -s --syslog -v --verbose \
                      -b --use-blacklist -f --force -i --ignore-install --ignore-remove";
-    if let Some(option) = options.iter().find(|option| !supported.split(' ').any(|known| known == *option)) {
-        return Err(unsupported(option));
-    }
+    check_options(&options, supported)?;
 
+    let lock = lock_modules()?;
     for arg in emulated {
         let module = find(arg)?;
         if module.is_loaded() != remove {
@@ -85,10 +103,17 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
                 let state = if remove { "not" } else { "already" };
                 return Err(CommandError::new(format!("module {} is {state} loaded", module.name)));
             }
-        } else if !has("-n", "--dry-run") {
-            module.set_loaded(!remove)?;
+            continue;
+        }
+
+        match (remove, has("-n", "--dry-run")) {
+            (false, false) => module.load()?,
+            (false, true) => {}
+            (true, false) => module.remove_with_dependencies()?,
+            (true, true) => module.check_unused()?,
         }
     }
+    drop(lock);
 
     if others.is_empty() {
         return Ok(0);
@@ -99,12 +124,29 @@ pub(super) fn modprobe(arguments: &[String]) -> Result<u8, CommandError> {
 pub(super) fn rmmod(arguments: &[String]) -> Result<u8, CommandError> {
     let (options, operands) = split(arguments);
     let (emulated, others): (Vec<&str>, Vec<&str>) = operands.iter().partition(|arg| is_emulated(arg));
-    for arg in &emulated {
-        let loaded = find(arg).ok().filter(|module| module.is_loaded());
-        let not_loaded = || CommandError::new(format!("module {arg} is not currently loaded"));
-        loaded.ok_or_else(not_loaded)?.set_loaded(false)?;
+    if emulated.is_empty() {
+        return change_on_host("rmmod", arguments.iter());
     }
-    if others.is_empty() && !emulated.is_empty() {
+    check_options(&options, "-f --force -s --syslog -v --verbose")?;
+
+    // Like kmod's rmmod, continue with the next module after an error.
+    let lock = lock_modules()?;
+    let mut errors = Vec::new();
+    for arg in emulated {
+        let Some(module) = find(arg).ok().filter(|module| module.is_loaded()) else {
+            errors.push(format!("module {arg} is not currently loaded"));
+            continue;
+        };
+        if let Err(error) = module.remove() {
+            errors.push(error.to_string());
+        }
+    }
+    drop(lock);
+
+    if !errors.is_empty() {
+        return Err(CommandError::new(errors.join("; ")));
+    }
+    if others.is_empty() {
         return Ok(0);
     }
     change_on_host("rmmod", options.iter().map(String::as_str).chain(others))
@@ -115,9 +157,11 @@ pub(super) fn lsmod(arguments: &[String]) -> Result<u8, CommandError> {
     if !arguments.is_empty() {
         return Err(CommandError::new("takes no arguments"));
     }
+
+    let list =
+        fs::read_to_string(MODULE_LIST).map_err(|error| CommandError::at(Path::new(MODULE_LIST), error))?;
     let mut table = String::from("Module                  Size  Used by\n");
-    for line in kernel_modules::proc_modules(&fs::read_to_string("/proc/modules").unwrap_or_default()).lines()
-    {
+    for line in list.lines() {
         if let [name, size, count, holders, ..] = line.split(' ').collect::<Vec<_>>()[..] {
             let row = format!("{name:<19} {size:>8}  {count} {}", holders.trim_end_matches([',', '-']));
             table += row.trim_end();

@@ -19,10 +19,19 @@ pub(super) const KERNEL_SYSFS: &str = "/run/world/kernel";
 pub(super) const PERSISTENT_ETC: &str = "/run/world/kept";
 /// The directory of control sockets.
 pub(super) const RUNTIME_DIR: &str = "/run/uo2cb";
+/// The list of modules in the format of /proc/modules. It exists even if the kernel has no /proc/modules.
+pub(super) const MODULE_LIST: &str = "/run/world/proc-modules";
+/// The directory of the mounts that [`backup_mount`] and [`empty_mount`] name.
+pub(super) const TREES: &str = "/run/world/trees";
 
 /// A second mount point for the tree at `path`, from which the tree can be mounted again after an unmount.
 pub(super) fn backup_mount(path: &str) -> PathBuf {
-    Path::new(INTERNAL_DIR).join("trees").join(path.rsplit('/').next().unwrap_or_default())
+    Path::new(TREES).join(path.rsplit('/').next().unwrap_or_default())
+}
+
+/// The empty file system that replaces the tree at `path` while the node manager module is unloaded.
+pub(super) fn empty_mount(path: &str) -> PathBuf {
+    backup_mount(path).with_extension("empty")
 }
 
 /// The environment variable through which uo2cb commands in the sandbox find their node.

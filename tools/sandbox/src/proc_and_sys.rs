@@ -75,7 +75,8 @@ pub(super) fn set_up_sys(
             overlay.texts.get_mut().insert(PRODUCT_UUID.into(), (uuid + "\n").into());
         }
     }
-    sysctl_overlay::mount(&kernel, overlay).map_err(with_path(host_sys))?;
+    sysctl_overlay::mount_with_generator(&kernel, overlay, kernel_modules::generate_sysfs_file)
+        .map_err(with_path(host_sys))?;
 
     mount_tmpfs(&new_sys, "0755")?;
     for (dir, excluded) in
@@ -185,6 +186,7 @@ pub(super) fn emulate_sysctls(sandbox: &Sandbox, sysctls: &OwnedFd) -> io::Resul
         ("kernel/random/boot_id", format!("{}\n", sandbox.boot.boot_id())),
     ];
     overlay.texts.get_mut().extend(texts.map(|(path, text)| (path.into(), text.into())));
+    overlay.hidden_if.push(("fs/ocfs2".into(), kernel_modules::removed_marker(kernel_modules::STACK_GLUE)));
 
     // The real /proc/sys is read-only, so it stays protected even if `umount -a` removes the emulated one.
     let proc_sys = Path::new("/proc/sys");

@@ -13,8 +13,8 @@ use uo2cb_sys::statx;
 
 use super::disk_images::{self, Disk};
 use super::kernel_modules;
-use super::mount_helpers::bind;
-use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR};
+use super::mount_helpers::{bind, create_mount_point};
+use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, MODULE_LIST};
 
 pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
     let names: Vec<_> =
@@ -26,10 +26,24 @@ pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
         }
     }
     filter_list("filesystems", kernel_modules::file_systems)?;
-    filter_list("modules", kernel_modules::proc_modules)?;
+    install_module_list()?;
     let link = statx::open(CWD, "/proc/mounts", OFlags::NOFOLLOW)?;
     let hidden_prefixes = extra_tree_prefixes(&fs::read("/proc/self/mounts")?);
     generated_file::mount(link.as_fd(), Box::new(move |thread| mounts(thread, &hidden_prefixes)))
+}
+
+/// Provides the list of modules at `MODULE_LIST`, and at /proc/modules if the kernel has that file.
+fn install_module_list() -> io::Result<()> {
+    let kernel_list = Path::new("/proc/modules");
+    let list = Path::new(MODULE_LIST);
+    if kernel_list.exists() {
+        filter_list("modules", kernel_modules::proc_modules)?;
+        return bind(kernel_list, list, false);
+    }
+
+    create_mount_point(list, false)?;
+    let text = |_| kernel_modules::proc_modules("").into();
+    generated_file::mount(statx::open(CWD, list, OFlags::NOFOLLOW)?.as_fd(), Box::new(text))
 }
 
 /// Passes the text of a file in /proc through `filter` each time the file is opened. Does nothing if the kernel lacks
@@ -104,11 +118,18 @@ fn rewrite_line(line: &[u8]) -> Vec<u8> {
     let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
     match fields[..] {
         [_, b"/sys", b"tmpfs", ..] => b"sysfs /sys sysfs rw,nosuid,nodev,noexec,relatime 0 0\n".into(),
-        [source, point, kind, ..] if is_tree(kind) || (source, kind) == (b"ocfs2_dlmfs", b"fuse.dlmfs") => {
+        [source, point, kind, ..] if is_emulated(source, kind) => {
             [source, point, source, b"rw,relatime 0 0\n"].join(&b' ')
         }
         _ => line.to_owned(),
     }
+}
+
+/// Whether a mount emulates the kernel file system that its source names. The tmpfs mounts replace the trees
+/// while the node manager module is unloaded.
+fn is_emulated(source: &[u8], kind: &[u8]) -> bool {
+    is_tree(kind)
+        || matches!((source, kind), (b"ocfs2_dlmfs", b"fuse.dlmfs") | (b"configfs" | b"debugfs", b"tmpfs"))
 }
 
 #[cfg(test)]

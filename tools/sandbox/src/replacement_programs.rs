@@ -1,24 +1,25 @@
-//! Replaces the programs that would load modules, mount o2cb's file systems or talk to systemd.
+//! Replaces the programs that would load modules, mount o2cb's file systems, talk to systemd or become root.
 //!
 //! Most replacements are one-line scripts that call this executable with [`HELPER_FLAG`]. The host's programs stay
 //! available in [`HOST_PROGRAMS`], for requests that are not about o2cb.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};
-use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::ExitCode;
+use std::{env, io};
 
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{mount_bind, mount_bind_recursive};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::statx;
+use uo2cb_sys::{statx, which};
 
+use super::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, removed_marker};
 use super::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs, with_path};
-use super::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount};
+use super::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, backup_mount, empty_mount};
 use super::replacement_support::{HOST_PROGRAMS, STATE, exec, host_program};
 use super::services::{self, SystemctlParser};
 use super::{Sandbox, modprobe_replacement, proc_and_sys};
@@ -41,19 +42,51 @@ const HELPERS: [(&str, Helper); 7] = [
     ("invoke-rc.d", |arguments, _| services::invoke_rc_d(arguments)),
 ];
 
-/// The mount helper for configfs and debugfs. It bind-mounts the tree on the target directory, which mount(8)
-/// passes as `$2`. It does nothing if the target is the tree's usual path and is already a mount point.
-const MOUNT_SCRIPT: &str = r#"#!/bin/sh
-[ "$2" = TARGET ] && mountpoint -q TARGET && exit
-exec mount --bind SOURCE "$2"
-"#;
+/// Returns a mount helper that runs `commands`. mount(8) passes the target directory as `$2`. Like the kernel,
+/// the helper first loads the file system's module, unless the target is missing.
+fn mount_script(module: &str, commands: &str) -> String {
+    let marker = removed_marker(module);
+    let marker = marker.display();
+    format!(
+        r#"#!/bin/sh
+if [ -d "$2" ] && [ -e {marker} ]; then /sbin/modprobe {module} || exit 32; fi
+{commands}
+"#
+    )
+}
 
-/// The mount helper for `ocfs2_dlmfs`. The kernel's dlmfs loses its contents when its last mount is removed.
-/// The script imitates this: if no dlmfs is mounted, it empties the emulated one before mounting it.
-const MOUNT_DLMFS_SCRIPT: &str = r#"#!/bin/sh
-grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf SOURCE/*
-exec mount --bind SOURCE "$2"
-"#;
+/// Returns the mount helper for configfs or debugfs, whose usual mount point is `path`. The helper does nothing
+/// if its target is `path` and is already a mount point.
+fn mount_tree_script(module: &str, path: &str) -> String {
+    let marker = removed_marker(NODE_MANAGER);
+    let commands = format!(
+        r#"[ "$2" = {path} ] && mountpoint -q {path} && exit
+[ -e {marker} ] && exec mount --rbind {empty} "$2"
+exec mount --rbind {tree} "$2""#,
+        marker = marker.display(),
+        empty = empty_mount(path).display(),
+        tree = backup_mount(path).display(),
+    );
+    mount_script(module, &commands)
+}
+
+/// Returns the mount helper for `ocfs2_dlmfs`. The kernel's dlmfs loses its contents when its last mount is
+/// removed. The helper imitates this: if no dlmfs is mounted, it empties the emulated one before mounting it.
+fn mount_dlmfs_script() -> String {
+    let commands = format!(
+        r#"grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf {source}/*
+exec mount --bind {source} "$2""#,
+        source = backup_mount(DLM).display(),
+    );
+    mount_script(DLMFS, &commands)
+}
+
+/// Whether the host has sudo, and it can work here. It cannot in an ordinary user's sandbox, where its files do
+/// not belong to root and setgroups(2) is denied.
+fn has_usable_sudo() -> bool {
+    let is_denied = fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny");
+    !is_denied && which::find("sudo").is_some()
+}
 
 /// Installs the replacements in /sbin. They also cover any programs of the same names in /bin, /usr/bin and
 /// /usr/sbin.
@@ -72,16 +105,14 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     others.dedup();
     others.retain(|dir| *dir != sbin);
 
-    let mount = |target: &str| {
-        let source = backup_mount(target);
-        let source = if source.is_dir() { &*source.to_string_lossy() } else { target };
-        MOUNT_SCRIPT.replace("TARGET", target).replace("SOURCE", source)
-    };
     let mut scripts = vec![
-        ("mount.configfs", mount(CONFIG)),
-        ("mount.debugfs", mount(DEBUGFS)),
-        ("mount.ocfs2_dlmfs", MOUNT_DLMFS_SCRIPT.replace("SOURCE", &backup_mount(DLM).to_string_lossy())),
+        ("mount.configfs", mount_tree_script(CONFIGFS, CONFIG)),
+        ("mount.debugfs", mount_tree_script("debugfs", DEBUGFS)),
+        ("mount.ocfs2_dlmfs", mount_dlmfs_script()),
     ];
+    if !has_usable_sudo() {
+        scripts.push(("sudo", include_str!("sudo.sh").into()));
+    }
     for (name, _) in HELPERS {
         // Make the host's program available under its usual name. The name matters, because kmod is a
         // multi-call binary that selects its function by name.
@@ -142,7 +173,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
 /// If a replacement script has started this process, emulates the replaced program and returns its exit
 /// status. Otherwise, returns `None`.
 pub fn run_helper(parse_systemctl: SystemctlParser) -> Option<ExitCode> {
-    let argv: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let argv: Vec<OsString> = env::args_os().skip(1).collect();
     let [flag, name, script, arguments @ ..] = &argv[..] else { return None };
     let (name, helper) = HELPERS.into_iter().find(|(known, _)| flag == HELPER_FLAG && name == known)?;
 

@@ -6,9 +6,7 @@ use std::{env, fs, io};
 
 use rustix::fs::{CWD, OFlags};
 use rustix::io::Errno;
-use rustix::mount::{
-    MountFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_remount, unmount,
-};
+use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, unmount};
 use rustix::process::{fchdir, pivot_root};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
@@ -53,6 +51,9 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         let name = path.strip_prefix("/dev").unwrap_or(path).to_string_lossy();
         !disks.iter().any(|disk| name.strip_prefix(&disk.name).is_some_and(is_partition_suffix))
     });
+    for link in disks.iter().filter_map(|disk| disk.link.as_ref()) {
+        shared.retain(|path| !link.starts_with(path));
+    }
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
 
@@ -136,11 +137,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
     proc_and_sys::emulate_sysctls(sandbox, &sysctls).map_err(with_path(Path::new("/proc")))?;
-    proc_files::install(disks).map_err(with_path(Path::new("/proc")))?;
-
-    // The root directory itself is read-only, since new files in it would be lost.
-    let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
-    Ok(mount_remount("/", flags, c"")?)
+    proc_files::install(disks).map_err(with_path(Path::new("/proc")))
 }
 
 fn mount_proc(path: &Path) -> io::Result<()> {

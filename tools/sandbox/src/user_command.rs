@@ -12,11 +12,11 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::exec_error::{self, ExecError};
 use uo2cb_sys::which;
 
-use super::Environment;
 use super::isolation::syscall_filter;
 use super::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
 use super::services::NO_REDIRECT_ENV;
 use super::statfs::{self, IoctlHandler, Magic, TypedTree};
+use super::{Environment, module_files};
 
 /// Makes the kernel kill `command` when this process exits. This matters only if this process has joined an
 /// existing sandbox. In a new sandbox, the command dies with the PID namespace anyway.
@@ -65,15 +65,22 @@ pub(super) fn start(
     // trees by these numbers.
     let dlmfs = paths::backup_mount(DLM);
     let trees = [
-        (Path::new(CONFIG), Magic::Configfs),
         (Path::new(SYSFS), Magic::Sysfs),
-        (Path::new(DEBUGFS), Magic::Debugfs),
         (&dlmfs, Magic::Dlmfs),
         (Path::new(KERNEL_SYSFS), Magic::Sysfs),
         (Path::new("/proc/sys"), Magic::Proc),
     ];
     let trees = trees.into_iter().map(|(path, magic)| TypedTree::at(path, magic));
-    let trees = trees.collect::<io::Result<_>>().map_err(failed)?;
+    let mut trees = trees.collect::<io::Result<Vec<_>>>().map_err(failed)?;
+    for (path, magic) in [(CONFIG, Magic::Configfs), (DEBUGFS, Magic::Debugfs)] {
+        // A joined sandbox has no backup mounts if an older uo2cb created it.
+        let tree = TypedTree::at(&paths::backup_mount(path), magic)
+            .or_else(|_| TypedTree::at(Path::new(path), magic));
+        trees.push(tree.map_err(failed)?);
+        if !module_files::is_lab_node() {
+            trees.push(TypedTree::at(&paths::empty_mount(path), magic).map_err(failed)?);
+        }
+    }
 
     die_with_parent(&mut command);
     let receiver = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(failed)?;

@@ -67,9 +67,14 @@ pub(crate) struct Run {
     /// Expose a file as the disk /dev/NAME
     ///
     /// Without root, /dev/NAME is a regular file instead of a block device, and has no partitions. Some
-    /// tools reject it.
+    /// tools reject it. NAME may include directories, as in mapper/mpatha.
     #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::common_args::device(), value_hint = ValueHint::FilePath)]
     device: Vec<Device>,
+    /// Start with the o2cb modules unloaded and configfs unmounted
+    ///
+    /// The command can then use modprobe and mount, or `/etc/init.d/o2cb load`.
+    #[arg(long, conflicts_with_all = ["members", "vm"])]
+    modules_unloaded: bool,
     #[command(flatten)]
     shared: ShareOption,
     #[command(flatten)]
@@ -178,7 +183,7 @@ impl Run {
         let local_address = local_member.map(|member| *member.address.ip());
         let cluster_conf = setup.map(|setup| setup.conf()).transpose()?;
         Sandbox {
-            trees: TreeSource::Start { options, cluster_conf },
+            trees: TreeSource::Start { options, cluster_conf, modules_unloaded: self.modules_unloaded },
             hostname,
             net: self.net,
             boot: BootIdentity::of(std::process::id(), None),

@@ -35,7 +35,7 @@ const CHARACTER_DEVICES: [&str; 14] = [
 ];
 
 /// The entries that are not copied from the host, even if they are links or directories.
-const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
+pub(crate) const NOT_COPIED: [&str; 7] = ["hugepages", "initctl", "kmsg", "log", "mqueue", "pts", "shm"];
 
 /// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
 /// host's mount table.
@@ -57,7 +57,7 @@ pub(crate) fn populate(
     let builder = Builder {
         root,
         mounts,
-        omitted: omitted.collect(),
+        omitted: omitted.chain(disks.iter().filter_map(|disk| disk.link.clone())).collect(),
         terminals: terminals.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
         disks_in_use,
     };
@@ -70,6 +70,11 @@ pub(crate) fn populate(
             mount_helpers::bind(&disk.source, &target, false)?;
         } else {
             copy_node(&disk.source, &metadata, &target)?;
+        }
+    }
+    for disk in disks {
+        if let Some(link) = &disk.link {
+            create_link(root, link, &disk.name).map_err(with_path(link))?;
         }
     }
 
@@ -92,6 +97,19 @@ pub(crate) fn populate(
         let _ = mount(kind, dev.join(name), kind, MountFlags::NOSUID | MountFlags::NODEV, None);
     }
     Ok(())
+}
+
+/// Creates `link` in the new root as a symlink to /dev/`disk`, along with its directories.
+fn create_link(root: &Path, link: &Path, disk: &str) -> io::Result<()> {
+    let mut dir = root.to_owned();
+    for name in link.parent().unwrap_or(link).iter().skip(1) {
+        dir.push(name);
+        // Do not follow a symlink, which could still lead to the host's directories.
+        if !dir.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            fs::create_dir(&dir)?;
+        }
+    }
+    symlink(Path::new("/dev").join(disk), in_root(root, link))
 }
 
 struct Builder<'a> {

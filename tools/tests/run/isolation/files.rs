@@ -43,7 +43,7 @@ getent hosts a b | sort; getent hosts $(hostname) | wc -l => 127.0.0.1 a 127.0.0
 cp /etc/passwd /etc/new && echo 'x:x:77:77::/:/bin/sh' >>/etc/new && mv /etc/new /etc/passwd && id -u x => 77
 for file in /boot/kernel /boot/efi/loader /var/backups/other/file; do cat $file; echo x >>$file; rm $file; done 2>/dev/null => 127.0.0.1 localhost 127.0.0.1 localhost 127.0.0.1 localhost
 for dir in /dev /usr /usr/lib /var /var/lib /opt /usr/games /var/backups /boot/efi; do touch $dir/$PROBE; done 2>/dev/null; echo done => done
-touch /$PROBE 2>/dev/null || echo refused => refused
+touch /$PROBE && rm /$PROBE && mkdir /$PROBE && touch /$PROBE/file && echo private => private
 touch /dev/shm/x /run/x && ls /dev/shm && stat -f -c %T /dev/shm => x tmpfs
 test -S /run/user/7/bus || test -S /run/user/7/daemon/private || test ! -S /run/user/7/named || echo hidden => hidden
 touch new $PWD/absolute ~/new /var/backups/named/new /run/user/7/new $DATA/new && echo shared => shared
@@ -59,7 +59,8 @@ fn only_the_users_data_is_shared(user: User) {
     check_table(on_host(HOST, command.env("PROBE", &probe)), STEPS);
     let leaked =
         ["", "/dev", "/usr", "/usr/lib", "/var", "/var/lib", "/opt"].map(|dir| format!("{dir}/{probe}"));
-    assert_eq!(leaked.iter().filter(|file| fs::remove_file(file).is_ok()).count(), 0, "{leaked:?}");
+    let remove = |path: &&String| fs::remove_file(path).is_ok() || fs::remove_dir_all(path).is_ok();
+    assert_eq!(leaked.iter().filter(remove).count(), 0, "{leaked:?}");
     let changed = env.read("changed").replace("host/", "").replace('\n', " ");
     let shared =
         "backups/home/new backups/log backups/named/new games/app/absolute games/app/new new run/user/7/new ";
