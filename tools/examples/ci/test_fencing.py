@@ -1,12 +1,12 @@
-"""Tests the disk heartbeat with o2cb's default timeouts, in a lab provided by conftest.py. The option --fast-clock skips
-the minute that this takes in real time. Run it with: python3 -m pytest test_fencing.py"""
+"""Tests the disk heartbeat with o2cb's default timeouts. The option --fast-clock skips the minute that this takes in
+real time. Needs the uo2cb wheel or conftest.py. Run it with: python3 -m pytest test_fencing.py"""
 
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
-    from conftest import Lab
+    from uo2cb import Lab
 
 
 @pytest.mark.lab("--fast-clock --set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000")

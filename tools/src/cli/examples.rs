@@ -54,7 +54,9 @@ const FILES: &[File] = files! {
     "examples/ci/job.sh": "shell job that tests a stack without root",
     "examples/ci/test_stack.py": "Python test that uses a node's control socket",
     "examples/ci/stack.rs": "Rust test that uses one mounted node",
-    "examples/ci/conftest.py": "pytest fixture that provides a lab",
+    "examples/ci/conftest.py": "the pytest fixtures, for use without the wheel",
+    "examples/ci/tool.py": "small cluster tool that registers a cluster",
+    "examples/ci/test_tool.py": "pytest tests of that tool and its error paths",
     "examples/ci/test_lab.py": "pytest test of a stack in a lab",
     "examples/ci/lab.rs": "Rust test of a stack in a lab",
     "examples/ci/test_fencing.py": "pytest test of fencing, on a fast clock",
@@ -104,9 +106,10 @@ mod tests {
         for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).unwrap() {
             let entry = entry.unwrap();
             let path = format!("{dir}/{}", entry.file_name().to_str().unwrap());
+            let is_link_to_another_example = path == "examples/ci/stack.py";
             if entry.file_type().unwrap().is_dir() {
                 collect_files(found, &path);
-            } else if !entry.file_type().unwrap().is_symlink() {
+            } else if !is_link_to_another_example {
                 found.insert(path);
             }
         }
