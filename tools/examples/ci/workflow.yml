@@ -10,14 +10,9 @@ jobs:
       - uses: actions/checkout@v6
         with:
           submodules: true
-      - name: Install uo2cb
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes fuse3 python3-pytest
-          cargo install --locked --path uo2cb/tools
-      - name: Allow unprivileged user namespaces
-        # Ubuntu 24.04 restricts them, and labs need them. Earlier releases lack this sysctl, hence --ignore.
-        run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Install uo2cb and pytest
+        # Only the first run compiles uo2cb. Later runs take it from the cache.
+        uses: ./uo2cb/.github/actions/install
       - name: Run the stack check
         # Replace the example with your own stack.
         run: uo2cb lab check --junit stack.xml -- uo2cb/tools/examples/stack.py
@@ -26,7 +21,9 @@ jobs:
       - name: Test through the control socket
         run: python3 uo2cb/tools/examples/ci/test_stack.py
       - name: Test the stack in a lab
-        run: /usr/bin/python3 -m pytest uo2cb/tools/examples/ci/test_lab.py
+        run: python3 -m pytest uo2cb/tools/examples/ci/test_lab.py
+      - name: Test a tool and its error paths
+        run: python3 -m pytest uo2cb/tools/examples/ci/test_tool.py
       - name: Upload logs and timelines
         if: always()
         uses: actions/upload-artifact@v6

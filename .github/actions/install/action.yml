@@ -1,0 +1,64 @@
+name: Install uo2cb
+description: >-
+  Installs uo2cb and its pytest plugin on an Ubuntu runner, into a virtual environment that later steps use. The wheel
+  is built from the sources that contain this action, and cached until they change.
+
+outputs:
+  wheel:
+    description: The path of the installed wheel
+    value: ${{ steps.install.outputs.wheel }}
+
+runs:
+  using: composite
+  steps:
+    - name: Prepare the runner
+      shell: bash
+      run: |
+        if ! command -v fusermount3 >/dev/null; then
+          sudo apt-get update
+          sudo apt-get install --yes fuse3
+        fi
+        # Ubuntu 24.04 restricts the user namespaces that sandboxes and labs need. Earlier releases lack this sysctl.
+        sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
+        python3 -m venv --system-site-packages "$RUNNER_TEMP/uo2cb/venv"
+
+    - name: Compute the cache key
+      id: key
+      shell: bash
+      # An action from another repository has no .git, so hash the files. The wheel also depends on the runner's glibc.
+      run: |
+        cd "$GITHUB_ACTION_PATH/../../.."
+        sources=$(find Cargo.toml Cargo.lock README.md blockio core docs fusefs tools -type f -not -name '*.pyc' -print0 |
+          LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum | cut -d ' ' -f 1)
+        echo "key=uo2cb-$(uname -m)-$(getconf GNU_LIBC_VERSION | tr ' ' -)-$sources" >>"$GITHUB_OUTPUT"
+
+    - id: cache
+      uses: actions/cache/restore@v5
+      with:
+        key: ${{ steps.key.outputs.key }}
+        path: ${{ runner.temp }}/uo2cb/wheel
+
+    - name: Build the wheel
+      if: steps.cache.outputs.cache-hit != 'true'
+      shell: bash
+      run: |
+        cd "$RUNNER_TEMP/uo2cb"
+        export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
+        venv/bin/python -m pip wheel --no-deps --wheel-dir wheel "$(realpath "$GITHUB_ACTION_PATH/../../../tools")"
+
+    # Save it now. At the end of the job, it would be saved only if the tests pass.
+    - if: steps.cache.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v5
+      with:
+        key: ${{ steps.key.outputs.key }}
+        path: ${{ runner.temp }}/uo2cb/wheel
+
+    - name: Install the wheel
+      id: install
+      shell: bash
+      run: |
+        cd "$RUNNER_TEMP/uo2cb"
+        wheels=("$PWD"/wheel/*.whl)
+        venv/bin/python -m pip install "${wheels[0]}"
+        echo "wheel=${wheels[0]}" >>"$GITHUB_OUTPUT"
+        echo "$PWD/venv/bin" >>"$GITHUB_PATH"

@@ -1,0 +1,57 @@
+# Builds the release files for a tag such as v0.4.0, and attaches them to that tag's release.
+name: release
+on:
+  push:
+    tags: ['v[0-9]*']
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: 0
+
+jobs:
+  build:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    # The wheel and the Debian package need the glibc that they were built with, so use the oldest supported Debian.
+    container: rust:1-bookworm
+    steps:
+      - uses: actions/checkout@v6
+      - name: Let root use git in the checkout, which belongs to the runner's user
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Compare the tag with the version
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: apt-get update && apt-get install --yes python3-venv
+      - run: tools/packages/release
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages
+          path: target/packages
+
+  publish:
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: packages
+          path: packages
+      - name: Allow unprivileged user namespaces
+        run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Try the wheel
+        run: |
+          python3 -m venv venv
+          venv/bin/pip install packages/*.whl
+          for file in tool.py test_tool.py; do venv/bin/uo2cb examples "ci/$file" >"$file"; done
+          venv/bin/pytest test_tool.py
+      - name: Attach the files
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --verify-tag --notes 'See CHANGELOG.md.'
+          gh release upload "$GITHUB_REF_NAME" --clobber packages/*
