@@ -34,6 +34,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
         "Guides",
         pages! {
             "running-a-node" "node" "NODE",
+            "testing-a-tool",
             "writing-a-stack" "stacks" "STACKS",
             "checking-a-stack" "check" "CHECK",
             "labs" "LAB",
