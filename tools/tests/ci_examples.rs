@@ -41,7 +41,7 @@ fn lab_rust_example_passes() -> Result<(), Box<dyn Error>> {
     example::a_node_dies_and_returns()
 }
 
-fn copy_examples(env: &TestEnv) -> PathBuf {
+pub(crate) fn copy_examples(env: &TestEnv) -> PathBuf {
     let job_dir = env.path("ci");
     fs::create_dir(&job_dir).unwrap();
     for example in fs::read_dir(EXAMPLES).unwrap() {
@@ -106,7 +106,7 @@ fn run_all_jobs(wrapper: &[&str]) {
     run_job(wrapper, &[PYTHON, "test_stack.py"]);
     run_job(wrapper, &["./tests", "--ignored", "--exact", "ci_examples::lab_rust_example_passes"]);
     if has_pytest() {
-        run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py"]].concat());
+        run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py", "test_tool.py"]].concat());
     }
 }
 
@@ -287,6 +287,6 @@ fn files_named_by_the_workflow_exist() {
     let workflow = fs::read_to_string(Path::new(EXAMPLES).join("workflow.yml")).unwrap();
     let named = workflow.split_whitespace().filter_map(|word| word.strip_prefix("uo2cb/tools/examples/ci/"));
     let named: Vec<_> = named.collect();
-    assert_eq!(named, ["job.sh", "test_stack.py", "test_lab.py"]);
+    assert_eq!(named, ["job.sh", "test_stack.py", "test_lab.py", "test_tool.py"]);
     assert!(named.iter().all(|name| Path::new(EXAMPLES).join(name).exists()));
 }

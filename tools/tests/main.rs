@@ -42,3 +42,4 @@ mod tree_reference;
 mod unresponsive;
 mod vm;
 mod wait;
+mod wheel;

@@ -1,0 +1,59 @@
+//! Packages the built program as a wheel, installs it, and runs the examples and `test_plugin.py` with it.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::ci_examples::copy_examples;
+use crate::common::labs::can_unshare;
+use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok, program};
+
+const TOOLS: &str = env!("CARGO_MANIFEST_DIR");
+/// A virtual environment, which each run of the test creates anew.
+const VENV: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/wheel-venv");
+
+/// Builds a command of the virtual environment, without activating it. `PATH` has neither cargo nor that `uo2cb`.
+fn venv_command(env: &TestEnv, name: &str) -> Command {
+    let mut command = env.external(Path::new(VENV).join("bin").join(name));
+    command.env("PATH", "/usr/bin:/bin").env("TMPDIR", env.path(""));
+    command
+}
+
+fn install_wheel(env: &TestEnv) {
+    ok(env.external(Path::new(TOOLS).join("packages/wheel")).arg(program()).env("PATH", packaging_path()));
+    let files = fs::read_dir(env.path("")).unwrap().map(|entry| entry.unwrap().path());
+    let wheels: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "whl")).collect();
+    assert_eq!(wheels.len(), 1, "{wheels:?}");
+
+    ok(env.external(PYTHON).args(["-m", "venv", "--clear", VENV]));
+    ok(venv_command(env, "pip").args(["install", "pytest==8.4.2", "pytest-xdist==3.8.0"]).args(&wheels));
+}
+
+/// The packaging script needs cargo, though it compiles nothing.
+fn packaging_path() -> String {
+    format!("{}:/usr/bin:/bin", Path::new(env!("CARGO")).parent().unwrap().display())
+}
+
+/// This is a single test, because packaging and installing take most of its time.
+#[test]
+#[ignore = "host tier: needs python3-venv and PyPI"]
+fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
+    let Some(env) = TestEnv::mountable() else { return };
+    if !has_file(PYTHON, "the wheel") || !can_unshare(User::Current) {
+        return;
+    }
+    install_wheel(&env);
+    assert_eq!(ok(venv_command(&env, "uo2cb").arg("--version")), env.ok("--version"));
+
+    let dir = copy_examples(&env);
+    fs::remove_file(dir.join("conftest.py")).unwrap();
+    for name in ["test_plugin.py", "conftest_40476f5.py"] {
+        fs::copy(Path::new(TOOLS).join("tests/wheel").join(name), dir.join(name)).unwrap();
+    }
+    let pytest = |args: &str| ok(venv_command(&env, "pytest").args(args.split(' ')).current_dir(&dir));
+
+    let examples = pytest("--numprocesses 2 -W error test_tool.py test_fencing.py");
+    assert_contains_all(&examples, &["2 workers", "= 7 passed in "]);
+    assert_contains_all(&pytest("test_lab.py"), &["= 1 passed in "]);
+    assert_contains_all(&pytest("-p pytester -W error test_plugin.py"), &[" passed in "]);
+}

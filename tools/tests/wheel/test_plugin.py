@@ -1,0 +1,193 @@
+"""Tests the installed pytest plugin. mod.rs runs this file with `-p pytester`."""
+
+import errno
+import importlib.metadata
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import uo2cb
+
+CLUSTER = "--heartbeat-mode user --nodes n1=10.0.0.1,n2=10.0.0.2 --local n1 --region R"
+
+LAB_TESTS = """
+import pytest, subprocess
+
+LINK = "cd /sys/kernel/config/cluster/c; ln -s $PWD/node/n1 $PWD/node/n2 heartbeat/R/"
+
+@pytest.mark.lab("--nodes 2 --mode user")
+@pytest.mark.parametrize("evicts", [False, True])
+def test_lab(lab, evicts):
+    for node in 1, 2:
+        subprocess.run(lab.command(node, "sh", "-ec", LINK), check=True)
+    lab.wait_agreed()
+    if evicts:
+        lab.call("run 1 -- rm /sys/kernel/config/cluster/c/heartbeat/R/n2")
+
+def test_node(node):
+    assert node.run("true").returncode == 0
+"""
+
+
+def test_wheel_has_types_and_licenses():
+    names = {file.name for file in importlib.metadata.files("uo2cb")}
+    assert {"py.typed", "LICENSE-MIT", "LICENSE-APACHE"} <= names
+    assert uo2cb.find_program() == Path(sys.prefix) / "bin/uo2cb"
+
+
+def test_commands_share_one_sandbox(node, tmp_path):
+    done = node.run("sh", "-c", "cat >/run/x; echo $A $PWD; echo e >&2; exit 3", input="i", env={"A": "a"}, cwd="/run")
+    assert (done.returncode, done.stdout, done.stderr) == (3, "a /run\n", "e\n")
+    node.run("cp", "/run/x", tmp_path, check=True)
+    assert (tmp_path / "x").read_text() == "i"
+    assert node.run("stat", "-f", "-c", "%T", node.tree).stdout == "configfs\n"
+    # A daemon that keeps the output open does not block the test.
+    node.run("sh", "-c", "sleep 1000 & uo2cb status", check=True)
+
+
+def test_command_errors(node):
+    with pytest.raises(FileNotFoundError):
+        node.run("no-such-program")
+    with pytest.raises(subprocess.CalledProcessError):
+        node.run("false", check=True)
+    with pytest.raises(uo2cb.WaitTimeoutError, match="sleep 1000: still running"):
+        node.run("sleep", "1000", timeout=0)
+    with pytest.raises(uo2cb.UsageError, match="--no-such-option"):
+        node.call("status --no-such-option")
+    with pytest.raises(uo2cb.UsageError, match="unknown effect"):
+        node.add_call_fault("mkdir:c=EWHAT")
+    with pytest.raises(uo2cb.CommandError, match="hold R"), node.hold("R"):
+        pass
+
+    process = node.start("sleep", "1000")
+    assert process.poll() is None
+    process.kill()
+    assert process.wait() == -signal.SIGKILL
+
+
+@pytest.mark.node(CLUSTER)
+def test_tree_events_and_trace(node):
+    cluster = node.tree / "cluster/c"
+    link = cluster / "heartbeat/R/n2"
+    with pytest.raises(uo2cb.WaitTimeoutError, match="n2"):
+        node.wait("up n2", timeout=0)
+    link.symlink_to(cluster / "node/n2")
+    node.wait("up n2")
+    assert link.readlink().name == "n2"
+    assert link.parent.iterdir() == [link]
+    link.unlink()
+    assert node.events() == [("up", "n2", "R"), ("down", "n2", "R")]
+
+    for _ in range(2):
+        with pytest.raises(OSError) as raised:
+            (cluster / "idle_timeout_ms").write_text("x")
+        assert raised.value.errno == errno.EINVAL
+    assert node.trace("write") == [("write", "cluster/c/idle_timeout_ms", "x", "EINVAL", None)] * 2
+    assert node.status()["cluster"]["name"] == "c"
+
+    with pytest.raises(TypeError):
+        os.fspath(link)
+    node.close()
+    assert len(node.events()) == 2
+    with pytest.raises(uo2cb.NodeExitedError):
+        link.exists()
+
+
+def test_clearing_rules_releases_a_call(node):
+    node.add_call_fault("mkdir:c=hang")
+    process = node.start("mkdir", node.tree / "cluster/c")
+    node.wait_injected()
+    assert node.call_faults() == [("mkdir:c=hang", 1, 1)]
+    assert node.trace("mkdir")[0].injected == "mkdir:c=hang"
+    node.clear_call_faults()
+    assert process.wait() == 0
+
+
+def test_node_stops_with_blocked_calls_and_a_hold(start_node):
+    node = start_node(f"{CLUSTER} --call-fault mkdir:n3=hang")
+    node.start("mkdir", node.tree / "cluster/c/node/n3")
+    node.wait_injected()
+    with node.hold("R"):
+        node.close()
+
+
+def test_invalid_options(start_node):
+    with pytest.raises(uo2cb.UsageError, match="--no-such-option"):
+        start_node("--no-such-option")
+
+
+def test_fenced_node(start_node, tmp_path):
+    disk = tmp_path / "disk"
+    disk.write_bytes(bytes(1 << 20))
+    node = start_node(f"--fast-clock --nodes n1=10.0.0.1 --local n1 --region R={disk} --disk-fault hang@20s..")
+    with pytest.raises(uo2cb.NodeExitedError, match="fenced") as raised:
+        node.run("sh", "-c", "uo2cb wait down n1; sleep 1000")
+    assert raised.value.status == 86
+    assert "write timeout" in node.log()
+
+
+def test_lab_errors(lab):
+    with pytest.raises(uo2cb.WaitTimeoutError):
+        lab.wait_up(1, timeout=0)
+    with pytest.raises(uo2cb.CommandError, match="n9"):
+        lab.kill(9)
+    lab.add_call_fault(1, "mkdir:node/*=ENOMEM")
+    with pytest.raises(uo2cb.CommandError, match="Cannot allocate memory"):
+        lab.call("run 1 -- mkdir /sys/kernel/config/cluster/c/node/x")
+    subprocess.run(lab.command(1, "echo", "a line of output", log=True), check=True)
+    uo2cb.wait_until(lambda: "| a line of output" in lab.log())
+
+
+def test_reports_of_failed_tests(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        def test_fails(node):
+            assert node.run("sh", "-c", "mkdir /sys/kernel/config/cluster/c; echo made; exit 4").returncode == 0
+
+        @pytest.mark.node("--call-fault mkdir:x=EIO")
+        def test_unused_rules(node):
+            node.clear_call_faults()
+            node.add_call_fault("rmdir:y=EIO")
+        """
+    )
+    result = pytester.runpytest_subprocess("--numprocesses", "1")
+    result.assert_outcomes(failed=2)
+    result.stdout.fnmatch_lines(
+        ["*uo2cb log of node1*", "* $ sh -c *", "* mkdir cluster/c, from pid *", "* | made", "* exit status 4"]
+    )
+    result.stdout.fnmatch_lines(["*mkdir:x=EIO was never injected*", "*rmdir:y=EIO was never injected*"])
+
+
+@pytest.mark.parametrize("conftest", ["none", "current", "40476f5"])
+def test_copied_conftest_works_beside_the_plugin(pytester, monkeypatch, conftest):
+    monkeypatch.setenv("PATH", f"{uo2cb.find_program().parent}:{os.environ['PATH']}")
+    if conftest == "current":
+        pytester.makeconftest(subprocess.check_output(["uo2cb", "examples", "ci/conftest.py"], text=True))
+    elif conftest == "40476f5":
+        pytester.makeconftest(Path(__file__).with_name("conftest_40476f5.py").read_text())
+    pytester.makepyfile(LAB_TESTS)
+
+    result = pytester.runpytest_subprocess("--strict-markers")
+    result.assert_outcomes(passed=2, failed=1, warnings=0)
+    result.stdout.fnmatch_lines(["FAIL  live node evicted *: n1 removed n2 from region R*"])
+    assert result.stdout.str().count("uo2cb log of lab") == (conftest != "40476f5")
+
+
+def test_node_stops_when_pytest_is_killed(pytester):
+    pytester.makepyfile(
+        """
+        import os, pathlib
+
+        def test_killed(node):
+            node.start("sleep", "1000")
+            pathlib.Path("log").symlink_to(node.folder / "node.log")
+            os.kill(os.getpid(), 9)
+        """
+    )
+    assert pytester.runpytest_subprocess().ret == -signal.SIGKILL
+    uo2cb.wait_until(lambda: '"what":"stopped"' in (pytester.path / "log").read_text())
