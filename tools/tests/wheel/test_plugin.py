@@ -122,7 +122,7 @@ def test_invalid_options(start_node):
 def test_fenced_node(start_node, tmp_path):
     disk = tmp_path / "disk"
     disk.write_bytes(bytes(1 << 20))
-    node = start_node(f"--fast-clock --nodes n1=10.0.0.1 --local n1 --region R={disk} --disk-fault hang@20s..")
+    node = start_node(f"--fast-clock --nodes n1=10.0.0.1 --local n1 --region R={disk} --disk-fault eio@20s..")
     with pytest.raises(uo2cb.NodeExitedError, match="fenced") as raised:
         node.run("sh", "-c", "uo2cb wait down n1; sleep 1000")
     assert raised.value.status == 86
