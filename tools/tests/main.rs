@@ -44,3 +44,4 @@ mod tree_reference;
 mod unresponsive;
 mod vm;
 mod wait;
+mod wheel;
