@@ -16,7 +16,8 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
     let options = "--log log --log-format json --call-fault mkdir:node/*=ENOMEM@2 --call-fault rmdir:x=EIO";
     let Some(env) = TestEnv::mounted(options) else { return };
     fs::create_dir(env.at("cluster/c")).unwrap();
-    let errnos = ["a", "b", "c"].map(|name| fs::create_dir(env.at("cluster/c/node").join(name)).err()?.raw_os_error());
+    let errnos =
+        ["a", "b", "c"].map(|name| fs::create_dir(env.at("cluster/c/node").join(name)).err()?.raw_os_error());
     assert_eq!(errnos, [None, Some(libc::ENOMEM), None]);
     assert_eq!(fs::read_dir(env.at("cluster/c/node")).unwrap().count(), 2);
 
@@ -34,7 +35,10 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
     let log = env.read("log");
     let mut lines = log.lines().map(|line| serde_json::from_str::<LogLine>(line).unwrap().details);
     let first = lines.find(|line| line.injected.is_some()).unwrap();
-    assert_eq!((first.path.as_deref(), first.facts.errno.as_deref()), (Some("cluster/c/node/b"), Some("ENOMEM")));
+    assert_eq!(
+        (first.path.as_deref(), first.facts.errno.as_deref()),
+        (Some("cluster/c/node/b"), Some("ENOMEM"))
+    );
 }
 
 #[test]
@@ -56,7 +60,9 @@ fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
 
     for effect in ["hang", "delay:1h", "hang-after", "delay-after:1h"] {
         let mut mkdir = hang(effect);
-        until("the effect is visible only after the call", || env.status().cluster.is_some() == effect.contains("after"));
+        until("the effect is visible only after the call", || {
+            env.status().cluster.is_some() == effect.contains("after")
+        });
         assert_eq!(mkdir.try_wait().unwrap(), None, "{effect}");
         env.ok("call-fault none");
         assert!(mkdir.wait().unwrap().success(), "{effect}");

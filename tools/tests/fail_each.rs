@@ -25,7 +25,10 @@ fn labs_with_tool(tool: &str) -> Option<Labs> {
 #[test]
 fn a_tool_that_cleans_up_passes() {
     let Some(labs) = labs_with_tool(TOOL) else { return };
-    assert_contains_all(&labs.ok("fail-each -- ./tool"), &["PASS  correct error handling at 5 calls (ENOMEM, "]);
+    assert_contains_all(
+        &labs.ok("fail-each -- ./tool"),
+        &["PASS  correct error handling at 5 calls (ENOMEM, "],
+    );
     assert_contains_all(&labs.ok("fail-each --calls write:num --errno EIO -- ./tool"), &["at 1 call (EIO, "]);
 }
 
@@ -53,14 +56,18 @@ fn each_kind_of_bug_is_found() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_hang_is_found() {
-    let Some(labs) = labs_with_tool("#!/bin/sh\nmkdir /sys/kernel/config/cluster/c || sleep 1000\n") else { return };
+    let Some(labs) = labs_with_tool("#!/bin/sh\nmkdir /sys/kernel/config/cluster/c || sleep 1000\n") else {
+        return;
+    };
     let (report, _) = labs.expect_exit("fail-each --timeout 20s -- ./tool", 1);
     assert_contains_all(&report, &["FAIL  call 1, mkdir cluster/c: the command hung\n"]);
 }
 
 #[test]
 fn an_untested_command_does_not_pass() {
-    let Some(labs) = labs_with_tool("#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n") else {
+    let Some(labs) =
+        labs_with_tool("#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n")
+    else {
         return;
     };
     for (arguments, status, why) in [
@@ -85,5 +92,8 @@ fn o2cb_register_cluster_is_tested() {
     let mut command = labs.command("fail-each --hostname n1 --calls mkdir,write:* --setup-command");
     command.args([setup, "--", "o2cb", "register-cluster", "c"]);
     let (report, _) = expect_exit(&mut command, 1);
-    assert_contains_all(&report, &["mkdir cluster/c/node/n1: the command exited with ", "left items behind: cluster/c\n"]);
+    assert_contains_all(
+        &report,
+        &["mkdir cluster/c/node/n1: the command exited with ", "left items behind: cluster/c\n"],
+    );
 }

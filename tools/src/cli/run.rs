@@ -161,7 +161,9 @@ impl Run {
             return Err(CommandError::usage(format!("{subcommand} cannot be used with --vm")));
         }
         if self.command.is_empty() || self.stray.is_some() {
-            return Err(CommandError::usage(format!("put the command after `--`: uo2cb {subcommand} -- COMMAND")));
+            return Err(CommandError::usage(format!(
+                "put the command after `--`: uo2cb {subcommand} -- COMMAND"
+            )));
         }
         Ok(&self.command)
     }

@@ -102,7 +102,8 @@ impl FailEach {
 
     fn run_trials(&self) -> Result<(), CommandError> {
         let started = Instant::now();
-        let inconclusive = |why: String| CommandError::with_status(INCONCLUSIVE_STATUS, format!("INCONCLUSIVE: {why}"));
+        let inconclusive =
+            |why: String| CommandError::with_status(INCONCLUSIVE_STATUS, format!("INCONCLUSIVE: {why}"));
 
         let normal = start_trial(NO_CALL).map_err(|error| match error.code {
             2 => error,
@@ -159,7 +160,10 @@ fn start_trial(call: u64) -> Result<Trial, CommandError> {
         Ok(trial) => Ok(Trial { last_output: last_line.into(), ..trial }),
         Err(_) => {
             let status = if output.status.code() == Some(2) { 2 } else { 1 };
-            Err(CommandError::with_status(status, format!("the sandbox failed ({}): {last_line}", output.status)))
+            Err(CommandError::with_status(
+                status,
+                format!("the sandbox failed ({}): {last_line}", output.status),
+            ))
         }
     }
 }

@@ -72,18 +72,29 @@ impl Trial {
         let state = states.into_iter().find(|state| state.rule == rule.to_string()).unwrap_or_default();
 
         let after = snapshot()?;
-        Ok(Self { exit, calls: state.matched, failed_call: state.first_call, before, after, last_output: String::new() })
+        Ok(Self {
+            exit,
+            calls: state.matched,
+            failed_call: state.first_call,
+            before,
+            after,
+            last_output: String::new(),
+        })
     }
 
     /// For the run without a fault, returns why other runs cannot be compared with it.
     pub(super) fn why_unusable(&self, max_calls: u64) -> Option<String> {
         if self.exit != Exit::Status(0) {
-            let output = if self.last_output.is_empty() { String::new() } else { format!(": {}", self.last_output) };
+            let output =
+                if self.last_output.is_empty() { String::new() } else { format!(": {}", self.last_output) };
             Some(format!("even without a fault, the command {}{output}", self.exit.describe()))
         } else if self.calls == 0 {
             Some("the command made no matching call on the tree".into())
         } else if self.calls > max_calls {
-            Some(format!("the command made {} calls, and the limit is {max_calls}; select some with --calls", self.calls))
+            Some(format!(
+                "the command made {} calls, and the limit is {max_calls}; select some with --calls",
+                self.calls
+            ))
         } else {
             None
         }
@@ -107,7 +118,8 @@ fn execute(command: &[OsString], timeout: Duration) -> Result<Exit, CommandError
     let failed = |error: io::Error| CommandError::at(Path::new(program), error);
 
     let output = io::stderr().as_fd().try_clone_to_owned().map_err(failed)?;
-    let mut child = Command::new(program).args(&command[1..]).stdout(output).process_group(0).spawn().map_err(failed)?;
+    let mut child =
+        Command::new(program).args(&command[1..]).stdout(output).process_group(0).spawn().map_err(failed)?;
     let pid = Pid::from_child(&child);
     let process = pidfd_open(pid, PidfdFlags::empty()).map_err(|errno| failed(errno.into()))?;
 
@@ -140,7 +152,8 @@ fn add_entries(dir: &Path, entries: &mut Snapshot) -> io::Result<()> {
             let text = escape_bytes(fs::read(&path).unwrap_or_default().trim_ascii_end());
             // A thread's PID and a loop device's name differ from run to run.
             let varies = entry.file_name() == "pid" || entry.file_name() == "dev";
-            entries.insert(name, Entry::Attribute(if varies && !text.is_empty() { "set".into() } else { text }));
+            entries
+                .insert(name, Entry::Attribute(if varies && !text.is_empty() { "set".into() } else { text }));
             continue;
         }
 

@@ -16,7 +16,9 @@ pub(super) enum Verdict {
 pub(super) fn judge(normal: &Trial, trial: &Trial) -> Verdict {
     let (what, details) = match trial.exit {
         Exit::Timeout => return Verdict::Bug("the command hung".into()),
-        Exit::Status(0) => ("exited with 0, but the tree differs".to_owned(), differences(&normal.after, &trial.after)),
+        Exit::Status(0) => {
+            ("exited with 0, but the tree differs".to_owned(), differences(&normal.after, &trial.after))
+        }
         Exit::Status(status) if !CRASH_STATUSES.contains(&status) => {
             (format!("exited with {status} and left items behind"), new_items(&trial.before, &trial.after))
         }
@@ -39,7 +41,8 @@ fn new_items(before: &Snapshot, after: &Snapshot) -> Vec<String> {
 }
 
 fn differences(expected: &Snapshot, actual: &Snapshot) -> Vec<String> {
-    let mut found: Vec<_> = new_items(actual, expected).iter().map(|path| format!("{path} is missing")).collect();
+    let mut found: Vec<_> =
+        new_items(actual, expected).iter().map(|path| format!("{path} is missing")).collect();
     found.extend(new_items(expected, actual).iter().map(|path| format!("{path} is extra")));
 
     for (path, entry) in actual {
