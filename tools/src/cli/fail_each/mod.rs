@@ -38,8 +38,8 @@ const NO_CALL: u64 = u64::MAX;
 Examples:
   uo2cb fail-each -- ./my-tool create-cluster
   # Fail only writes, with EIO, after a command that prepares the tree
-  uo2cb fail-each --calls 'write:*' --errno EIO --setup './my-tool init' \\
-    -- ./my-tool add-node")]
+  uo2cb fail-each --calls 'write:*' --errno EIO \\
+    --setup-command './my-tool init' -- ./my-tool add-node")]
 pub(crate) struct FailEach {
     /// The error with which the calls fail
     #[arg(long, value_name = "ERRNO", default_value = "ENOMEM")]
