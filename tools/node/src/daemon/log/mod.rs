@@ -356,7 +356,7 @@ impl Queue {
         }
 
         let text = format_line(self.format, self.state.clock.as_ref(), level, &mut line);
-        let line = Line { key, level, limit, at: self.state.now(), text, fields: Box::new(line) };
+        let line = Box::new(Line { key, level, limit, at: self.state.now(), text, fields: line });
         self.state.unwritten.fetch_add(1, Ordering::Relaxed);
         if self.jobs.try_send(Job::Line(line)).is_err() {
             self.state.dropped.fetch_add(1, Ordering::Relaxed);

@@ -47,7 +47,8 @@ pub enum LogFormat {
 }
 
 pub(super) enum Job {
-    Line(Line),
+    /// Boxed, because the queue allocates all of its slots in advance.
+    Line(Box<Line>),
     /// The previous line was repeated this many times.
     Count(Level, u64),
     /// The summary of some suppressed lines is due.
@@ -104,7 +105,7 @@ pub(super) struct Line {
     pub(super) at: uo2cb_core::Instant,
     pub(super) text: String,
     /// What `text` was formatted from. A summary of suppressed lines has the fields of the last one.
-    pub(super) fields: Box<LogLine>,
+    pub(super) fields: LogLine,
 }
 
 pub(super) fn format_line(
@@ -155,7 +156,7 @@ pub(super) fn write_lines(jobs: &Receiver<Job>, out: Output, format: LogFormat, 
             Job::Line(line) => {
                 failpoint::hit("log");
                 writer.report_dropped();
-                writer.write_line(line);
+                writer.write_line(*line);
             }
             Job::Count(level, repeats) => writer.write_repeats(level, repeats),
             Job::Summarize => writer.summarize_expired(state.now()),
@@ -474,7 +475,8 @@ mod tests {
     fn line(key: u64) -> Job {
         let at = uo2cb_core::Instant::default();
         let text = key.to_string();
-        Job::Line(Line { key, level: Level::Warning, limit: Limit::Exempt, at, text, fields: Box::default() })
+        let fields = LogLine::default();
+        Job::Line(Box::new(Line { key, level: Level::Warning, limit: Limit::Exempt, at, text, fields }))
     }
 
     fn describe(job: Job) -> String {
