@@ -14,7 +14,8 @@ use crate::common::{TestEnv, User, assert_contains_all, can_mount, expect_exit, 
 #[test]
 fn the_nth_matching_call_fails_and_changes_nothing() {
     let options = "--log log --log-format json --call-fault mkdir:node/*=ENOMEM@2 --call-fault rmdir:x=EIO";
-    let Some(env) = TestEnv::mounted(options) else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok(&format!("mount config {options}"));
     fs::create_dir(env.at("cluster/c")).unwrap();
     let errnos =
         ["a", "b", "c"].map(|name| fs::create_dir(env.at("cluster/c/node").join(name)).err()?.raw_os_error());
@@ -29,7 +30,7 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
 
     let (_, warning) = env.expect_exit("call-fault none", 0);
     assert_eq!(warning, "uo2cb: warning: the call fault rmdir:x=EIO never matched\n");
-    assert_eq!(fs::read_to_string(&num).unwrap(), "255\n");
+    assert_eq!(fs::read_to_string(&num).unwrap(), "0\n");
 
     env.ok("umount config");
     let log = env.read("log");
@@ -43,7 +44,8 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
 
 #[test]
 fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let Some(env) = TestEnv::mountable() else { return };
+    env.mount();
     let hang = |effect: &str| {
         env.ok(&format!("call-fault mkdir:c={effect}"));
         let mkdir = env.external("mkdir").arg("config/cluster/c").stderr(Stdio::null()).spawn().unwrap();

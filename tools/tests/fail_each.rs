@@ -46,7 +46,7 @@ fn each_kind_of_bug_is_found() {
         &[
             "FAIL  call 1, mkdir cluster/c: the command crashed (it was killed by signal 11)\n",
             "call 2, mkdir cluster/c/node/n1: the command exited with 1 and left items behind: cluster/c\n",
-            "exited with 0, but the tree differs: cluster/c/node/n1/num is \"255\" instead of \"1\"\n",
+            "exited with 0, but the tree differs: cluster/c/node/n1/num is \"0\" instead of \"1\"\n",
             "repeat with: --call-fault '*:*=ENOMEM@5'\n",
         ],
     );

@@ -326,7 +326,7 @@ fn errors_are_reported_in_one_line() {
     assert_eq!(labs.node(1).0, "up");
     labs.ok("lab down --keep");
     labs.fails("lab status", "the lab supervisor has exited");
-    labs.ok("lab up --mode user");
+    labs.ok("lab up --fast-clock");
     labs.fails("lab start 1", "n1 is already running");
     labs.fails("lab wait up n1 --on 9", "unknown node n9; the lab has nodes n1 to n3");
     for condition in ["up n9", "down 9 R", "event up n9", "connected n9"] {

@@ -33,7 +33,7 @@ fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
     let (full, minimal) =
         printed.split_once("\nminimal reproducer for seed 2: ").unwrap_or_else(|| panic!("{printed}"));
     // On an overloaded host, this stack can evict a node without any fault.
-    assert!(minimal.contains("fault: cut n") || minimal.starts_with("no scheduled fault"), "{printed}");
+    assert!(minimal.contains("fault: partition n") || minimal.starts_with("no scheduled fault"), "{printed}");
     let time = |block: &str, after: &str| {
         let rest = block.split_once(after).unwrap().1;
         rest[..rest.find(" s").unwrap() + 2].to_owned()

@@ -67,8 +67,9 @@ impl Trial {
 
         let node = || choose(Some(Path::new(TREE))).map(|found| found.client());
         node()?.add_call_faults(std::slice::from_ref(rule))?;
-        let exit = execute(command, timeout)?;
+        let exit = execute(command, timeout);
         let states = node()?.clear_call_faults()?;
+        let exit = exit?;
         let state = states.into_iter().find(|state| state.rule == rule.to_string()).unwrap_or_default();
 
         let after = snapshot()?;
