@@ -35,6 +35,11 @@ pub const STATUS: i32 = 86;
 /// How long the process may still run after the decision to fence, for example to write the reason to the log.
 const FENCE_DEADLINE: Duration = Duration::from_millis(500);
 
+/// How much longer the process may run to report that the host could not be rebooted.
+const FAILED_REBOOT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Whether a fence has stopped all external effects of the process.
+static IS_CUT_OFF: AtomicBool = AtomicBool::new(false);
 static ARMED: AtomicU32 = AtomicU32::new(0);
 
 /// Untouched address space that is released when a fence begins. A fence needs memory, for example to read
@@ -130,6 +135,7 @@ pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
     for hook in &all {
         hook.cut_off();
     }
+    IS_CUT_OFF.store(!all.is_empty(), Ordering::SeqCst);
 
     let why = why.to_string();
     for hook in &all {
@@ -199,6 +205,10 @@ fn enforce_deadline() {
         let _ = futex::wait(&ARMED, futex::Flags::PRIVATE, 0, None);
     }
     thread::sleep(FENCE_DEADLINE);
+    // If the host keeps running anyway, an early exit would only lose the report of that.
+    if run_exit_hook().is_err() && IS_CUT_OFF.load(Ordering::SeqCst) {
+        thread::sleep(FAILED_REBOOT_DEADLINE);
+    }
     exit()
 }
 
