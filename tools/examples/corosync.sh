@@ -9,7 +9,13 @@
 # With `lab check --regions N`, this script is also the mount helper.
 set -eu
 for argument; do
-    case ${action:-} in join | leave) exec uo2cb bridge "$action" "$argument" ;; esac
+    case ${action:-} in
+    join)
+        mkdir -p "/sys/kernel/config/cluster/c/heartbeat/$argument"
+        exec uo2cb bridge join "$argument"
+        ;;
+    leave) exec uo2cb bridge leave "$argument" ;;
+    esac
     action=$argument
 done
 [ $# -gt 0 ] || set -- --fence-policy confirm
