@@ -325,10 +325,9 @@ fn diskless_sbd_needs_more_than_two_nodes() {
     let conf = CONF.replace("two_node: 1", "").replace("nodelist {", third);
     let (status, checked, runs) = check_json(&labs, [&conf, &diskless_sbd_cib()], "--scenarios pause");
     assert_eq!(status, Some(0), "{checked:?}");
-    assert!(
-        runs[0].starts_with("pass pause nord: nord was reset by its watchdog; shop moved to sued"),
-        "{runs:?}"
-    );
+    assert_eq!(runs.len(), 3, "the idle nodes are paused too: {runs:?}");
+    let failover = "pass pause nord: nord was reset by its watchdog; shop moved to sued";
+    assert!(runs.iter().any(|run| run.starts_with(failover)), "{runs:?}");
 }
 
 /// A node crashes, and the cluster survives thanks to the quorum device's vote. The result is still

@@ -102,9 +102,10 @@ fn wrong_answers_and_leftovers_are_detected() {
     ];
     in_parallel(2, &cases, |(rule, patch)| {
         let Some(labs) = labs_with_groups(patch) else { return };
-        let options =
-            "--regions 2 --seed 5 --faults slow-call --detection-time 2s --timeout 10s --no-minimize";
-        let output = labs.run(&format!("lab check {options} -- ./groups.py --timeout 20"));
+        // With seed 5, no former member is left over in a region that still has members.
+        let seed = if *rule == "left-not-removed" { 1 } else { 5 };
+        let options = "--regions 2 --faults slow-call --detection-time 2s --timeout 10s --no-minimize";
+        let output = labs.run(&format!("lab check --seed {seed} {options} -- ./groups.py --timeout 20"));
         assert_contains_all(&text(&output.stdout), &[&format!(" [{rule}]: ")]);
     });
 }

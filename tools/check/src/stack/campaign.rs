@@ -264,7 +264,9 @@ impl Campaign<'_> {
     fn check_start(&self, report: &Report, run: &Run, outcome: &RunOutcome) -> Result<(), CommandError> {
         let is_start = |first: &&Violation| match first.stack_rule() {
             StackRule::Start => !report.started,
-            StackRule::Join | StackRule::Leave => report.joins + outcome.joins == 0 && outcome.failed_joins > 0,
+            StackRule::Join | StackRule::Leave => {
+                report.joins + outcome.joins == 0 && outcome.failed_joins > 0
+            }
             _ => false,
         };
         let Some(first) = outcome.violations.first().filter(is_start) else { return Ok(()) };
