@@ -19,6 +19,7 @@ import sys
 SOCKET = "/run/groups.sock"
 
 # A request needs none of the imports below, and starts much sooner without them.
+# ruff: noqa: E402
 if sys.argv[-2:-1] in (["join"], ["leave"]):
     with socket.socket(socket.AF_UNIX) as stack:
         if stack.connect_ex(SOCKET) != 0:

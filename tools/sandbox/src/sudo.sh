@@ -6,6 +6,7 @@ fail() {
     exit 1
 }
 
+# shellcheck disable=SC2016 # the backquotes are text
 usage='the sandbox supports only `sudo [-EHnS] [-u root] [NAME=VALUE ...] COMMAND`'
 
 [ "$(id -u)" = 0 ] || fail 'only root can use sudo in the sandbox'
