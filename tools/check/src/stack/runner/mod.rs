@@ -171,8 +171,6 @@ struct Runner<'a> {
     aimed: AimedFaults,
     /// The node that the last phase of the run has killed permanently.
     dead_node: Option<u8>,
-    /// After that, this node leaves the regions that it has mounted, and joins the others.
-    reversed_node: Option<u8>,
     /// The numbers of the faults whose start the check has written to the journal, but not their end.
     journaled: BTreeSet<usize>,
     /// The violations that the check itself has found.
@@ -222,7 +220,6 @@ impl<'a> Runner<'a> {
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
             aimed: AimedFaults::new(),
             dead_node: None,
-            reversed_node: None,
             journaled: BTreeSet::new(),
             own_violations: Vec::new(),
             crash_loops: None,
@@ -290,7 +287,6 @@ impl<'a> Runner<'a> {
         }
 
         self.dead_node = Some(target);
-        self.reversed_node = Some(1 + target % self.check.config.nodes);
         self.await_mounts(self.check.timeout_for(Goal::Survivors(target)))?;
         self.await_goal(Goal::Survivors(target))
     }

@@ -112,7 +112,8 @@ impl Runner<'_> {
         let mut active = self.active_faults().into_iter();
         let found = active
             .find(|one| one.fault.cables.node == Some(node) && one.fault.region.as_deref() == Some(region));
-        let is_reversed = self.reversed_node == Some(node);
+        // After the final crash, the next node leaves the regions that it has mounted, and joins the others.
+        let is_reversed = self.dead_node.is_some_and(|dead| node == 1 + dead % self.check.config.nodes);
         match found {
             Some(planned) if !is_reversed => Some(planned.number),
             None if is_reversed => Some(UNSCHEDULED_MOUNT),
