@@ -75,9 +75,15 @@ impl TestEnv {
         // log line.
         if self.kind == Kind::Daemon {
             self.marks += 1;
-            let marker = format!("mark {}\\n", self.marks);
-            let value = format!("mark {}", self.marks);
-            let _ = self.subject.call(&[Call::Write("cluster/c/idle_timeout_ms".into(), value)]);
+            let marker = format!("mark-{}-", self.marks);
+            // The log admits 20 failures of each call in 10 s, and some scenarios need more marks. A suppressed
+            // mark would arrive only with the summary, and open connections would be idle until then.
+            let call = match self.marks % 3 {
+                0 => Call::Write("cluster/c/idle_timeout_ms".into(), marker.clone()),
+                1 => Call::Mkdir(format!("cluster/c/{marker}")),
+                _ => Call::Link("cluster/c".into(), format!("cluster/c/{marker}")),
+            };
+            let _ = self.subject.call(&[call]);
             let logged = || self.subject.lines().iter().any(|line| line.text.contains(&marker));
             // If the subject has exited, the scenario will fail later.
             let _ = wait_for("the mark", WAIT_TIMEOUT, || Ok(logged().then_some(())));
