@@ -149,7 +149,7 @@ for_each_user!(a_waiter_on_a_paused_node_is_ignored);
 #[test]
 fn a_stopped_waiter_is_ignored_until_it_continues() {
     let Some(labs) = start_lab(User::Current) else { return };
-    let waiter = start_waiter(&labs, "lab sleep 100000m", Stdio::null());
+    let waiter = start_waiter(&labs, "lab sleep 100000m", Stdio::inherit());
     let pid = waiter.0.id() as i32;
 
     kill(pid, libc::SIGSTOP);
