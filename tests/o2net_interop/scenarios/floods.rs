@@ -204,20 +204,23 @@ fn mismatches(env: &mut TestEnv) -> Result<(), Error> {
 }
 
 fn requests(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.establish(PEER)?;
+    // Encode the requests before connecting. On a busy host, encoding takes as long as the idle timeout.
     let request = |number| Header { number, ..UNHANDLED }.with(&[7; 40]);
     let count = if env.kind == Kind::Kernel { 5000 } else { 200_000 };
     let requests: Vec<_> = (0..count).map(request).collect();
+
+    let mut peer = env.establish(PEER)?;
     run_flood(env, |_| peer.pipeline(&requests, 1).map(|()| requests.len()))?;
     peer.ping()?;
     env.expect_no_line("o2net:")
 }
 
 fn negotiation(env: &mut TestEnv) -> Result<(), Error> {
-    let mut peer = env.establish(PEER)?;
     let count = flood_size(env, 100_000);
     let request = Header { magic: REQUEST, kind: TIMEOUT, key: KEY, ..Header::default() };
     let requests: Vec<_> = (0..count).map(|number| request.with(&[[6, 7, 8][number % 3]])).collect();
+
+    let mut peer = env.establish(PEER)?;
     run_flood(env, |_| peer.pipeline(&requests, 0).map(|()| count))?;
     expect_logged(env, "o2hb: receive negotiate timeout message from node", count)?;
     peer.ping()?;
