@@ -323,7 +323,9 @@ fn diskless_sbd_needs_more_than_two_nodes() {
 
     let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";
     let conf = CONF.replace("two_node: 1", "").replace("nodelist {", third);
-    let (status, checked, runs) = check_json(&labs, [&conf, &diskless_sbd_cib()], "--scenarios pause");
+    // Beside other tests, three labs of three nodes at once starve Corosync of CPU.
+    let (status, checked, runs) =
+        check_json(&labs, [&conf, &diskless_sbd_cib()], "--scenarios pause --jobs 1");
     assert_eq!(status, Some(0), "{checked:?}");
     assert_eq!(runs.len(), 3, "the idle nodes are paused too: {runs:?}");
     let failover = "pass pause nord: nord was reset by its watchdog; shop moved to sued";
