@@ -92,7 +92,12 @@ impl Fault {
             FaultKind::Clock => format!("clock on {node} skewed by {} s", self.seconds.unwrap_or_default()),
             FaultKind::Mount => format!("{node} mounts {}", self.region.as_deref().unwrap_or_default()),
             FaultKind::SlowCall => {
-                format!("all nodes wait {} ms {}", self.ms.unwrap_or_default(), self.describe_call())
+                let subject = if self.cables.node.is_some() {
+                    format!("{node} waits")
+                } else {
+                    "all nodes wait".into()
+                };
+                format!("{subject} {} ms {}", self.ms.unwrap_or_default(), self.describe_call())
             }
             FaultKind::CrashAtCall => format!("{node} crashes {}", self.describe_call()),
             _ => format!("{} {}", self.order(), self.describe_ends(name)),

@@ -24,8 +24,10 @@ const STEPS: [(&str, Option<bool>, bool); 10] = [
     ("mkdir", None, false),
     ("rmdir", None, false),
 ];
-/// The step that each seed delays, as an index into [`STEPS`]. The first four steps hide most races, so they
-/// come twice. A run delays only one step, because delays on both sides of a race would cancel out.
+/// This many steps at the start of [`STEPS`] hide most races.
+pub(super) const RACY_STEPS: usize = 4;
+/// The step that each seed delays, as an index into [`STEPS`]. The [`RACY_STEPS`] come twice. A run delays
+/// only one step, because delays on both sides of a race would cancel out.
 const DELAYED_STEPS: [usize; 14] = [8, 0, 1, 2, 3, 4, 5, 6, 7, 0, 1, 2, 3, 9];
 const FIRST_CRASH_NUMBER: usize = 71;
 const FIRST_DELAY_NUMBER: usize = 81;

@@ -8,7 +8,7 @@ use uo2cb_protocol::{Fault, FaultKind, LinkSet, make};
 use uo2cb_sys::random::Random;
 
 use super::config::StackConfig;
-use super::{call_faults, mount_generator};
+use super::{call_faults, mount_generator, variants};
 
 /// The duration of a fault or mount that does not end.
 pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);
@@ -240,7 +240,9 @@ pub(super) fn plan(seed: u64, config: &StackConfig, detection_time: Duration) ->
 
     faults.sort_by_key(|fault| fault.at);
     let Some(numbers) = &config.only else { return faults };
+    faults.extend(variants::all(&faults, config.nodes, detection_time));
     faults.retain(|fault| numbers.contains(&fault.number));
+    faults.sort_by_key(|fault| fault.at);
     shift_to_start(faults)
 }
 

@@ -22,4 +22,5 @@ mod runner;
 mod shrink;
 mod shrink_report;
 mod simulated_mount;
+mod variants;
 mod workload;

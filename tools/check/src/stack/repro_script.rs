@@ -119,7 +119,9 @@ fn delay_commands(faults: &[ScheduledFault], nodes: u8) -> String {
     for planned in faults.iter().filter(|planned| planned.fault.kind == FaultKind::SlowCall) {
         for node in 1..=nodes {
             let rules = quoted_rules(&planned.fault, node, nodes);
-            lines += &format!("            [ $1 != n{node} ] || uo2cb lab call-fault $1 {rules}\n");
+            if !rules.is_empty() {
+                lines += &format!("            [ $1 != n{node} ] || uo2cb lab call-fault $1 {rules}\n");
+            }
         }
     }
     lines

@@ -1,5 +1,6 @@
 //! Shrinks the fault schedule of a failed run to a minimal set that still causes a violation.
 
+use std::collections::BTreeSet;
 use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,20 +10,23 @@ use uo2cb_process::set_progress_line;
 use uo2cb_protocol::{FaultKind, Reproducer, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 
-use super::call_faults::all_delays;
+use super::call_faults::{RACY_STEPS, all_delays};
 use super::context::StackContext;
 use super::generator::{FaultType, shift_to_start};
 use super::outcome::{Run, RunOutcome};
 use super::parallel::execute_runs;
 use super::report::startup_failure;
 use super::shrink_report::{MinimizedRun, save_sample};
+use super::variants::{on_one_node, staggered};
 use crate::owned_files::clear;
 
 /// How many times each set of faults is tried. A single run may pass by chance.
 const ATTEMPTS_PER_SET: usize = 2;
 /// How many times the minimal set is re-run at the end, to measure how reliably it fails.
 const CONFIRMATION_RUNS: usize = 4;
-const MAX_ALTERNATIVE_DELAYS: usize = 2;
+const MAX_ALTERNATIVE_DELAYS: usize = 3;
+/// On how many nodes a delay is tried separately.
+const MAX_DELAYED_NODES: usize = 3;
 const FEW_FAULTS: usize = 2;
 const FEW_MOUNTS: usize = 3;
 /// The time limit for trying smaller sets is this many times the failure detection time, which is several full
@@ -151,29 +155,48 @@ impl Minimizer<'_> {
         Ok(failures)
     }
 
-    /// Tries `best` with each `slow-call` fault, because a failure that depends on timing is usually a race that one
-    /// of them turns into a certainty. Returns the first few sets that failed.
+    /// Tries `best` with other delays, because a failure that depends on timing is usually a race that one of them
+    /// turns into a certainty. Returns the most promising sets that failed.
     fn find_delays(&self) -> Result<Vec<Candidate>, CommandError> {
         if !self.check.config.faults.contains(&FaultType::SlowCall) {
             return Ok(Vec::new());
         }
-        let mut undelayed = self.best.faults.clone();
-        undelayed.retain(|planned| !is_delay(planned));
-        let delays = all_delays(self.check.detection_time())
-            .into_iter()
-            .filter(|delay| !self.best.faults.contains(delay));
-        let sets: Vec<_> = delays.map(|delay| [&[delay], &undelayed[..]].concat()).collect();
+        let sets = delayed_sets(&self.best.faults, self.check.detection_time());
 
         let mut failed = Vec::new();
-        run_trials(self.check, self.run, &self.best.rule, sets.into_iter(), |trial, outcome| {
+        run_trials(self.check, self.run, &self.best.rule, sets.iter().cloned(), |trial, outcome| {
             if let Some(violation) = reproduction(outcome, &self.best.rule) {
                 failed.push(Candidate { faults: trial.faults.clone(), rule: violation.stack_rule() });
             }
             Ok(())
         })?;
+        failed.sort_by_key(|candidate| sets.iter().position(|set| *set == candidate.faults));
         failed.truncate(MAX_ALTERNATIVE_DELAYS);
         Ok(failed)
     }
+}
+
+/// Returns `faults` with other `slow-call` faults. The sets that leave the least to chance come first: they delay
+/// only one node, and have no simultaneous mounts.
+fn delayed_sets(faults: &[ScheduledFault], detection_time: Duration) -> Vec<Vec<ScheduledFault>> {
+    let delays = all_delays(detection_time);
+    let undelayed: Vec<_> = faults.iter().filter(|planned| !is_delay(planned)).cloned().collect();
+    let in_order =
+        shift_to_start(undelayed.iter().map(|planned| staggered(planned, detection_time)).collect());
+    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|planned| planned.fault.cables.node).collect();
+
+    let mut sets = Vec::new();
+    for (step, delay) in delays.iter().enumerate() {
+        if step < RACY_STEPS || faults.contains(delay) {
+            for &node in nodes.iter().take(MAX_DELAYED_NODES) {
+                sets.push([&[on_one_node(delay, node)], &in_order[..]].concat());
+            }
+        }
+    }
+    for delay in delays.into_iter().filter(|delay| !faults.contains(delay)) {
+        sets.push([&[delay], &undelayed[..]].concat());
+    }
+    sets
 }
 
 fn reproduction<'a>(outcome: &'a RunOutcome, rule: &StackRule) -> Option<&'a Violation> {
