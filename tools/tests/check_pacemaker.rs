@@ -323,7 +323,7 @@ fn diskless_sbd_needs_more_than_two_nodes() {
 
     let third = "nodelist {\nnode {\nname: west\nnodeid: 3\nring0_addr: 10.61.0.3\n}";
     let conf = CONF.replace("two_node: 1", "").replace("nodelist {", third);
-    // Beside other tests, three labs of three nodes at once starve Corosync of CPU.
+    // Beside other tests, three parallel labs of three nodes starve Corosync of CPU.
     let (status, checked, runs) =
         check_json(&labs, [&conf, &diskless_sbd_cib()], "--scenarios pause --jobs 1");
     assert_eq!(status, Some(0), "{checked:?}");

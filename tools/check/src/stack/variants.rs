@@ -6,7 +6,7 @@ use std::time::Duration;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::FaultKind;
 
-/// A variant's number is that of the original, plus this value times the number of its node.
+/// A variant's number is the original number, plus this value times the node number.
 const NUMBERS_PER_NODE: usize = 10_000;
 
 /// Returns the variants of all entries of `faults`.
