@@ -155,8 +155,8 @@ impl Minimizer<'_> {
         Ok(failures)
     }
 
-    /// Tries `best` with other delays, because a failure that depends on timing is usually a race that one of them
-    /// turns into a certainty. Returns the most promising sets that failed.
+    /// Tries `best` with other delays, because an intermittent failure is usually a race, and the right delay
+    /// makes it reliable. Returns the most promising sets that failed.
     fn find_delays(&self) -> Result<Vec<Candidate>, CommandError> {
         if !self.check.config.faults.contains(&FaultType::SlowCall) {
             return Ok(Vec::new());
