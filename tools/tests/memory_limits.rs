@@ -9,17 +9,37 @@ use crate::self_fencing::assert_unmounted;
 use serde_json::json;
 use uo2cb_test_support::port::reserve;
 
+/// The lowest limit at which the binary can be loaded. Below it, no error message is possible.
+fn least_kib(env: &TestEnv) -> u32 {
+    let is_too_low = |kib: &u32| {
+        let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" --version")).output().unwrap();
+        !output.status.success() && !text(&output.stderr).starts_with("uo2cb: ")
+    };
+    let limits: Vec<u32> = (4 << 10..128 << 10).step_by(16).collect();
+    limits[limits.partition_point(is_too_low)]
+}
+
+/// Only a narrow range of limits gives a thread its stack and nothing else. The size of the binary decides where
+/// that range lies, so the steps are small.
+#[test]
+fn a_command_with_little_memory_does_not_abort() {
+    let env = TestEnv::new();
+    for kib in (least_kib(&env) + 64..).step_by(64).take(200) {
+        let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" mount missing")).output().unwrap();
+        let printed = text(&output.stderr);
+        assert!(output.status.code() == Some(1) && printed.starts_with("uo2cb: "), "{kib} KiB: {printed}");
+    }
+}
+
 #[test]
 fn mount_succeeds_only_with_enough_memory() {
     let Some(env) = TestEnv::mountable() else { return };
     let (mut served, mut refused) = (0, 0);
     let limit = |megabytes: u32| format!("ulimit -v {}; exec \"$0\"", megabytes << 10);
-    // Find the lowest limit at which the binary can be loaded. Below it, no error message is possible.
-    let version = |megabytes: u32| env.shell(&format!("{} --version", limit(megabytes))).output().unwrap();
-    let least = (10..64).find(|megabytes| version(*megabytes).status.success());
-    // A daemon needs about 42 MB more memory than `uo2cb --version`. The tested limits must range from too
+    let least = least_kib(&env).div_ceil(1024);
+    // A daemon needs about 42 MB more memory than loading the binary. The tested limits must range from too
     // little for a daemon to enough.
-    for megabytes in (least.unwrap()..).step_by(2).take(28) {
+    for megabytes in (least..).step_by(2).take(28) {
         let env = TestEnv::new();
         let output = env.shell(&format!("{} mount config", limit(megabytes))).output().unwrap();
         let printed = text(&output.stdout) + &text(&output.stderr);

@@ -37,6 +37,7 @@ use std::io::{Write, stdout};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 use uo2cb_process::{check_stdout, parent_death, record_write, signals};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::word_wrap::wrap_text;
@@ -162,7 +163,24 @@ impl Command {
     }
 }
 
+/// Whether `RLIMIT_AS` leaves room for a command's first threads and allocations. If a thread gets its stack
+/// but no further memory, the C library or the Rust runtime aborts the process without a useful message.
+fn has_address_space() -> bool {
+    const NEEDED_BYTES: usize = 8 << 20;
+    // SAFETY: the kernel chooses the address, and the mapping is removed without being used.
+    unsafe {
+        mmap_anonymous(std::ptr::null_mut(), NEEDED_BYTES, ProtFlags::empty(), MapFlags::PRIVATE)
+            .and_then(|address| munmap(address, NEEDED_BYTES))
+            .is_ok()
+    }
+}
+
 pub(crate) fn main() -> ExitCode {
+    if !has_address_space() {
+        let why = "not enough memory; raise the limit on the address space (ulimit -v)";
+        return CommandError::new(why).report();
+    }
+
     uo2cb::vm::run_if_guest_init();
     if let Some(status) = uo2cb_sandbox::run_helper(systemctl::parse) {
         return status;
