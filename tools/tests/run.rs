@@ -24,7 +24,7 @@ use std::process::{Command, Output, Stdio};
 use crate::common::labs::can_unshare;
 use crate::common::{
     TestEnv, User, collapse_whitespace, expect_error, expect_exit, for_each_user, has_file, is_root, kill,
-    ok, stdout_lines, text, until, wait_for_termination,
+    nobody_can_mount, ok, stdout_lines, text, until, wait_for_termination,
 };
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::create_executable;
@@ -446,6 +446,34 @@ fn stopped_daemon_blocks_only_its_tree(user: User) {
     assert_eq!(text(&output.stdout).lines().nth(1), Some("62656570"), "{user:?}");
 }
 for_each_user!(stopped_daemon_blocks_only_its_tree);
+
+/// The init script would take that tree for a second configfs, and fail to unload the modules.
+fn the_tree_of_another_node_stays_hidden_after_a_rename(user: User) {
+    if !can_run(user) {
+        return;
+    }
+    let script = "mv old new; grep -c ' configfs ' /proc/mounts; mv new old";
+    let (env, mut command) = user.command(&["--", "sh", "-c", script]);
+    ok(env.external("mkdir").args(["-p", "-m", "777", "old/tree"]));
+    env.ok("mount old/tree");
+    assert_eq!(ok(&mut command), "1\n", "{user:?}");
+}
+for_each_user!(the_tree_of_another_node_stays_hidden_after_a_rename);
+
+#[test]
+#[ignore = "host tier: needs root"]
+fn a_tree_that_propagates_from_the_host_is_hidden() {
+    if !(nobody_can_mount("shared mounts") && can_run(User::Current)) {
+        return;
+    }
+    let inside =
+        "echo >started; read _ <mounted; grep -c /late /proc/self/mounts; grep -c ' configfs ' /proc/mounts";
+    let (env, run) = User::Current.command(&["--", "sh", "-c", inside]);
+    let outside = r#"mkdir late; mkfifo started mounted; exec unshare --mount --propagation shared sh -c '
+        "$@" & read _ <started; "$1" mount late >&2; echo >mounted; wait; "$1" umount late >&2' sh "$@""#;
+    assert_eq!(ok(&mut wrap_in_shell(outside, &run)), "1\n1\n");
+    assert!(!env.has_mounts());
+}
 
 /// Wraps `command` in a shell script, which receives it as `"$@"`.
 fn wrap_in_shell(script: &str, command: &Command) -> Command {

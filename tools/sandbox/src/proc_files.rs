@@ -8,13 +8,13 @@ use std::{fs, io};
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_fusefs::{SUBTYPE, generated_file};
-use uo2cb_sys::mountinfo::Mounts;
+use uo2cb_sys::mountinfo::{Mounts, unescape};
 use uo2cb_sys::statx;
 
 use super::disk_images::{self, Disk};
 use super::kernel_modules;
 use super::mount_helpers::{bind, create_mount_point};
-use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, MODULE_LIST};
+use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, MODULE_LIST, backup_mount};
 
 pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
     let names: Vec<_> =
@@ -28,8 +28,8 @@ pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
     filter_list("filesystems", kernel_modules::file_systems)?;
     install_module_list()?;
     let link = statx::open(CWD, "/proc/mounts", OFlags::NOFOLLOW)?;
-    let hidden_prefixes = extra_tree_prefixes(&fs::read("/proc/self/mounts")?);
-    generated_file::mount(link.as_fd(), Box::new(move |thread| mounts(thread, &hidden_prefixes)))
+    let inherited_trees = inherited_trees()?;
+    generated_file::mount(link.as_fd(), Box::new(move |thread| mounts(thread, &inherited_trees)))
 }
 
 /// Provides the list of modules at `MODULE_LIST`, and at /proc/modules if the kernel has that file.
@@ -73,21 +73,27 @@ pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns a line prefix (source and mount point) for each extra uo2cb mount in /proc/mounts. A mount is
-/// extra unless it is at `CONFIG` or `DEBUGFS`. Such a mount belongs to another node, or duplicates one of
-/// this node's trees.
-fn extra_tree_prefixes(mounts: &[u8]) -> Vec<Vec<u8>> {
-    let lines =
-        mounts.split(|byte| *byte == b'\n').map(|line| line.split(|byte| *byte == b' ').collect::<Vec<_>>());
-    let other = |fields: Vec<&[u8]>| match fields[..] {
-        [source, point, kind, ..]
-            if is_tree(kind) && ![CONFIG, DEBUGFS].map(str::as_bytes).contains(&point) =>
-        {
-            Some([source, point, b""].join(&b' '))
-        }
-        _ => None,
-    };
-    lines.filter_map(other).collect()
+/// The uo2cb mounts that are not at `CONFIG` or `DEBUGFS`. Before the command starts, these come from the host.
+fn inherited_trees() -> io::Result<Vec<PathBuf>> {
+    let mounts = Mounts::read()?;
+    let points = mounts.iter().filter(|mount| mount.ours).map(|mount| mount.point.clone());
+    Ok(points.filter(|point| point != Path::new(CONFIG) && point != Path::new(DEBUGFS)).collect())
+}
+
+/// Where `thread` sees the trees of this node, except for the `inherited` mounts.
+///
+/// The trees of other nodes cannot be recognized by their paths. They can move with a parent directory, and they
+/// can propagate from the host at any time.
+fn own_trees(thread: u32, inherited: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+    let sandbox = Mounts::read()?;
+    let mut own_devices = Vec::new();
+    for path in [CONFIG, DEBUGFS] {
+        own_devices.extend(sandbox.top(&backup_mount(path)).map(|mount| mount.device));
+    }
+
+    let mounts = Mounts::of_process(thread).unwrap_or(sandbox);
+    let own = mounts.iter().filter(|mount| own_devices.contains(&mount.device));
+    Ok(own.map(|mount| mount.point.clone()).filter(|point| !inherited.contains(point)).collect())
 }
 
 /// Whether a file system type in /proc/mounts is the type of a uo2cb tree.
@@ -101,12 +107,19 @@ const INTERNAL_MOUNTS: [&[u8]; 3] = [b" /proc/", b" /run/world/", b" fuse.apart 
 
 /// Generates /proc/mounts for the reading thread. The uo2cb trees appear with the types of the kernel's file
 /// systems.
-fn mounts(thread: u32, hidden_prefixes: &[Vec<u8>]) -> Vec<u8> {
+fn mounts(thread: u32, inherited_trees: &[PathBuf]) -> Vec<u8> {
     let table = |pid: &str| fs::read(format!("/proc/{pid}/mounts")).ok();
     let table = table(&thread.to_string()).or_else(|| table("self")).unwrap_or_default();
+
+    let visible_trees = own_trees(thread, inherited_trees).unwrap_or_default();
     let is_hidden = |line: &&[u8]| {
-        INTERNAL_MOUNTS.iter().any(|pattern| line.windows(pattern.len()).any(|part| part == *pattern))
-            || hidden_prefixes.iter().any(|other| line.starts_with(other))
+        let fields: Vec<_> = line.split(|byte| *byte == b' ').collect();
+        match fields[..] {
+            [_, point, kind, ..] if is_tree(kind) && !visible_trees.contains(&unescape(point)) => true,
+            _ => {
+                INTERNAL_MOUNTS.iter().any(|pattern| line.windows(pattern.len()).any(|part| part == *pattern))
+            }
+        }
     };
     let lines = table.split_inclusive(|byte| *byte == b'\n');
     lines.filter(|line| !is_hidden(line)).flat_map(rewrite_line).collect()

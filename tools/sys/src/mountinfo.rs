@@ -222,7 +222,7 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
 }
 
 /// Decodes the octal escapes that mountinfo uses for spaces, tabs, newlines and backslashes.
-fn unescape(mut field: &[u8]) -> PathBuf {
+pub fn unescape(mut field: &[u8]) -> PathBuf {
     let mut bytes = Vec::with_capacity(field.len());
     while let Some((&first, rest)) = field.split_first() {
         field = rest;
