@@ -24,7 +24,7 @@ fn least_kib(env: &TestEnv) -> u32 {
 #[test]
 fn a_command_with_little_memory_does_not_abort() {
     let env = TestEnv::new();
-    for kib in (least_kib(&env) + 64..).step_by(64).take(200) {
+    for kib in (least_kib(&env) + 64..).step_by(16).take(750) {
         let output = env.shell(&format!("ulimit -v {kib}; exec \"$0\" mount missing")).output().unwrap();
         let printed = text(&output.stderr);
         assert!(output.status.code() == Some(1) && printed.starts_with("uo2cb: "), "{kib} KiB: {printed}");
