@@ -9,7 +9,8 @@ pub(crate) const ROOT: u64 = 1;
 /// any other value for an attribute.
 const LINK_TAG: u64 = 0xff;
 
-pub(crate) fn number(object: Object) -> u64 {
+/// The inode number that stat(2) reports.
+pub fn number(object: Object) -> u64 {
     match object {
         Object::Dir(ItemId::ROOT) => ROOT,
         Object::Dir(id) => id.0 << 8,

@@ -31,6 +31,8 @@ mod worker_pool;
 
 #[doc(hidden)]
 pub use crate::old_names::root::*;
+#[doc(hidden)]
+pub use inode::number as inode_number;
 pub use mount::{
     End, Mounted, Options, fusermount, has_lost_its_server, mount, mount_and_notify, mount_on,
     receive_descriptor, unmount,

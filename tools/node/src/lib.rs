@@ -31,7 +31,7 @@ pub use daemon::log::error_hook::on_log_error;
 pub use daemon::log::{LogFormat, LogTarget};
 pub use daemon::monitor::UpIn;
 #[doc(hidden)]
-pub use daemon::net::on_missing_address;
+pub use daemon::net::{accept_missing_address, on_missing_address};
 pub use daemon::node::{Builder, Node, Starting};
 pub use daemon::shutdown_handle::ShutdownHandle;
 pub use daemon::threads::dedicate_process;

@@ -114,6 +114,12 @@ pub(crate) struct Mount {
     /// Internal: only nodes on the same fast clock can use this node's network
     #[arg(long, hide = true)]
     private_network: bool,
+    /// Internal: keep a shadow of all trees in DIR instead of mounting them
+    #[arg(long, hide = true, requires = "report")]
+    shadow: bool,
+    /// Internal: let the local node have an address that the host lacks
+    #[arg(long, hide = true)]
+    any_address: bool,
     /// Internal: the ID under which the caller has claimed disk images for this node's fast clock
     #[arg(long, hide = true, value_name = "ID")]
     clock_id: Option<u64>,
@@ -303,6 +309,9 @@ impl Mount {
             uo2cb::panic_at(failpoint);
         }
         uo2cb::on_missing_address(uo2cb::lan::sandbox_network::claim);
+        if self.any_address {
+            uo2cb_node::accept_missing_address();
+        }
         let socket = control::new_socket()
             .map_err(|error| CommandError::new(format!("cannot create the control socket: {error}")))?;
         let dir = mountpoint::canonical(&self.dir)?;
@@ -427,7 +436,6 @@ impl Mount {
     fn builder(&self, socket: &Path) -> Builder {
         let mut builder = Node::builder()
             .control(socket)
-            .mount(&self.dir)
             .allow_other(self.allow_other)
             .block_devices_only(self.node_options.block_devices_only)
             .trace(self.node_options.trace)
@@ -438,6 +446,7 @@ impl Mount {
             .private(self.private_network, self.attached)
             .log_directories(self.log_directories)
             .kernel(self.kernel);
+        builder = if self.shadow { builder.shadow(&self.dir) } else { builder.mount(&self.dir) };
         for fault in &self.node_options.call_fault {
             builder = builder.call_fault(fault.clone());
         }

@@ -24,6 +24,7 @@ pub mod psi;
 pub mod random;
 pub mod range_lock;
 pub mod sched;
+pub mod shadow_socket;
 pub mod statx;
 pub mod unix_socket;
 pub mod which;

@@ -12,6 +12,7 @@ use uo2cb_protocol::{Status, utc};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::mountinfo::Device;
+use uo2cb_sys::shadow_socket::is_shadow_device;
 
 use super::client::{Client, Failure, REPLY_TIMEOUT};
 use super::fence_record::Fenced;
@@ -19,7 +20,7 @@ use super::lab_discovery::{lab_command, running_labs};
 use super::node_info;
 use super::runtime_dir::{LAB, is_private_dir, remove_stale_socket, runtime_dirs, sockets, sockets_in};
 use super::stop_record::describe_recent_stop;
-use crate::mountpoint::{Tree, canonical, parallel_map};
+use crate::mountpoint::{Tree, canonical, parallel_map, run_with_timeout};
 
 /// How long after a fence the "no such node" errors still mention it.
 const RECENT_FENCE_AGE: Duration = Duration::from_secs(3600);
@@ -183,9 +184,20 @@ fn no_node_error(path: &Path) -> Failure {
     Failure::Choice(text + &point.map(|point| describe_recent_fence(&point)).unwrap_or_default())
 }
 
+/// Finds a node for a traced program. The tracer reports the device number of the node's tree.
+fn node_with_shadow_at(path: &Path) -> Option<Found> {
+    let path = path.to_owned();
+    let device = run_with_timeout(REPLY_TIMEOUT, move || rustix::fs::stat(path))?.ok()?.st_dev;
+    let device = Device { major: rustix::fs::major(device), minor: rustix::fs::minor(device) };
+    if !is_shadow_device(device) {
+        return None;
+    }
+    running().into_iter().find(|found| found.serves(device))
+}
+
 fn node_at(path: &Path) -> Result<Option<Found>, Failure> {
     let Some(tree) = Tree::at(path).map_err(|error| Failure::Choice(error.to_string()))? else {
-        return Ok(None);
+        return Ok(node_with_shadow_at(path));
     };
 
     // Lab nodes have their sockets in a directory next to their mount points.

@@ -24,7 +24,8 @@ pub(crate) struct MountedTree {
     pub(crate) view: View,
     pub(crate) point: PathBuf,
     pub(crate) device: Device,
-    pub(crate) id: Id,
+    /// `None` for a tree in a shadow, which has no mount.
+    pub(crate) id: Option<Id>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,7 +93,7 @@ fn view(view: View) -> protocol::View {
 
 /// If a tree that the daemon still serves is unreachable at its mount point, returns the reason.
 fn hidden_reason(mounts: &Mounts, tree: &MountedTree) -> Option<&'static str> {
-    match mounts.get(tree.id).filter(|mount| mount.device == tree.device) {
+    match mounts.get(tree.id?).filter(|mount| mount.device == tree.device) {
         None => Some("unmounted in the daemon's mount namespace but still in use elsewhere"),
         Some(mount) if mounts.cover(mount).is_some() => Some("another mount covers it"),
         Some(_) => None,
@@ -161,7 +162,7 @@ mod tests {
         let id = Id::of(std::fs::File::open("/").unwrap()).unwrap();
         let point = PathBuf::from(OsString::from_vec(b"/a\n\xff".to_vec()));
         let device = Device { major: 0, minor: 51 };
-        let trees = vec![MountedTree { view: View::Sysfs, point: point.clone(), device, id }];
+        let trees = vec![MountedTree { view: View::Sysfs, point: point.clone(), device, id: Some(id) }];
         let about = NodeInfo { trees, since: protocol::Time::default() };
         about.write(&socket).unwrap();
         about.write(&socket).unwrap();

@@ -22,6 +22,7 @@ use uo2cb_fusefs::Options;
 use uo2cb_protocol as protocol;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::FastClock;
+use uo2cb_sys::shadow_socket;
 
 pub use self::builder::Builder;
 use super::control_server::{Server, protocol_conversion};
@@ -30,6 +31,7 @@ use super::in_process_consumers::{self, Subscription};
 use super::in_process_tree::{Entry, Tree, wait_for_reply};
 use super::kernel_mirror::{self, KernelMirror};
 use super::monitor::{Monitor, SubscriptionOptions};
+use super::shadow::{self, ShadowQueue};
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use super::{failpoint, fence, fence_exit, prefault, status};
@@ -55,6 +57,7 @@ pub struct Node {
     mount_guards: Vec<Arc<fence::MountGuard>>,
     fence: fence::PreparedAction,
     mirror: Option<KernelMirror>,
+    shadow: Option<ShadowQueue>,
     info: NodeInfo,
 }
 
@@ -73,13 +76,14 @@ impl Node {
     fn start_services(
         &mut self,
         dirs: Vec<(View, PathBuf, Prepared)>,
+        shadow: Option<PathBuf>,
         mode: Option<String>,
         kernel: bool,
         allow_other: bool,
         control: Option<(PathBuf, Duration)>,
     ) -> Result<(), Error> {
         self.spawn("timer", Monitor::run_timer)?;
-        if !dirs.is_empty() {
+        if !dirs.is_empty() || shadow.is_some() {
             self.spawn("signals", Monitor::watch_callers)?;
             if self.monitor.fast_clock().is_some() {
                 self.spawn("skip-time", Monitor::skip_for_blocked_calls)?;
@@ -118,6 +122,10 @@ impl Node {
             trees.push(tree);
         }
 
+        if let Some(dir) = &shadow {
+            trees.extend(self.start_shadow(dir)?);
+        }
+
         let config = trees.iter().find(|tree| tree.view == View::Config);
         if let (Some(mirror), Some(tree)) = (&self.mirror, config) {
             mirror.cover(&tree.point).map_err(failed)?;
@@ -141,6 +149,20 @@ impl Node {
         self.threads
             .push(threads::spawn(name, ThreadKind::Monitor, move || main(&monitor)).map_err(Error::System)?);
         Ok(())
+    }
+
+    fn start_shadow(&mut self, dir: &Path) -> Result<[control::MountedTree; 3], Error> {
+        let (queue, thread) =
+            shadow::start(dir, &self.monitor).map_err(|error| Error::MountPoint(dir.into(), error))?;
+        self.shadow = Some(queue);
+        self.threads.push(thread);
+
+        Ok(shadow_socket::Tree::ALL.map(|tree| control::MountedTree {
+            view: shadow::view_of(tree),
+            point: dir.join(tree.name()),
+            device: tree.device(std::process::id()),
+            id: None,
+        }))
     }
 
     /// Mounts a view on the directory in `prepared`, which has already been validated. That directory is used
@@ -182,7 +204,7 @@ impl Node {
         if !prepared.confirms(dir, id) {
             return Err(Error::Replaced(dir.to_owned()));
         }
-        Ok(control::MountedTree { view, point, device, id })
+        Ok(control::MountedTree { view, point, device, id: Some(id) })
     }
 
     /// The configfs tree, the equivalent of /sys/kernel/config.
@@ -491,6 +513,9 @@ impl Drop for Node {
                 let dir = escape_path(mounted.path());
                 self.monitor.log.warn(&format!("cannot unmount {dir}: {error}"));
             }
+        }
+        if let Some(shadow) = &self.shadow {
+            shadow.stop();
         }
         for thread in self.threads.drain(..) {
             let _ = thread.join();

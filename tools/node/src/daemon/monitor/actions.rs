@@ -80,6 +80,9 @@ impl LockedState {
         for (_, mounted) in mounts() {
             mounted.changed(change, via_mount);
         }
+        if let Some(shadow) = &self.shadow {
+            shadow.changed(view, change);
+        }
     }
 
     #[inline(never)]

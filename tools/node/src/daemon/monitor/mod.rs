@@ -43,6 +43,7 @@ use super::fence_identity::{IdentityUpdater, NodeIdentity};
 use super::fence_record_writer::FenceRecordFile;
 use super::log::Log;
 use super::net::{NetEvents, Sockets};
+use super::shadow::ShadowQueue;
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use call_faults::CallFaults;
@@ -109,6 +110,7 @@ struct LockedState {
     pending: BTreeMap<RequestId, PendingRequest>,
     consumers: BTreeMap<ConsumerId, Box<dyn Consumer>>,
     views: Vec<(View, Mounted)>,
+    shadow: Option<ShadowQueue>,
     /// Keeps the local node's identity up to date for the fence actions that need it.
     identity: Option<IdentityUpdater>,
 }
@@ -162,6 +164,7 @@ impl Monitor {
             pending: BTreeMap::new(),
             consumers: BTreeMap::new(),
             views: Vec::new(),
+            shadow: None,
             identity: None,
         };
 
@@ -360,6 +363,11 @@ impl Monitor {
     /// Registers a mounted view, which is then notified of changes in its tree.
     pub(crate) fn add_view(&self, view: View, mounted: Mounted) {
         self.enter(|state, _| state.views.push((view, mounted)));
+    }
+
+    /// Registers the shadow, which is then notified of changes in all trees.
+    pub(crate) fn set_shadow(&self, shadow: ShadowQueue) {
+        self.enter(|state, _| state.shadow = Some(shadow));
     }
 
     /// Calls `inspect` with the engine, under the monitor's lock.

@@ -1,11 +1,12 @@
 //! The listening socket of the local node.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rustix::net::Shutdown;
+use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, socket_with, sockopt};
 use uo2cb_core::nodeman::Address;
 
 use crate::daemon::fence_exit;
@@ -16,6 +17,24 @@ static ADD_ADDRESS: OnceLock<fn(Ipv4Addr) -> bool> = OnceLock::new();
 /// whether it has added the address. The setting applies to all nodes of this process.
 pub fn on_missing_address(add: fn(Ipv4Addr) -> bool) {
     ADD_ADDRESS.get_or_init(|| add);
+}
+
+static ACCEPTS_MISSING_ADDRESS: AtomicBool = AtomicBool::new(false);
+
+/// Lets all nodes of this process listen on an address that the host does not have. No peer can reach such a node.
+/// This is for a sandbox that cannot have a network of its own.
+pub fn accept_missing_address() {
+    ACCEPTS_MISSING_ADDRESS.store(true, Ordering::Relaxed);
+}
+
+fn listen_on_missing_address(address: SocketAddrV4) -> io::Result<TcpListener> {
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    sockopt::set_ip_freebind(&socket, true)?;
+    // The nodes of other sandboxes may use the same address.
+    sockopt::set_socket_reuseport(&socket, true)?;
+    rustix::net::bind(&socket, &address)?;
+    rustix::net::listen(&socket, 1)?;
+    Ok(socket.into())
 }
 
 /// The listening socket. The monitor can shut it down even while the network thread is accepting from it.
@@ -31,10 +50,13 @@ impl ListenSocket {
             Err(error) => {
                 let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
                 let is_added = is_missing && ADD_ADDRESS.get().is_some_and(|add| add(address));
-                if !is_added {
+                if is_added {
+                    TcpListener::bind((address, port))?
+                } else if is_missing && ACCEPTS_MISSING_ADDRESS.load(Ordering::Relaxed) {
+                    listen_on_missing_address(SocketAddrV4::new(address, port))?
+                } else {
                     return Err(error);
                 }
-                TcpListener::bind((address, port))?
             }
         };
 

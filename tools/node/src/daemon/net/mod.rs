@@ -22,7 +22,7 @@ use uo2cb_core::{Caller, Errno, FenceReason, RequestId};
 
 use self::connection::OpenConnections;
 use self::listener::ListenSocket;
-pub use self::listener::on_missing_address;
+pub use self::listener::{accept_missing_address, on_missing_address};
 use super::fast_clock_activity::Activity;
 use super::fence_exit::{self, FenceHook};
 use super::log::Log;

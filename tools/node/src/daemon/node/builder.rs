@@ -32,6 +32,7 @@ pub struct Builder {
     mode: Option<String>,
     methods: Vec<Box<dyn Method>>,
     views: Vec<(View, PathBuf)>,
+    shadow: Option<PathBuf>,
     allow_other: bool,
     log: LogTarget,
     format: LogFormat,
@@ -98,6 +99,15 @@ impl Builder {
     #[must_use]
     pub fn mount_view(mut self, view: View, dir: impl Into<PathBuf>) -> Self {
         self.views.push((view, dir.into()));
+        self
+    }
+
+    /// Keep a shadow of the trees in this empty directory, through which traced programs reach the node without
+    /// FUSE. Only this user should be able to enter the directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shadow(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.shadow = Some(dir.into());
         self
     }
 
@@ -383,6 +393,7 @@ impl Builder {
             mount_guards: Vec::new(),
             fence,
             mirror: None,
+            shadow: None,
             info: NodeInfo { trees: Vec::new(), since },
         };
         for fault in self.call_faults {
@@ -391,9 +402,7 @@ impl Builder {
 
         let control =
             self.control.map(|socket| (socket, self.ack_timeout.unwrap_or(control::DEFAULT_ACK_TIMEOUT)));
-        node.start_services(dirs, self.mode, self.kernel, self.allow_other, control)?;
+        node.start_services(dirs, self.shadow, self.mode, self.kernel, self.allow_other, control)?;
         Ok(node)
     }
 }
-
-impl Builder {}

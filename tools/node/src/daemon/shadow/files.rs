@@ -1,0 +1,195 @@
+//! Keeps the files of the shadow in step with the trees.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, fchmod, mkdirat, mknodat, openat, renameat, symlinkat, unlinkat,
+};
+use rustix::io::Errno;
+use uo2cb_core::tree::{Change, Object, Tree as EngineTree};
+use uo2cb_core::{ItemId, View};
+use uo2cb_fusefs::Service;
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, Tree};
+
+use super::view_of;
+use crate::daemon::monitor::Monitor;
+
+/// The name under which a new text is written before it replaces the old one.
+const NEW_TEXT: &str = "new";
+/// The tracer asks the engine for an object's mode, so the shadow's own modes only have to let this user in.
+const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
+
+/// A directory or symlink in the shadow.
+struct Item {
+    /// The path from the top of the shadow.
+    path: PathBuf,
+    content: Content,
+}
+
+enum Content {
+    /// The names of the attributes.
+    Dir(Vec<PathBuf>),
+    /// The target.
+    Link(Vec<u8>),
+}
+
+pub(super) struct ShadowFiles {
+    monitor: Arc<Monitor>,
+    path: PathBuf,
+    root: OwnedFd,
+    open_dir: OwnedFd,
+    items: HashMap<(View, ItemId), Item>,
+    /// For each directory, the names and contents of its files in `open_dir`.
+    opened: HashMap<(View, ItemId), HashMap<String, Vec<u8>>>,
+}
+
+impl ShadowFiles {
+    pub(super) fn create(dir: &Path, monitor: Arc<Monitor>) -> io::Result<Self> {
+        fs::create_dir(dir.join(OPEN_DIR))?;
+        let mut files = Self {
+            monitor,
+            path: dir.into(),
+            root: File::open(dir)?.into(),
+            open_dir: File::open(dir.join(OPEN_DIR))?.into(),
+            items: HashMap::new(),
+            opened: HashMap::new(),
+        };
+        for tree in Tree::ALL {
+            files.copy(view_of(tree), tree.name().into(), |_| Some(Object::Dir(ItemId::ROOT)))?;
+        }
+        Ok(files)
+    }
+
+    pub(super) fn name(&self) -> String {
+        escape_path(&self.path)
+    }
+
+    /// The tree may have changed again since `change`. An added entry is copied in its present state, and the later
+    /// changes that this anticipates are then ignored.
+    pub(super) fn apply(&mut self, view: View, change: &Change) -> io::Result<()> {
+        match change {
+            Change::Added { parent, name } => {
+                let Some(dir) = self.items.get(&(view, *parent)) else { return Ok(()) };
+                let path = dir.path.join(OsStr::from_bytes(name.as_bytes()));
+                self.copy(view, path, |tree| tree.items().child(*parent, name.as_bytes()))
+            }
+            Change::Removed { items, .. } => self.remove(view, items),
+            Change::Touched(_) => Ok(()),
+        }
+    }
+
+    /// Copies the object that `find` returns to `path`, with everything below it.
+    fn copy(
+        &mut self,
+        view: View,
+        path: PathBuf,
+        find: impl Fn(&EngineTree) -> Option<Object>,
+    ) -> io::Result<()> {
+        let mut new = Vec::new();
+        self.monitor.look(view, &mut |tree| match find(tree) {
+            Some(object @ (Object::Dir(id) | Object::Link(id))) if !self.items.contains_key(&(view, id)) => {
+                list(tree, object, path.clone(), &mut new);
+            }
+            _ => {}
+        });
+
+        for (index, (id, item)) in new.into_iter().enumerate() {
+            let created = match &item.content {
+                Content::Dir(_) => mkdirat(&self.root, &item.path, Mode::RWXU),
+                Content::Link(target) => symlinkat(&target[..], &self.root, &item.path),
+            };
+            match created {
+                // An earlier entry still has the name. Its removal and this entry's addition are in the queue.
+                Err(Errno::EXIST) if index == 0 => return Ok(()),
+                other => other?,
+            }
+            if let Content::Dir(attributes) = &item.content {
+                for attribute in attributes {
+                    mknodat(&self.root, attribute, FileType::RegularFile, FILE_MODE, 0)?;
+                }
+            }
+            self.items.insert((view, id), item);
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, view: View, ids: &[ItemId]) -> io::Result<()> {
+        // An item has a higher ID than its parent.
+        let mut ids = ids.to_vec();
+        ids.sort_unstable();
+
+        for id in ids.into_iter().rev() {
+            for name in self.opened.remove(&(view, id)).unwrap_or_default().into_keys() {
+                unlinkat(&self.open_dir, name, AtFlags::empty())?;
+            }
+            let Some(item) = self.items.remove(&(view, id)) else { continue };
+            let Content::Dir(attributes) = item.content else {
+                unlinkat(&self.root, &item.path, AtFlags::empty())?;
+                continue;
+            };
+            for attribute in attributes {
+                unlinkat(&self.root, attribute, AtFlags::empty())?;
+            }
+            unlinkat(&self.root, &item.path, AtFlags::REMOVEDIR)?;
+        }
+        Ok(())
+    }
+
+    /// Provides the file for an open(2) of an attribute, and returns its name. `text` is `None` if the caller
+    /// cannot read. A file is replaced and never changed, so that earlier readers keep their text.
+    pub(super) fn open(&mut self, id: AttributeId, text: Option<Vec<u8>>) -> Result<String, Errno> {
+        let dir = (view_of(id.tree), ItemId(id.item));
+        if !self.items.contains_key(&dir) {
+            return Err(Errno::NOENT);
+        }
+        let name = id.file_name(text.is_some());
+        let text = text.unwrap_or_default();
+        let opened = self.opened.entry(dir).or_default();
+        if opened.get(&name) == Some(&text) {
+            return Ok(name);
+        }
+
+        let flags = OFlags::CREATE | OFlags::TRUNC | OFlags::WRONLY | OFlags::CLOEXEC;
+        let mut file = File::from(openat(&self.open_dir, NEW_TEXT, flags, FILE_MODE)?);
+        fchmod(&file, FILE_MODE)?;
+        file.write_all(&text).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+        renameat(&self.open_dir, NEW_TEXT, &self.open_dir, &name)?;
+        opened.insert(name.clone(), text);
+        Ok(name)
+    }
+}
+
+/// Appends `object` and then the directories and symlinks below it.
+fn list(tree: &EngineTree, object: Object, path: PathBuf, all: &mut Vec<(ItemId, Item)>) {
+    let dir = match object {
+        Object::Dir(dir) => dir,
+        Object::Link(link) => {
+            let content = Content::Link(tree.items().link_body(link).unwrap_or_default());
+            return all.push((link, Item { path, content }));
+        }
+        Object::Attribute(..) => return,
+    };
+
+    let mut attributes = Vec::new();
+    let mut children = Vec::new();
+    for (child, name) in tree.entries(dir, None).into_iter().flatten() {
+        let path = path.join(OsStr::from_bytes(name));
+        match child {
+            Object::Attribute(..) => attributes.push(path),
+            Object::Dir(_) | Object::Link(_) => children.push((child, path)),
+        }
+    }
+
+    all.push((dir, Item { path, content: Content::Dir(attributes) }));
+    for (child, path) in children {
+        list(tree, child, path, all);
+    }
+}
