@@ -1,0 +1,86 @@
+//! Shows a node's trees to a command at the kernel's paths, on a host that allows no namespaces or no FUSE.
+//!
+//! A seccomp filter stops the command's threads at the system calls that take a path, and the [`Tracer`] handles each
+//! stop with ptrace(2). It looks the path up as the command should see it, and then does one of these things:
+//!
+//! - If no [`Config::redirections`] apply, the call continues unchanged.
+//! - Otherwise the call continues with the path of the real file.
+//! - If the call is about a tree in a [shadow](uo2cb_sys::shadow_socket), the node provides the result. The thread
+//!   stays stopped until then, while the tracer serves the other threads.
+//!
+//! The kernel keeps all descriptors and working directories, so fork(2), execve(2) and descriptor passing need no
+//! bookkeeping. The tracer is not a security boundary: it does not defend against a program that tries to evade it.
+
+pub mod semaphores;
+#[cfg(not(target_arch = "x86_64"))]
+mod unsupported;
+#[cfg(target_arch = "x86_64")]
+mod x86_64;
+
+use std::io;
+use std::path::PathBuf;
+
+use uo2cb_sys::escape::strip_errno;
+use uo2cb_sys::shadow_socket::Tree;
+
+#[cfg(not(target_arch = "x86_64"))]
+pub use unsupported::{Tracer, check_support};
+#[cfg(target_arch = "x86_64")]
+pub use x86_64::{Tracer, check_support};
+
+/// What the command sees. All paths are absolute and canonical.
+#[derive(Debug)]
+pub struct Config {
+    /// Pairs of a path that the command uses and the real file or directory. The longest match applies, so a path
+    /// that is paired with itself is an exception to another pair.
+    pub redirections: Vec<(PathBuf, PathBuf)>,
+    /// Where the node's trees really are.
+    pub trees: Trees,
+    /// The host name that uname(2) reports. `None` keeps the host's name.
+    pub hostname: Option<String>,
+    /// The directory that records the node's [`semaphores`].
+    pub semaphores: PathBuf,
+}
+
+/// Where a node's trees are.
+#[derive(Clone, Debug)]
+pub enum Trees {
+    /// The FUSE mount points, in the order of [`Tree::ALL`].
+    Mounted([PathBuf; 3]),
+    /// The directory of the node's shadow.
+    Shadow(PathBuf),
+}
+
+impl Trees {
+    /// The top directory of a tree.
+    pub fn root(&self, tree: Tree) -> PathBuf {
+        match self {
+            Self::Mounted(points) => points[tree as usize].clone(),
+            Self::Shadow(dir) => dir.join(tree.name()),
+        }
+    }
+}
+
+/// Why a command cannot be traced.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The tracer has no code for this CPU.
+    #[error("the ptrace fallback supports only x86_64")]
+    Architecture,
+    /// The kernel refuses to trace a child.
+    #[error(
+        "ptrace(2) is denied ({}); it needs kernel.yama.ptrace_scope below 2 and a seccomp profile that allows it, \
+         and it does not work under a debugger or inside another ptrace fallback",
+        strip_errno(.0)
+    )]
+    Denied(io::Error),
+    /// The kernel denies access to the memory or the descriptors of this thread.
+    #[error(
+        "cannot inspect process {0}; the ptrace fallback does not support a program that changes its user or whose \
+         file is unreadable"
+    )]
+    Unreadable(i32),
+    /// A system call of the tracer has failed.
+    #[error("cannot {}: {}", .0, strip_errno(.1))]
+    System(&'static str, io::Error),
+}

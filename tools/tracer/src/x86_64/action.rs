@@ -1,0 +1,72 @@
+//! The ways in which the tracer can handle a system call.
+
+use rustix::io::Errno;
+use uo2cb_sys::shadow_socket::{Call, Target};
+
+pub(super) type Args = [u64; 6];
+
+pub(super) enum Action {
+    /// The kernel executes the call unchanged.
+    Continue,
+    /// The call is skipped and returns this value.
+    Return(u64),
+    Rewrite(Rewrite),
+    /// The node provides the result.
+    Ask(Target, Call, Completion),
+}
+
+/// A call that the kernel executes in place of the thread's own. The thread's registers are restored afterwards.
+#[derive(Default)]
+pub(super) struct Rewrite {
+    /// `None` keeps the call's number.
+    pub(super) number: Option<libc::c_long>,
+    /// Pairs of the index of an argument and its new value.
+    pub(super) values: Vec<(usize, u64)>,
+    /// Pairs of the index of an argument and the data that it must point to.
+    pub(super) buffers: Vec<(usize, Vec<u8>)>,
+    /// After a successful statfs(2), the address of its result and the file system type to store there.
+    pub(super) file_system_type: Option<(u64, i64)>,
+}
+
+impl Rewrite {
+    pub(super) fn with_path(mut self, argument: usize, path: &[u8]) -> Self {
+        self.buffers.push((argument, [path, b"\0"].concat()));
+        self
+    }
+
+    pub(super) fn into_action(self) -> Action {
+        let is_unchanged =
+            self.values.is_empty() && self.buffers.is_empty() && self.file_system_type.is_none();
+        if is_unchanged { Action::Continue } else { Action::Rewrite(self) }
+    }
+}
+
+/// What happens with the node's reply.
+#[derive(Clone, Copy)]
+pub(super) enum Completion {
+    Return,
+    /// Stores a `struct stat` or a `struct statx`. `text_bytes` is set for an open attribute, and replaces its
+    /// size, because cp(1) would pad a copy to that size. After a removal, the kernel answers for such a file.
+    Stat {
+        buffer: u64,
+        is_statx: bool,
+        text_bytes: Option<u64>,
+    },
+    Open {
+        flags: i32,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Failure {
+    /// The call fails with this errno.
+    Errno(Errno),
+    /// The kernel does not let the tracer inspect the thread.
+    Unreadable,
+}
+
+impl From<Errno> for Failure {
+    fn from(errno: Errno) -> Self {
+        Self::Errno(errno)
+    }
+}

@@ -1,0 +1,92 @@
+//! The seccomp filter that stops a thread at the calls in the table.
+
+use std::io;
+
+use libc::{BPF_JEQ, BPF_JGT, BPF_JSET, c_long, sock_filter};
+
+use super::syscall_table::{LAST_KNOWN, Syscall, describe};
+
+const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
+/// Offsets in `struct seccomp_data`.
+const NUMBER_OFFSET: u32 = 0;
+const ARCH_OFFSET: u32 = 4;
+const ARGS_OFFSET: u32 = 16;
+
+/// If only some uses of a call matter, returns the index of the argument that tells them apart, a comparison, and
+/// the operands that select a use.
+fn condition(number: c_long) -> Option<(u32, u32, &'static [u32])> {
+    match number {
+        libc::SYS_mmap => Some((3, BPF_JSET, &[libc::MAP_SHARED as u32])),
+        libc::SYS_ioctl => Some((1, BPF_JEQ, &[libc::FICLONE as u32, libc::FICLONERANGE as u32])),
+        libc::SYS_prctl => Some((0, BPF_JEQ, &[libc::PR_SET_DUMPABLE as u32])),
+        libc::SYS_sendto => Some((5, BPF_JSET, &[u32::MAX])),
+        _ => None,
+    }
+}
+
+pub(super) fn compile(has_shadow: bool) -> Vec<sock_filter> {
+    let fail = |errno: i32| ret(libc::SECCOMP_RET_ERRNO | errno as u32);
+    // The calls of a 32-bit program have other numbers, and would reach the host's files.
+    let mut program = vec![
+        load(ARCH_OFFSET),
+        jump(BPF_JEQ, AUDIT_ARCH_X86_64, 1, 0),
+        ret(libc::SECCOMP_RET_KILL_PROCESS),
+        load(NUMBER_OFFSET),
+        jump(BPF_JGT, LAST_KNOWN as u32, 0, 1),
+        fail(libc::ENOSYS),
+    ];
+
+    for number in 0..=LAST_KNOWN {
+        let body = match (describe(number), condition(number)) {
+            (None, _) => continue,
+            (Some(call), _) if call.needs_shadow() && !has_shadow => continue,
+            (Some(Syscall::Denied(errno)), _) => vec![fail(errno)],
+            (Some(_), None) => vec![ret(libc::SECCOMP_RET_TRACE)],
+            (Some(_), Some((argument, comparison, operands))) => {
+                let mut body = vec![load(ARGS_OFFSET + 8 * argument)];
+                for operand in operands {
+                    body.extend([jump(comparison, *operand, 0, 1), ret(libc::SECCOMP_RET_TRACE)]);
+                }
+                body.push(ret(libc::SECCOMP_RET_ALLOW));
+                body
+            }
+        };
+        program.push(jump(BPF_JEQ, number as u32, 0, body.len() as u8));
+        program.extend(body);
+    }
+
+    program.push(ret(libc::SECCOMP_RET_ALLOW));
+    program
+}
+
+/// Installs the filter for this thread and its future descendants.
+pub(super) fn install(program: &[sock_filter]) -> io::Result<()> {
+    rustix::thread::set_no_new_privs(true)?;
+    let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_ptr().cast_mut() };
+    // Without the flag, older kernels would slow the command down with a mitigation for speculative execution.
+    let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+    // SAFETY: the kernel only reads `program`, whose length matches the slice.
+    if unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) }
+        != 0
+    {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+fn load(offset: u32) -> sock_filter {
+    sock_filter { code: (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16, jt: 0, jf: 0, k: offset }
+}
+
+fn jump(comparison: u32, operand: u32, if_true: u8, if_false: u8) -> sock_filter {
+    sock_filter {
+        code: (libc::BPF_JMP | comparison | libc::BPF_K) as u16,
+        jt: if_true,
+        jf: if_false,
+        k: operand,
+    }
+}
+
+fn ret(action: u32) -> sock_filter {
+    sock_filter { code: (libc::BPF_RET | libc::BPF_K) as u16, jt: 0, jf: 0, k: action }
+}

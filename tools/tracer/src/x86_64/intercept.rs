@@ -1,0 +1,247 @@
+//! Decides what happens to an intercepted system call.
+
+use rustix::io::Errno;
+use uo2cb_sys::shadow_socket::Tree;
+
+use super::action::{Action, Args, Failure, Rewrite};
+use super::lookup::{Found, Lookup, Place, is_in_process_dir};
+use super::shadow_calls::{self, ShadowCall};
+use super::syscall_table::{Follow, Operand, Operation, Syscall};
+use crate::{Config, semaphores};
+
+/// The size of each of the six fields of `struct utsname`.
+const UTSNAME_FIELD_BYTES: usize = 65;
+/// The offset of `sun_path` in `struct sockaddr_un`.
+const SUN_PATH_OFFSET: usize = 2;
+/// The offset of `aio_fildes` in `struct iocb`.
+const AIO_FILDES_OFFSET: u64 = 20;
+/// The default of fs.aio-max-nr.
+const MAX_AIO_REQUESTS: u64 = 65536;
+
+/// A call at which a thread has stopped.
+pub(super) struct Intercepted<'a> {
+    pub(super) config: &'a Config,
+    pub(super) lookup: Lookup<'a>,
+    pub(super) args: Args,
+}
+
+impl Intercepted<'_> {
+    pub(super) fn decide(&self, call: Syscall) -> Result<Action, Failure> {
+        match call {
+            Syscall::File(operation, operand) => self.file_call(operation, operand),
+            Syscall::Link(from, to) => {
+                let (source, destination) = (self.find(from)?, self.find(to)?);
+                match shadow_calls::link(&source, &destination)? {
+                    Some(action) => Ok(action),
+                    None => Ok(redirect(&[(from, source), (to, destination)]).into_action()),
+                }
+            }
+            Syscall::Rename(from, to, flags) => {
+                let (source, destination) = (self.find(from)?, self.find(to)?);
+                let flags = flags.map_or(0, |index| self.args[index] as u32);
+                match shadow_calls::rename(&source, &destination, flags)? {
+                    Some(action) => Ok(action),
+                    None => Ok(redirect(&[(from, source), (to, destination)]).into_action()),
+                }
+            }
+            Syscall::SocketAddress(index) => self.socket_call(index),
+            Syscall::Getcwd => self.getcwd(),
+            Syscall::Uname => self.uname(),
+            Syscall::Semget => self.semget(),
+            // The tracer could not inspect a process that is not dumpable.
+            Syscall::SetDumpable if self.args[..2] == [libc::PR_SET_DUMPABLE as u64, 0] => {
+                Ok(Action::Return(0))
+            }
+            Syscall::SetDumpable => Ok(Action::Continue),
+            Syscall::IoSubmit => self.io_submit(),
+            Syscall::Denied(errno) => Err(Errno::from_raw_os_error(errno).into()),
+        }
+    }
+
+    fn find(&self, operand: Operand) -> Result<Found, Failure> {
+        let fd = operand.fd.map_or(libc::AT_FDCWD, |index| self.args[index] as i32);
+        let flags = operand.flags.map_or(0, |index| self.args[index] as i32);
+        let address = operand.path.map_or(0, |index| self.args[index]);
+        // Some calls take a null pointer for the descriptor's own file.
+        if address == 0 && operand.fd.is_some() {
+            return self.lookup.descriptor(fd);
+        }
+
+        let path = self.lookup.tracee.read_path(address)?;
+        if path.is_empty() && flags & libc::AT_EMPTY_PATH != 0 {
+            return self.lookup.descriptor(fd);
+        }
+        if path.is_empty() {
+            return Ok(Found { real: path, is_redirected: false, place: Place::Outside });
+        }
+
+        let follow = match operand.follow {
+            Follow::Always if flags & libc::AT_SYMLINK_NOFOLLOW != 0 => Follow::OnlyWithSlash,
+            Follow::OnlyWithSlash if flags & libc::AT_SYMLINK_FOLLOW != 0 => Follow::Always,
+            follow => follow,
+        };
+        self.lookup.path(fd, &path, follow)
+    }
+
+    fn file_call(&self, operation: Operation, mut operand: Operand) -> Result<Action, Failure> {
+        if let Operation::Open { flags } = operation {
+            let flags = self.args[flags] as i32;
+            if flags & libc::O_CREAT != 0 && flags & libc::O_EXCL != 0 {
+                operand.follow = Follow::Never;
+            } else if flags & libc::O_NOFOLLOW != 0 {
+                operand.follow = Follow::OnlyWithSlash;
+            }
+        }
+        let found = self.find(operand)?;
+
+        let mut rewrite = Rewrite::default();
+        match (operation, &found.place) {
+            (Operation::Statfs, Place::Mounted(tree)) => {
+                rewrite.file_system_type = Some((self.args[1], magic(*tree)))
+            }
+            (Operation::Statfs, Place::Shadow(entry)) => {
+                rewrite.file_system_type = Some((self.args[1], magic(entry.tree)));
+            }
+            (_, Place::Shadow(entry)) => {
+                let is_descriptor = operand.path.is_none_or(|index| self.args[index] == 0);
+                let call = ShadowCall { call: self, real: &found.real, entry, is_descriptor };
+                if let Some(action) = call.decide(operation)? {
+                    return Ok(action);
+                }
+            }
+            // configfs looks up a new link's target at once, from the caller's working directory.
+            (Operation::Symlink, Place::Mounted(_)) => match self.symlink_target() {
+                Ok(target) if target.is_redirected => rewrite = rewrite.with_path(0, &target.real),
+                Ok(_) | Err(Failure::Errno(_)) => {}
+                Err(unreadable) => return Err(unreadable),
+            },
+            (Operation::Readlink { buffer }, Place::Outside) if is_in_process_dir(&found.real) => {
+                let size = usize::try_from(self.args[buffer + 1] as i32).unwrap_or(0);
+                if let Some(mut text) = self.lookup.visible_target(&found.real).filter(|_| size > 0) {
+                    text.truncate(size);
+                    return self.return_bytes(self.args[buffer], &text);
+                }
+            }
+            _ => {}
+        }
+
+        rewrite.buffers.extend(redirect(&[(operand, found)]).buffers);
+        Ok(rewrite.into_action())
+    }
+
+    pub(super) fn symlink_target(&self) -> Result<Found, Failure> {
+        let target = self.lookup.tracee.read_path(self.args[0])?;
+        if target.is_empty() {
+            return Err(Errno::NOENT.into());
+        }
+        self.lookup.path(libc::AT_FDCWD, &target, Follow::Always)
+    }
+
+    fn return_bytes(&self, buffer: u64, bytes: &[u8]) -> Result<Action, Failure> {
+        self.lookup.tracee.write(buffer, bytes)?;
+        Ok(Action::Return(bytes.len() as u64))
+    }
+
+    fn socket_call(&self, index: usize) -> Result<Action, Failure> {
+        let length = self.args[index + 1] as u32 as usize;
+        if self.args[index] == 0 || !(SUN_PATH_OFFSET + 1..=size_of::<libc::sockaddr_un>()).contains(&length)
+        {
+            return Ok(Action::Continue);
+        }
+        let address = self.lookup.tracee.read(self.args[index], length)?;
+        let (family, path) = address.split_at(SUN_PATH_OFFSET);
+        let path = path.split(|byte| *byte == 0).next().unwrap_or_default();
+        if family != (libc::AF_UNIX as u16).to_ne_bytes() || path.is_empty() {
+            return Ok(Action::Continue);
+        }
+
+        let found = self.lookup.path(libc::AT_FDCWD, path, Follow::Always)?;
+        if let Place::Shadow(_) = found.place {
+            return Err(Errno::PERM.into());
+        }
+        if !found.is_redirected {
+            return Ok(Action::Continue);
+        }
+        let address = [family, &found.real].concat();
+        if address.len() > size_of::<libc::sockaddr_un>() {
+            // A path through /proc/self/fd is how programs reach a socket with a long path. It still works.
+            return if path.starts_with(b"/proc/") {
+                Ok(Action::Continue)
+            } else {
+                Err(Errno::NAMETOOLONG.into())
+            };
+        }
+        let values = vec![(index + 1, address.len() as u64)];
+        Ok(Action::Rewrite(Rewrite { values, buffers: vec![(index, address)], ..Rewrite::default() }))
+    }
+
+    fn getcwd(&self) -> Result<Action, Failure> {
+        let Some(mut path) = self.lookup.visible_target(&self.lookup.tracee.link(libc::AT_FDCWD)) else {
+            return Ok(Action::Continue);
+        };
+        path.push(0);
+        if path.len() as u64 > self.args[1] {
+            return Err(Errno::RANGE.into());
+        }
+        self.return_bytes(self.args[0], &path)
+    }
+
+    fn uname(&self) -> Result<Action, Failure> {
+        let Some(hostname) = &self.config.hostname else { return Ok(Action::Continue) };
+        let host = rustix::system::uname();
+        let mut fields =
+            [host.sysname(), c"", host.release(), host.version(), host.machine(), host.domainname()]
+                .map(std::ffi::CStr::to_bytes);
+        fields[1] = hostname.as_bytes();
+
+        let mut result = Vec::new();
+        for (count, field) in (1..).zip(fields) {
+            result.extend(field.iter().take(UTSNAME_FIELD_BYTES - 1));
+            result.resize(count * UTSNAME_FIELD_BYTES, 0);
+        }
+        self.lookup.tracee.write(self.args[0], &result)?;
+        Ok(Action::Return(0))
+    }
+
+    fn semget(&self) -> Result<Action, Failure> {
+        // libo2cb creates its sets with mode 0, which only root can use.
+        let mut rewrite = Rewrite { values: vec![(2, self.args[2] | 0o600)], ..Rewrite::default() };
+        let key = self.args[0] as i32;
+        if key != libc::IPC_PRIVATE {
+            let key = semaphores::private_key(&self.config.semaphores, key).map_err(|_| Errno::NOSPC)?;
+            rewrite.values.push((0, key as u64));
+        }
+        Ok(Action::Rewrite(rewrite))
+    }
+
+    fn io_submit(&self) -> Result<Action, Failure> {
+        let tracee = self.lookup.tracee;
+        for request in tracee.read_words(self.args[2], self.args[1].min(MAX_AIO_REQUESTS) as usize)? {
+            let fd = tracee.read_words(request.wrapping_add(AIO_FILDES_OFFSET), 1)?[0] as i32;
+            if let Place::Shadow(_) = self.lookup.descriptor(fd)?.place {
+                return Err(Errno::INVAL.into());
+            }
+        }
+        Ok(Action::Continue)
+    }
+}
+
+/// Replaces the redirected paths with the real ones. The kernel ignores the descriptor of an absolute path.
+fn redirect(files: &[(Operand, Found)]) -> Rewrite {
+    let mut rewrite = Rewrite::default();
+    for (operand, found) in files {
+        if let (Some(index), true) = (operand.path, found.is_redirected) {
+            rewrite = rewrite.with_path(index, &found.real);
+        }
+    }
+    rewrite
+}
+
+/// The `f_type` of the kernel's file system.
+fn magic(tree: Tree) -> i64 {
+    match tree {
+        Tree::Config => 0x6265_6570,
+        Tree::Sysfs => libc::SYSFS_MAGIC,
+        Tree::Debugfs => libc::DEBUGFS_MAGIC,
+    }
+}

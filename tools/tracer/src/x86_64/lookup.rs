@@ -1,0 +1,392 @@
+//! Looks up a path as the traced thread should see it. Symlinks can lead into and out of redirected directories, as
+//! /var/run and /dev/fd do, so the path is walked one component at a time.
+
+use std::os::fd::AsRawFd;
+
+use rustix::fs::{CWD, FileType, Mode, OFlags, lstat, open, readlinkat, stat};
+use rustix::io::Errno;
+use uo2cb_sys::shadow_socket::{AttributeId, Target, Tree};
+
+use super::action::Failure;
+use super::path_map::PathMap;
+use super::syscall_table::Follow;
+use super::tracee::Tracee;
+
+const MAX_SYMLINKS: usize = 40;
+const DELETED_SUFFIX: &[u8] = b" (deleted)";
+
+/// The file that a path or descriptor leads to. It need not exist.
+pub(super) struct Found {
+    /// A real path that leads to the file.
+    pub(super) real: Vec<u8>,
+    /// Whether the kernel would find another file under the thread's own path.
+    pub(super) is_redirected: bool,
+    pub(super) place: Place,
+}
+
+pub(super) enum Place {
+    /// The file is in none of the trees, or has been removed from the shadow.
+    Outside,
+    Mounted(Tree),
+    Shadow(Entry),
+}
+
+/// An object in the shadow, or a free name in one of its directories.
+pub(super) struct Entry {
+    pub(super) tree: Tree,
+    pub(super) target: Target,
+    /// `None` for a free name.
+    pub(super) file_type: Option<FileType>,
+    pub(super) ending: Ending,
+    pub(super) has_trailing_slash: bool,
+}
+
+/// The last component of a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Name,
+    Dot,
+    DotDot,
+}
+
+/// The file behind a link in /proc/PID.
+enum OpenFile {
+    /// The file has this visible path.
+    At(Vec<u8>),
+    Attribute(AttributeId),
+    /// A directory that has been removed from the shadow.
+    Removed,
+    /// No visible path leads to the file. It is a pipe, has been deleted, or is hidden by a redirection.
+    Unnamed,
+}
+
+pub(super) struct Lookup<'a> {
+    pub(super) map: &'a PathMap,
+    pub(super) tracee: Tracee,
+}
+
+/// The state of one lookup.
+struct Walk<'a> {
+    lookup: &'a Lookup<'a>,
+    /// The visible path so far.
+    current: Vec<u8>,
+    /// The remaining components, last one first.
+    remaining: Vec<Vec<u8>>,
+    is_redirected: bool,
+    has_trailing_slash: bool,
+    file_type: Option<FileType>,
+    ending: Ending,
+}
+
+fn read_link(path: &[u8]) -> Result<Vec<u8>, Errno> {
+    Ok(readlinkat(CWD, path, Vec::new())?.into_bytes())
+}
+
+/// Whether `path` is in the directory of a process in /proc, whose symlinks lead directly to open files.
+pub(super) fn is_in_process_dir(path: &[u8]) -> bool {
+    path.strip_prefix(b"/proc/").is_some_and(|rest| rest.first().is_some_and(u8::is_ascii_digit))
+}
+
+/// Whether the file behind a link in /proc has been removed. A file's own name can end with the suffix too.
+fn is_deleted(link: &[u8], text: &[u8]) -> bool {
+    let identity = |found: rustix::fs::Stat| (found.st_dev, found.st_ino);
+    text.ends_with(DELETED_SUFFIX)
+        && lstat(text).map(identity).ok().is_none_or(|id| stat(link).map(identity) != Ok(id))
+}
+
+impl Lookup<'_> {
+    /// Reads a link of the traced thread in /proc.
+    fn read_own_link(&self, link: &[u8]) -> Result<Vec<u8>, Failure> {
+        read_link(link).map_err(|errno| match errno {
+            Errno::ACCESS | Errno::PERM => Failure::Unreadable,
+            Errno::NOENT => Errno::BADF.into(),
+            other => other.into(),
+        })
+    }
+
+    fn classify(&self, link: &[u8], text: Vec<u8>) -> OpenFile {
+        if let Some(id) = self.map.attribute_of(&text) {
+            return OpenFile::Attribute(id);
+        }
+        if !text.starts_with(b"/") {
+            return OpenFile::Unnamed;
+        }
+        if is_deleted(link, &text) {
+            let was_in_shadow = self.map.has_shadow() && self.map.tree_of(&text).is_some();
+            return if was_in_shadow { OpenFile::Removed } else { OpenFile::Unnamed };
+        }
+        match self.map.to_visible(&text) {
+            Some(visible) => OpenFile::At(visible),
+            None if self.map.to_real(&text).is_some() => OpenFile::Unnamed,
+            None if text == b"/" => OpenFile::At(Vec::new()),
+            None => OpenFile::At(text),
+        }
+    }
+
+    /// The text that the thread should get for a link in /proc/PID, if it differs from the kernel's.
+    pub(super) fn visible_target(&self, link: &[u8]) -> Option<Vec<u8>> {
+        let text = read_link(link).ok()?;
+        self.map.to_visible(&text).filter(|_| !is_deleted(link, &text))
+    }
+
+    /// Finds the file of a descriptor, or the working directory. The result's `real` is the link in /proc.
+    pub(super) fn descriptor(&self, fd: i32) -> Result<Found, Failure> {
+        let link = self.tracee.link(fd);
+        let text = match self.read_own_link(&link) {
+            Err(Failure::Errno(_)) => Vec::new(),
+            other => other?,
+        };
+
+        let place = match (self.map.attribute_of(&text), self.map.tree_of(&text)) {
+            (Some(id), _) => Place::Shadow(Entry::of_attribute(id, false)),
+            (None, Some((tree, _))) if !self.map.has_shadow() => Place::Mounted(tree),
+            (None, Some((tree, path))) if !is_deleted(&link, &text) => Place::Shadow(Entry {
+                tree,
+                target: Target::Path(tree, path.into()),
+                file_type: Some(FileType::from_raw_mode(lstat(&text[..])?.st_mode)),
+                ending: Ending::Dot,
+                has_trailing_slash: false,
+            }),
+            _ => Place::Outside,
+        };
+        Ok(Found { real: link, is_redirected: false, place })
+    }
+
+    /// Looks up a path that is not empty. `dir` is a descriptor or `AT_FDCWD`.
+    pub(super) fn path(&self, dir: i32, path: &[u8], follow: Follow) -> Result<Found, Failure> {
+        let mut walk = Walk {
+            lookup: self,
+            current: Vec::new(),
+            remaining: Vec::new(),
+            is_redirected: false,
+            has_trailing_slash: false,
+            file_type: Some(FileType::Directory),
+            ending: Ending::Dot,
+        };
+        walk.push(path);
+
+        if !path.starts_with(b"/") {
+            let link = self.tracee.link(dir);
+            let text = self.read_own_link(&link)?;
+            if let Some(found) = walk.enter_open_file(&link, text)? {
+                return Ok(found);
+            }
+        }
+        Ok(walk.run(follow)?)
+    }
+}
+
+impl Entry {
+    fn of_attribute(id: AttributeId, has_trailing_slash: bool) -> Self {
+        let file_type = Some(FileType::RegularFile);
+        Self {
+            tree: id.tree,
+            target: Target::Attribute(id),
+            file_type,
+            ending: Ending::Name,
+            has_trailing_slash,
+        }
+    }
+}
+
+impl Walk<'_> {
+    /// Puts the components of a path or symlink target before the remaining ones.
+    fn push(&mut self, path: &[u8]) {
+        if self.remaining.is_empty() && path.ends_with(b"/") {
+            self.has_trailing_slash = true;
+        }
+        if path.starts_with(b"/") {
+            self.current.clear();
+        }
+        self.remaining
+            .extend(path.rsplit(|byte| *byte == b'/').filter(|name| !name.is_empty()).map(Vec::from));
+        self.file_type = Some(FileType::Directory);
+    }
+
+    fn pop_current(&mut self) {
+        let parent = self.current.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        self.current.truncate(parent);
+    }
+
+    fn real(&mut self) -> Vec<u8> {
+        let real = self.lookup.map.to_real(&self.current);
+        self.is_redirected |= real.is_some();
+        real.unwrap_or_else(|| self.current.clone())
+    }
+
+    fn run(mut self, follow: Follow) -> Result<Found, Errno> {
+        let map = self.lookup.map;
+        let mut symlinks = 0;
+        while let Some(name) = self.remaining.pop() {
+            if self.file_type != Some(FileType::Directory) {
+                self.remaining.push(name);
+                let errno = if self.file_type.is_some() { Errno::NOTDIR } else { Errno::NOENT };
+                return self.fail(errno);
+            }
+            if !self.step(&name) {
+                continue;
+            }
+
+            let is_last = self.remaining.is_empty();
+            if !is_last && map.leads_to_pair(&self.current) {
+                continue;
+            }
+            let real = self.real();
+            let tree = map.tree_of(&real).map(|(tree, _)| tree);
+            // A paused node would block lstat(2), so the kernel does the rest of the lookup in a mount.
+            if tree.is_some() && !map.has_shadow() && !self.remaining.iter().any(|name| name == b"..") {
+                return Ok(self.leave_to_kernel(real));
+            }
+
+            let is_followed = !is_last
+                || follow == Follow::Always
+                || follow == Follow::OnlyWithSlash && self.has_trailing_slash;
+            if !is_followed && tree.is_none() {
+                break;
+            }
+            self.file_type = match lstat(&real[..]) {
+                Ok(found) => Some(FileType::from_raw_mode(found.st_mode)),
+                Err(Errno::NOENT) => None,
+                // Unlike the shadow's file system, sysfs has no limit for a name.
+                Err(Errno::NAMETOOLONG) if tree == Some(Tree::Sysfs) => None,
+                Err(errno) => return self.fail(errno),
+            };
+            if self.file_type != Some(FileType::Symlink) || !is_followed {
+                continue;
+            }
+
+            symlinks += 1;
+            let target = match read_link(&real) {
+                Ok(target) if symlinks <= MAX_SYMLINKS => target,
+                other => return self.fail(other.err().unwrap_or(Errno::LOOP)),
+            };
+            if !is_in_process_dir(&real) {
+                self.pop_current();
+                self.push(&target);
+            } else if let Some(found) = self.enter_open_file(&real, target)? {
+                return Ok(found);
+            }
+        }
+        self.finish()
+    }
+
+    /// Applies one component to the visible path. Returns whether the file has to be examined.
+    fn step(&mut self, name: &[u8]) -> bool {
+        self.ending = match name {
+            b"." => Ending::Dot,
+            b".." => Ending::DotDot,
+            _ => Ending::Name,
+        };
+        match self.ending {
+            Ending::Dot => return false,
+            Ending::DotDot => {
+                self.pop_current();
+                return false;
+            }
+            Ending::Name => {}
+        }
+
+        // /proc/self would lead to the tracer.
+        if self.current == b"/proc" && matches!(name, b"self" | b"thread-self") && !self.remaining.is_empty()
+        {
+            if self.remaining != [b"mounts"] {
+                self.current.extend(format!("/{}", self.lookup.tracee.0).as_bytes());
+            }
+            return false;
+        }
+        self.current.push(b'/');
+        self.current.extend(name);
+        true
+    }
+
+    /// Continues at the file behind a link in /proc. Returns the result if the lookup ends there.
+    fn enter_open_file(&mut self, link: &[u8], text: Vec<u8>) -> Result<Option<Found>, Errno> {
+        let mut file = self.lookup.classify(link, text);
+        let mut removed = link.to_vec();
+
+        // Only `..` leads out of a removed directory. Its parent may have been removed and created again too.
+        while let OpenFile::Removed = file {
+            match self.remaining.pop().as_deref() {
+                None => return Ok(Some(self.leave_to_kernel(removed))),
+                Some(b".") => continue,
+                Some(b"..") => removed.extend(b"/.."),
+                Some(_) => return Err(Errno::NOENT),
+            }
+            let parent = open(&removed[..], OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+            let link = format!("/proc/self/fd/{}", parent.as_raw_fd()).into_bytes();
+            file = self.lookup.classify(&link, read_link(&link)?);
+            self.ending = Ending::DotDot;
+        }
+
+        match file {
+            OpenFile::At(visible) => {
+                self.current = visible;
+                // The kernel rejects a descriptor that is not a directory, but only if it sees the descriptor.
+                let real = self.real();
+                let map = self.lookup.map;
+                let is_mounted = !map.has_shadow() && map.tree_of(&real).is_some();
+                self.file_type = Some(FileType::Directory);
+                if self.is_redirected && !is_mounted {
+                    self.file_type = Some(FileType::from_raw_mode(lstat(&real[..])?.st_mode));
+                }
+                Ok(None)
+            }
+            OpenFile::Attribute(_) if !self.remaining.is_empty() => Err(Errno::NOTDIR),
+            OpenFile::Attribute(id) => {
+                let place = Place::Shadow(Entry::of_attribute(id, self.has_trailing_slash));
+                Ok(Some(Found { real: link.into(), is_redirected: self.is_redirected, place }))
+            }
+            OpenFile::Removed | OpenFile::Unnamed => Ok(Some(self.leave_to_kernel(link.into()))),
+        }
+    }
+
+    /// Appends the rest of the path to `real`.
+    fn leave_to_kernel(&mut self, mut real: Vec<u8>) -> Found {
+        let map = self.lookup.map;
+        let place = match map.tree_of(&real) {
+            Some((tree, _)) if !map.has_shadow() => Place::Mounted(tree),
+            _ => Place::Outside,
+        };
+
+        while let Some(name) = self.remaining.pop() {
+            real.push(b'/');
+            real.extend(name);
+        }
+        if self.has_trailing_slash || real.is_empty() {
+            real.push(b'/');
+        }
+        Found { real, is_redirected: self.is_redirected, place }
+    }
+
+    /// If the path has nothing to do with the tracer, the kernel reports the error itself.
+    fn fail(mut self, errno: Errno) -> Result<Found, Errno> {
+        let real = self.real();
+        if self.is_redirected || self.lookup.map.tree_of(&real).is_some() {
+            return Err(errno);
+        }
+        Ok(self.leave_to_kernel(real))
+    }
+
+    fn finish(mut self) -> Result<Found, Errno> {
+        let real = self.real();
+        let map = self.lookup.map;
+        let entry = match (map.attribute_of(&real), map.tree_of(&real)) {
+            (Some(id), _) => Entry::of_attribute(id, self.has_trailing_slash),
+            (None, Some((tree, path))) if map.has_shadow() => Entry {
+                tree,
+                target: Target::Path(tree, path.into()),
+                file_type: self.file_type,
+                ending: self.ending,
+                has_trailing_slash: self.has_trailing_slash,
+            },
+            _ => {
+                // Keep rmdir(2) and rename(2) from acting on a path that ends with a dot.
+                if self.ending != Ending::Name {
+                    self.remaining.push(b".".into());
+                }
+                return Ok(self.leave_to_kernel(real));
+            }
+        };
+        Ok(Found { real, is_redirected: self.is_redirected, place: Place::Shadow(entry) })
+    }
+}

@@ -1,0 +1,20 @@
+//! The tracer for x86_64. A stop passes through these modules:
+//!
+//! - `event_loop` waits for stops and for the node's replies, and changes the registers through `tracee`.
+//! - `syscall_table` says what the arguments of a call mean. `filter` is generated from it.
+//! - `intercept` decides what happens to the call. It finds the call's file with `lookup` and `path_map`, and leaves
+//!   the calls on a shadow to `shadow_calls`.
+
+mod action;
+mod event_loop;
+mod filter;
+mod intercept;
+mod lookup;
+mod path_map;
+mod shadow_calls;
+mod spawn;
+mod syscall_table;
+mod tracee;
+
+pub use event_loop::Tracer;
+pub use spawn::check_support;

@@ -1,0 +1,95 @@
+//! Translates between the paths that the command sees and the real ones, without any system call. A path here is
+//! absolute, and has no symlinks, no `.` or `..`, and no trailing slash. The root is the empty path.
+
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+
+use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, Tree};
+
+use crate::{Config, Trees};
+
+pub(super) struct PathMap {
+    /// Pairs of a visible and a real path, with the longest visible path first.
+    pairs: Vec<(Vec<u8>, Vec<u8>)>,
+    roots: [(Tree, Vec<u8>); 3],
+    /// The shadow's directory of open attributes. `None` if the trees are mounted.
+    pub(super) open_dir: Option<Vec<u8>>,
+}
+
+fn bytes(path: PathBuf) -> Vec<u8> {
+    path.into_os_string().into_vec()
+}
+
+/// If `path` is `top` or lies below it, returns the rest, which is empty or starts with a slash.
+fn below<'a>(path: &'a [u8], top: &[u8]) -> Option<&'a [u8]> {
+    path.strip_prefix(top).filter(|rest| matches!(rest.first(), None | Some(b'/')))
+}
+
+impl PathMap {
+    pub(super) fn new(config: &Config) -> Self {
+        let pairs = config.redirections.iter().cloned();
+        let mut pairs: Vec<_> = pairs.map(|(visible, real)| (bytes(visible), bytes(real))).collect();
+        pairs.sort_by_key(|(visible, _)| std::cmp::Reverse(visible.len()));
+
+        let open_dir = match &config.trees {
+            Trees::Shadow(dir) => Some(bytes(dir.join(OPEN_DIR))),
+            Trees::Mounted(_) => None,
+        };
+        Self { pairs, roots: Tree::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))), open_dir }
+    }
+
+    pub(super) fn has_shadow(&self) -> bool {
+        self.open_dir.is_some()
+    }
+
+    /// Returns `None` if the path is not redirected.
+    pub(super) fn to_real(&self, visible: &[u8]) -> Option<Vec<u8>> {
+        let ((from, to), rest) = self.pairs.iter().find_map(|pair| Some((pair, below(visible, &pair.0)?)))?;
+        (from != to).then(|| [to, rest].concat())
+    }
+
+    /// Returns `None` if no other path is redirected to `real`.
+    pub(super) fn to_visible(&self, real: &[u8]) -> Option<Vec<u8>> {
+        let mut redirected = self.pairs.iter().filter(|(from, to)| from != to);
+        redirected.find_map(|(from, to)| Some([from, below(real, to)?].concat()))
+    }
+
+    /// Whether a pair lies below `visible`. Such a directory is searchable even if the host lacks it.
+    pub(super) fn leads_to_pair(&self, visible: &[u8]) -> bool {
+        self.pairs.iter().any(|(from, _)| below(from, visible).is_some_and(|rest| !rest.is_empty()))
+    }
+
+    /// Returns the tree that contains a real path, and the path from the tree's root.
+    pub(super) fn tree_of<'a>(&self, real: &'a [u8]) -> Option<(Tree, &'a [u8])> {
+        self.roots.iter().find_map(|(tree, root)| Some((*tree, below(real, root)?)))
+    }
+
+    /// Recognizes the file of an open attribute.
+    pub(super) fn attribute_of(&self, real: &[u8]) -> Option<AttributeId> {
+        AttributeId::from_file_name(below(real, self.open_dir.as_ref()?)?.get(1..)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_match_of_whole_components_applies() {
+        let pairs = [("/run", "/p/run"), ("/run/user", "/run/user"), ("/sys/kernel/config", "/s/config")];
+        let map = PathMap::new(&Config {
+            redirections: pairs.map(|(visible, real)| (visible.into(), real.into())).into(),
+            trees: Trees::Shadow("/s".into()),
+            hostname: None,
+            semaphores: PathBuf::new(),
+        });
+
+        assert_eq!(map.to_real(b"/run/x").unwrap(), b"/p/run/x");
+        assert_eq!(map.to_real(b"/run/users").unwrap(), b"/p/run/users");
+        assert_eq!(map.to_real(b"/run/user/0"), None);
+        assert_eq!(map.to_real(b"/runner"), None);
+        assert_eq!(map.to_visible(b"/s/config/cluster").unwrap(), b"/sys/kernel/config/cluster");
+        assert_eq!(map.tree_of(b"/s/config/cluster"), Some((Tree::Config, &b"/cluster"[..])));
+        assert!(map.leads_to_pair(b"/sys/kernel") && !map.leads_to_pair(b"/sys/kernel/config"));
+    }
+}
