@@ -219,7 +219,7 @@ mod tests {
                 stderr: stderr.into(),
             })
         };
-        let record = ErrorRecord { message: "no space".into(), timed_out: false }.into_line();
+        let record = ErrorRecord { message: "no space".into(), ..ErrorRecord::default() }.into_line();
         let reported = failure(format!("uo2cb: warning: slow\nuo2cb: no space\n{record}"));
         assert_eq!(reported.message_without_progress(), "no space");
         assert_eq!(reported.message(), "warning: slow\nuo2cb: no space");

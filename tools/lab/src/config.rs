@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use uo2cb_core::Release;
 use uo2cb_node::LogFormat;
 use uo2cb_node::setup::Settings;
+use uo2cb_sandbox::fallback::Fallback;
 
 use crate::state_dir::FileNames;
 use crate::teardown;
@@ -46,6 +47,8 @@ pub struct LabConfig {
     pub fast: bool,
     /// Whether the owner was found by `--die-with-parent`, and may be a shell that ran only `lab up`.
     pub implicit_owner: bool,
+    /// Set if the nodes' commands use the ptrace fallback instead of a sandbox.
+    pub fallback: Option<Fallback>,
 }
 
 /// The network between the nodes of a lab.

@@ -4,6 +4,7 @@
 //! needs a default.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::os::fd::RawFd;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use uo2cb_core::NodeNum;
 use uo2cb_core::judge::LivenessGoal;
 use uo2cb_lan::GATEWAY;
 use uo2cb_protocol::{Fault, FaultKind, Lab, LinkSet, ObservationGap, Time, Violation};
+use uo2cb_sandbox::fallback::Fallback;
 
 /// A request to the lab supervisor.
 #[derive(Serialize, Deserialize)]
@@ -333,6 +335,9 @@ pub struct NodeEntry {
     /// The path of the node's data directory in the VM. Labs of older builds do not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
+    /// Set if commands use the ptrace fallback. The path is the node's private directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<(Fallback, OsString)>,
 }
 
 pub(crate) fn to_json(message: &impl Serialize) -> Value {

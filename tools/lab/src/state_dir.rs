@@ -19,6 +19,8 @@ use uo2cb_protocol::Lab;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree;
 
+use crate::tmpfs_overmount;
+
 pub(crate) const DESCRIPTION_FILE: &str = "lab.json";
 /// The file name prefix of a `lab.json` that is still being written. The writer's pid is appended, because
 /// two labs may start in the same directory concurrently.
@@ -84,7 +86,10 @@ impl LabDir {
             // Write `lab.json` immediately, so that the directory is recognized as a lab even if this process
             // is killed. Do not write it if a concurrent `lab up` holds the lock, because that would
             // overwrite the other lab's file.
-            let described = match lab_dir.lock(Duration::ZERO) {
+            let described = match tmpfs_overmount::cover(&lab_dir.0)
+                .map_err(failed)
+                .and_then(|()| lab_dir.lock(Duration::ZERO))
+            {
                 Ok(Some(_lock)) if !lab_dir.is_lab() => {
                     lab_dir.write_description(true, &FileNames::new(), None)
                 }
@@ -92,6 +97,7 @@ impl LabDir {
                 Err(error) => Err(error),
             };
             if let Err(error) = described {
+                tmpfs_overmount::uncover(&lab_dir.0);
                 let _ = fs::remove_dir(&lab_dir.0);
                 return Err(error);
             }

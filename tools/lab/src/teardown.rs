@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 
 use uo2cb_node::control::{Client, Failure, supervisors};
 use uo2cb_node::mountpoint;
+use uo2cb_sandbox::fallback::PrivateDir;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::Mounts;
 
 use crate::rpc::{LabRequest, to_json};
 use crate::state_dir::{DESCRIPTION_FILE, FileNames, LabDir, is_temp_description};
+use crate::tmpfs_overmount;
 
 /// How long to wait for nodes to exit after their supervisor is gone, or after SIGKILL.
 const ORPHAN_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,10 +53,12 @@ pub fn logs(lab_dir: &LabDir) -> Result<Vec<PathBuf>, CommandError> {
 
 /// Stops the lab if it is running. Returns the lock on its directory, which keeps a new lab from starting there.
 pub fn stop(lab_dir: &LabDir) -> Result<(File, ShutdownErrors), CommandError> {
-    match lab_dir.lock(Duration::ZERO)? {
-        Some(lock) => Ok((lock, ShutdownErrors::default())),
-        None => shut_down(lab_dir),
-    }
+    let stopped = match lab_dir.lock(Duration::ZERO)? {
+        Some(lock) => (lock, ShutdownErrors::default()),
+        None => shut_down(lab_dir)?,
+    };
+    PrivateDir::remove_abandoned();
+    Ok(stopped)
 }
 
 /// Stops the remaining processes of a lab: cleanly if the supervisor responds, otherwise with SIGKILL.
@@ -156,6 +160,7 @@ pub fn remove(lab_dir: &LabDir) -> Result<(), CommandError> {
         _ => {}
     }
     if created_by_lab {
+        tmpfs_overmount::uncover(lab_dir.path());
         // This fails, as intended, if the user has put files in the directory.
         let _ = fs::remove_dir(lab_dir.path());
     }

@@ -18,6 +18,9 @@ pub struct ErrorRecord {
     pub message: String,
     /// Whether the condition of a wait was still false at the deadline.
     pub timed_out: bool,
+    /// Whether an option needs the sandbox, but this host has only the ptrace fallback.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unsupported: bool,
 }
 
 /// The key distinguishes a record from JSON that other programs write to the same standard error.
@@ -56,7 +59,7 @@ mod tests {
         let text = "progress\n{\"message\":\"x\"}\n[{}]\nuo2cb: a\nb\n";
         assert_eq!(ErrorRecord::split_from(text.as_bytes()), (text.to_owned(), None));
 
-        let record = ErrorRecord { message: "a\nb".into(), timed_out: true };
+        let record = ErrorRecord { message: "a\nb".into(), timed_out: true, unsupported: false };
         let line = record.clone().into_line();
         assert_eq!(line, "{\"uo2cb_error\":{\"message\":\"a\\nb\",\"timed_out\":true}}\n");
         let stderr = format!("{text}{line}later");

@@ -608,7 +608,8 @@ tables! {
         /// In the Pacemaker check, the result of each run.
         scenarios: Option<Vec<CheckedScenario>> | missing,
         unlinks: usize,
-        /// In the Pacemaker check, the parts of the configuration that were not tested as configured.
+        /// In the Pacemaker check, the parts of the configuration that were not tested as configured. In the stack
+        /// check, the faults that this host could not inject.
         untested: Option<Vec<String>> | missing,
         waited: usize,
     }

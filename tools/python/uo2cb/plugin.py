@@ -66,6 +66,10 @@ class UsageError(CommandError):
     """An option, an argument or a rule is invalid. Nothing was changed."""
 
 
+class UnsupportedError(CommandError):
+    """An option needs the sandbox, but this host has only the ptrace fallback. The fixtures skip the test."""
+
+
 class NodeExitedError(CommandError):
     """The node's sandbox no longer exists. `status` is 86 if the node has fenced itself."""
 
@@ -144,16 +148,18 @@ def _duration(seconds: float) -> str:
 def _command_error(command: str, status: int, stderr: str) -> Error:
     """Choose the type of the error of a uo2cb command that ran with ERROR_RECORD_ENV."""
     lines = []
-    timed_out = False
+    record = {}
     for line in stderr.splitlines():
         if line.startswith('{"uo2cb_error":'):
-            timed_out = json.loads(line)["uo2cb_error"].get("timed_out", False)
+            record = json.loads(line)["uo2cb_error"]
         else:
             lines.append(line)
 
     message = f"{command}: " + ("\n".join(lines).strip() or f"exit status {status}")
-    if timed_out:
+    if record.get("timed_out"):
         return WaitTimeoutError(message)
+    if record.get("unsupported"):
+        return UnsupportedError(message, status)
     if status == 2:
         return UsageError(message, status)
     return CommandError(message, status)
@@ -841,7 +847,10 @@ def start_node(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Calla
         def start(options: str = "") -> Node:
             __tracebackhide__ = True
             folders.append(tmp_path / f"node{len(folders) + 1}")
-            node = Node(f"{options} --share {shlex.quote(str(tmp_path))}", folders[-1])
+            try:
+                node = Node(f"{options} --share {shlex.quote(str(tmp_path))}", folders[-1])
+            except UnsupportedError as error:
+                pytest.skip(str(error))
             cleanup.callback(node.close)
             request.node.stash.setdefault(_STARTED, []).append(node)
             return node

@@ -11,7 +11,7 @@ use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
 
 use super::configfs_passthrough;
-use super::paths::{CONFIG, DEBUGFS, RUNTIME_DIR, RUNTIME_DIR_ENV, SYSFS};
+use super::paths::{CONFIG, DEBUGFS, RUNTIME_DIR_ENV, SYSFS};
 use crate::config::sandbox_error;
 
 /// Returns once the daemon has mounted its trees.
@@ -40,9 +40,10 @@ pub(super) fn start(program: &Path, options: &[OsString], log: &Path) -> Result<
     Ok(Pid::from_child(&child))
 }
 
-pub(super) fn exit_error(pid: Pid, status: WaitStatus) -> CommandError {
+/// `runtime` is the directory in which the daemon records a fence.
+pub(super) fn exit_error(pid: Pid, status: WaitStatus, runtime: &Path) -> CommandError {
     if status.exit_status() == Some(CRASH_STATUS) {
-        let records = Fenced::all(Path::new(RUNTIME_DIR));
+        let records = Fenced::all(runtime);
         let record =
             records.iter().find(|one| u64::from(pid.as_raw_nonzero().get().unsigned_abs()) == one.pid);
         let why = record.map_or("no reason was recorded", Fenced::reason);

@@ -43,6 +43,11 @@ impl Device {
         text
     }
 
+    /// The disk's paths in the sandbox.
+    pub(super) fn visible_paths(&self) -> impl Iterator<Item = PathBuf> {
+        [Path::new("/dev").join(&self.name)].into_iter().chain(self.link.clone())
+    }
+
     /// Parses `PATH` or `PATH=NAME`.
     pub fn parse(text: &OsStr) -> Result<Self, String> {
         let bytes = text.as_bytes();

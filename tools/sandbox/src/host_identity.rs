@@ -28,7 +28,7 @@ const NAMES: [&str; 3] = [HOSTS, HOSTNAME, MACHINE_ID];
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Debian's address for a host name that has no network interface.
-const FALLBACK_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+pub(super) const FALLBACK_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 /// The directory with copies of hosts, hostname and machine-id as they were after the last synchronization.
 fn baseline() -> PathBuf {

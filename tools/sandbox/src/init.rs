@@ -52,7 +52,7 @@ pub(super) enum ExitReason {
 }
 
 impl ExitReason {
-    fn of(status: WaitStatus) -> Self {
+    pub(super) fn of(status: WaitStatus) -> Self {
         match (status.exit_status(), status.terminating_signal()) {
             (Some(code), _) => Self::Exited(code),
             (None, signal) => Self::Killed(signal.unwrap_or(libc::SIGKILL)),
@@ -60,7 +60,7 @@ impl ExitReason {
     }
 }
 
-fn send(mut parent: &UnixStream, message: &Message) -> Result<(), CommandError> {
+pub(super) fn send(mut parent: &UnixStream, message: &Message) -> Result<(), CommandError> {
     parent.write_all(json_line(message).as_bytes()).map_err(parent_error)
 }
 
@@ -71,8 +71,12 @@ fn parent_error(error: std::io::Error) -> CommandError {
 /// Runs the command and exits. If this process is PID 1, the kernel then kills all other processes in the PID
 /// namespace.
 pub(super) fn run(sandbox: Sandbox, net: Option<File>, parent: UnixStream, command: &[OsString]) -> ! {
-    if let Err(fail) = supervise(sandbox, net, &parent, command).map_err(CommandError::for_wrapper) {
-        let _ = send(&parent, &Message::Ended(ExitReason::Failed(fail.code, fail.message)));
+    report_and_exit(&parent, supervise(sandbox, net, &parent, command))
+}
+
+pub(super) fn report_and_exit(parent: &UnixStream, result: Result<(), CommandError>) -> ! {
+    if let Err(fail) = result.map_err(CommandError::for_wrapper) {
+        let _ = send(parent, &Message::Ended(ExitReason::Failed(fail.code, fail.message)));
     }
     std::process::exit(0)
 }
@@ -127,27 +131,13 @@ fn supervise(
     // Leave the parent's process group, so that terminal signals reach the command but not this process.
     let _ = setpgid(None, None);
 
-    let mut signals = parent.try_clone().map_err(parent_error)?;
-    let command = pidfd_open(child, PidfdFlags::empty())
-        .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
-    let forward_signals = move || {
-        let mut signal = [0];
-        while signals.read_exact(&mut signal).is_ok() {
-            if let Some(signal) = Signal::from_named_raw(signal[0].into()) {
-                let _ = pidfd_send_signal(&command, signal);
-            }
-        }
-        if joined {
-            let _ = pidfd_send_signal(&command, Signal::KILL);
-        }
-    };
-    spawn("signals", forward_signals)?;
+    forward_signals(parent, child, joined)?;
 
     let status = loop {
         match wait(WaitOptions::empty()) {
             Ok(Some((pid, status))) if pid == child => break status,
             Ok(Some((pid, status))) if Some(pid) == daemon => {
-                return Err(daemon_process::exit_error(pid, status));
+                return Err(daemon_process::exit_error(pid, status, Path::new(paths::RUNTIME_DIR)));
             }
             // An orphan was reaped, or the call was interrupted.
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -184,7 +174,7 @@ fn supervise(
             if status.exit_status() == Some(CRASH_STATUS) {
                 // The daemon has self-fenced and its trees are gone, which probably made the command fail.
                 // Report the fence instead of the command's status.
-                return Err(daemon_process::exit_error(daemon, status));
+                return Err(daemon_process::exit_error(daemon, status, Path::new(paths::RUNTIME_DIR)));
             }
         }
     }
@@ -192,6 +182,30 @@ fn supervise(
         syslog.finish();
     }
     Ok(())
+}
+
+/// Starts a thread that passes on the signals that the parent process reports. With `dies_with_parent`, the thread
+/// also kills `child` when the parent exits.
+pub(super) fn forward_signals(
+    parent: &UnixStream,
+    child: Pid,
+    dies_with_parent: bool,
+) -> Result<(), CommandError> {
+    let mut signals = parent.try_clone().map_err(parent_error)?;
+    let command = pidfd_open(child, PidfdFlags::empty())
+        .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
+    let forward = move || {
+        let mut signal = [0];
+        while signals.read_exact(&mut signal).is_ok() {
+            if let Some(signal) = Signal::from_named_raw(signal[0].into()) {
+                let _ = pidfd_send_signal(&command, signal);
+            }
+        }
+        if dies_with_parent {
+            let _ = pidfd_send_signal(&command, Signal::KILL);
+        }
+    };
+    spawn("signals", forward)
 }
 
 #[derive(Default)]
@@ -257,7 +271,7 @@ fn set_up_modules(unloaded: bool) -> std::io::Result<()> {
 
 /// Releases the descriptors and the working directory that were inherited from the caller. If this process
 /// kept an inherited pipe open, for example, the caller would have to wait for it to exit.
-fn detach_from_caller() {
+pub(super) fn detach_from_caller() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(&null);
         let _ = rustix::stdio::dup2_stdout(&null);
@@ -283,7 +297,7 @@ fn detach_from_caller() {
 
 /// Shuts the daemon down cleanly, so that other nodes see it leave its regions. A paused daemon is resumed
 /// first. Returns its wait status, or `None` if it did not exit in time.
-fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
+pub(super) fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
     let mut deadline = Instant::now() + SHUTDOWN_TIMEOUT;
     let _ = kill_process(daemon, Signal::TERM);
     let _ = kill_process(daemon, Signal::CONT);

@@ -30,6 +30,8 @@
 //! private files disappear when init exits, and init is killed when the parent exits. Loop devices are
 //! detached when their last descriptor is closed. Init never accesses the trees. If it did, its exit would
 //! have to wait for the daemon, which may be paused.
+//!
+//! On a host without namespaces or FUSE, [`Sandbox::run_traced`] uses the ptrace [`fallback`] instead.
 
 mod boot_id;
 mod config;
@@ -38,6 +40,7 @@ mod daemon_process;
 mod disk_images;
 pub mod etc_hosts;
 mod etc_overlay;
+pub mod fallback;
 mod host_identity;
 mod init;
 pub mod isolation;

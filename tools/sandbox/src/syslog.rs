@@ -16,6 +16,7 @@ use rustix::net::{RecvFlags, recv};
 use serde_json::json;
 use uo2cb_process::log_file::STDERR;
 use uo2cb_protocol::utc;
+use uo2cb_sys::unix_socket::with_short_path;
 
 use super::paths::RUNTIME_DIR;
 
@@ -44,7 +45,7 @@ impl Log {
     }
 }
 
-const SOCKET_PATH: &str = "/dev/log";
+pub(super) const SOCKET_PATH: &str = "/dev/log";
 /// Longer messages are truncated, as syslogd does.
 const MAX_MESSAGE_BYTES: usize = 8192;
 
@@ -58,13 +59,17 @@ pub(super) struct Forwarder {
 }
 
 pub(super) fn start(log: File, json: bool) -> io::Result<Forwarder> {
-    let socket = UnixDatagram::bind(SOCKET_PATH)?;
-    std::fs::set_permissions(SOCKET_PATH, std::fs::Permissions::from_mode(0o666))?;
-    Forwarder::new(socket, log, json)
+    Forwarder::new(bind(Path::new(SOCKET_PATH))?, log, json)
+}
+
+pub(super) fn bind(path: &Path) -> io::Result<UnixDatagram> {
+    let socket = with_short_path(path, |path| UnixDatagram::bind(path))?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666))?;
+    Ok(socket)
 }
 
 impl Forwarder {
-    fn new(socket: UnixDatagram, log: File, json: bool) -> io::Result<Self> {
+    pub(super) fn new(socket: UnixDatagram, log: File, json: bool) -> io::Result<Self> {
         let socket = Arc::new(socket);
         let log = Arc::new(log);
         let stream = if log.metadata()?.is_file() { None } else { Some(Arc::clone(&log)) };

@@ -12,6 +12,7 @@ use std::{env, fs, thread};
 use clap::{Args, ValueHint};
 use rustix::process::{Pid, Signal, kill_process_group};
 use uo2cb_process::{parent_death, print_text, signals};
+use uo2cb_sandbox::fallback::FALLBACK_VAR;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 use uo2cb_sys::which;
@@ -25,8 +26,8 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Run a narrated demo of a small cluster
 ///
 /// Starts a lab in a temporary directory, shows each command with its output and the heartbeat events that it
-/// causes, and then cleans up. The default demo uses three nodes and the user heartbeat. It does not require
-/// root if you can open /dev/fuse. To print the script, run `uo2cb examples demo.sh`.
+/// causes, and then cleans up. The default demo uses three nodes and the user heartbeat. It needs no
+/// privileges, and neither does --disk. To print the script, run `uo2cb examples demo.sh`.
 ///
 /// The exit status is 0 if every command behaved as expected, and 1 otherwise.
 #[derive(Args)]
@@ -40,7 +41,7 @@ pub(crate) struct Demo {
     /// Demonstrate the disk heartbeat: three nodes share a disk, and one crashes
     #[arg(long)]
     disk: bool,
-    /// Demonstrate quorum: two nodes are partitioned, and one self-fences
+    /// Demonstrate quorum: two nodes are partitioned, and one self-fences (requires /dev/fuse and namespaces)
     #[arg(long, alias = "cut", conflicts_with = "disk")]
     partition: bool,
     /// Demonstrate OCFS2: two VMs write to one volume, and one is fenced (about 2 minutes; requires QEMU and
@@ -108,6 +109,10 @@ fn run_script(dir: &Path, commands: &str, interrupted: &AtomicBool) -> io::Resul
     let mut shell = Command::new("sh");
     shell.args(["-c", include_str!("demo.sh")]).current_dir(dir).stdin(Stdio::piped()).process_group(0);
     shell.env("PATH", path.map_err(io::Error::other)?).env_remove("UO2CB_LAB");
+    // Root must otherwise ask for the fallback, which does not isolate the host. The scripts do not change the host.
+    if env::var_os(FALLBACK_VAR).is_none_or(|value| value.is_empty()) {
+        shell.env(FALLBACK_VAR, "allow");
+    }
     let mut shell = parent_death::own_daemons(&mut shell).spawn()?;
     // The script fits into the pipe buffer, so this write does not block.
     shell.stdin.take().map_or(Ok(()), |mut input| input.write_all(commands.as_bytes()))?;

@@ -21,8 +21,11 @@ pub(super) fn take_request() -> bool {
 }
 
 pub(super) fn print(error: &CommandError) {
-    let record =
-        ErrorRecord { message: error.printable_message(), timed_out: error.kind == ErrorKind::Timeout };
+    let record = ErrorRecord {
+        message: error.printable_message(),
+        timed_out: error.kind == ErrorKind::Timeout,
+        unsupported: error.kind == ErrorKind::Unsupported,
+    };
     // Ignore a closed standard error, because the exit status still signals a failure.
     let _ = stderr().write_all(record.into_line().as_bytes());
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 use uo2cb::FastClock;
 use uo2cb_node::device::clock_claim::claim_image;
+use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeSource};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
@@ -20,7 +21,7 @@ use crate::cli::common_args::ShareOption;
 /// Starts a private node and runs COMMAND, or a shell, in new namespaces. The node's trees are mounted at
 /// their usual paths under /sys, so unmodified tools such as ocfs2-tools work, even without root. When the
 /// command exits, the node and all other processes in the sandbox are stopped. See `uo2cb help
-/// unmodified-tools`.
+/// unmodified-tools`, and `uo2cb help without-privileges` for hosts without namespaces or /dev/fuse.
 #[derive(Args)]
 #[command(after_help = "\
 Exit status:
@@ -189,7 +190,11 @@ impl Run {
             *disk = std::fs::canonicalize(&*disk).unwrap_or_else(|_| std::mem::take(disk));
             shared_paths.push(disk.clone());
         }
+        let selection = Selection::for_run()?;
         let mut options = self.node_options.to_args();
+        if self.node_options.fast_clock.is_some() && self.net != Net::Host && selection.is_none() {
+            options.push("--private-network".into());
+        }
         let clock = self.open_clock(&mut options, &mut shared_paths)?;
         let claims = self.device.iter().map(|device| claim_image(&device.path, clock.as_ref()));
         let _claims = claims.collect::<Result<Vec<_>, _>>()?;
@@ -205,7 +210,7 @@ impl Run {
         let local_member = members().find(|member| Some(&member.name) == local().as_ref());
         let local_address = local_member.map(|member| *member.address.ip());
         let cluster_conf = setup.map(|setup| setup.conf()).transpose()?;
-        Sandbox {
+        let sandbox = Sandbox {
             trees: TreeSource::Start { options, cluster_conf, modules_unloaded: self.modules_unloaded },
             hostname,
             net: self.net,
@@ -220,8 +225,11 @@ impl Run {
             },
             persistent_etc: None,
             environment: Vec::new(),
-        }
-        .run(&self.command)
+        };
+
+        let Some(selection) = selection else { return sandbox.run(&self.command) };
+        selection.announce();
+        sandbox.run_traced(selection.fallback, None, &self.command)
     }
 
     /// Opens the clock for `--fast-clock`, and appends the daemon's clock arguments to `options`. If the clock has
@@ -232,7 +240,6 @@ impl Run {
         shared: &mut Vec<PathBuf>,
     ) -> Result<Option<FastClock>, CommandError> {
         let Some(file) = &self.node_options.fast_clock else { return Ok(None) };
-        options.extend((self.net != Net::Host).then(|| "--private-network".into()));
         let Some(file) = file else {
             if matches!(self.net, Net::OfProcess(_)) {
                 let why = "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each";

@@ -26,6 +26,8 @@ pub struct CommandError {
 pub enum ErrorKind {
     /// The condition of a wait was still false at the deadline.
     Timeout,
+    /// An option needs the sandbox, but this host has only the ptrace fallback.
+    Unsupported,
     /// Any other error.
     Other,
 }

@@ -27,7 +27,7 @@ pub struct Kernel {
 
 impl Kernel {
     /// Returns the entries of `modules` that the kernel has neither built in nor as a file.
-    pub(super) fn missing_modules<'a>(&self, modules: &[&'a str]) -> Vec<&'a str> {
+    pub fn missing_modules<'a>(&self, modules: &[&'a str]) -> Vec<&'a str> {
         let has = |name: &str| {
             let name = normalize_module_name(name);
             self.modules.contains_key(&name) || self.built_in.as_ref().is_none_or(|all| all.contains(&name))

@@ -86,6 +86,7 @@ impl Campaign<'_> {
         stack_process::check_executable(&self.check.config.command)?;
         if !self.check.config.vm {
             self.choose_network()?;
+            report.lacks_network_faults = self.check.loopback;
         }
 
         let needs_measurement = self.check.config.detection_time.is_none()
@@ -284,7 +285,7 @@ impl Campaign<'_> {
         } else {
             Some(FinalKill { node, timeout: self.check.timeout_for(Goal::Dead(node)) })
         };
-        let text = script(title, config, self.check.boot_time(), run, final_kill);
+        let text = script(title, config, self.check.network(), self.check.boot_time(), run, final_kill);
 
         let failed = |error: std::io::Error| CommandError::at(&path, error);
         fs::write(&path, text.map_err(failed)?).map_err(failed)?;

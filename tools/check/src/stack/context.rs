@@ -44,6 +44,11 @@ impl<'a> StackContext<'a> {
         Self { common, config, cancel, loopback: false }
     }
 
+    /// The value of `lab up --net`.
+    pub(super) fn network(&self) -> &'static str {
+        if self.loopback { "loopback" } else { "namespaces" }
+    }
+
     pub(super) fn crash_loops(&self) -> CrashLoops {
         let min_limit = if self.config.vm { VM_CRASH_LOOP_LIMIT } else { CRASH_LOOP_LIMIT };
         // Allow at least twice the failure detection time, because a rebooted node may be unable to join

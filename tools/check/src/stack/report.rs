@@ -19,6 +19,7 @@ use crate::text_format::{INDENT, format_elapsed};
 
 /// The maximum number of mounts that are listed with a violation.
 const MAX_LISTED_MOUNTS: usize = 6;
+const NETWORK_UNTESTED: &str = "network faults, because the nodes had no network namespaces";
 
 pub(super) struct Report {
     start_time: Instant,
@@ -39,6 +40,8 @@ pub(super) struct Report {
     hints: Vec<Hint>,
     /// Whether the cluster formed in at least one run.
     pub(super) started: bool,
+    /// Whether this host could not inject network faults.
+    pub(super) lacks_network_faults: bool,
     /// The first failed run and its first violation. The run contains only the faults that
     /// preceded the violation.
     pub(super) first_failure: Option<(Run, Violation)>,
@@ -58,6 +61,7 @@ impl Report {
             runs: Vec::new(),
             hints: Vec::new(),
             started: false,
+            lacks_network_faults: false,
             first_failure: None,
         }
     }
@@ -197,12 +201,17 @@ impl Report {
             regions: Some(self.regions.clone()),
             runs: self.runs.len(),
             unlinks,
+            untested: self.lacks_network_faults.then(|| vec![NETWORK_UNTESTED.into()]),
             waited: delayed_calls,
         })
     }
 
     pub(super) fn summary(&self) -> Summary {
-        let notes = self.warning().unwrap_or_default() + &self.region_summary() + &self.activity_summary();
+        let mut notes =
+            self.warning().unwrap_or_default() + &self.region_summary() + &self.activity_summary();
+        if self.lacks_network_faults {
+            notes += &format!("not tested: {NETWORK_UNTESTED}\n");
+        }
         Summary { json: self.json(), tests: self.runs.clone(), notes, totals: self.totals() }
     }
 }

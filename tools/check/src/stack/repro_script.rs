@@ -29,6 +29,7 @@ pub(super) struct FinalKill {
 pub(super) fn script(
     title: &str,
     config: &StackConfig,
+    network: &str,
     boot: Duration,
     run: &Run,
     final_kill: Option<FinalKill>,
@@ -63,7 +64,7 @@ node() {{
 }}
 all() {{ for pid in $(pgrep -P $1); do echo $pid; all $pid; done; }}
 stack() {{ all $(pgrep -P $1); }}
-uo2cb lab up --nodes {nodes} --mode user --net namespaces --die-with-parent || exit
+uo2cb lab up --nodes {nodes} --mode user --net {network} --die-with-parent || exit
 for node in $UO2CB_NODES; do node $node & eval $node=$!; done
 {mounts}for node in $UO2CB_NODES; do uo2cb lab wait up $node {REGION}; done
 "#
@@ -257,7 +258,7 @@ mod tests {
         let faults = plan(2, &config, Duration::from_secs(2));
         let run = Run { seed: 2, faults, dir: "2".into(), trial: false, keep: false };
         let final_kill = Some(FinalKill { node: 2, timeout: Duration::from_secs(3) });
-        let text = script("title", &config, Duration::from_secs(4), &run, final_kill).unwrap();
+        let text = script("title", &config, "namespaces", Duration::from_secs(4), &run, final_kill).unwrap();
         assert!(text.contains(r"-- './it'\''s' 'a b' --c=1"), "{text}");
         assert!(text.contains("; mount_for n") && text.contains("--wait && uo2cb lab kill"), "{text}");
         let checked = std::process::Command::new("sh").args(["-nc", &text]).status();

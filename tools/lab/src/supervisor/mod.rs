@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{LabNodeState, Violation, make};
+use uo2cb_sandbox::fallback::Fallback;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, now, unix_now};
 use uo2cb_vm::Snapshot;
@@ -109,6 +110,7 @@ pub struct Supervisor {
     /// Whether the lab's processes run in a user namespace. If so, the nodes' mounts are visible only inside
     /// that namespace.
     in_user_namespace: bool,
+    fallback: Option<Fallback>,
     /// The snapshot from which VM nodes are cloned.
     vm_snapshot: Option<Snapshot>,
 }
@@ -250,7 +252,7 @@ impl Supervisor {
     }
 
     fn start_node(&mut self, num: u8) -> Result<(), CommandError> {
-        let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, .. } = self;
+        let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, fallback, .. } = self;
         let options = layout.mount_options(num);
         find_node(nodes, num).map_err(CommandError::new)?.start(|incarnation| {
             let events = sender.clone();
@@ -287,7 +289,9 @@ impl Supervisor {
             // Each incarnation gets a new network stack, because a rebooted host keeps no connection state.
             let Some(vm_snapshot) = vm_snapshot else {
                 let network = network.create_netns(num).map_err(|error| node::start_error(num, &error))?;
-                return Ok(Box::new(ProcessNode::start(lab_dir, num, options, network, on_change)?));
+                return Ok(Box::new(ProcessNode::start(
+                    lab_dir, num, options, network, *fallback, on_change,
+                )?));
             };
 
             let identity_files = etc_files::identity(lab_dir, num)

@@ -6,7 +6,7 @@ use std::io::{self, BufReader};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use rustix::fd::{AsFd, OwnedFd};
@@ -19,6 +19,7 @@ use uo2cb_node::{CRASH_STATUS, Error, mountpoint};
 use uo2cb_process::daemonize::{Report, close_inherited, runnable_exe};
 use uo2cb_process::parent_death;
 use uo2cb_protocol::LabNodeState;
+use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
 use uo2cb_sandbox::{isolation, namespaces};
 use uo2cb_sys::error::CommandError;
 
@@ -39,6 +40,8 @@ pub(super) struct ProcessNode {
     /// runs on the node.
     shm: Option<OwnedFd>,
     processes: NodeProcesses,
+    /// With the ptrace fallback, the directory of the node's shadow and private files.
+    fallback: Option<(Fallback, PrivateDir)>,
 }
 
 impl ProcessNode {
@@ -48,34 +51,32 @@ impl ProcessNode {
         num: u8,
         options: Vec<OsString>,
         network: Option<File>,
+        fallback: Option<Fallback>,
         on_change: StateCallback,
     ) -> Result<Self, CommandError> {
         let failed = |error: io::Error| start_error(num, &error);
         let trees =
             [lab_dir.mount_point(num), lab_dir.node_path(num, "sys"), lab_dir.node_path(num, "debug")];
-        for tree in &trees {
-            remove_stale_mount(tree)?;
+        let fallback = match fallback {
+            Some(fallback) => Some((fallback, PrivateDir::create().map_err(failed)?)),
+            None => None,
+        };
+
+        let mut command = Command::new(runnable_exe(std::env::current_exe().map_err(failed)?));
+        if let Some((Fallback::Shadow, dir)) = &fallback {
+            let shadow = dir.path().join(SHADOW_DIR);
+            std::fs::create_dir(&shadow).map_err(failed)?;
+            command.args(["mount", "--report", "", "--shadow"]).arg(shadow);
+        } else {
+            command.args(mount_arguments(num, &trees)?);
         }
-        for tree in &trees {
-            create_mount_point(tree).map_err(failed)?;
-        }
-        let identities =
-            trees.iter().map(|tree| mountpoint::identity(tree)).collect::<Result<Vec<_>, _>>()?;
 
         // The node's standard error goes to the supervisor's log. The node also writes its final error to its
         // own log.
         let errors =
             File::options().create(true).append(true).open(lab_dir.supervisor_log()).map_err(failed)?;
-        let mut command = Command::new(runnable_exe(std::env::current_exe().map_err(failed)?));
-        command.args(["mount", "--report", &identities.join(",")]).arg(&trees[0]);
-        command.arg("--sysfs").arg(&trees[1]).arg("--debugfs").arg(&trees[2]);
         command.arg("--log").arg(lab_dir.node_path(num, "log")).args(options);
         command.arg("--changeable-faults");
-        if mountpoint::has_mount_right() {
-            // Allow other users to access the mount, because commands on a node may run as any user. The
-            // host's other users are still kept out by the permissions of the lab directory.
-            command.arg("--allow-other");
-        }
 
         command.env("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir()).env_remove("UO2CB_MOUNT");
         // The node inherits standard input, which is the descriptor that locks the lab directory. The
@@ -109,7 +110,8 @@ impl ProcessNode {
         let pid = child.id();
         let ipc = namespaces::create_ipc().ok();
         let sockets = lab_dir.runtime_dir();
-        let daemon = Self { pid, pidfd, network, ipc, shm: None, processes: NodeProcesses::default() };
+        let daemon =
+            Self { pid, pidfd, network, ipc, shm: None, processes: NodeProcesses::default(), fallback };
 
         let monitor = move || {
             let (state, why) = wait_for_exit(child, &sockets, &on_change);
@@ -152,7 +154,7 @@ impl NodeBackend for ProcessNode {
 
     fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry> {
         self.processes.attach(client, plain)?;
-        if !plain && self.shm.is_none() {
+        if !plain && self.shm.is_none() && self.fallback.is_none() {
             // If this user cannot create namespaces, `lab run` fails later with a better message.
             self.shm = isolation::shm::create().ok();
         }
@@ -162,6 +164,7 @@ impl NodeBackend for ProcessNode {
             network: self.network.as_ref().map(AsRawFd::as_raw_fd),
             ipc: self.ipc.as_ref().map(AsRawFd::as_raw_fd),
             shm: self.shm.as_ref().map(AsRawFd::as_raw_fd),
+            fallback: self.fallback.as_ref().map(|(fallback, dir)| (*fallback, dir.path().into())),
             ..NodeEntry::default()
         })
     }
@@ -171,6 +174,28 @@ impl Drop for ProcessNode {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
     }
+}
+
+/// Prepares the mount points of a node's config, sysfs and debugfs trees. Returns the start of the daemon's command
+/// line.
+fn mount_arguments(num: u8, trees: &[PathBuf; 3]) -> Result<Vec<OsString>, CommandError> {
+    for tree in trees {
+        remove_stale_mount(tree)?;
+    }
+    for tree in trees {
+        create_mount_point(tree).map_err(|error| start_error(num, &error))?;
+    }
+    let identities = trees.iter().map(|tree| mountpoint::identity(tree)).collect::<Result<Vec<_>, _>>()?;
+
+    let [config, sysfs, debugfs] = trees.clone().map(OsString::from);
+    let mut arguments = vec!["mount".into(), "--report".into(), identities.join(",").into(), config];
+    arguments.extend(["--sysfs".into(), sysfs, "--debugfs".into(), debugfs]);
+    if mountpoint::has_mount_right() {
+        // Allow other users to access the mount, because commands on a node may run as any user. The
+        // host's other users are still kept out by the permissions of the lab directory.
+        arguments.push("--allow-other".into());
+    }
+    Ok(arguments)
 }
 
 fn remove_stale_mount(tree: &Path) -> Result<(), Error> {

@@ -13,6 +13,7 @@ use uo2cb_node::{Error, mountpoint};
 use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
 use uo2cb_protocol::{LabNodeState, Violation};
+use uo2cb_sandbox::fallback::Fallback;
 use uo2cb_sandbox::namespaces;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -51,7 +52,7 @@ impl Supervisor {
         let files = getrlimit(Resource::Nofile);
         let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
-        let in_user_namespace = needs_user_namespace(config.network_mode)?;
+        let in_user_namespace = config.fallback.is_none() && needs_user_namespace(config.network_mode)?;
         let (lab_dir, is_new) = LabDir::create(dir)?;
         let lock = teardown::take_over(&lab_dir)?;
         let created = is_new || lab_dir.was_created_by_lab();
@@ -191,6 +192,7 @@ impl Supervisor {
             schedule: FaultSchedule::default(),
             subscribers: Vec::new(),
             in_user_namespace,
+            fallback: config.fallback,
             vm_snapshot: None,
         })
     }
@@ -299,7 +301,7 @@ impl Supervisor {
         let dir = escape_path(self.lab_dir.path());
         let count = self.nodes.len();
         let up = if count == 1 { "1 node is up".to_owned() } else { format!("{count} nodes are up") };
-        if self.in_user_namespace || self.vm_snapshot.is_some() {
+        if self.in_user_namespace || self.vm_snapshot.is_some() || self.fallback == Some(Fallback::Shadow) {
             format!("{up}; logs are in {dir}; to access a node's tree, use: uo2cb lab run NODE -- COMMAND\n")
         } else {
             format!("{up}; logs and trees are in {dir}\n")

@@ -16,7 +16,7 @@ use super::syscall_errno::last_errno;
 ///
 /// # Safety
 /// The caller may have other threads, so `job` must only make system calls. It must not allocate or lock.
-pub(super) unsafe fn run(job: impl FnOnce() -> Result<(), Errno>) -> Result<(), Errno> {
+pub(crate) unsafe fn run(job: impl FnOnce() -> Result<(), Errno>) -> Result<(), Errno> {
     // Create a child that sends no signal when it exits. A plain wait(2) in another thread ignores such a
     // child, so only this function can reap it.
     // SAFETY: without flags, clone(2) copies the process like fork(2). The child only runs `job`.

@@ -17,7 +17,9 @@ use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
 use uo2cb_lab::parallel_commands::{OutputOptions, run_all};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
+use uo2cb_lab::tmpfs_overmount::V9FS_MAGIC;
 use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
+use uo2cb_sandbox::fallback::{AttachToNode, Fallback, LabNode};
 use uo2cb_sandbox::isolation::shared_paths::{self, HostMounts};
 use uo2cb_sandbox::{
     BootIdentity, Device, Environment, Log, Net, Sandbox, TreeSource, not_started, reraise_signal,
@@ -156,16 +158,13 @@ impl Run {
         let cwd = std::env::current_dir();
         let cwd_fd = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
-        process_tree::die_with_node(process_tree::to_pid(daemon)).map_err(|error| match error.kind() {
-            // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
-            io::ErrorKind::NotFound => CommandError::with_status(
-                128 + libc::SIGKILL as u8,
-                format!("n{num} went down before the command started"),
-            ),
-            _ => CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {error}")),
-        })?;
+        die_with_node(num, daemon)?;
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
+        if let Some((fallback, node_dir)) = &entry.fallback {
+            return self.run_traced(&lab_dir, &entry, environment, shared, *fallback, node_dir.into());
+        }
+
         let entered = if self.shared_namespaces {
             HostMounts::open_for_join(&shared).and_then(|mounts| {
                 node_namespaces::join(&lab_dir, num, daemon)?;
@@ -184,8 +183,38 @@ impl Run {
         if self.no_sandbox {
             self.exec_without_sandbox(&lab_dir, environment)
         } else {
-            self.run_in_sandbox(&lab_dir, &entry, environment, shared, shm)
+            let is_joined = self.shared_namespaces;
+            self.sandbox(&lab_dir, &entry, environment, shared, shm, is_joined)?.run(&self.command)
         }
+    }
+
+    fn run_traced(
+        &self,
+        lab_dir: &LabDir,
+        entry: &NodeEntry,
+        environment: Environment,
+        shared_paths: Vec<PathBuf>,
+        fallback: Fallback,
+        dir: PathBuf,
+    ) -> Result<(), CommandError> {
+        match (self.no_sandbox, fallback) {
+            (false, _) => {}
+            (true, Fallback::Mounted) => return self.exec_without_sandbox(lab_dir, environment),
+            (true, Fallback::Shadow) => {
+                return Err(CommandError::new(
+                    "--no-sandbox needs a mounted tree, but this lab runs without FUSE; omit the option",
+                ));
+            }
+        }
+
+        let (lab, node, daemon) = (lab_dir.clone(), self.node, entry.node_pid.unwrap_or_default());
+        let attach: AttachToNode = Box::new(move || {
+            send_request(&lab, LabRequest::Enter { node, plain: false })?;
+            die_with_node(node, daemon)
+        });
+        let lab_node = LabNode { dir, shared: self.shared_namespaces.then_some(attach) };
+        let sandbox = self.sandbox(lab_dir, entry, environment, shared_paths, None, false)?;
+        sandbox.run_traced(fallback, Some(lab_node), &self.command)
     }
 
     fn run_in_vm(
@@ -275,23 +304,25 @@ impl Run {
         std::process::exit(run_all(commands, &OutputOptions { prefix: self.nodes.single().is_none(), log })?)
     }
 
-    fn run_in_sandbox(
-        self,
+    /// `is_joined` is set if this process has entered the namespaces of an existing sandbox.
+    fn sandbox(
+        &self,
         lab_dir: &LabDir,
         node: &NodeEntry,
         mut environment: Environment,
         shared: Vec<PathBuf>,
         shm: Option<OwnedFd>,
-    ) -> Result<(), CommandError> {
+        is_joined: bool,
+    ) -> Result<Sandbox, CommandError> {
         let num = self.node;
         // Make the node's data available under /run. The command may switch to another user, who could not
         // enter the lab directory.
         let data = (lab_dir.node_path(num, "data"), PathBuf::from(format!("/run/n{num}.data")));
         // A `--shared-namespaces` sandbox that an older uo2cb created has no data directory.
-        if !self.shared_namespaces || data.1.is_dir() {
+        if !is_joined || data.1.is_dir() {
             environment.push(("UO2CB_DATA", data.1.clone().into()));
         }
-        let trees = if self.shared_namespaces {
+        let trees = if is_joined {
             TreeSource::Joined
         } else {
             TreeSource::Mounted {
@@ -304,23 +335,22 @@ impl Run {
                 data,
             }
         };
-        let etc = (!self.shared_namespaces).then(|| etc_files::ensure_dir(lab_dir, num, node)).transpose();
+        let etc = (!is_joined).then(|| etc_files::ensure_dir(lab_dir, num, node)).transpose();
         let etc =
             etc.map_err(|error| CommandError::new(format!("cannot set up /etc for n{num}: {error}")))?;
-        Sandbox {
+        Ok(Sandbox {
             trees,
             hostname: Some(format!("n{num}")),
             net: if node.network.is_some() { Net::Entered } else { Net::Host },
             boot: BootIdentity::of(node.node_pid.unwrap_or_default(), Some(&lab_dir.mount_point(num))),
-            devices: self.device,
+            devices: self.device.clone(),
             nodes: Vec::new(),
             local_address: None,
             shared_paths: shared,
             log: Log::new(Some(lab_dir.node_path(num, "log")), node.json_log),
             persistent_etc: etc,
             environment,
-        }
-        .run(&self.command)
+        })
     }
 
     fn exec_without_sandbox(&self, lab_dir: &LabDir, environment: Environment) -> Result<(), CommandError> {
@@ -336,7 +366,17 @@ impl Run {
     }
 }
 
+/// Makes this process and its descendants die when the daemon of node `num` exits.
+fn die_with_node(num: u8, daemon: u32) -> Result<(), CommandError> {
+    process_tree::die_with_node(process_tree::to_pid(daemon)).map_err(|error| match error.kind() {
+        // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
+        io::ErrorKind::NotFound => CommandError::with_status(
+            128 + libc::SIGKILL as u8,
+            format!("n{num} went down before the command started"),
+        ),
+        _ => CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {error}")),
+    })
+}
+
 /// Maximum time for the supervisor to detect that a VM has exited.
 const VM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The `f_type` that statfs(2) reports in a VM for a directory shared with the host (9p).
-const V9FS_MAGIC: i64 = 0x0102_1997;

@@ -10,6 +10,7 @@ use uo2cb::core::Release;
 use uo2cb::setup::Settings;
 use uo2cb_lab::{LabConfig, NetworkMode, Supervisor, teardown, volume};
 use uo2cb_process::{daemonize, exit_on_panic, plural};
+use uo2cb_sandbox::fallback::{Fallback, Selection};
 use uo2cb_sys::error::CommandError;
 
 use crate::cli::common_args::{self, OwnerOptions};
@@ -30,7 +31,8 @@ const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 /// seconds; see the table below. Use --set to change them.
 ///
 /// The nodes run in a user namespace if fusermount3 is not installed, or if an unprivileged user passes --net
-/// namespaces. Their trees are then accessible only through `uo2cb lab run`.
+/// namespaces. Their trees are then accessible only through `uo2cb lab run`. For hosts without
+/// namespaces or /dev/fuse, see `uo2cb help without-privileges`.
 #[derive(Args)]
 #[command(after_help = "\
 Timeouts (shorter than o2cb's defaults):
@@ -173,6 +175,9 @@ impl Up {
         let owner = self.owner.find()?;
         let input = std::process::Stdio::null();
         if !self.vm {
+            if let Some(selection) = self.select_fallback()? {
+                selection.announce();
+            }
             let label = format!("starting {}", plural(self.nodes.into(), "node"));
             return daemonize::start("keeper", owner, input, &label);
         }
@@ -181,6 +186,15 @@ impl Up {
         daemonize::start_with_timeout(VM_BOOT_TIMEOUT, "keeper", owner, input, &label)?;
         drop(notices);
         if self.volume { volume::mount_all(dir) } else { Ok(()) }
+    }
+
+    /// Fails if the lab needs network namespaces, and this host has only the ptrace fallback.
+    fn select_fallback(&self) -> Result<Option<Selection>, CommandError> {
+        match self.net {
+            _ if self.vm => Ok(None),
+            Net::Loopback => Selection::for_lab(),
+            Net::Namespaces => Selection::check_network_namespaces().map(|()| None),
+        }
     }
 
     /// Returns an option that cannot be combined with `--fast-clock`, and the reason.
@@ -196,11 +210,14 @@ impl Up {
     /// Runs as the supervisor process, which [`run`](Self::run) has started with `--report`.
     pub(super) fn supervise(&self, dir: &Path) -> Result<(), CommandError> {
         exit_on_panic();
-        let start = || Supervisor::start(dir, &self.config(), || self.vm_options.resolve(&MODULES));
+        let start = || {
+            let config = self.config(self.select_fallback()?.map(|selection| selection.fallback));
+            Supervisor::start(dir, &config, || self.vm_options.resolve(&MODULES))
+        };
         daemonize::run_daemon(start, |ready| ready.node.run())
     }
 
-    fn config(&self) -> LabConfig {
+    fn config(&self, fallback: Option<Fallback>) -> LabConfig {
         LabConfig {
             nodes: self.nodes,
             node_names: self.names.clone(),
@@ -222,6 +239,7 @@ impl Up {
             trace: self.trace,
             fast: self.fast_clock,
             implicit_owner: self.owner.is_implicit(),
+            fallback,
         }
     }
 }

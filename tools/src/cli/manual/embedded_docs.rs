@@ -41,6 +41,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "fast-clock",
             "timelines",
             "ci" "CI",
+            "without-privileges",
             "unmodified-tools" "tools" "RUN",
             "sandbox-isolation",
             "rust-library",

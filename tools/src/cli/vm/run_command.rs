@@ -29,6 +29,10 @@ pub(crate) fn run(argv: &[OsString], options: &VmOptions, disks: &[PathBuf]) -> 
     let disks = disks.iter().map(|disk| ExclusiveDevice::acquire(disk)).collect::<Result<Vec<_>, _>>();
     let disks = disks.map_err(|error| failed(&error.message))?;
     let (mut config, hardware) = options.resolve(&[]).map_err(|error| failed(&error.message))?;
+    // uo2cb itself needs FUSE, and nothing in the guest loads modules on demand.
+    if config.kernel.missing_modules(&["fuse"]).is_empty() {
+        config.modules.push("fuse".into());
+    }
     config.disks = disks.iter().map(|disk| disk.path.clone()).collect();
     let activity = format!("booting Linux {}", config.kernel.release());
     let progress = (Progress::show(&activity), BootNotices::start(activity));

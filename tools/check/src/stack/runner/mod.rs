@@ -99,7 +99,7 @@ pub(super) fn execute_run(check: &StackContext<'_>, run: &Run) -> Result<RunOutc
         up.extend(["--vm".into(), "--disk".into(), volume_path(dir).into()]);
         up.extend(check.config.vm_options.iter().cloned());
     } else {
-        up.extend(["--net", if check.loopback { "loopback" } else { "namespaces" }].map(Into::into));
+        up.extend(["--net", check.network()].map(Into::into));
     }
     run_lab_command(&lab, &up)?;
 

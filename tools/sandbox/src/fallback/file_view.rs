@@ -1,0 +1,173 @@
+//! The files that a traced command sees in place of the host's.
+
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_tracer::Trees;
+
+use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
+use crate::host_identity::FALLBACK_ADDRESS;
+use crate::mount_helpers::with_path;
+use crate::paths::{CLUSTER_CONF, CONFIG, DEBUGFS, dir_entries, in_root};
+use crate::{Sandbox, TreeSource, etc_hosts, kernel_modules, syslog};
+
+/// The parts of the host's /run that stay visible. Sessions keep their sockets there, and containers their secrets.
+const HOST_RUN_DIRS: [&str; 2] = ["/run/user", "/run/secrets"];
+
+/// Collects the redirections for the tracer.
+pub(super) struct FileView<'a> {
+    /// The command's own directory. A private file has the same path below it as in the command's view.
+    root: &'a Path,
+    redirections: Vec<(PathBuf, PathBuf)>,
+}
+
+impl<'a> FileView<'a> {
+    /// Creates the private files in `root`. `node_dir` has the files that all commands of the node share, which
+    /// include /run if `shares_run` is set.
+    pub(super) fn build(
+        sandbox: &Sandbox,
+        trees: &Trees,
+        root: &'a Path,
+        node_dir: &Path,
+        shares_run: bool,
+    ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+        let mut view = Self { root, redirections: Vec::new() };
+        view.add_run(sandbox, &if shares_run { node_dir } else { root }.join("run"))?;
+        view.add_dev(sandbox, &node_dir.join("shm"))?;
+        match &sandbox.persistent_etc {
+            Some(etc) => view.add_lab_etc(etc),
+            None => view.add_etc(sandbox)?,
+        }
+        view.redirections.retain(|(visible, _)| !sandbox.shared_paths.contains(visible));
+        view.add_proc(sandbox)?;
+
+        view.redirect(CONFIG, trees.root(Tree::Config));
+        view.redirect(DEBUGFS, trees.root(Tree::Debugfs));
+        for path in ["fs/o2cb", "fs/ocfs2", "o2cb"] {
+            view.redirect(Path::new("/sys").join(path), trees.root(Tree::Sysfs).join(path));
+        }
+
+        let mut kept = sandbox.shared_paths.clone();
+        kept.extend(HOST_RUN_DIRS.map(PathBuf::from));
+        kept.extend([node_dir.into(), env::temp_dir(), "/etc/resolv.conf".into(), ".".into()]);
+        kept.extend(env::current_exe());
+        kept.extend(
+            Tree::ALL
+                .map(|tree| trees.root(tree))
+                .iter()
+                .filter_map(|root| root.parent())
+                .map(Path::to_owned),
+        );
+        kept.extend(sandbox.devices.iter().map(|device| device.path.clone()));
+        for path in kept {
+            view.keep_visible(&path);
+        }
+        Ok(view.redirections)
+    }
+
+    fn redirect(&mut self, visible: impl Into<PathBuf>, real: PathBuf) {
+        self.redirections.push((visible.into(), real));
+    }
+
+    /// Redirects `visible` to the command's directory, and returns the real path.
+    fn make_private(&mut self, visible: impl AsRef<Path>) -> io::Result<PathBuf> {
+        let real = in_root(self.root, &visible);
+        fs::create_dir_all(real.parent().unwrap_or(self.root))?;
+        self.redirect(visible.as_ref(), real.clone());
+        Ok(real)
+    }
+
+    /// Exempts a host file from the redirection of a directory above it.
+    fn keep_visible(&mut self, path: &Path) {
+        let Ok(path) = fs::canonicalize(path) else { return };
+        if self.redirections.iter().any(|(visible, _)| path.starts_with(visible) && path != *visible) {
+            self.redirect(path.clone(), path);
+        }
+    }
+
+    fn add_run(&mut self, sandbox: &Sandbox, run: &Path) -> io::Result<()> {
+        fs::create_dir_all(run.join("lock"))?;
+        self.redirect("/run", run.into());
+
+        if let TreeSource::Mounted { data: (real, visible), .. } = &sandbox.trees {
+            match symlink(real, run.join(visible.file_name().unwrap_or_default())) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    fn add_dev(&mut self, sandbox: &Sandbox, shm: &Path) -> io::Result<()> {
+        fs::create_dir_all(shm)?;
+        self.redirect("/dev/shm", shm.into());
+        self.make_private(syslog::SOCKET_PATH)?;
+
+        // A disk is a symlink, so that `rm /dev/NAME` does not remove the user's image.
+        for device in &sandbox.devices {
+            let image = fs::canonicalize(&device.path).map_err(with_path(&device.path))?;
+            for path in device.visible_paths() {
+                symlink(&image, self.make_private(path)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_lab_etc(&mut self, etc: &Path) {
+        for name in ["ocfs2", "default", HOSTS, HOSTNAME, MACHINE_ID] {
+            self.redirect(Path::new("/etc").join(name), etc.join(name));
+        }
+    }
+
+    fn add_etc(&mut self, sandbox: &Sandbox) -> io::Result<()> {
+        for dir in ["/etc/ocfs2", "/etc/default"] {
+            let private = self.make_private(dir)?;
+            fs::create_dir(&private)?;
+            for entry in dir_entries(Path::new(dir)) {
+                // Subdirectories and unreadable files are skipped.
+                let _ = fs::copy(entry.path(), private.join(entry.file_name()));
+            }
+        }
+        if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
+            let private = in_root(self.root, CLUSTER_CONF);
+            // The copy of the host's file may be read-only.
+            let _ = fs::remove_file(&private);
+            fs::write(private, conf)?;
+        }
+
+        let path = Path::new("/etc").join(HOSTS);
+        let existing = fs::read(&path).unwrap_or_default();
+        let existing = String::from_utf8_lossy(&existing);
+        let address = sandbox.local_address.unwrap_or(FALLBACK_ADDRESS);
+        let entries = etc_hosts::entries(
+            &sandbox.nodes,
+            sandbox.hostname.as_deref().map(|name| (name, address)),
+            &existing,
+        );
+        fs::write(self.make_private(path)?, etc_hosts::merge(&entries, &existing))
+    }
+
+    fn add_proc(&mut self, sandbox: &Sandbox) -> io::Result<()> {
+        let mut mounts = Vec::new();
+        for line in fs::read("/proc/self/mounts")?.split_inclusive(|byte| *byte == b'\n') {
+            let kind = line.split(|byte| *byte == b' ').nth(2).unwrap_or_default();
+            if !matches!(kind, b"configfs" | b"debugfs" | b"fuse.uo2cb") {
+                mounts.extend(line);
+            }
+        }
+        mounts.extend(format!("configfs {CONFIG} configfs rw,relatime 0 0\n").bytes());
+        mounts.extend(format!("debugfs {DEBUGFS} debugfs rw,relatime 0 0\n").bytes());
+        fs::write(self.make_private("/proc/mounts")?, mounts)?;
+
+        let file_systems =
+            kernel_modules::file_systems(&fs::read_to_string("/proc/filesystems").unwrap_or_default());
+        fs::write(self.make_private("/proc/filesystems")?, file_systems)?;
+        fs::write(self.make_private("/proc/sys/kernel/random/boot_id")?, sandbox.boot.boot_id() + "\n")?;
+
+        let sysctls = self.make_private("/proc/sys/fs/ocfs2")?.join("nm");
+        fs::create_dir_all(&sysctls)?;
+        fs::write(sysctls.join("hb_ctl_path"), "/sbin/ocfs2_hb_ctl\n")
+    }
+}

@@ -1,0 +1,36 @@
+//! The ptrace fallback, which replaces the sandbox on a host that allows no namespaces or no FUSE. It shows the trees
+//! and a few private files to the command, but does not isolate the host.
+//!
+//! The processes are those of a sandbox, with the [tracer](uo2cb_tracer) in the place of init:
+//!
+//! - `selection` decides whether the fallback is needed and allowed.
+//! - `private_dir` provides the directory for a node's shadow and private files, and removes it.
+//! - `file_view` creates the private files, and lists the redirected paths.
+//! - `supervise` runs the daemon and the traced command.
+
+mod file_view;
+mod private_dir;
+mod selection;
+mod supervise;
+
+use std::path::PathBuf;
+
+use uo2cb_sys::error::CommandError;
+
+pub use private_dir::PrivateDir;
+pub use selection::{FALLBACK_VAR, Fallback, Selection};
+
+/// The subdirectory of a node's [`PrivateDir`] that holds its shadow.
+pub const SHADOW_DIR: &str = "shadow";
+
+/// Ties the calling process to a lab node, so that it is paused and killed with the node.
+pub type AttachToNode = Box<dyn FnOnce() -> Result<(), CommandError>>;
+
+/// The lab node on which a traced command runs.
+pub struct LabNode {
+    /// The path of the node's [`PrivateDir`].
+    pub dir: PathBuf,
+    /// Set for `lab run --shared-namespaces`. The command then uses the node's /run, and the tracer calls this
+    /// function, because it stays until the command's last descendant has exited.
+    pub shared: Option<AttachToNode>,
+}

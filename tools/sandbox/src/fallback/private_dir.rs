@@ -1,0 +1,133 @@
+//! The directories in which the fallback keeps a node's shadow, mount points and private files.
+//!
+//! No namespace makes these disappear when their owner is killed. The owner therefore holds a flock(2) on its
+//! directory, and the next command removes each directory that is not locked.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::process::geteuid;
+use uo2cb_node::mountpoint;
+use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::shadow_socket::Tree;
+use uo2cb_tracer::semaphores;
+
+/// The subdirectory that records a node's semaphores.
+pub(super) const SEMAPHORE_DIR: &str = "semaphores";
+
+/// A locked directory that only this user can enter. Dropping it removes the directory.
+#[derive(Debug)]
+pub struct PrivateDir {
+    path: PathBuf,
+    _lock: File,
+}
+
+/// The directories that contain this user's private directories. The first is preferred, because a shadow is many
+/// times faster on tmpfs.
+fn parents() -> [PathBuf; 2] {
+    let name = format!("uo2cb-fallback-{}", geteuid().as_raw());
+    ["/dev/shm".into(), std::env::temp_dir()]
+        .map(|dir: PathBuf| dir.canonicalize().unwrap_or(dir).join(&name))
+}
+
+/// Locks a parent directory, so that a new private directory is not mistaken for an abandoned one.
+fn lock_parent(parent: &Path) -> io::Result<File> {
+    let found = fs::symlink_metadata(parent)?;
+    if !found.is_dir() || found.uid() != geteuid().as_raw() || found.mode() & 0o077 != 0 {
+        return Err(io::Error::other("must be a directory owned by this user with mode 0700"));
+    }
+    let lock = File::open(parent)?;
+    rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
+    Ok(lock)
+}
+
+impl PrivateDir {
+    /// Creates a directory for a node, and removes the abandoned ones.
+    pub fn create() -> io::Result<Self> {
+        Self::remove_abandoned();
+        let [shm, temp] = parents();
+        Self::create_in(&shm).or_else(|_| Self::create_in(&temp))
+    }
+
+    /// Creates a directory with a mount point for each tree. It is never in /dev/shm, where Ubuntu's AppArmor
+    /// policy for fusermount3 allows no mounts.
+    pub(super) fn with_mount_points() -> io::Result<(Self, [PathBuf; 3])> {
+        let [_, temp] = parents();
+        let dir = Self::create_in(&temp)?;
+        let points = Tree::ALL.map(|tree| dir.path.join(tree.name()));
+        for point in &points {
+            fs::create_dir(point)?;
+        }
+        Ok((dir, points))
+    }
+
+    fn create_in(parent: &Path) -> io::Result<Self> {
+        let create = || {
+            // If this fails, so does the next step.
+            let _ = DirBuilder::new().mode(0o700).create(parent);
+            let _parent_lock = lock_parent(parent)?;
+            let path = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
+            let lock = File::open(&path)?;
+            flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+            Ok(Self { path, _lock: lock })
+        };
+        create().map_err(|error: io::Error| io::Error::other(format!("{}: {error}", escape_path(parent))))
+    }
+
+    /// Removes the directories whose owners have been killed.
+    pub fn remove_abandoned() {
+        for parent in parents() {
+            let mut abandoned = Vec::new();
+            let Ok(parent_lock) = lock_parent(&parent) else { continue };
+            for entry in crate::paths::dir_entries(&parent) {
+                let Ok(lock) = File::open(entry.path()) else { continue };
+                if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
+                    abandoned.push(Self { path: entry.path(), _lock: lock });
+                }
+            }
+
+            // Let other commands start during the removal.
+            drop(parent_lock);
+            drop(abandoned);
+        }
+    }
+
+    /// The directory's canonical path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for PrivateDir {
+    /// Errors are ignored, because the next command tries again.
+    fn drop(&mut self) {
+        for point in Tree::ALL.map(|tree| self.path.join(tree.name())) {
+            if mountpoint::ours(&point) {
+                let _ = mountpoint::detach(&point);
+            }
+            // A recursive removal must not enter a tree that is still mounted.
+            if fs::remove_dir(&point).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+                return;
+            }
+        }
+
+        semaphores::remove_all(&self.path.join(SEMAPHORE_DIR));
+        remove_recursively(&self.path);
+    }
+}
+
+/// Also removes the directories that the command has made read-only.
+pub(super) fn remove_recursively(dir: &Path) {
+    if fs::remove_dir_all(dir).is_ok() {
+        return;
+    }
+    let mut remaining = vec![dir.to_owned()];
+    while let Some(dir) = remaining.pop() {
+        let _ = fs::set_permissions(&dir, Permissions::from_mode(0o700));
+        remaining.extend(crate::paths::subdirectories(&dir));
+    }
+    let _ = fs::remove_dir_all(dir);
+}

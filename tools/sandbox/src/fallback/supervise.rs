@@ -1,0 +1,340 @@
+//! The tracer's process. Like a sandbox's init, it starts the daemon and the command, and shuts them down.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, io, thread};
+
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, set_parent_process_death_signal, setpgid, wait};
+use uo2cb_node::{CRASH_STATUS, mountpoint};
+use uo2cb_process::daemonize::{self, is_peer_closed};
+use uo2cb_process::log_file::open_log;
+use uo2cb_process::parent_death;
+use uo2cb_sys::error::{CommandError, ErrorKind};
+use uo2cb_sys::process_tree::check_single_threaded;
+use uo2cb_sys::{exec_error, which};
+use uo2cb_tracer::{Config, Tracer, Trees};
+
+use super::file_view::FileView;
+use super::private_dir::{SEMAPHORE_DIR, remove_recursively};
+use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
+use crate::config::sandbox_error;
+use crate::init::{self, ExitReason, Message};
+use crate::parent_process::Parent;
+use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, in_root};
+use crate::{Net, Sandbox, TreeSource, command_line, daemon_process, disk_images, not_started, syslog};
+
+/// How long the command's killed descendants may take to exit.
+const REAP_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Sandbox {
+    /// Like [`run`](Self::run), but uses the ptrace fallback. `lab_node` must be set unless the sandbox starts its
+    /// own daemon.
+    pub fn run_traced(
+        self,
+        fallback: Fallback,
+        lab_node: Option<LabNode>,
+        command: &[OsString],
+    ) -> Result<(), CommandError> {
+        let failed = |error: io::Error| CommandError::new(format!("run: {error}"));
+        disk_images::check(&self.devices)?;
+        let unsupported = match (&self.trees, &self.net) {
+            (TreeSource::Start { modules_unloaded: true, .. }, _) => Some("--modules-unloaded"),
+            (_, Net::OfProcess(_)) => Some("--net PID"),
+            _ => None,
+        };
+        if let Some(option) = unsupported {
+            let why = "is not supported by the ptrace fallback; it needs /dev/fuse and namespaces";
+            return Err(CommandError {
+                kind: ErrorKind::Unsupported,
+                ..CommandError::new(format!("run: {option} {why}"))
+            });
+        }
+
+        check_single_threaded().map_err(failed)?;
+        let is_shared = lab_node.as_ref().is_some_and(|node| node.shared.is_some());
+        let (ours, theirs) = UnixStream::pair().map_err(failed)?;
+        let parent = Parent::new(ours).map_err(failed)?;
+
+        // SAFETY: the process has only one thread, as checked above. No other thread can hold a lock that
+        // the child needs.
+        match unsafe { libc::fork() } {
+            -1 => Err(failed(io::Error::last_os_error())),
+            0 => {
+                parent.restore_in_child();
+                init::report_and_exit(&theirs, supervise(self, fallback, lab_node, &theirs, command))
+            }
+            tracer => {
+                drop(theirs);
+                parent.wait_and_exit(tracer, is_shared)
+            }
+        }
+    }
+}
+
+/// The node of a traced command.
+struct Node {
+    trees: Trees,
+    /// The directory of the files that the node's commands share.
+    dir: PathBuf,
+    /// The directory of the node's control socket.
+    runtime: PathBuf,
+    /// The directories that this process has created for the node.
+    _owned: Vec<PrivateDir>,
+}
+
+impl Node {
+    fn of_lab(sandbox: &Sandbox, fallback: Fallback, dir: PathBuf) -> io::Result<Self> {
+        let TreeSource::Mounted { config, sysfs, debugfs, runtime, .. } = &sandbox.trees else {
+            return Err(io::Error::other("the sandbox does not belong to a lab node"));
+        };
+        let trees = match fallback {
+            Fallback::Mounted => Trees::Mounted([config, sysfs, debugfs].map(PathBuf::clone)),
+            Fallback::Shadow => Trees::Shadow(dir.join(SHADOW_DIR)),
+        };
+        Ok(Self { trees, dir, runtime: runtime.clone(), _owned: Vec::new() })
+    }
+
+    fn create(fallback: Fallback) -> io::Result<Self> {
+        let mut owned = vec![PrivateDir::create()?];
+        let dir = owned[0].path().to_owned();
+        let runtime = dir.join("runtime");
+        DirBuilder::new().mode(0o700).create(&runtime)?;
+
+        let trees = match fallback {
+            Fallback::Mounted => {
+                let (mount_dir, points) = PrivateDir::with_mount_points()?;
+                owned.push(mount_dir);
+                Trees::Mounted(points)
+            }
+            Fallback::Shadow => {
+                fs::create_dir(dir.join(SHADOW_DIR))?;
+                Trees::Shadow(dir.join(SHADOW_DIR))
+            }
+        };
+        Ok(Self { trees, dir, runtime, _owned: owned })
+    }
+
+    fn start_daemon(
+        &self,
+        sandbox: &Sandbox,
+        options: &[OsString],
+        root: &Path,
+    ) -> Result<Pid, CommandError> {
+        let program =
+            env::current_exe().map_err(|error| sandbox_error("cannot find the uo2cb executable", error))?;
+        let mut command = Command::new(daemonize::runnable_exe(program));
+        match &self.trees {
+            Trees::Shadow(dir) => command.args(["mount", "--report", "", "--shadow"]).arg(dir),
+            Trees::Mounted(points @ [config, sysfs, debugfs]) => {
+                let identities = points.iter().map(|point| mountpoint::identity(point));
+                let identities = identities.collect::<Result<Vec<_>, _>>()?.join(",");
+                command.args(["mount", "--report", &identities]).arg(config);
+                command.arg("--sysfs").arg(sysfs).arg("--debugfs").arg(debugfs)
+            }
+        };
+        if sandbox.net == Net::Private {
+            command.arg("--any-address");
+        }
+        command.arg(OsString::from_iter(["--log=".as_ref(), sandbox.log.path.as_os_str()]));
+        for option in options {
+            // The daemon is not traced, so it needs the real path of the generated cluster.conf.
+            command.arg(if option == CLUSTER_CONF {
+                in_root(root, CLUSTER_CONF).into()
+            } else {
+                option.clone()
+            });
+        }
+        command.env(RUNTIME_DIR_ENV.0, &self.runtime);
+
+        // If this process is killed, SIGCONT wakes a paused daemon, so that it can detect the death and exit.
+        // SAFETY: between fork and exec, the closure only makes one system call.
+        unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::CONT))?)) };
+        let (child, _) = daemonize::launch(parent_death::own_daemons(&mut command))
+            .map_err(|fail| CommandError { code: 125, ..fail })?;
+        Ok(Pid::from_child(&child))
+    }
+}
+
+fn supervise(
+    mut sandbox: Sandbox,
+    fallback: Fallback,
+    lab_node: Option<LabNode>,
+    parent: &UnixStream,
+    argv: &[OsString],
+) -> Result<(), CommandError> {
+    let failed = |error| sandbox_error("cannot create the private files", error);
+    let (lab_dir, attach) = lab_node.map_or((None, None), |node| (Some(node.dir), node.shared));
+    let is_shared = attach.is_some();
+    match attach {
+        Some(attach) => attach()?,
+        None => set_parent_process_death_signal(Some(Signal::KILL))
+            .map_err(|errno| sandbox_error("cannot set the parent-death signal", errno))?,
+    }
+    if is_peer_closed(parent) {
+        return Ok(());
+    }
+
+    let node = match lab_dir {
+        Some(dir) => Node::of_lab(&sandbox, fallback, dir),
+        None => Node::create(fallback),
+    };
+    let node = node.map_err(failed)?;
+    if let Ok(name) = sandbox.log.path.strip_prefix(RUNTIME_DIR) {
+        if !sandbox.log.persistent {
+            sandbox.log.path = node.runtime.join(name);
+        }
+    }
+
+    let root = tempfile::Builder::new().prefix("command-").tempdir_in(&node.dir).map_err(failed)?.keep();
+    let result = run_command(&sandbox, &node, &root, is_shared, parent, argv);
+    remove_recursively(&root);
+    result
+}
+
+fn run_command(
+    sandbox: &Sandbox,
+    node: &Node,
+    root: &Path,
+    is_shared: bool,
+    parent: &UnixStream,
+    argv: &[OsString],
+) -> Result<(), CommandError> {
+    let failed = |error| sandbox_error("cannot create the private files", error);
+    let config = Config {
+        redirections: FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?,
+        trees: node.trees.clone(),
+        hostname: sandbox.hostname.clone(),
+        semaphores: node.dir.join(SEMAPHORE_DIR),
+    };
+    let command = prepare_command(sandbox, node, root, argv).map_err(failed)?;
+    let log = open_log(&sandbox.log.path)?;
+    let syslog_socket = syslog::bind(&in_root(root, syslog::SOCKET_PATH)).map_err(failed)?;
+
+    let daemon = match &sandbox.trees {
+        TreeSource::Start { options, .. } => Some(node.start_daemon(sandbox, options, root)?),
+        TreeSource::Mounted { .. } | TreeSource::Joined => None,
+    };
+    let mut session = Session { parent, daemon, is_shared, syslog: None };
+    let result = session.start(config, command).and_then(|(mut tracer, child)| {
+        // Start this thread only now, because the tracer had to fork first.
+        session.syslog = Some(syslog::Forwarder::new(syslog_socket, log, sandbox.log.json).map_err(failed)?);
+        let result = session.serve(&mut tracer, child);
+        tracer.kill_all();
+        result
+    });
+
+    let daemon_exit = match (daemon, &result) {
+        (Some(daemon), Ok(Some(status))) => Some((daemon, *status)),
+        (Some(daemon), _) => {
+            let status = init::stop(daemon, session.syslog.as_ref());
+            // A fence has probably made the command fail, so report the fence instead of the command's status.
+            status.filter(|status| status.exit_status() == Some(CRASH_STATUS)).map(|status| (daemon, status))
+        }
+        (None, _) => None,
+    };
+    reap_children();
+    if let Some(syslog) = session.syslog {
+        syslog.finish();
+    }
+
+    match daemon_exit {
+        Some((daemon, status)) => Err(daemon_process::exit_error(daemon, status, &node.runtime)),
+        None => result.map(drop),
+    }
+}
+
+fn prepare_command(sandbox: &Sandbox, node: &Node, root: &Path, argv: &[OsString]) -> io::Result<Command> {
+    // Make `uo2cb` available even if it is not on the caller's PATH.
+    let bin = root.join("bin");
+    fs::create_dir(&bin)?;
+    symlink(daemonize::installed_exe(env::current_exe()?), bin.join("uo2cb"))?;
+    let path = sandbox.environment.iter().find(|(name, _)| *name == "PATH");
+    let path = [path.map_or_else(which::path, |(_, path)| path.clone()), bin.into()].join(":".as_ref());
+
+    let (program, arguments) = command_line(argv);
+    let mut command = Command::new(program);
+    command.args(arguments).envs(sandbox.environment.iter().cloned());
+    command.env("PATH", path).env("UO2CB_MOUNT", CONFIG).env(RUNTIME_DIR_ENV.0, &node.runtime);
+    Ok(command)
+}
+
+/// Runs in the traced child. Returns its exit status if the command cannot be started.
+fn exec(mut command: Command) -> u8 {
+    let program = command.get_program().to_owned();
+    let path = command.get_envs().find(|(name, _)| *name == "PATH").and_then(|(_, path)| path);
+    let path = path.unwrap_or_default().to_owned();
+
+    let error = match exec_error::check(&program, &path) {
+        Ok(()) => exec_error::not_started(&program, &path, &command.exec()),
+        Err(error) => error,
+    };
+    let error = not_started(error);
+    error.report();
+    error.code
+}
+
+struct Session<'a> {
+    parent: &'a UnixStream,
+    daemon: Option<Pid>,
+    is_shared: bool,
+    syslog: Option<syslog::Forwarder>,
+}
+
+impl Session<'_> {
+    fn start(&self, config: Config, command: Command) -> Result<(Tracer, Pid), CommandError> {
+        init::send(self.parent, &Message::Starting)?;
+        let (tracer, child) = Tracer::spawn(config, || exec(command)).map_err(tracer_error)?;
+        // Leave the parent's process group, so that terminal signals reach the command but not this process.
+        let _ = setpgid(None, None);
+        init::forward_signals(self.parent, child, self.is_shared)?;
+        Ok((tracer, child))
+    }
+
+    /// Traces the command until it exits. If the daemon exits first, returns the daemon's status.
+    fn serve(&self, tracer: &mut Tracer, child: Pid) -> Result<Option<WaitStatus>, CommandError> {
+        let mut child = Some(child);
+        while let Some((pid, status)) = tracer.next_exit().map_err(tracer_error)? {
+            if Some(pid) == self.daemon {
+                return Ok(Some(status));
+            }
+            if child.take_if(|child| *child == pid).is_none() {
+                continue;
+            }
+
+            if self.is_shared {
+                init::detach_from_caller();
+            }
+            let _ = init::send(self.parent, &Message::Ended(ExitReason::of(status)));
+            if !self.is_shared {
+                break;
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn tracer_error(error: uo2cb_tracer::Error) -> CommandError {
+    CommandError::new(format!("run: {error}"))
+}
+
+/// Reaps the killed processes, because PID 1 of a container may never do so.
+fn reap_children() {
+    let deadline = Instant::now() + REAP_TIMEOUT;
+    while Instant::now() < deadline {
+        match wait(WaitOptions::NOHANG) {
+            // The process was created after the others had been killed.
+            Ok(Some((pid, status))) if status.stopped() => {
+                let _ = rustix::process::kill_process(pid, Signal::KILL);
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => thread::sleep(Duration::from_millis(1)),
+            Err(_) => break,
+        }
+    }
+}
