@@ -1,5 +1,4 @@
-# The scripts of .ci/run, in parallel jobs (see docs/testing.md). GitHub sets CI=true, so a test whose
-# precondition is missing fails instead of being skipped.
+# The scripts of .ci/run, in parallel jobs (see docs/testing.md).
 name: ci
 on: [push, pull_request]
 
@@ -8,6 +7,8 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: 0
+  # A test whose precondition is missing fails instead of being skipped.
+  UO2CB_TEST_STRICT: 1
 
 jobs:
   lints:

@@ -29,7 +29,7 @@ const PARALLEL_LABS: usize = 6;
 const EXAMPLE_STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 
 /// A patch that makes the example stack declare a silent node dead without fencing it.
-const NO_FENCING: &str = r#"
+pub(crate) const NO_FENCING: &str = r#"
 -    return subprocess.run(["uo2cb", "lab", "kill", node]).returncode == 0
 +    return True
 "#;
@@ -51,9 +51,12 @@ fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) + Sync) {
 /// run on this host.
 fn labs_with_example(user: User, patch: &str) -> Option<Labs> {
     let labs = Labs::of(user).filter(|_| has_file(PYTHON, "a stack in Python") && can_unshare(user))?;
-    let stack = fs::read_to_string(EXAMPLE_STACK).unwrap();
-    create_executable::script(&labs.path("stack.py"), &buggy_stacks::apply_patch(stack, patch));
+    create_executable::script(&labs.path("stack.py"), &patched_example(patch));
     Some(labs)
+}
+
+pub(crate) fn patched_example(patch: &str) -> String {
+    buggy_stacks::apply_patch(fs::read_to_string(EXAMPLE_STACK).unwrap(), patch)
 }
 
 fn labs_with_shell_stack(script: &str) -> Option<Labs> {

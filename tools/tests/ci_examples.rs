@@ -90,7 +90,7 @@ fn run_job(wrapper: &[&str], job: &[&str]) {
 
 const PYTEST: [&str; 3] = [PYTHON, "-m", "pytest"];
 
-fn has_pytest() -> bool {
+pub(crate) fn has_pytest() -> bool {
     let has = succeeds(&[&PYTEST[..], &["--version"]].concat());
     if !has {
         skip("the example for pytest: there is no python3-pytest");

@@ -19,6 +19,7 @@ mod dump;
 mod escaping;
 mod example_stacks;
 mod fail_each;
+mod fallback;
 mod fast_clock;
 mod json_reference;
 mod lab;

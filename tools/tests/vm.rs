@@ -54,6 +54,22 @@ fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
+fn uo2cb_runs_in_the_shared_directory_of_a_guest() {
+    let Some(kernel) = kernel() else { return };
+    let env = TestEnv::owned_by_nobody();
+    let script = "set -e; unset UO2CB_RUNTIME_DIR; ./uo2cb run -- ls /sys/kernel/config
+                  ./uo2cb lab up --nodes 1 --mode user >&2; ls lab/n1; ./uo2cb lab down";
+    let mut vm = start(&env, &kernel, script);
+    drop(vm.stdin.take());
+    let output = vm.wait_with_output().unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(text(&output.stdout), "cluster\ncluster\n");
+    assert!(!env.path("lab").exists());
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
 fn command_sees_host_files_on_the_guest_kernel() {
     let Some(kernel) = kernel() else { return };
     let env = TestEnv::owned_by_nobody();

@@ -9,6 +9,7 @@ pub mod loop_device;
 pub mod periodic_job;
 pub mod poll;
 pub mod port;
+pub mod restriction;
 pub mod rng;
 pub mod shrink;
 mod skip;

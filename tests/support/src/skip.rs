@@ -6,11 +6,12 @@ use std::io::Write as _;
 /// harness cannot mark a running test as ignored, so this prints a line that is visible even if the test
 /// passes.
 ///
-/// Panics if the environment variable `CI` is `true`, because in CI every selected test must run.
+/// Panics if the environment variable `UO2CB_TEST_STRICT` is `1`. The project's own CI sets it, because every
+/// selected test must run there. `CI=true` is not enough, because any CI system sets that.
 #[track_caller]
 pub fn skip(what: &str) {
-    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
-    assert!(!is_ci, "missing precondition, which is a failure with CI=true: {what}");
+    let is_strict = std::env::var_os("UO2CB_TEST_STRICT").is_some_and(|value| value == "1");
+    assert!(!is_strict, "missing precondition, which is a failure with UO2CB_TEST_STRICT=1: {what}");
     let line = format!("SKIPPED {}: {what}\n", std::thread::current().name().unwrap_or("a test"));
     // Write to standard error directly, because the test harness captures the print macros. A single write
     // keeps the lines of parallel tests from interleaving.

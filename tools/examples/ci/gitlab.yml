@@ -1,11 +1,10 @@
 # GitLab CI job that checks a cluster stack. Save it as .gitlab-ci.yml in a project that has uo2cb as a submodule.
 stack:
-  # Lab nodes need their own mounts and network namespaces, so the container must be privileged. This tag selects
-  # a GitLab-hosted runner that allows that. On a self-hosted runner, set `privileged = true` in config.toml.
-  tags: [saas-linux-small-amd64]
   image: rust:1-bookworm
   variables:
     GIT_SUBMODULE_STRATEGY: recursive
+    # The container need not be privileged. Without /dev/fuse or namespaces, uo2cb then traces its commands.
+    UO2CB_FALLBACK: allow
   cache:
     key: uo2cb
     paths: [.uo2cb-wheels]
@@ -20,8 +19,8 @@ stack:
     - ls "$wheels"/*.whl || { rm -rf .uo2cb-wheels && pip wheel --no-deps --wheel-dir "$wheels" ./uo2cb/tools; }
     - pip install "$wheels"/*.whl
   script:
-    # Replace the example with your own stack.
-    - uo2cb lab check --junit stack.xml -- uo2cb/tools/examples/stack.py
+    # Replace the example with your own stack. On a privileged runner, omit --faults to get network faults too.
+    - uo2cb lab check --faults kill,pause,kill-stack,hang-stack,slow-call,crash-at-call --junit stack.xml -- uo2cb/tools/examples/stack.py
     - python3 -m pytest uo2cb/tools/examples/ci/test_tool.py
   artifacts:
     when: always

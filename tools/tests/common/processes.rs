@@ -72,6 +72,10 @@ fn stat(path: &str) -> Option<String> {
     stat.rsplit(") ").next().map(str::to_owned)
 }
 
+pub fn state(pid: i32) -> Option<char> {
+    stat(&pid.to_string())?.chars().next()
+}
+
 pub fn session(pid: i32) -> Option<i32> {
     stat(&pid.to_string())?.split(' ').nth(3)?.parse().ok()
 }

@@ -28,6 +28,8 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         create_disk(&env, user, 1 << 20);
         let make = "touch /etc/ocfs2/x /run/x; mkdir /sys/kernel/config/cluster/c";
         command.arg(format!("ipcmk -S 1 -p 0{SEMAPHORE_MODE}; {make}; exec sleep 1000"));
+        // The short-lived process that probes for namespaces must not be mistaken for init.
+        command.env("UO2CB_FALLBACK", "never");
         let mut started = MarkedProcesses::new(&env);
         let mut run = started.spawn(&mut command);
         thread::sleep(Duration::from_millis(rng.below(MAX_DELAY_MS)));

@@ -1,0 +1,277 @@
+//! Tests of the ptrace fallback. These force it, so they run on any host. `restricted` has the tests in which uo2cb
+//! chooses the fallback by itself.
+#![cfg(target_arch = "x86_64")]
+
+mod restricted;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use uo2cb_test_support::port::reserve;
+use uo2cb_test_support::restriction::deny_call;
+
+use crate::common::labs::{Labs, can_unshare};
+use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
+use crate::common::{
+    KillOnDrop, PYTHON, TestEnv, User, assert_contains_all, expect_error, expect_exit, has_file, kill, ok,
+    processes, stdout_lines, until, wait_for_exit, wait_for_termination,
+};
+
+const NOTICE: &str = "using the ptrace fallback, which does not isolate the host";
+/// The addresses are from a documentation range, so parallel tests do not conflict.
+const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
+
+fn forced(env: &TestEnv, args: &str) -> Command {
+    let mut command = env.command(args);
+    command.env("UO2CB_FALLBACK", "force");
+    command
+}
+
+/// A command that runs a shell script, in which `$c` is the cluster's directory.
+fn script(env: &TestEnv, options: &str, script: &str) -> Command {
+    let mut command = forced(env, &format!("run {options} -- sh -ec"));
+    command.arg(format!("c=/sys/kernel/config/cluster/c; {script}"));
+    command
+}
+
+fn lab(options: &str) -> Labs {
+    let labs = Labs { env: TestEnv::new() };
+    let (out, err) = expect_exit(&mut forced(&labs, &format!("lab up {options}")), 0);
+    assert!(out.contains("uo2cb lab run") && err.contains(NOTICE), "{out}{err}");
+    labs
+}
+
+#[test]
+fn the_engine_decides_every_change() {
+    let env = TestEnv::new();
+    let steps = r#"
+        mkdir $c $c/node/n1 $c/heartbeat/R; cd $c/node/n1
+        if echo 1 >num; then exit 1; fi
+        echo 192.0.2.1 >ipv4_address; echo 7777 >ipv4_port; echo 1 >num
+        ln -s $PWD $c/heartbeat/R/; env pwd -P; cat $c/heartbeat/R/n1/num; readlink $c/heartbeat/R/n1
+        if rmdir ../n1 || touch new || mv num other || rm num; then exit 1; fi
+        uo2cb wait up n1 R --timeout 0 >/dev/null; rm $c/heartbeat/R/n1; uo2cb region stop R; ls $c/heartbeat
+        stat -f -c %t .; cat /sys/fs/o2cb/interface_revision"#;
+    let (out, err) = expect_exit(&mut script(&env, "--heartbeat-mode user", steps), 0);
+
+    let expected = "/sys/kernel/config/cluster/c/node/n1\n1\n../../../../cluster/c/node/n1\n62656570\n5\n";
+    assert_eq!(out, expected);
+    assert_eq!(err.matches(NOTICE).count(), 1, "{err}");
+}
+
+#[test]
+fn private_files_do_not_reach_the_host() {
+    let env = TestEnv::new();
+    env.write("disk", "image\n");
+    let name = env.dir.path().file_name().unwrap().to_str().unwrap();
+    let steps = format!(
+        "for dir in /run /var/run/lock /dev/shm /etc/ocfs2; do touch $dir/{name}; done; ls -A /run/lock
+        uname -n; grep -c n2 /etc/hosts; grep -c 'name = n2' /etc/ocfs2/cluster.conf; grep -c ^configfs /proc/self/mounts
+        cat /dev/sdx; rm /dev/sdx; mkdir -m 0 /run/closed; echo $UO2CB_RUNTIME_DIR >runtime"
+    );
+    let out = ok(&mut script(&env, &format!("{CLUSTER} --device disk=sdx"), &steps));
+
+    assert_eq!(out, format!("{name}\nn1\n1\n1\n1\nimage\n"));
+    for dir in ["/run", "/run/lock", "/dev/shm", "/etc/ocfs2"] {
+        assert!(!Path::new(dir).join(name).exists(), "{dir}");
+    }
+    assert_eq!(env.read("disk"), "image\n");
+    assert!(!Path::new(env.read("runtime").trim_end()).parent().unwrap().exists());
+}
+
+#[test]
+fn the_shadow_cannot_be_changed_under_its_real_path() {
+    let env = TestEnv::new();
+    let steps = "s=$UO2CB_RUNTIME_DIR/../shadow/config/cluster
+        mkdir $s/c; echo 9000 >$s/c/idle_timeout_ms; cat $c/idle_timeout_ms
+        if touch $s/file || mkdir $s/second || fallocate -l 9 $c/idle_timeout_ms; then exit 1; fi; ls $c/..";
+    assert_eq!(ok(&mut script(&env, "--mainline", steps)), "9000\nc\n");
+}
+
+#[test]
+fn exit_statuses_and_signals_are_those_of_a_sandbox() {
+    let env = TestEnv::new();
+    expect_exit(&mut script(&env, "", "exit 7"), 7);
+    expect_error(&mut forced(&env, "run -- no-such-program"), 127, "no-such-program");
+    expect_error(
+        &mut forced(&env, "run --modules-unloaded -- true"),
+        125,
+        "not supported by the ptrace fallback",
+    );
+    assert_eq!(script(&env, "", "kill -USR1 $$").output().unwrap().status.signal(), Some(libc::SIGUSR1));
+
+    let mut command = script(&env, "", "trap 'exit 9' TERM; sleep 1000 & echo $!; wait");
+    let mut run = KillOnDrop(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let background = stdout_lines(&mut run.0).next().unwrap().parse().unwrap();
+    kill(run.0.id() as i32, libc::SIGTERM);
+    assert_eq!(wait_for_exit(&mut run.0).code(), Some(9));
+    wait_for_termination(background);
+}
+
+#[test]
+fn a_fence_ends_the_command() {
+    let env = TestEnv::new();
+    let port = reserve();
+    env.ok("format disk");
+    // The region is steady after five writes.
+    let options = format!(
+        "--fast-clock --nodes n1=127.0.0.1:{port} --local n1 --device disk=sdx --disk-fault eio=write@7.."
+    );
+    let steps = "uo2cb region start R /dev/sdx; uo2cb wait down n1 R --timeout 600s; sleep 100";
+    expect_error(&mut script(&env, &options, steps), 86, "the node was fenced");
+}
+
+#[test]
+fn a_paused_node_blocks_only_the_calls_on_its_trees() {
+    let env = TestEnv::new();
+    let steps = r#"pid=$(basename $UO2CB_RUNTIME_DIR/*.sock .sock); kill -STOP $pid
+        while grep -q '^State:.[RS]' /proc/$pid/task/*/status; do :; done
+        timeout 0.2 cat $c/idle_timeout_ms || echo $?
+        cat $c/node/n2/ipv4_address & echo meanwhile; kill -CONT $pid; wait"#;
+    assert_eq!(ok(&mut script(&env, CLUSTER, steps)), "124\nmeanwhile\n192.0.2.2\n");
+}
+
+#[test]
+fn a_denied_call_is_replaced_or_reported() {
+    let env = TestEnv::new();
+    let mut command = forced(&env, "run -- true");
+    expect_error(deny_call(&mut command, libc::SYS_ptrace), 125, "ptrace(2) is denied");
+
+    let mut command = script(&env, CLUSTER, "cat $c/node/n2/ipv4_address");
+    for call in [libc::SYS_process_vm_readv, libc::SYS_process_vm_writev] {
+        deny_call(&mut command, call);
+    }
+    assert_eq!(ok(&mut command), "192.0.2.2\n");
+
+    expect_error(&mut script(&env, "", "uo2cb run -- true"), 125, "inside another ptrace fallback");
+    expect_error(
+        env.command("run -- true").env("UO2CB_FALLBACK", "yes"),
+        2,
+        "expected allow, force or never",
+    );
+}
+
+#[test]
+fn shared_commands_follow_their_node() {
+    let labs = lab("--nodes 2 --mode user");
+    let on = |node: u8, script: &str| {
+        ok(labs.command(&format!("lab run {node} --shared-namespaces -- sh -ec")).arg(script))
+    };
+    let daemon = on(1, "echo kept >/run/file; touch $UO2CB_DATA/data; sleep 1000 >/dev/null 2>&1 & echo $!");
+    let daemon: i32 = daemon.trim().parse().unwrap();
+    assert_eq!(on(1, "cat /run/file; uname -n"), "kept\nn1\n");
+    assert_eq!(on(2, "test ! -e /run/file; uname -n"), "n2\n");
+    assert_eq!(labs.sh(1, "test ! -e /run/file; cat node/n1/local"), "1\n");
+
+    let is_stopped = || processes::state(daemon).is_some_and(|state| matches!(state, 't' | 'T'));
+    until("the daemon sleeps", || processes::cmdline(daemon).starts_with("sleep") && !is_stopped());
+    labs.ok("lab pause 1");
+    until("the daemon is paused", is_stopped);
+    labs.ok("lab resume 1");
+    until("the daemon runs", || !is_stopped());
+
+    labs.ok("lab kill 1");
+    wait_for_termination(daemon);
+    labs.ok("lab start 1");
+    assert_eq!(on(1, "test ! -e /run/file; ls $UO2CB_DATA/"), "data\n");
+    labs.fails("lab run 1 --no-sandbox -- true", "this lab runs without FUSE");
+    expect_error(&mut forced(&labs, "lab --dir other up --net namespaces"), 1, "--vm");
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn signals_and_stale_descriptors_behave_as_in_a_sandbox() {
+    let env =
+        TestEnv::mountable().filter(|_| has_file(PYTHON, "calls from Python") && can_unshare(User::Current));
+    let Some(env) = env else { return };
+    env.write("calls.py", include_str!("fallback/signals_and_descriptors.py"));
+
+    let [sandboxed, traced] = ["never", "force"].map(|policy| {
+        let faults = "--call-fault mkdir:node/hung=hang --call-fault mkdir:node/slow=delay:600s";
+        let mut run =
+            env.command(&format!("run --heartbeat-mode user --log {policy} {faults} -- {PYTHON} calls.py"));
+        ok(run.arg(env.path(policy)).env("UO2CB_FALLBACK", policy))
+    });
+    assert_eq!(traced, sandboxed);
+    assert_contains_all(
+        &traced,
+        &["stale write: 'ENOENT'", "failures: []", "leaks memory: False", "\ndone\n"],
+    );
+}
+
+/// An unusual mode that identifies this test's semaphores. The tracer adds 0600.
+const SEMAPHORE_MODE: &str = "623";
+
+/// The private directories that contain a file called `marker` in their /dev/shm, or are named in `known`.
+fn leftovers(marker: &str, known: &[PathBuf]) -> Vec<PathBuf> {
+    let parent = format!("uo2cb-fallback-{}", rustix::process::geteuid().as_raw());
+    let parents = [Path::new("/dev/shm").join(&parent), std::env::temp_dir().join(&parent)];
+    let dirs = parents.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
+    dirs.filter(|dir| dir.join("shm").join(marker).exists() || known.contains(dir)).collect()
+}
+
+/// The private directories that the marked processes have open.
+fn open_private_dirs(processes: &MarkedProcesses) -> Vec<PathBuf> {
+    let links = processes.all().into_iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd"))).flatten();
+    let files = links.flatten().flat_map(|link| fs::read_link(link.path()));
+    files
+        .filter(|file| file.parent().is_some_and(|dir| dir.to_string_lossy().contains("uo2cb-fallback-")))
+        .collect()
+}
+
+#[test]
+fn nothing_outlives_the_next_command_after_any_kill() {
+    let (kills, mut rng) = kill_count_and_rng(12);
+    for round in 0..kills {
+        let labs = Labs { env: TestEnv::new() };
+        let marker = labs.dir.path().file_name().unwrap().to_str().unwrap();
+        let steps = format!(
+            "touch /dev/shm/{marker}; ipcmk -S 1 -p 0{SEMAPHORE_MODE}; setsid sleep 1000 & sleep 1000"
+        );
+        let mut started = MarkedProcesses::new(&labs);
+
+        let has_lab = round % 3 == 2;
+        let mut run = if has_lab {
+            assert!(
+                started.spawn(&mut forced(&labs, "lab up --nodes 2 --mode user")).wait().unwrap().success()
+            );
+            started.spawn(labs.command("lab run 1 --shared-namespaces -- sh -c").arg(&steps))
+        } else {
+            started.spawn(&mut script(&labs, CLUSTER, &steps))
+        };
+        thread::sleep(Duration::from_millis(rng.below(300)));
+        let dirs = open_private_dirs(&started);
+        started.kill(rng.below(100) as usize, usize::MAX);
+
+        // The command survives the death of some of its processes, so end it in any case.
+        if has_lab {
+            labs.ok("lab down");
+        }
+        processes::kill_if_running(run.id() as i32);
+        run.wait().unwrap();
+        started.assert_cleaned_up();
+
+        ok(&mut forced(&labs, "run -- true"));
+        // The command of another test may still be removing the directory.
+        until(&format!("{}: no directory is left", started.killed), || leftovers(marker, &dirs).is_empty());
+        let semaphores = fs::read_to_string("/proc/sysvipc/sem").unwrap();
+        let is_ours = |line: &str| line.split_whitespace().nth(2) == Some(SEMAPHORE_MODE);
+        assert!(!semaphores.lines().any(is_ours), "{}: semaphores", started.killed);
+    }
+}
+
+#[test]
+fn a_directory_that_others_can_enter_is_not_used() {
+    let env = TestEnv::new();
+    let planted = env.path(format!("uo2cb-fallback-{}", rustix::process::geteuid().as_raw()));
+    fs::create_dir_all(planted.join("precious")).unwrap();
+    fs::set_permissions(&planted, fs::Permissions::from_mode(0o755)).unwrap();
+
+    ok(forced(&env, "run -- true").env("TMPDIR", env.dir.path()));
+    assert!(planted.join("precious").exists());
+}
