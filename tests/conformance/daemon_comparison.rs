@@ -38,6 +38,27 @@ fn full_lists_match_the_newest_kernel() {
     compare_as_root(NEWEST, false);
 }
 
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the ptrace fallback supports only x86_64")]
+fn the_fallback_matches_fuse() {
+    run_as_mapped_root("conformance::the_fallback_matches_fuse", || compare_fallback(false));
+}
+
+#[test]
+#[ignore = "manual: needs root and loop devices, and some results depend on timing"]
+fn the_fallback_matches_fuse_on_disks() {
+    compare_fallback(true);
+}
+
+fn compare_fallback(with_disks: bool) {
+    let mut sessions = conformance::select(conformance::full_sessions(DEFAULT_SERIES).unwrap()).unwrap();
+    sessions.retain(|session| session.needs_disks() == with_disks);
+    assert!(
+        conformance::compare_fallback(&sessions).unwrap(),
+        "see the lines above that begin with `failed: `"
+    );
+}
+
 fn compare_as_root(series: &str, is_complete: bool) {
     match uo2cb::mountpoint::may_mount(true).map_err(Error::from).and_then(|()| LoopDevices::new(1).map(drop))
     {

@@ -22,21 +22,25 @@ pub fn run_lists(paths: &[OsString], lists: &[OpList], monitor: &Monitor) -> Res
     let mut results = Vec::new();
     for list in lists {
         host_programs::output(Command::new(&program).arg("--clean").args(paths.first()))?;
-        let input = tempfile::NamedTempFile::new()?;
-        std::fs::write(input.path(), &list.text)?;
-        let mut probe = Command::new(&program);
-        host_programs::set_death_signal(&mut probe, Signal::KILL);
-        let mut child = probe.args(paths).stdin(input.reopen()?).stdout(Stdio::piped()).spawn()?;
-        monitor.watch(child.id());
-        let lines = Lines::collect(child.stdout.take().ok_or("the probe has no output")?);
-        if !lines.wait_for_eof(LIST_TIMEOUT) {
-            // Kill the probe but do not wait for it. If it is blocked in a FUSE request, it exits only when
-            // the FUSE server exits.
-            child.kill()?;
-            return Err(format!("{}: timed out after {LIST_TIMEOUT:?}", list.name).into());
-        }
-        child.wait()?;
-        results.push(lines.so_far().into_iter().map(|line| line.text).collect());
+        results.push(run_list(Command::new(&program).args(paths), list, monitor)?);
     }
     Ok(results)
+}
+
+/// Runs one list. `probe` is the probe's command line, or that of a program that starts the probe.
+pub(crate) fn run_list(probe: &mut Command, list: &OpList, monitor: &Monitor) -> Result<Vec<String>, Error> {
+    let input = tempfile::NamedTempFile::new()?;
+    std::fs::write(input.path(), &list.text)?;
+    host_programs::set_death_signal(probe, Signal::KILL);
+    let mut child = probe.stdin(input.reopen()?).stdout(Stdio::piped()).spawn()?;
+    monitor.watch(child.id());
+    let lines = Lines::collect(child.stdout.take().ok_or("the probe has no output")?);
+    if !lines.wait_for_eof(LIST_TIMEOUT) {
+        // Kill the probe but do not wait for it. If it is blocked in a FUSE request, it exits only when
+        // the FUSE server exits.
+        child.kill()?;
+        return Err(format!("{}: timed out after {LIST_TIMEOUT:?}", list.name).into());
+    }
+    child.wait()?;
+    Ok(lines.so_far().into_iter().map(|line| line.text).collect())
 }

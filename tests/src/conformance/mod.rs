@@ -1,8 +1,10 @@
 //! Loads the operation lists of the conformance tests, and compares uo2cb mounts with a kernel's recorded
 //! results.
 
+mod fallback;
 mod recording;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -16,6 +18,7 @@ use crate::oracle::Tree;
 use crate::result_diff::{Report, Table};
 use crate::starvation_monitor::{Monitor, repeat_if_starved};
 use crate::{host_op_runner, host_programs, op_generator, parallel};
+pub use fallback::compare_fallback;
 pub use recording::{RENEW_COMMAND, Recording};
 
 /// Number of randomly generated lists.
@@ -32,6 +35,13 @@ pub struct Session {
     pub tree: Tree,
     /// The lists. Their names begin with the name of the tree.
     pub lists: Vec<OpList>,
+}
+
+impl Session {
+    /// Whether one of the lists needs block devices.
+    pub fn needs_disks(&self) -> bool {
+        self.lists.iter().any(|list| list.disks() > 0)
+    }
 }
 
 fn ops_directory() -> PathBuf {
@@ -58,7 +68,7 @@ pub fn full_sessions(series: &str) -> Result<Vec<Session>, Error> {
 /// need block devices, and the privileged operations (see `OpList::rootless`).
 pub fn rootless_sessions() -> Result<Vec<Session>, Error> {
     let mut sessions = sessions(false)?;
-    sessions.retain(|session| session.lists.iter().all(|list| list.disks() == 0));
+    sessions.retain(|session| !session.needs_disks());
     for session in &mut sessions {
         session.name += ROOTLESS_SUFFIX;
         session.lists = session.lists.iter().map(OpList::rootless).collect();
@@ -152,10 +162,7 @@ fn compare_session(
     let mut report = Report::default();
     let mut compare = |label, mount: Mount, lists: &[OpList]| {
         monitor.watch(mount.pid());
-        let sysfs = mount.extra_mount("--sysfs").map(|sysfs| sysfs.join("fs/o2cb"));
-        let mut paths = vec![sysfs.unwrap_or_else(|| mount.root().to_owned()).into()];
-        paths.extend(mount.extra_mount("--debugfs").map(Into::into));
-        paths.extend(loops.paths());
+        let paths = probe_paths(&mount, &loops);
         for (list, ours) in lists.iter().zip(host_op_runner::run_lists(&paths, lists, monitor)?) {
             report.add(label, table, list, recording.results(list)?, &ours);
         }
@@ -169,6 +176,14 @@ fn compare_session(
         compare("o2cb without --allow-other", Mount::mainline(release, &[], false)?, &lists)?;
     }
     Ok(report)
+}
+
+fn probe_paths(mount: &Mount, loops: &LoopDevices) -> Vec<OsString> {
+    let sysfs = mount.extra_mount("--sysfs").map(|sysfs| sysfs.join("fs/o2cb"));
+    let mut paths = vec![sysfs.unwrap_or_else(|| mount.root().to_owned()).into()];
+    paths.extend(mount.extra_mount("--debugfs").map(Into::into));
+    paths.extend(loops.paths());
+    paths
 }
 
 fn mount(tree: Tree, release: Release) -> Result<Mount, Error> {
