@@ -14,12 +14,15 @@ runs:
     - name: Prepare the runner
       shell: bash
       run: |
-        if ! command -v fusermount3 >/dev/null; then
-          sudo apt-get update
-          sudo apt-get install --yes fuse3
+        # Without sudo, uo2cb uses its ptrace fallback.
+        if sudo --non-interactive true 2>/dev/null; then
+          if ! command -v fusermount3 >/dev/null; then
+            sudo apt-get update
+            sudo apt-get install --yes fuse3
+          fi
+          # Ubuntu 24.04 restricts the user namespaces that sandboxes and labs need. Earlier releases lack this sysctl.
+          sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
         fi
-        # Ubuntu 24.04 restricts the user namespaces that sandboxes and labs need. Earlier releases lack this sysctl.
-        sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
         python3 -m venv --system-site-packages "$RUNNER_TEMP/uo2cb/venv"
 
     - name: Compute the cache key
