@@ -61,6 +61,8 @@ def stale_directory():
     show("readlink", os.readlink, f"/proc/self/fd/{old}")
     recreate_node()
     show("stale getcwd", os.getcwd)
+    show("stale listing", os.listdir, ".")
+    show("stale reopen", os.listdir, f"/dev/fd/{old}")
     show("stale openat", os.open, "ipv4_port", os.O_WRONLY, dir_fd=old)
     show("stale relative open", read, "ipv4_port")
     show("stale mkdirat", os.mkdir, "x", dir_fd=old)

@@ -25,8 +25,9 @@ pub(super) struct Found {
 }
 
 pub(super) enum Place {
-    /// The file is in none of the trees, or has been removed from the shadow.
     Outside,
+    /// A directory that has been removed from the shadow.
+    Removed,
     Mounted(Tree),
     Shadow(Entry),
 }
@@ -307,7 +308,7 @@ impl Walk<'_> {
         // Only `..` leads out of a removed directory. Its parent may have been removed and created again too.
         while let OpenFile::Removed = file {
             match self.remaining.pop().as_deref() {
-                None => return Ok(Some(self.leave_to_kernel(removed))),
+                None => return Ok(Some(Found { place: Place::Removed, ..self.leave_to_kernel(removed) })),
                 Some(b".") => continue,
                 Some(b"..") => removed.extend(b"/.."),
                 Some(_) => return Err(Errno::NOENT),
