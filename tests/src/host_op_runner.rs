@@ -27,7 +27,7 @@ pub fn run_lists(paths: &[OsString], lists: &[OpList], monitor: &Monitor) -> Res
     Ok(results)
 }
 
-/// Runs one list. `probe` is the probe's command line, or that of a program that starts the probe.
+/// Runs one list. `probe` is a command line that starts the probe, directly or through another program.
 pub(crate) fn run_list(probe: &mut Command, list: &OpList, monitor: &Monitor) -> Result<Vec<String>, Error> {
     let input = tempfile::NamedTempFile::new()?;
     std::fs::write(input.path(), &list.text)?;

@@ -1,7 +1,7 @@
 //! The ptrace fallback, which replaces the sandbox on a host that allows no namespaces or no FUSE. It shows the trees
 //! and a few private files to the command, but does not isolate the host.
 //!
-//! The processes are those of a sandbox, with the [tracer](uo2cb_tracer) in the place of init:
+//! It has the same processes as a sandbox, with the [tracer](uo2cb_tracer) in the place of init:
 //!
 //! - `selection` decides whether the fallback is needed and allowed.
 //! - `private_dir` provides the directory for a node's shadow and private files, and removes it.

@@ -112,7 +112,7 @@ impl Intercepted<'_> {
             (Operation::Open { flags }, Place::Removed) if self.args[flags] as i32 & libc::O_PATH == 0 => {
                 return Err(Errno::NOENT.into());
             }
-            // configfs looks up a new link's target at once, from the caller's working directory.
+            // configfs looks up a new link's target immediately, from the caller's working directory.
             (Operation::Symlink, Place::Mounted(_)) => match self.symlink_target() {
                 Ok(target) if target.is_redirected => rewrite = rewrite.with_path(0, &target.real),
                 Ok(_) | Err(Failure::Errno(_)) => {}
