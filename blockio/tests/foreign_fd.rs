@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::common::file_disk;
 use crate::devices::loop_device;
 use uo2cb_blockio::{DescriptorError, Device, DirectFile, Holder, Kind, OpenError};
-use uo2cb_test_support::skip;
+use uo2cb_test_support::{can_unshare_descriptors, skip};
 
 /// An otherwise unused UID.
 const UID: u32 = 54_321;
@@ -180,6 +180,9 @@ fn caller_name_need_not_be_utf8() {
 
 #[test]
 fn thread_with_unshared_fd_table() {
+    if !can_unshare_descriptors("blockio: a thread with its own descriptors") {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let (_, file) = file_disk(&dir, "disk", 1 << 16);
     std::thread::scope(|scope| {

@@ -14,4 +14,4 @@ pub mod rng;
 pub mod shrink;
 mod skip;
 
-pub use skip::skip;
+pub use skip::{can_unshare_descriptors, skip};

@@ -17,3 +17,14 @@ pub fn skip(what: &str) {
     // keeps the lines of parallel tests from interleaving.
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is writable");
 }
+
+/// Whether a thread can have its own descriptor table. A default container denies every unshare(2), and `what` is
+/// then skipped.
+pub fn can_unshare_descriptors(what: &str) -> bool {
+    // SAFETY: without flags, the call changes nothing.
+    let is_allowed = unsafe { libc::unshare(0) } == 0;
+    if !is_allowed {
+        skip(&format!("{what}: unshare(2) is denied"));
+    }
+    is_allowed
+}

@@ -341,6 +341,7 @@ mod tests {
     use std::net::Shutdown;
     use std::os::fd::AsRawFd as _;
 
+    use uo2cb_test_support::can_unshare_descriptors;
     use uo2cb_test_support::create_executable::script;
     use uo2cb_test_support::poll::until;
 
@@ -366,6 +367,9 @@ mod tests {
 
     #[test]
     fn a_blocked_command_start_does_not_delay_other_commands() {
+        if !can_unshare_descriptors("the guest agent") {
+            return;
+        }
         let dir = tempfile::tempdir().unwrap();
         let (agent, program) = (agent(), dir.path().join("program"));
         script(&program, "#!/bin/sh\nread status; exit $status\n");
