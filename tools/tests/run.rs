@@ -475,6 +475,23 @@ fn a_tree_that_propagates_from_the_host_is_hidden() {
     assert!(!env.has_mounts());
 }
 
+/// A CI job often leads its own session. The kernel sends SIGHUP if a process group with a stopped member becomes
+/// orphaned.
+#[test]
+fn a_stopped_process_of_the_caller_is_not_disturbed() {
+    let script = r#"exec setsid -w sh -c 'sleep 1000 & kill -STOP $!
+        until grep -q "^State:.T" /proc/$!/status; do sleep 0.01; done
+        "$@"; grep -c "^State:.T" /proc/$!/status; kill -KILL $!' sh "$@""#;
+    for policy in ["never", "force"] {
+        let is_possible =
+            if policy == "never" { can_run(User::Current) } else { cfg!(target_arch = "x86_64") };
+        if is_possible {
+            let (_env, mut run) = User::Current.command(&["--", "sleep", "0.1"]);
+            assert_eq!(ok(&mut wrap_in_shell(script, run.env("UO2CB_FALLBACK", policy))), "1\n", "{policy}");
+        }
+    }
+}
+
 /// Wraps `command` in a shell script, which receives it as `"$@"`.
 fn wrap_in_shell(script: &str, command: &Command) -> Command {
     let mut shell = Command::new("sh");

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::Mode;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open, pidfd_send_signal,
-    set_parent_process_death_signal, setpgid, umask, wait, waitpid,
+    set_parent_process_death_signal, setsid, umask, wait, waitpid,
 };
 use serde::{Deserialize, Serialize};
 use uo2cb_node::{CRASH_STATUS, HeartbeatProxies, mountpoint};
@@ -128,8 +128,7 @@ fn supervise(
     if sandbox.persistent_etc.is_some() {
         spawn("etc-sync", host_identity::synchronize_periodically)?;
     }
-    // Leave the parent's process group, so that terminal signals reach the command but not this process.
-    let _ = setpgid(None, None);
+    leave_callers_session();
 
     forward_signals(parent, child, joined)?;
 
@@ -182,6 +181,16 @@ fn supervise(
         syslog.finish();
     }
     Ok(())
+}
+
+/// Makes terminal signals reach the command but not this process.
+///
+/// A new process group would not be enough. The command would then link the caller's group to another group of the
+/// session. If the caller's group has no other such link, as under setsid(1), the command's exit would orphan it, and
+/// the kernel would send SIGHUP if a member is stopped.
+pub(super) fn leave_callers_session() {
+    // This fails only for the leader of a process group, which a forked child is not.
+    let _ = setsid();
 }
 
 /// Starts a thread that passes on the signals that the parent process reports. With `dies_with_parent`, the thread

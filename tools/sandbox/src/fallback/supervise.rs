@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, set_parent_process_death_signal, setpgid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, set_parent_process_death_signal, wait};
 use uo2cb_node::{CRASH_STATUS, mountpoint};
 use uo2cb_process::daemonize::{self, is_peer_closed};
 use uo2cb_process::log_file::open_log;
@@ -290,8 +290,7 @@ impl Session<'_> {
     fn start(&self, config: Config, command: Command) -> Result<(Tracer, Pid), CommandError> {
         init::send(self.parent, &Message::Starting)?;
         let (tracer, child) = Tracer::spawn(config, || exec(command)).map_err(tracer_error)?;
-        // Leave the parent's process group, so that terminal signals reach the command but not this process.
-        let _ = setpgid(None, None);
+        init::leave_callers_session();
         init::forward_signals(self.parent, child, self.is_shared)?;
         Ok((tracer, child))
     }
