@@ -8,7 +8,6 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum, ValueHint};
 use uo2cb_check::{FaultType, PacemakerConfig, Scenario, StackConfig, Target};
 use uo2cb_protocol::violation_names::STACK;
-use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 
@@ -226,13 +225,6 @@ impl Check {
     pub(super) fn run(self) -> Result<(), CommandError> {
         self.reject_stray_arguments()?;
         let usage_error = self.validate_faults().err();
-
-        // The check hides the output of `lab up`, which also reports any error.
-        if self.pacemaker.is_none() && !self.vm && usage_error.is_none() {
-            if let Ok(Some(selection)) = Selection::for_lab() {
-                selection.announce();
-            }
-        }
 
         let faults = self.faults.into_iter();
         let target = match self.pacemaker {

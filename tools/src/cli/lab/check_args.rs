@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueHint};
 use uo2cb_check::{Cancel, CommonConfig, Target, run_check};
 use uo2cb_process::signals;
+use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sys::error::CommandError;
 
 use crate::cli::common_args;
@@ -46,6 +47,13 @@ impl CheckArgs {
             return Err(CommandError::usage(
                 "--fast-clock cannot be used with a check, because a cluster stack keeps real time",
             ));
+        }
+
+        // The check hides the output of `lab up`, which also reports any error.
+        if matches!(&target, Target::Stack(stack) if !stack.vm) && usage_error.is_none() {
+            if let Ok(Some(selection)) = Selection::for_lab() {
+                selection.announce();
+            }
         }
 
         let cancel = Cancel::default();
