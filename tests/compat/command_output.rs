@@ -135,7 +135,12 @@ pub(crate) fn run_all() -> BTreeSet<String> {
             symlink(cluster.join("node").join(node), cluster.join("heartbeat/R").join(node)).unwrap();
             continue;
         }
-        let output = dir.run(&args);
+        let mut output = dir.run(&args);
+        // On a host without user namespaces, the releases had no fallback to announce.
+        let lines = output.stderr.split_inclusive(|byte| *byte == b'\n');
+        let is_notice = |line: &&[u8]| String::from_utf8_lossy(line).contains("using the ptrace fallback");
+        output.stderr = lines.filter(|line| !is_notice(line)).flatten().copied().collect();
+
         let if_used = |stream: &[u8], name| if stream.is_empty() { "" } else { name };
         let (out, err) = (if_used(&output.stdout, " out"), if_used(&output.stderr, " err"));
         let status = output.status.code().map_or("killed".into(), |status| status.to_string());

@@ -205,7 +205,8 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
                 .to_owned(),
             format!("uo2cb: region {region} was not started; add --region {region}=DEVICE to start it"),
         ];
-        assert_eq!(err.lines().collect::<Vec<_>>(), expected, "{command}");
+        let messages = err.lines().filter(|line| !line.contains("using the ptrace fallback"));
+        assert_eq!(messages.collect::<Vec<_>>(), expected, "{command}");
         out
     };
     through_pipe("mount config --cluster-conf /dev/stdin --local n1");

@@ -149,7 +149,8 @@ fn run_sections(page: &str, files: &[&str]) {
         if commands.contains("mkfs.ocfs2") && !has_file("/sbin/mkfs.ocfs2", &format!("{page}, {title}")) {
             continue;
         }
-        if commands.contains("uo2cb lab run") && !can_unshare(User::Current) {
+        let needs_namespaces = commands.contains("uo2cb lab run") || commands.contains("--net namespaces");
+        if needs_namespaces && !can_unshare(User::Current) {
             continue;
         }
         let env = TestEnv::new();
