@@ -148,7 +148,7 @@ fn the_mounts_of_a_killed_command_are_removed_by_the_next() {
         uo2cb run -- sh -c 'echo $PPID $(basename $UO2CB_RUNTIME_DIR/*.sock .sock) >pids; exec sleep 1000' &
         read -r tracer daemon <pids; kill -STOP $tracer; kill -KILL $daemon $tracer; wait $! || :
         grep -c " $PWD/" /proc/self/mounts
-        uo2cb run -- true; ls -A uo2cb-fallback-*"#;
+        uo2cb run -- true; find . -name 'uo2cb-fallback-*'"#;
     assert_eq!(ok(&mut job.shell(script)), "3\n");
     assert!(!job.env.has_mounts());
 }

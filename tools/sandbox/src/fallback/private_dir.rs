@@ -5,7 +5,7 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
@@ -33,15 +33,34 @@ fn parents() -> [PathBuf; 2] {
         .map(|dir: PathBuf| dir.canonicalize().unwrap_or(dir).join(&name))
 }
 
-/// Locks a parent directory, so that a new private directory is not mistaken for an abandoned one.
+/// Locks a parent directory, so that it is not removed, and a new private directory is not mistaken for an
+/// abandoned one.
 fn lock_parent(parent: &Path) -> io::Result<File> {
-    let found = fs::symlink_metadata(parent)?;
-    if !found.is_dir() || found.uid() != geteuid().as_raw() || found.mode() & 0o077 != 0 {
+    let lock = File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(parent)?;
+    let found = lock.metadata()?;
+    if found.uid() != geteuid().as_raw() || found.mode() & 0o077 != 0 {
         return Err(io::Error::other("must be a directory owned by this user with mode 0700"));
     }
-    let lock = File::open(parent)?;
+
     rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
+    if fs::symlink_metadata(parent)?.ino() != found.ino() {
+        return Err(io::ErrorKind::NotFound.into());
+    }
     Ok(lock)
+}
+
+fn create_and_lock_parent(parent: &Path) -> io::Result<File> {
+    loop {
+        match DirBuilder::new().mode(0o700).create(parent) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => {}
+        }
+        match lock_parent(parent) {
+            // Another command has just removed the directory.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            other => return other,
+        }
+    }
 }
 
 impl PrivateDir {
@@ -66,9 +85,7 @@ impl PrivateDir {
 
     fn create_in(parent: &Path) -> io::Result<Self> {
         let create = || {
-            // If this fails, so does the next step.
-            let _ = DirBuilder::new().mode(0o700).create(parent);
-            let _parent_lock = lock_parent(parent)?;
+            let _parent_lock = create_and_lock_parent(parent)?;
             let path = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
             let lock = File::open(&path)?;
             flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
@@ -116,6 +133,11 @@ impl Drop for PrivateDir {
 
         semaphores::remove_all(&self.path.join(SEMAPHORE_DIR));
         remove_recursively(&self.path);
+
+        // This fails while other commands use the parent.
+        if let Some(parent) = self.path.parent() {
+            let _ = lock_parent(parent).and_then(|_lock| fs::remove_dir(parent));
+        }
     }
 }
 
