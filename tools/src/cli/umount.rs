@@ -119,13 +119,27 @@ fn stop_all() -> Vec<CommandError> {
         result.err().map(|failure| CommandError::new(format!("{name}: {failure}")))
     };
     let mut failed: Vec<CommandError> = parallel_map(sockets(), stop).into_iter().flatten().collect();
-    // Ignore an error if another process has removed the mount in the meantime.
-    let removal_error =
-        |point: &PathBuf| remove_stale_mount(point).err().filter(|_| Tree::all_dead().contains(point));
-    failed.extend(Tree::all_dead().iter().filter_map(removal_error));
+    failed.extend(remove_all_stale_mounts());
     for lab in running_labs() {
         let (dir, command) = (escape_path(&lab), lab_command(&lab));
         warn(&format!("the lab in {dir} is still running; stop it with `{command} down`"));
     }
     failed
+}
+
+fn remove_all_stale_mounts() -> Vec<CommandError> {
+    let mut failed = Vec::new();
+    for point in Tree::all_dead() {
+        if let Err(error) = remove_stale_mount(&point) {
+            failed.push((point, error));
+        }
+    }
+
+    // Ignore an error if another process has removed the mount in the meantime. Search only once more, because each
+    // search waits for the unresponsive nodes.
+    if !failed.is_empty() {
+        let remaining = Tree::all_dead();
+        failed.retain(|(point, _)| remaining.contains(point));
+    }
+    failed.into_iter().map(|(_, error)| error).collect()
 }
