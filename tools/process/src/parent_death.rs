@@ -200,7 +200,11 @@ impl Watched {
         Some(list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect())
     }
 
+    /// The state alone is not enough: wait(2) sets it before it looks for children, and can be preempted then.
+    /// `wchan` is 0 for a process that is still on a run queue.
     fn is_sleeping(&self) -> bool {
-        matches!(state_and_parent(format!("/proc/{}", self.pid)), Some(('S', _)))
+        let dir = format!("/proc/{}", self.pid);
+        let is_blocked = read_text(format!("{dir}/wchan")).is_ok_and(|function| function != "0");
+        is_blocked && matches!(state_and_parent(dir), Some(('S', _)))
     }
 }
