@@ -419,7 +419,7 @@ fn error_of_a_crashed_stack_is_quoted() {
 }
 
 /// The check runs in a chroot, where user namespaces cannot be created. The nodes still start, because they
-/// share the host's network, but the stack's commands do not. The error must blame the namespaces.
+/// share the host's network. Without the fallback, the stack's commands do not. The error must blame the namespaces.
 #[test]
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {
@@ -429,7 +429,8 @@ fn missing_namespaces_are_not_blamed_on_the_stack() {
     let (dir, nobody) = (labs.env.dir.path().display().to_string(), AS_NOBODY.join(" "));
     let script = format!(
         "mount --make-rprivate /; mount --rbind / root; mount -t tmpfs none root/dev/net; exec chroot root {nobody} \
-         sh -c 'cd {dir}; exec ./uo2cb lab check --seed 1 --faults kill --timeout 600s --junit tests.xml -- ./stack.py'"
+         sh -c 'cd {dir}; export UO2CB_FALLBACK=never; \
+         exec ./uo2cb lab check --seed 1 --faults kill --timeout 600s --junit tests.xml -- ./stack.py'"
     );
     let started_at = Instant::now();
     let (_, printed) = expect_exit(labs.external("unshare").args(["--mount", "sh", "-ec", &script]), 3);
