@@ -27,7 +27,7 @@ pub mod rpc;
 mod state_dir;
 mod supervisor;
 pub mod teardown;
-pub mod tmpfs_overmount;
+mod tmpfs_overmount;
 mod user_disk;
 pub mod volume;
 

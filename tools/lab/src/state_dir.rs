@@ -83,13 +83,12 @@ impl LabDir {
         let lab_dir = Self(fs::canonicalize(dir).map_err(failed)?);
 
         if created {
+            tmpfs_overmount::cover(&lab_dir.0);
+
             // Write `lab.json` immediately, so that the directory is recognized as a lab even if this process
             // is killed. Do not write it if a concurrent `lab up` holds the lock, because that would
             // overwrite the other lab's file.
-            let described = match tmpfs_overmount::cover(&lab_dir.0)
-                .map_err(failed)
-                .and_then(|()| lab_dir.lock(Duration::ZERO))
-            {
+            let described = match lab_dir.lock(Duration::ZERO) {
                 Ok(Some(_lock)) if !lab_dir.is_lab() => {
                     lab_dir.write_description(true, &FileNames::new(), None)
                 }

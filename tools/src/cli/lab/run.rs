@@ -17,7 +17,6 @@ use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
 use uo2cb_lab::parallel_commands::{OutputOptions, run_all};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
-use uo2cb_lab::tmpfs_overmount::V9FS_MAGIC;
 use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
 use uo2cb_sandbox::fallback::{AttachToNode, Fallback, LabNode};
 use uo2cb_sandbox::isolation::shared_paths::{self, HostMounts};
@@ -380,3 +379,5 @@ fn die_with_node(num: u8, daemon: u32) -> Result<(), CommandError> {
 
 /// Maximum time for the supervisor to detect that a VM has exited.
 const VM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The `f_type` that statfs(2) reports in a VM for a directory shared with the host (9p).
+const V9FS_MAGIC: i64 = 0x0102_1997;
