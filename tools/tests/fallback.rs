@@ -127,6 +127,20 @@ fn a_fence_ends_the_command() {
 }
 
 #[test]
+fn killing_the_writer_cancels_the_start_of_a_region() {
+    let env = TestEnv::new();
+    env.ok("format disk");
+    let steps = r#"r=$c/heartbeat/R; mkdir $r; echo 512 >$r/block_bytes; echo 1 >$r/start_block; echo 4 >$r/blocks
+        for signal in KILL TERM KILL TERM; do
+            sh -c "exec 3<>disk; echo 3 >$r/dev" &
+            until grep -q . $r/pid; do sleep 0.01; done
+            kill -$signal $!; wait $! || cat $r/dev
+        done"#;
+    let options = format!("--nodes n1=127.0.0.1:{} --local n1", reserve());
+    assert_eq!(ok(&mut script(&env, &options, steps)), "");
+}
+
+#[test]
 fn a_paused_node_blocks_only_the_calls_on_its_trees() {
     let env = TestEnv::new();
     let steps = r#"pid=$(basename $UO2CB_RUNTIME_DIR/*.sock .sock); kill -STOP $pid

@@ -22,6 +22,8 @@ use crate::{Config, Error, Trees};
 
 /// How often the threads that wait for the node are checked for fatal signals.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the node may take to cancel the call of a dying thread. It checks for signals every 50 ms.
+const CANCEL_TIMEOUT: Duration = Duration::from_millis(250);
 /// A scratch area holds two paths.
 const SCRATCH_BYTES: u64 = 2 * libc::PATH_MAX as u64;
 /// The length of the `syscall` instruction.
@@ -108,7 +110,7 @@ impl Tracer {
         loop {
             if !self.waiting.is_empty() {
                 self.receive_replies()?;
-                self.interrupt_dying_threads();
+                self.interrupt_dying_threads()?;
             }
 
             let mut options = WaitOptions::from_bits_retain(libc::__WALL as u32);
@@ -119,7 +121,9 @@ impl Tracer {
                     self.handle_stop(Tracee(pid.as_raw_pid()), status.as_raw())?;
                 }
                 Ok(Some((pid, status))) => {
-                    self.forget(Tracee(pid.as_raw_pid()));
+                    let tracee = Tracee(pid.as_raw_pid());
+                    self.wait_for_cancellation(&[tracee])?;
+                    self.forget(tracee);
                     return Ok(Some((pid, status)));
                 }
                 Err(Errno::INTR) => {}
@@ -368,17 +372,34 @@ impl Tracer {
 
     /// A stopped thread receives no signal except SIGKILL. The node cancels interruptible calls itself, but a fatal
     /// signal must also end the other calls, and the calls to a paused node.
-    fn interrupt_dying_threads(&mut self) {
+    fn interrupt_dying_threads(&mut self) -> Result<(), Error> {
         if self.last_signal_poll.elapsed() < SIGNAL_POLL_INTERVAL {
-            return;
+            return Ok(());
         }
         self.last_signal_poll = Instant::now();
 
-        let dying = self.waiting.iter().filter(|(_, call)| call.tracee.has_fatal_signal());
-        for id in dying.map(|(id, _)| *id).collect::<Vec<_>>() {
-            // Returning an errno cannot fail.
-            let _ = self.complete(id, Err(libc::EINTR));
+        let threads = self.waiting.values().map(|call| call.tracee);
+        let dying: Vec<_> = threads.filter(|tracee| tracee.has_fatal_signal()).collect();
+        self.wait_for_cancellation(&dying)?;
+        for id in self.calls_of(&dying) {
+            self.complete(id, Err(libc::EINTR))?;
         }
+        Ok(())
+    }
+
+    /// Serves no other stop until the node has answered the calls of the `dying` threads. A program that has seen a
+    /// thread's death then also sees the effect of the cancellation, such as a region without a device.
+    fn wait_for_cancellation(&mut self, dying: &[Tracee]) -> Result<(), Error> {
+        let deadline = Instant::now() + CANCEL_TIMEOUT;
+        while !self.calls_of(dying).is_empty() && Instant::now() < deadline {
+            self.sleep();
+            self.receive_replies()?;
+        }
+        Ok(())
+    }
+
+    fn calls_of(&self, threads: &[Tracee]) -> Vec<u64> {
+        self.waiting.iter().filter(|(_, call)| threads.contains(&call.tracee)).map(|(id, _)| *id).collect()
     }
 
     fn complete(&mut self, id: u64, result: Result<Success, i32>) -> Result<(), Error> {
