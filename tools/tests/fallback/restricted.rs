@@ -90,6 +90,10 @@ fn the_pytest_examples_pass(job: &Job) {
     if !has_pytest() {
         return;
     }
+    // The fallback shares the host's network, and test_tool.py listens on a fixed address. Run one job at a time.
+    let lock = fs::File::open(std::env::current_exe().unwrap()).unwrap();
+    rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
+
     chown(copy_examples(&job.env), Some(NOBODY), Some(NOBODY)).unwrap();
     // test_fencing.py has a node fence itself in a lab with the fast clock.
     let pytest =
