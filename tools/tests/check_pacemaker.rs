@@ -413,7 +413,7 @@ fn unusable_configurations_are_rejected_early() {
     create_executable::script(&labs.path("bin/setpriv"), "#!/bin/sh\necho setpriv failed; exit 5\n");
     let path = format!("{}:{}", labs.path("bin").display(), std::env::var("PATH").unwrap());
     let mut broken = labs.command(
-        "lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m",
+        "lab check-pacemaker cib.xml --corosync corosync.conf --scenarios partitioned-start --timeout 60m --jobs 1",
     );
     fails(broken.env("PATH", path), 3, " exited with status 5: setpriv failed; see check/cold/n");
 }
