@@ -6,17 +6,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use rustix::process::Pid;
-use uo2cb_sys::procfs::{read_text, stat_field, state_and_parent};
+use uo2cb_sys::procfs::{is_fork_without_exec, read_text, state_and_parent};
 
 pub(crate) const DIE_WITH_PARENT: &str = "--die-with-parent";
 
 const SHELLS: [&str; 10] = ["sh", "ash", "bash", "busybox", "dash", "fish", "ksh", "mksh", "yash", "zsh"];
 /// The programs that pass a command string to a shell.
 const SHELL_LAUNCHERS: [&str; 5] = ["flock", "runuser", "script", "sg", "su"];
-/// The number of the field in /proc/PID/stat that holds the process flags.
-const STAT_FLAGS: usize = 9;
-/// The flag of a process that has not called execve(2) since it was forked.
-const PF_FORKNOEXEC: i64 = 0x40;
 
 pub(crate) struct Ancestor {
     pid: Pid,
@@ -53,7 +49,7 @@ impl Ancestor {
 
     /// Whether this process is a subshell, or a shell that runs a command string.
     pub(crate) fn may_run_only_the_command(&self) -> bool {
-        let is_subshell = stat_field(self.pid, STAT_FLAGS).is_some_and(|flags| flags & PF_FORKNOEXEC != 0);
+        let is_subshell = is_fork_without_exec(self.pid);
         let is_c_option = |arg: &OsString| match arg.as_bytes() {
             [b'-', letters @ ..] => letters.iter().all(u8::is_ascii_alphabetic) && letters.contains(&b'c'),
             _ => false,

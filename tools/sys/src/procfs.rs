@@ -50,6 +50,14 @@ pub fn stat_field(pid: Pid, number: usize) -> Option<i64> {
     stat.rsplit(')').next()?.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
 }
 
+/// Returns whether a process has not called execve(2) since it was forked.
+#[must_use]
+pub fn is_fork_without_exec(pid: Pid) -> bool {
+    const FLAGS_FIELD: usize = 9;
+    const PF_FORKNOEXEC: i64 = 0x40;
+    stat_field(pid, FLAGS_FIELD).is_some_and(|flags| flags & PF_FORKNOEXEC != 0)
+}
+
 /// Returns the name (`comm`) of a process or thread. It is the program's name unless the thread has changed
 /// it.
 #[must_use]
