@@ -668,7 +668,10 @@ fn sandboxes_can_share_a_network(user: User) {
     // created its network namespace.
     let net = first.id().to_string();
     let own = fs::read_link("/proc/self/ns/net").unwrap();
-    let network = |net: &str| text(&user.run(&["--net", net, "--", "readlink", "/proc/self/ns/net"]).stdout);
+    let network = |net: &str| {
+        let (_env, mut command) = user.command(&["--net", net, "--", "readlink", "/proc/self/ns/net"]);
+        expect_exit(&mut command, 0).0
+    };
     let (one, two, other) = (network(&net), network(&net), network("private"));
     assert!(one.starts_with("net:[") && one == two && one != other, "{user:?}: {one} {two} {other}");
     assert_ne!(one.trim(), own.to_str().unwrap());

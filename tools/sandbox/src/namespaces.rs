@@ -1,7 +1,9 @@
 //! Creates and joins the Linux namespaces of a sandbox.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -10,12 +12,15 @@ use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_tree::to_pid;
+use uo2cb_sys::procfs;
 
 use super::boot_id::BootIdentity;
 use super::{Net, Sandbox, network};
 
 /// How long to wait for another sandbox that is still creating its namespaces.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Whether root started this process. `enter_user` caches the result before it creates the user namespace. If
 /// writing the UID map then fails, geteuid(2) no longer returns the original UID.
@@ -80,11 +85,8 @@ pub(super) fn prepare(net: &Net, boot: &BootIdentity) -> Result<Option<File>, Co
 
 /// Opens the user and network namespaces of the process whose network the sandbox joins.
 fn open_namespaces(pid: u32) -> Result<(File, File), CommandError> {
-    let is_run_command = fs::read(format!("/proc/{pid}/cmdline"))
-        .is_ok_and(|line| line.split(|byte| *byte == 0).nth(1) == Some(b"run"));
-    let target = if is_run_command { find_init(pid) } else { pid };
-    let netns = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
-    if netns(&target.to_string()).is_some_and(|theirs| Some(theirs) == netns("self")) {
+    let target = wait_for_network(pid);
+    if shares_our_network(target) {
         return Err(CommandError::usage(format!(
             "--net {pid}: that process is in the same network namespace as this command; \
              pass the pid of the `uo2cb run` process itself, or use --net host"
@@ -97,31 +99,53 @@ fn open_namespaces(pid: u32) -> Result<(File, File), CommandError> {
     })
 }
 
-/// Finds the init process of a sandbox, and waits until init has created its namespaces. `parent` is the
-/// sandbox's parent process. Returns `parent` itself if that process exits or the wait times out.
-fn find_init(parent: u32) -> u32 {
-    let mount_ns = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+/// Returns the process that has the network of `pid`. For a `uo2cb run` process, this is the sandbox's init, which
+/// may not exist yet. Returns `pid` itself if it runs another program, if it exits, or if the wait times out.
+fn wait_for_network(pid: u32) -> u32 {
     let deadline = Instant::now() + JOIN_TIMEOUT;
-    while let Some(outside) = mount_ns(parent) {
-        if Instant::now() >= deadline {
+    while namespace(pid, "mnt").is_some() && Instant::now() < deadline {
+        // A shell returns `$!` before its child calls execve(2). That call empties `cmdline` before it clears the
+        // flag, and fills it later, so the flag must be read first.
+        let is_fork = to_pid(pid).is_some_and(procfs::is_fork_without_exec);
+        let cmdline = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let is_starting = (is_fork || cmdline.is_empty()) && shares_our_network(pid);
+
+        if cmdline.split(|byte| *byte == 0).nth(1) == Some(b"run") {
+            if let Some(init) = find_init(pid) {
+                return init;
+            }
+        } else if !is_starting {
             break;
         }
-
-        // The parent process is outside the sandbox, and its only child is inside.
-        let children =
-            fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
-        let child = children.split_whitespace().next().and_then(|child| child.parse().ok());
-        if let Some(child) = child.filter(|child| mount_ns(*child).is_some_and(|ns| ns != outside)) {
-            return child;
-        }
-        thread::sleep(Duration::from_millis(5));
+        thread::sleep(JOIN_POLL_INTERVAL);
     }
-    parent
+    pid
+}
+
+/// Returns the init process of the sandbox whose parent process is `parent`, if init has created its namespaces.
+fn find_init(parent: u32) -> Option<u32> {
+    let differs = |child: u32, kind: &str| {
+        namespace(child, kind).is_some_and(|inside| Some(inside) != namespace(parent, kind))
+    };
+
+    // Init is not the only child with its own mount namespace: an earlier child tests whether namespaces work.
+    let children = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?;
+    let mut children = children.split_whitespace().filter_map(|child| child.parse().ok());
+    children.find(|child| differs(*child, "pid") && differs(*child, "mnt"))
+}
+
+fn shares_our_network(pid: u32) -> bool {
+    namespace(pid, "net").is_some_and(|theirs| Some(theirs) == namespace("self", "net"))
+}
+
+/// Identifies a namespace of a process. Returns `None` if the process has exited or may not be inspected.
+fn namespace(process: impl Display, kind: &str) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{process}/ns/{kind}")).ok()
 }
 
 /// Creates or joins the network, mount, UTS and IPC namespaces. Called in the sandbox's init process.
 pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Result<()> {
-    // Set up the network before creating the mount namespace. Another sandbox may be waiting in `find_init`.
+    // Set up the network before creating the mount namespace. Another sandbox may be polling `find_init`.
     // As soon as it sees the new mount namespace, it assumes that this network is ready.
     if let Some(net) = net {
         move_into_link_name_space(net.as_fd(), Some(LinkNameSpaceType::Network))?;

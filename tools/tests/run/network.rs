@@ -1,10 +1,12 @@
 //! The private network of a sandbox accepts the addresses of a real cluster.
 
-use std::io::Read;
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
 use super::{can_run, check_table, root_can_run, wrap_in_shell};
-use crate::common::{User, fails, for_each_user};
+use crate::common::processes::{KillOnDrop, has_terminated};
+use crate::common::{User, fails, for_each_user, text, until};
 
 /// Each row has the form `SCRIPT => OUTPUT`.
 /// - The first row checks that the network namespace is private, before later rows send any packet.
@@ -57,4 +59,45 @@ fn no_address_is_added_to_the_hosts_network() {
         let host = r#"exec unshare --net sh -ec 'ip link set lo up; ip link add eth0 up type veth; exec "$@"' sh "$@""#;
         fails(&mut wrap_in_shell(host, &command), 125, "192.0.2.21 is not an address of this host");
     }
+}
+
+/// Checks that `--net PID` waits for a process that has not created its sandbox yet. `script` prints that PID, reads
+/// a line, and then executes its arguments in that process.
+fn join_a_starting_sandbox(script: &str) {
+    if !can_run(User::Current) {
+        return;
+    }
+    let (_env, run) = User::Current.command(&["--", "sh", "-c", "readlink /proc/self/ns/net; read line"]);
+    let first = wrap_in_shell(script, &run).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut first = KillOnDrop(first.unwrap());
+    let mut lines = BufReader::new(first.0.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let pid = lines.next().unwrap();
+
+    let (_env, mut join) = User::Current.command(&["--net", &pid, "--", "readlink", "/proc/self/ns/net"]);
+    let second = join.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    until("the second sandbox waits or has failed", || {
+        let function = fs::read_to_string(format!("/proc/{}/wchan", second.id())).unwrap_or_default();
+        function.contains("nanosleep") || has_terminated(second.id() as i32)
+    });
+    writeln!(first.0.stdin.as_ref().unwrap()).unwrap();
+
+    let network = lines.next().unwrap();
+    let output = second.wait_with_output().unwrap();
+    assert_eq!(text(&output.stdout).trim(), network, "{}", text(&output.stderr));
+    // This closes standard input, which ends the first sandbox.
+    first.0.wait().unwrap();
+}
+
+#[test]
+fn net_waits_for_a_process_that_has_only_forked() {
+    join_a_starting_sandbox(r#"(read pid rest </proc/self/stat; echo $pid; read line; exec "$@"); exit"#);
+}
+
+/// `sh run` stands for a `uo2cb run` whose test for namespaces takes long.
+#[test]
+fn net_does_not_mistake_the_namespace_probe_for_init() {
+    join_a_starting_sandbox(
+        r#"echo 'unshare --user --map-root-user --mount sh -c "echo $$; read line"; exec "$@"' >run
+        exec sh run "$@""#,
+    );
 }
