@@ -332,6 +332,44 @@ fn diskless_sbd_needs_more_than_two_nodes() {
     assert!(runs.iter().any(|run| run.starts_with(failover)), "{runs:?}");
 }
 
+/// Gives the mock sbd the answers of an overloaded host. As soon as Corosync has quorum, one query times out, and
+/// Pacemaker then seems to start slowly. After the fault, every query times out.
+const SLOW_CRM_MON: &str = r#"#!/bin/sh
+case $* in *--include=dc,nodes*)
+    if grep -q ' fault ' "$LAB_RUN/events"; then exit 124; fi
+    corosync-quorumtool -s | grep -q 'Quorate: *Yes' || exit 102
+    echo >>/run/queries
+    case $(wc -l </run/queries) in 1) exit 124 ;; ? | 1[0-2]) exit 102 ;; esac
+    /usr/sbin/crm_mon "$@" | tee /run/answer
+    if grep -q 'with_quorum="true"' /run/answer; then : >"$UO2CB_DATA/armed"; fi
+    exit
+esac
+# Fail the driver's queries, which holds back the fault, until both watchdogs are armed.
+if [ -e /run/anchor ]; then
+    for node in n1 n2; do [ -e "$UO2CB_LAB/$node.data/armed" ] || exit 102; done
+fi
+exec /usr/sbin/crm_mon "$@"
+"#;
+
+#[test]
+#[ignore = "cluster tier: needs Pacemaker"]
+fn slow_queries_neither_cause_nor_prevent_a_watchdog_reset() {
+    let Some(labs) = pacemaker_labs(User::Current) else { return };
+    labs.write("corosync.conf", CONF);
+    labs.write("cib.xml", diskless_sbd_cib());
+    create_executable::script(&labs.path("crm_mon"), SLOW_CRM_MON);
+
+    let mut check = labs.command("lab check-pacemaker cib.xml --corosync corosync.conf --scenarios kill");
+    check.env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", labs.path("").display()));
+    let (output, _) = expect_exit(&mut check, 1);
+    assert_contains_all(&output, &["sued reset itself, so shop", "nord reset itself, so shop"]);
+
+    let events = labs.read("check/power/events");
+    let (before_fault, _) = events.split_once(" fault ").unwrap();
+    assert!(!before_fault.contains("resets"), "{events}");
+    assert_contains_all(&labs.read("check/power/n2.out"), &["crm_mon reported: nothing"]);
+}
+
 /// A node crashes, and the cluster survives thanks to the quorum device's vote. The result is still
 /// inconclusive, because the check does not know the fence agent.
 #[test]

@@ -73,13 +73,16 @@ say boots
 
 # Prints the number of nodes in Corosync's membership.
 members() { corosync-quorumtool -l 2>/dev/null | grep -v Qdevice | grep -c '^ *[0-9]'; }
-is_healthy() {
-    local status
+is_healthy() { # sets $status to Pacemaker's answer
     status=$(timeout 3 crm_mon -1 --output-as=xml --exclude=all --include=dc,nodes 2>/dev/null)
-    # A query that is too slow says nothing about the node, so fall back on Corosync's view.
-    [ $? != 124 ] || { corosync-quorumtool -s 2>/dev/null | grep -q 'Quorate: *Yes'; return; }
-    [[ $status = *'with_quorum="true"'* ]] && grep "<node name=\"$name\"" <<<"$status" | grep -q 'unclean="false"' &&
-        { [ "$sbd_mode" != two-node ] || [ "$(members)" = 2 ]; }
+    if [[ $? = 124 || $status = *'<current_dc present="false"'* ]]; then
+        # A slow query or election says nothing about the node, so Corosync's view counts. That view must not arm the
+        # watchdog, because Corosync has quorum long before Pacemaker has started.
+        [ -n "${healthy:-}" ] && corosync-quorumtool -s 2>/dev/null | grep -q 'Quorate: *Yes' || return
+    else
+        [[ $status = *'with_quorum="true"'* ]] && grep "<node name=\"$name\"" <<<"$status" | grep -q 'unclean="false"' || return
+    fi
+    [ "$sbd_mode" != two-node ] || [ "$(members)" = 2 ]
 }
 # The mock sbd does not signal Pacemaker to start, which some builds of Pacemaker wait for by default.
 export SBD_SYNC_RESOURCE_STARTUP=no
@@ -98,6 +101,7 @@ if [ -n "${sbd_mode:-}" ]; then
         elif is_healthy; then
             healthy=$SECONDS
         elif [ -n "${healthy:-}" ] && [ $((SECONDS - healthy)) -gt "$watchdog" ]; then
+            echo "mock sbd: the watchdog has expired; crm_mon reported: ${status:-nothing}"
             reset watchdog
         fi
         sleep 0.7
