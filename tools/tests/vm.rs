@@ -332,6 +332,13 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
     for dir in [&later, in_memory.path()] {
         std::os::unix::fs::chown(dir, Some(65534), Some(65534)).unwrap();
     }
+
+    // A guest passes its shared working directory on to the next guest.
+    let nested =
+        format!("lab --dir {0} run 1 -- ../uo2cb lab --dir {0} run 3 -- touch nested", lab.display());
+    ok(labs.command(&nested).current_dir(&later));
+    assert!(later.join("nested").exists());
+
     // `outer`, the test directory, is a special case because it contains the lab's directory. Sharing it must
     // not hide the node's tree, `$UO2CB_MOUNT`.
     for dir in [inner, &later, in_memory.path(), outer] {

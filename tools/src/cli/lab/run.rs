@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
-use rustix::fs::{CWD, Mode, OFlags, openat, statfs};
+use rustix::fs::{CWD, Mode, OFlags, openat};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
@@ -25,6 +25,7 @@ use uo2cb_sandbox::{
 };
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
+use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::{exec_error, process_tree, which};
 
 use super::node_args::{NodeList, parse_nodes};
@@ -239,7 +240,7 @@ impl Run {
         };
         let agent = connect()?;
         let cwd = vm::working_dir()?;
-        if can_share_dirs && (on_host || statfs(&cwd).is_ok_and(|found| found.f_type == V9FS_MAGIC)) {
+        if can_share_dirs && (on_host || is_shared_with_host(&cwd)) {
             // Share the working directory so that the command's writes persist. This needs a second
             // connection, because the agent serves one request per connection.
             let shared = connect()?.share(&cwd);
@@ -379,5 +380,11 @@ fn die_with_node(num: u8, daemon: u32) -> Result<(), CommandError> {
 
 /// Maximum time for the supervisor to detect that a VM has exited.
 const VM_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The `f_type` that statfs(2) reports in a VM for a directory shared with the host (9p).
-const V9FS_MAGIC: i64 = 0x0102_1997;
+
+/// Whether `dir`, in a VM, is the host's directory of the same path. statfs(2) cannot tell, because on 9p it reports
+/// the type of the host's file system.
+fn is_shared_with_host(dir: &Path) -> bool {
+    let Ok(id) = File::open(dir).and_then(Id::of) else { return false };
+    let Ok(mounts) = Mounts::read() else { return false };
+    mounts.get(id).is_some_and(|mount| mount.kind == "9p" && mount.root == mount.point)
+}
