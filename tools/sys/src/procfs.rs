@@ -13,7 +13,11 @@ use rustix::process::{Pid, getpid, test_kill_process};
 /// Reads a file in /proc and replaces invalid UTF-8. Process names and paths may contain any bytes, and the kernel
 /// cuts a long name even in the middle of a character.
 pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
+    // These files report the size 0, so `fs::read` would start with reads of 32 bytes. `take` saves the system
+    // calls with which `File` asks for the size.
+    let mut text = Vec::with_capacity(4096);
+    File::open(path)?.take(u64::MAX).read_to_end(&mut text)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// Returns the value of the field `name` in a file such as /proc/PID/status.
