@@ -22,6 +22,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output, Stdio};
 
 use crate::common::labs::can_unshare;
+use crate::common::processes::{KillOnDrop, wait_for_exit};
 use crate::common::{
     TestEnv, User, collapse_whitespace, expect_error, expect_exit, for_each_user, has_file, is_root, kill,
     nobody_can_mount, ok, stdout_lines, text, until, wait_for_termination,
@@ -657,6 +658,22 @@ for_each_user!(
     mounts_below_etc_stay_visible,
     ignore = "host tier: needs root, to mount in a mount namespace"
 );
+
+/// A nested sandbox makes init parse long mount tables, and then free them. If glibc shrinks the heap, it reads
+/// /proc/sys, which init itself serves. With two arenas, the serving thread often needs the one that is locked.
+#[test]
+#[ignore = "host tier: needs root, whose mount calls init examines"]
+fn init_does_not_deadlock_when_it_frees_memory() {
+    if !root_can_run() {
+        return;
+    }
+    for _ in 0..10 {
+        let (_env, mut command) = User::Current.command(&["--", "uo2cb", "run", "--", "true"]);
+        command.env("MALLOC_ARENA_MAX", "2").env("MALLOC_TRIM_THRESHOLD_", "0").env("MALLOC_TOP_PAD_", "0");
+        let mut sandbox = KillOnDrop(command.stderr(Stdio::null()).spawn().unwrap());
+        assert_eq!(wait_for_exit(&mut sandbox.0).code(), Some(125));
+    }
+}
 
 fn sandboxes_can_share_a_network(user: User) {
     if !can_run(user) {

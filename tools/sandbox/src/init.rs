@@ -71,19 +71,24 @@ fn parent_error(error: std::io::Error) -> CommandError {
 /// Runs the command and exits. If this process is PID 1, the kernel then kills all other processes in the PID
 /// namespace.
 pub(super) fn run(sandbox: Sandbox, net: Option<File>, parent: UnixStream, command: &[OsString]) -> ! {
-    pin_mmap_threshold();
+    tune_allocator();
 
     report_and_exit(&parent, supervise(sandbox, net, &parent, command))
 }
 
-/// Keeps large allocations in mappings of their own, whose pages cost nothing until they are used.
-///
-/// Each FUSE session allocates zeroed buffers of 16 MiB. When the first one is freed, glibc would raise its
-/// threshold, take the next ones from the heap, and clear them with memset(3).
-fn pin_mmap_threshold() {
-    const DEFAULT_THRESHOLD_BYTES: libc::c_int = 128 << 10;
-    // SAFETY: mallopt(3) takes no pointers, and no other thread exists yet.
-    unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, DEFAULT_THRESHOLD_BYTES) };
+/// Adapts glibc's allocator to a process that serves FUSE file systems, including its own /proc/sys.
+fn tune_allocator() {
+    for (parameter, value) in [
+        // Each FUSE session allocates zeroed buffers of 16 MiB. When the first one is freed, glibc would raise
+        // this threshold, take the next ones from the heap, and clear them with memset(3).
+        (libc::M_MMAP_THRESHOLD, 128 << 10),
+        // Never shrink a heap. free(3) would read /proc/sys/vm/overcommit_memory with the arena locked, and
+        // deadlock with the thread that serves that file.
+        (libc::M_TRIM_THRESHOLD, libc::c_int::MAX),
+    ] {
+        // SAFETY: mallopt(3) takes no pointers, and no other thread exists yet.
+        unsafe { libc::mallopt(parameter, value) };
+    }
 }
 
 pub(super) fn report_and_exit(parent: &UnixStream, result: Result<(), CommandError>) -> ! {
