@@ -28,7 +28,7 @@ fn assert_clean_exit(env: &TestEnv, mut terminal: Terminal) {
     });
 }
 
-/// Emulates a terminal, because `top` sends only the changed cells and their positions.
+/// Emulates a terminal, because `top` sends only the changed lines and their positions.
 fn screen(sent: &str) -> Vec<String> {
     let mut screen = vec![vec![' '; 80]; 24];
     let (mut row, mut column) = (0, 0);

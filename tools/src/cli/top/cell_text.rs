@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use ratatui::style::{Color, Modifier, Style};
-use ratatui::text::{Line, Span};
 use uo2cb::protocol::{Member, Node, PeerPhase, Region, RegionPhase, Status, make};
 
 use super::model::{Daemon, Health};
+use super::styled_text::{BAD, DIM, GOOD, PLAIN, Span, WARNING};
 use crate::cli::status_text::{
     HOLD, QUORUM, describe_quorum, describe_recovery, join_or_none, name_and_number,
 };
@@ -16,14 +15,8 @@ use crate::cli::status_text::{
 /// of that growth.
 const MAX_EXTRAPOLATION: Duration = Duration::from_secs(2);
 
-pub(super) const DIM: Style = Style::new().add_modifier(Modifier::DIM);
-pub(super) const BOLD: Style = Style::new().add_modifier(Modifier::BOLD);
-const GOOD: Style = Style::new().fg(Color::Green);
-const WARNING: Style = Style::new().fg(Color::Yellow);
-const BAD: Style = Style::new().fg(Color::Red).add_modifier(Modifier::BOLD);
-
 /// A cell with the columns LAST SEEN and TIMEOUT, after `prefix`. Its color shows how close the timeout is.
-fn age(prefix: &str, ms: u64, timeout_ms: u64) -> Span<'static> {
+fn age(prefix: &str, ms: u64, timeout_ms: u64) -> Span {
     let style = match ms {
         _ if ms * 2 <= timeout_ms => GOOD,
         _ if ms * 4 <= timeout_ms * 3 => WARNING,
@@ -34,7 +27,7 @@ fn age(prefix: &str, ms: u64, timeout_ms: u64) -> Span<'static> {
 }
 
 /// The label of a daemon's tab: its name and any problem.
-pub(super) fn tab(node: &Daemon, now: Instant) -> Span<'static> {
+pub(super) fn tab(node: &Daemon, now: Instant) -> Span {
     let name = node.name();
     match node.health(now) {
         Health::New => Span::styled(name, DIM),
@@ -67,13 +60,13 @@ pub(super) fn header(daemon: &Daemon) -> String {
 }
 
 /// The notices below the table. Problems come first.
-pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span<'static>> {
+pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span> {
     let silent = |time: Duration| {
         let why = daemon.error.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
         format!("No response for {} s{why}. Showing the last known state.", time.as_secs())
     };
     let problem = match daemon.health(now) {
-        Health::New => Some("Waiting for the node to respond.".into()),
+        Health::New => Some("Waiting for the node to respond.".to_owned()),
         Health::Responsive => None,
         Health::Unresponsive(time) => Some(silent(time)),
         Health::Stopped => Some("The node has stopped. Showing the last known state.".into()),
@@ -106,7 +99,7 @@ pub(super) fn notices(daemon: &Daemon, now: Instant) -> Vec<Span<'static>> {
         daemon.status.quorum.as_ref().is_some_and(|quorum| quorum.heartbeating == quorum.connected);
     let quorum = describe_quorum(&daemon.status).into_iter();
     for (topic, text) in quorum.filter(|(topic, _)| !all_connected || *topic != QUORUM) {
-        let style = if topic == HOLD { WARNING } else { Style::new() };
+        let style = if topic == HOLD { WARNING } else { PLAIN };
         lines.push(Span::styled(format!("{topic} {text}"), style));
     }
     lines
@@ -142,7 +135,7 @@ impl<'a> Cells<'a> {
         Self { status: &daemon.status, elapsed_ms: elapsed.as_millis().try_into().unwrap_or_default() }
     }
 
-    pub(super) fn connection(&self, node: &Node) -> Span<'static> {
+    pub(super) fn connection(&self, node: &Node) -> Span {
         if node.local {
             return Span::styled("this node", DIM);
         }
@@ -159,7 +152,7 @@ impl<'a> Cells<'a> {
         }
     }
 
-    pub(super) fn heartbeat(&self, region: &Region, node: &Node) -> Span<'static> {
+    pub(super) fn heartbeat(&self, region: &Region, node: &Node) -> Span {
         let up = region.up.iter().find(|up| Some(up.num) == node.num);
         let disk = region.disk.as_ref();
         let (ms, limit) = if node.local {
@@ -177,7 +170,7 @@ impl<'a> Cells<'a> {
 }
 
 /// The phase of a region, and whether it is mounted or otherwise in use.
-pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
+pub(super) fn phase(status: &Status, region: &Region) -> Span {
     let starts =
         region.disk.as_ref().and_then(|disk| disk.start_at_least_in_ms.zip(disk.start_at_most_in_ms));
     let (text, style) = match (&region.phase, starts) {
@@ -185,7 +178,7 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
         (Some(RegionPhase::Starting), Some((least, most))) => {
             (format!("starting {}-{} s", least.div_ceil(1000), most.div_ceil(1000)), WARNING)
         }
-        (Some(RegionPhase::Steady), _) => ("steady".into(), GOOD),
+        (Some(RegionPhase::Steady), _) => ("steady".to_owned(), GOOD),
         (Some(RegionPhase::Silent), _) => ("silent".into(), BAD),
         (Some(phase), _) => (phase.to_string(), WARNING),
     };
@@ -197,9 +190,4 @@ pub(super) fn phase(status: &Status, region: &Region) -> Span<'static> {
         _ => ", in use",
     };
     Span::styled(text + usage, style)
-}
-
-pub(super) fn wrapped(span: &Span<'_>, width: usize) -> Vec<Line<'static>> {
-    let lines = uo2cb_sys::word_wrap::wrap_text(&span.content, width).into_iter();
-    lines.map(|line| Line::styled(line, span.style)).collect()
 }

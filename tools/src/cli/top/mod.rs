@@ -7,6 +7,7 @@ mod cell_text;
 mod draw;
 mod model;
 mod poll;
+mod styled_text;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap_complete::ArgValueCompleter;
-use ratatui::crossterm::event::{KeyCode, KeyModifiers};
+use crossterm::event::{KeyCode, KeyModifiers};
 use uo2cb::control::{Found, LAB, choose, running_labs, sockets, sockets_in};
 use uo2cb_sys::error::CommandError;
 
@@ -92,7 +93,7 @@ impl Top {
         let nodes = poll::start(list_sockets, wanted)?;
         let mut screen = Screen::open()?;
         while !screen.is_stopped() {
-            screen.draw(|frame| draw::draw(frame, &mut nodes.lock(), Instant::now()))?;
+            screen.draw(|size| draw::draw(size, &mut nodes.lock(), Instant::now()))?;
             let Some(key) = screen.read_key(REFRESH_INTERVAL)? else { continue };
             let mut nodes = nodes.lock();
             match key.code {

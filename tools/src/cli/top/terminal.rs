@@ -1,19 +1,24 @@
 //! Puts the terminal into full-screen mode, and restores it no matter how the process exits.
 
-use std::io::{self, IsTerminal, stdout};
+use std::io::{self, IsTerminal, Write, stdout};
 use std::process::exit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use std::{env, thread};
+use std::{env, panic, thread};
 
-use ratatui::crossterm::event::{self, Event, KeyEvent, KeyEventKind};
-use ratatui::crossterm::terminal::disable_raw_mode;
-use ratatui::style::Color;
-use ratatui::{DefaultTerminal, Frame};
+use crossterm::cursor::{Hide, MoveTo, Show};
+use crossterm::event::{self, Event, KeyEvent, KeyEventKind};
+use crossterm::style::{ContentStyle, PrintStyledContent};
+use crossterm::terminal::{
+    self, EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode,
+};
+use crossterm::{execute, queue};
 use uo2cb_process::signals;
 use uo2cb_sys::error::CommandError;
 
+use super::draw::Size;
+use super::styled_text::Line;
 use crate::cli::watch;
 
 /// After a signal, the process exits within this time even if the terminal blocks its output.
@@ -33,7 +38,9 @@ pub(super) fn check() -> Result<(), CommandError> {
 
 /// The terminal is restored on drop.
 pub(super) struct Screen {
-    terminal: DefaultTerminal,
+    /// The size and content of the previous frame. Only lines that differ from it are sent.
+    size: Size,
+    lines: Vec<Line>,
     stopped: Arc<AtomicBool>,
     colors: bool,
 }
@@ -50,12 +57,19 @@ impl Screen {
             let _ = disable_raw_mode();
             exit(1);
         })?;
-        let terminal = ratatui::try_init().map_err(|error| {
-            let _ = ratatui::try_restore();
-            failed(&error)
-        })?;
+
+        // The message of a panic would vanish with the alternate screen.
+        let print_panic = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            restore();
+            print_panic(info);
+        }));
+
         let colors = env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Ok(Self { terminal, stopped, colors })
+        let screen = Self { size: Size::default(), lines: Vec::new(), stopped, colors };
+        enable_raw_mode().map_err(|error| failed(&error))?;
+        execute!(stdout(), EnterAlternateScreen, Hide).map_err(|error| failed(&error))?;
+        Ok(screen)
     }
 
     /// Whether a termination signal has been received.
@@ -63,17 +77,37 @@ impl Screen {
         self.stopped.load(Ordering::Relaxed)
     }
 
-    pub(super) fn draw(&mut self, draw: impl FnOnce(&mut Frame<'_>)) -> Result<(), CommandError> {
-        let colors = self.colors;
-        let draw = |frame: &mut Frame<'_>| {
-            draw(frame);
-            if !colors {
-                for cell in &mut frame.buffer_mut().content {
-                    (cell.fg, cell.bg) = (Color::Reset, Color::Reset);
-                }
+    /// Shows the lines that `lay_out` returns. They must fill the size that it is given.
+    pub(super) fn draw(&mut self, lay_out: impl FnOnce(Size) -> Vec<Line>) -> Result<(), CommandError> {
+        let (width, height) = terminal::size().map_err(|error| failed(&error))?;
+        let size = Size { width: width.into(), height: height.into() };
+        if size != self.size {
+            self.size = size;
+            self.lines.clear();
+        }
+
+        let lines = lay_out(size);
+        self.send_changes(&lines).map_err(|error| failed(&error))?;
+        self.lines = lines;
+        Ok(())
+    }
+
+    fn send_changes(&self, lines: &[Line]) -> io::Result<()> {
+        let mut output = Vec::new();
+        for (row, line) in (0..=u16::MAX).zip(lines) {
+            if self.lines.get(usize::from(row)) == Some(line) {
+                continue;
             }
-        };
-        self.terminal.draw(draw).map(drop).map_err(|error| failed(&error))
+            queue!(output, MoveTo(0, row))?;
+            for span in line {
+                let foreground_color = span.style.foreground_color.filter(|_| self.colors);
+                let style = ContentStyle { foreground_color, ..span.style };
+                queue!(output, PrintStyledContent(style.apply(&span.text)))?;
+            }
+        }
+
+        stdout().write_all(&output)?;
+        stdout().flush()
     }
 
     /// Waits up to `timeout` for a key press. Returns early if the terminal is resized, so that the screen is
@@ -89,9 +123,14 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // If the terminal is gone, errors do not matter.
-        let _ = ratatui::try_restore();
+        restore();
     }
+}
+
+fn restore() {
+    // If the terminal is gone, errors do not matter.
+    let _ = disable_raw_mode();
+    let _ = execute!(stdout(), LeaveAlternateScreen, Show);
 }
 
 fn failed(error: &io::Error) -> CommandError {

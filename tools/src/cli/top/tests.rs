@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use ratatui::Terminal;
-use ratatui::backend::TestBackend;
 use serde_json::{Value, json};
 
+use super::draw::{Size, draw};
 use super::model::{Daemons, Health, Update};
+use super::styled_text::{Span, fit};
 
 struct Fixture {
     nodes: Daemons,
@@ -41,13 +41,8 @@ impl Fixture {
     }
 
     fn screen(&mut self, width: u16, height: u16) -> Vec<String> {
-        let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-        terminal.draw(|frame| super::draw::draw(frame, &mut self.nodes, self.now)).unwrap();
-        let buffer = terminal.backend().buffer();
-        let lines = buffer.content.chunks(width.into());
-        lines
-            .map(|line| line.iter().map(|cell| cell.symbol()).collect::<String>().trim_end().to_owned())
-            .collect()
+        let lines = draw(Size { width: width.into(), height: height.into() }, &mut self.nodes, self.now);
+        lines.iter().map(|line| text(line).trim_end().to_owned()).collect()
     }
 
     #[track_caller]
@@ -276,4 +271,15 @@ fn a_node_is_not_unresponsive_during_poll_backoff() {
     assert_eq!(fixture.health(1), Some(Health::Responsive));
     fixture.set_time(14_000);
     assert_eq!(fixture.health(1), Some(Health::Unresponsive(Duration::from_secs(14))));
+}
+
+fn text(line: &[Span]) -> String {
+    line.iter().map(|span| span.text.as_str()).collect()
+}
+
+#[test]
+fn lines_fill_the_screen_and_contain_no_control_characters() {
+    let lines = vec![vec![Span::plain("a\x1b\n"), Span::plain("\u{6f22}\u{5b57}")], vec![Span::plain("b")]];
+    let screen: Vec<_> = fit(lines, 4, 3).iter().map(|line| text(line)).collect();
+    assert_eq!(screen, ["a\u{6f22} ", "b   ", "    "]);
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{env, fs};
 
+use crossterm::terminal;
 use parking_lot::Mutex;
-use ratatui::crossterm::terminal;
 use rustix::process::{Signal, getpid, kill_process};
 use uo2cb::vm::{Agent, Booted, Control, Error, Exit, Identity, Task, own_streams};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
