@@ -29,16 +29,17 @@ pub fn test_binary(name: &str) -> Result<PathBuf, Error> {
 /// Rebuilds the `uo2cb` binary if necessary, and returns its path. The environment variable `UO2CB` overrides
 /// the path.
 pub fn uo2cb() -> Result<PathBuf, Error> {
-    // Use the same settings as `cargo test`, so that an existing build is reused.
-    build_uo2cb("test", "--workspace", "debug/uo2cb")
+    // Use the same settings as `cargo test`, so that an existing build is reused. Only with an example or a
+    // test among the targets does Cargo enable the features that dev-dependencies ask for.
+    build_uo2cb("test", &["--workspace", "--example=logger"], "debug/uo2cb")
 }
 
 /// The path of a fully optimized `uo2cb`, for benchmarks. The environment variable `UO2CB` overrides it.
 pub(crate) fn release_uo2cb() -> Result<PathBuf, Error> {
-    build_uo2cb("dist", "--package=uo2cb", "dist/uo2cb")
+    build_uo2cb("dist", &["--package=uo2cb"], "dist/uo2cb")
 }
 
-fn build_uo2cb(profile: &'static str, packages: &str, binary: &str) -> Result<PathBuf, Error> {
+fn build_uo2cb(profile: &'static str, selection: &[&str], binary: &str) -> Result<PathBuf, Error> {
     if let Some(path) = std::env::var_os("UO2CB") {
         return Ok(path.into());
     }
@@ -47,7 +48,7 @@ fn build_uo2cb(profile: &'static str, packages: &str, binary: &str) -> Result<Pa
     let mut built = BUILT.lock();
     if !built.contains(&profile) {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args(["build", "--quiet", "--profile", profile, packages, "--bin", "uo2cb"]);
+        cargo.args(["build", "--quiet", "--profile", profile, "--bin", "uo2cb"]).args(selection);
         output(cargo.current_dir(env!("CARGO_MANIFEST_DIR")).env("CARGO_TARGET_DIR", target_dir()?))?;
         built.push(profile);
     }
