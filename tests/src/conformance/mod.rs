@@ -115,7 +115,8 @@ pub fn select(mut sessions: Vec<Session>) -> Result<Vec<Session>, Error> {
 /// Each session gets its own network namespace, so this needs root, at least in a user namespace.
 pub fn compare_mounts(sessions: &[Session], recording: &Recording, is_complete: bool) -> Result<bool, Error> {
     let mut files = vec!["differences.txt"];
-    if sessions.iter().all(|session| session.name.ends_with(ROOTLESS_SUFFIX)) {
+    // The rootless lists also run as real root, under `sudo cargo test`.
+    if !uo2cb_sys::procfs::in_initial_user_namespace() {
         files.push("differences-rootless.txt");
     }
     let table = &load_table(&files, recording.release())?;

@@ -39,6 +39,12 @@ pub fn is_capable(process: impl Display, capability: u32) -> bool {
     set(&status, "CapEff").is_some_and(|caps| caps >> capability & 1 == 1)
 }
 
+/// Returns whether this process is in the initial user namespace, which maps every UID to itself.
+#[must_use]
+pub fn in_initial_user_namespace() -> bool {
+    read_text("/proc/self/uid_map").is_ok_and(|map| map.split_whitespace().eq(["0", "0", "4294967295"]))
+}
+
 /// Returns the state letter and the parent PID of a process or thread, given its directory in /proc.
 pub fn state_and_parent(dir: impl AsRef<Path>) -> Option<(char, i32)> {
     let stat = read_text(dir.as_ref().join("stat")).ok()?;

@@ -115,10 +115,8 @@ fn may_reboot() -> bool {
     const CAP_SYS_BOOT: u32 = 22;
     // The initial PID namespace has this inode number in every kernel.
     const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
-    let uid_map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
-    let in_initial_user_namespace = uid_map.split_whitespace().eq(["0", "0", "4294967295"]);
     is_capable("self", CAP_SYS_BOOT)
-        && in_initial_user_namespace
+        && uo2cb_sys::procfs::in_initial_user_namespace()
         && fs::read_link("/proc/self/ns/pid")
             .is_ok_and(|namespace| namespace.as_os_str() == INITIAL_PID_NAMESPACE)
 }
