@@ -42,7 +42,6 @@ mod json_keys;
 mod library_541cf0a;
 mod library_5d85687;
 mod library_paths;
-mod rust_version;
 mod test_env;
 mod upgrade;
 

@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn lines_are_timestamped_and_the_last_needs_no_newline() {
-        let (reader, mut writer) = std::io::pipe().unwrap();
+        let (reader, mut writer) = std::os::unix::net::UnixStream::pair().unwrap();
         let lines = Lines::collect(reader);
         let begin = Instant::now();
         writer.write_all(b"one\r\ntwo\nthree").unwrap();
