@@ -11,7 +11,7 @@ mod vm_failover;
 /// `tests/run` runs this test first, because the VM tests of the `uo2cb` command do not download the kernels
 /// themselves.
 #[test]
-#[ignore = "vm tier: needs QEMU"]
+#[ignore = "setup: tests/run runs it before the vm tier"]
 fn fetch_kernels() {
     use uo2cb_tests::guest::{DEFAULT_SERIES, NEWEST, release};
     std::thread::scope(|scope| {
