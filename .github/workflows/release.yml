@@ -13,8 +13,8 @@ env:
 jobs:
   build:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
-    # The wheel and the Debian package need the glibc that they were built with, so use the oldest supported Debian.
+    timeout-minutes: 90
+    # The Debian package needs the glibc that it was built with, so use the oldest supported Debian.
     container: rust:1-bookworm
     steps:
       - uses: actions/checkout@v6

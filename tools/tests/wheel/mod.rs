@@ -1,4 +1,4 @@
-//! Packages the built program as a wheel, installs it, and runs the examples and `test_plugin.py` with it.
+//! Builds the wheel, installs it, and runs the examples and `test_plugin.py` with it.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::ci_examples::copy_examples;
 use crate::common::labs::can_unshare;
-use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok, program};
+use crate::common::{PYTHON, TestEnv, User, assert_contains_all, has_file, ok};
 
 const TOOLS: &str = env!("CARGO_MANIFEST_DIR");
 /// A virtual environment, which each run of the test creates anew.
@@ -20,16 +20,19 @@ fn venv_command(env: &TestEnv, name: &str) -> Command {
 }
 
 fn install_wheel(env: &TestEnv) {
-    ok(env.external(Path::new(TOOLS).join("packages/wheel")).arg(program()).env("PATH", packaging_path()));
+    let mut build = env.external(Path::new(TOOLS).join("packages/wheel"));
+    ok(build.env("PATH", packaging_path()).env("BUILD_PROFILE", "dev").env("CARGO_PROFILE_DEV_DEBUG", "0"));
     let files = fs::read_dir(env.path("")).unwrap().map(|entry| entry.unwrap().path());
     let wheels: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "whl")).collect();
     assert_eq!(wheels.len(), 1, "{wheels:?}");
+    // maturin gives this tag only to a program that needs no newer symbols of glibc.
+    assert_contains_all(&wheels[0].to_string_lossy(), &["-manylinux_2_28_"]);
 
     ok(env.external(PYTHON).args(["-m", "venv", "--clear", VENV]));
     ok(venv_command(env, "pip").args(["install", "pytest==8.4.2", "pytest-xdist==3.8.0"]).args(&wheels));
 }
 
-/// The packaging script needs cargo, though it compiles nothing.
+/// A `PATH` with cargo and rustc, and with the Python of the distribution.
 fn packaging_path() -> String {
     format!("{}:/usr/bin:/bin", Path::new(env!("CARGO")).parent().unwrap().display())
 }
