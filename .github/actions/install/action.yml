@@ -63,5 +63,10 @@ runs:
         cd "$RUNNER_TEMP/uo2cb"
         wheels=("$PWD"/wheel/*.whl)
         venv/bin/python -m pip install "${wheels[0]}"
+        # If the runner's Python already has pytest, its `pytest` program would not find the plugin.
+        if [ ! -e venv/bin/pytest ]; then
+          version=$(venv/bin/python -c 'import pytest; print(pytest.__version__)')
+          venv/bin/python -m pip install --ignore-installed --no-deps "pytest==$version"
+        fi
         echo "wheel=${wheels[0]}" >>"$GITHUB_OUTPUT"
         echo "$PWD/venv/bin" >>"$GITHUB_PATH"

@@ -1,7 +1,7 @@
 //! Builds the wheel, installs it, and runs the examples and `test_plugin.py` with it.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::ci_examples::copy_examples;
@@ -19,7 +19,7 @@ fn venv_command(env: &TestEnv, name: &str) -> Command {
     command
 }
 
-fn install_wheel(env: &TestEnv) {
+fn build_wheel(env: &TestEnv) -> PathBuf {
     let mut build = env.external(Path::new(TOOLS).join("packages/wheel"));
     ok(build.env("PATH", packaging_path()).env("BUILD_PROFILE", "dev").env("CARGO_PROFILE_DEV_DEBUG", "0"));
     let files = fs::read_dir(env.path("")).unwrap().map(|entry| entry.unwrap().path());
@@ -27,9 +27,30 @@ fn install_wheel(env: &TestEnv) {
     assert_eq!(wheels.len(), 1, "{wheels:?}");
     // maturin gives this tag only to a program that needs no newer symbols of glibc.
     assert_contains_all(&wheels[0].to_string_lossy(), &["-manylinux_2_28_"]);
+    wheels[0].clone()
+}
 
+fn install_wheel(env: &TestEnv, wheel: &Path) {
     ok(env.external(PYTHON).args(["-m", "venv", "--clear", VENV]));
-    ok(venv_command(env, "pip").args(["install", "pytest==8.4.2", "pytest-xdist==3.8.0"]).args(&wheels));
+    ok(venv_command(env, "pip").args(["install", "pytest==8.4.2", "pytest-xdist==3.8.0"]).arg(wheel));
+}
+
+/// Runs the first and the last step of the GitHub action, without sudo and with a Python that already has pytest.
+fn assert_action_installs_the_plugin(env: &TestEnv, wheel: &Path) {
+    let print_steps = "import sys, pytest, yaml
+steps = yaml.safe_load(open(sys.argv[1]))['runs']['steps']
+print(steps[0]['run'], steps[-1]['run'])";
+    let action = Path::new(TOOLS).join("../.github/actions/install/action.yml");
+    let steps = ok(env.external(PYTHON).args(["-c", print_steps]).arg(action));
+
+    env.create_dirs(&["runner", "runner/uo2cb", "runner/uo2cb/wheel"]);
+    fs::copy(wheel, env.path("runner/uo2cb/wheel").join(wheel.file_name().unwrap())).unwrap();
+    let script =
+        format!("sudo() {{ false; }}; {steps} PATH=$(cat \"$GITHUB_PATH\"):$PATH; pytest --fixtures");
+    let mut bash = env.external("bash");
+    bash.args(["-ec", &script]).env("PATH", "/usr/bin:/bin").env("RUNNER_TEMP", env.path("runner"));
+    bash.env("GITHUB_PATH", env.path("runner/path")).env("GITHUB_OUTPUT", env.path("runner/output"));
+    assert_contains_all(&ok(&mut bash), &["\nstart_node"]);
 }
 
 /// A `PATH` with cargo and rustc, and with the Python of the distribution.
@@ -45,7 +66,10 @@ fn installed_wheel_runs_the_examples_and_the_plugin_tests() {
     if !has_file(PYTHON, "the wheel") || !can_unshare(User::Current) {
         return;
     }
-    install_wheel(&env);
+    let wheel = build_wheel(&env);
+    assert_action_installs_the_plugin(&env, &wheel);
+
+    install_wheel(&env, &wheel);
     assert_eq!(ok(venv_command(&env, "uo2cb").arg("--version")), env.ok("--version"));
 
     let dir = copy_examples(&env);
