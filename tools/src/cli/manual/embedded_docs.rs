@@ -122,10 +122,13 @@ mod tests {
 
     const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-    /// The repository-relative path and the text of each page, the README and the changelog.
+    /// The index of the pages, for readers of docs/. `uo2cb help` prints [`PARTS`] instead.
+    const INDEX: &str = "docs/README.md";
+
+    /// The repository-relative path and the text of each page, the index, the README and the changelog.
     fn documents() -> Vec<(String, String)> {
         let paths = all().map(|page| format!("docs/{}.md", page.name));
-        let paths = paths.chain(["README.md", "CHANGELOG.md"].map(String::from));
+        let paths = paths.chain([INDEX, "README.md", "CHANGELOG.md"].map(String::from));
         paths.map(|path| (path.clone(), fs::read_to_string(Path::new(ROOT).join(path)).unwrap())).collect()
     }
 
@@ -142,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn every_file_in_docs_is_a_page_and_is_linked_from_the_readme() {
+    fn every_file_in_docs_is_a_page_and_is_linked_from_the_index() {
         let files = fs::read_dir(Path::new(ROOT).join("docs")).unwrap();
         let files = files.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        let files: BTreeSet<_> = files.filter(|name| name.ends_with(".md")).collect();
+        let files: BTreeSet<_> = files.filter(|name| name.ends_with(".md") && name != "README.md").collect();
         assert_eq!(files, all().map(|page| format!("{}.md", page.name)).collect());
-        let readme = fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
+        let index = fs::read_to_string(Path::new(ROOT).join(INDEX)).unwrap();
         for file in files {
-            assert!(readme.contains(&format!("(docs/{file})")), "{file}");
+            assert!(index.contains(&format!("]({file})")), "{file}");
         }
     }
 
