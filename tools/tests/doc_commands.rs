@@ -1,5 +1,6 @@
 //! Runs the commands of README.md and of the pages in docs/ as a reader would type them. Commands are the
-//! lines that are indented by four spaces; fenced code blocks are not run.
+//! lines that are indented by four spaces; fenced code blocks are not run, except for the README's pytest
+//! test.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,6 +9,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::ci_examples::has_pytest;
 use crate::common::labs::can_unshare;
 use crate::common::{
     AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, for_each_user, has_file,
@@ -98,6 +100,24 @@ fn first_session(user: User) {
     run_whole_page(&env, README, user.prefix());
 }
 for_each_user!(first_session);
+
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn first_pytest_test() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current) && has_pytest()) else {
+        return;
+    };
+    let readme = fs::read_to_string(repository(README)).unwrap();
+    let (_, rest) = readme.split_once("```python\n").unwrap();
+    let (test, _) = rest.split_once("```").unwrap();
+
+    // This conftest.py is a copy of the plugin that the wheel installs.
+    let commands = format!(
+        "uo2cb examples ci/conftest.py > conftest.py\ncat > test_first.py <<'END'\n{test}END\n{PYTHON} -m pytest"
+    );
+    let output = run(&env, env.external("bash"), &commands, README);
+    assert_contains_all(&output, &[" 1 passed in "]);
+}
 
 #[test]
 #[ignore = "host tier: needs root and pytest"]
