@@ -72,7 +72,7 @@ pub(crate) struct OwnerOptions {
     /// Stop when the script or program that ran this command exits or is killed
     ///
     /// Wrappers such as timeout and sudo are skipped, and so is a subshell or `sh -c` that runs only this
-    /// command. See `uo2cb help ci`.
+    /// command. See `uo2cb help running-a-node`.
     #[arg(long)]
     die_with_parent: bool,
     /// Stop when the process PID exits or is killed, such as $$ in a shell. Overrides --die-with-parent
