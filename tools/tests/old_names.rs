@@ -1,4 +1,4 @@
-//! Runs each released name that docs/renamed.md lists.
+//! Runs each released name that docs/renamed.md lists or refers to.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, expect_exit, text};
 
 const PAGE: &str = include_str!("../docs/renamed.md");
+const JSON_REFERENCE: &str = include_str!("../docs/control-socket-and-json.md");
 
 /// Command lines that run in this order, each with its exit status and a part of its output. The status 2
 /// would also result from an unknown name, so those lines check the message.
@@ -47,9 +48,9 @@ const SESSION: &[(&str, i32, &str)] = &[
     ("lab check --faults cut-pair -- ./none", 3, "./none"),
 ];
 
-/// The old and new names in one section of the page, with the first column.
-fn table(section: &str) -> Vec<[&'static str; 3]> {
-    let section = PAGE.split("\n## ").find(|text| text.starts_with(section)).unwrap();
+/// The old and new names in one section of a page, with the first column.
+fn table(page: &'static str, section: &str) -> Vec<[&'static str; 3]> {
+    let section = page.split("\n## ").find(|text| text.starts_with(section)).unwrap();
     let rows = section.lines().filter(|line| line.starts_with("| ")).skip(1);
     let cells = |row: &'static str| row.split('|').skip(1).take(3).map(|cell| cell.trim_matches([' ', '`']));
     rows.map(|row| cells(row).collect::<Vec<_>>().try_into().unwrap()).collect()
@@ -82,7 +83,12 @@ fn old_variables_work() {
 #[test]
 fn old_and_new_rule_names_are_accepted() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    for [check, old, new] in table("Rules") {
+    let rules = table(JSON_REFERENCE, "Rule names");
+    for rule in uo2cb_protocol::violation_names::STACK {
+        assert!(rules.iter().any(|[_, old, _]| *old == rule.key), "{} is not documented", rule.key);
+    }
+
+    for [check, old, new] in rules {
         let describe = match check {
             "Pacemaker" => uo2cb_protocol::violation_names::pacemaker_violation,
             _ => uo2cb_protocol::violation_names::stack_violation,
@@ -99,7 +105,7 @@ fn old_and_new_rule_names_are_accepted() {
 
 #[test]
 fn the_session_uses_every_listed_name() {
-    let names = table("Commands");
+    let names = table(PAGE, "Commands");
     assert!(names.len() > 30);
     for [command, old, _] in names {
         let is_used = |(line, ..): &(&str, i32, &str)| format!(" {line} ").contains(&format!(" {old} "));
@@ -110,7 +116,7 @@ fn the_session_uses_every_listed_name() {
 #[test]
 fn the_help_shows_no_old_option() {
     let Some(labs) = Labs::of(User::Current) else { return };
-    for [commands, old, new] in table("Commands") {
+    for [commands, old, new] in table(PAGE, "Commands") {
         if !old.starts_with("--") || old.contains(' ') {
             continue;
         }
