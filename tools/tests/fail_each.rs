@@ -3,7 +3,7 @@
 use uo2cb_test_support::create_executable;
 
 use crate::common::labs::Labs;
-use crate::common::{User, assert_contains_all, expect_exit};
+use crate::common::{TestEnv, User, assert_contains_all, expect_exit};
 
 /// Creates a cluster with one node, and removes it again after an error.
 const TOOL: &str = r#"#!/bin/sh
@@ -20,6 +20,20 @@ fn labs_with_tool(tool: &str) -> Option<Labs> {
     let labs = Labs::with_namespaces(User::Current)?;
     create_executable::script(&labs.path("tool"), tool);
     Some(labs)
+}
+
+#[test]
+fn vm_options_are_refused_and_not_offered() {
+    let env = TestEnv::new();
+    let help = env.ok("fail-each --help");
+    assert_contains_all(&help, &["--calls", "--device"]);
+    for option in
+        ["--vm", "--kernel-image", "--cpus", "--memory", "--cache", "--append", "--qemu", "--disk <"]
+    {
+        assert!(!help.contains(option), "{option}: {help}");
+    }
+
+    assert_contains_all(&env.expect_exit("fail-each --vm -- true", 2).1, &["cannot be used with --vm"]);
 }
 
 #[test]

@@ -75,7 +75,7 @@ pub(crate) struct Run {
     /// Start with the o2cb modules unloaded and configfs unmounted
     ///
     /// The command can then use modprobe and mount, or `/etc/init.d/o2cb load`.
-    #[arg(long, conflicts_with_all = ["members", "vm"])]
+    #[arg(long, conflicts_with = "members")]
     modules_unloaded: bool,
     #[command(flatten)]
     shared: ShareOption,
@@ -107,11 +107,12 @@ pub(crate) struct Run {
 }
 
 /// The options that configure the node and its sandbox. They conflict with `--vm`.
-const SANDBOX_OPTIONS: [&str; 15] = [
+const SANDBOX_OPTIONS: [&str; 16] = [
     "call_fault",
     "hostname",
     "net",
     "device",
+    "modules_unloaded",
     "share",
     "heartbeat_mode",
     "mainline",

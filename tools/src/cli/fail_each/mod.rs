@@ -19,6 +19,7 @@ use self::trial::Trial;
 use self::verdict::Verdict;
 use super::common_args;
 use super::run::Run;
+use super::vm::VmOptions;
 
 const INCONCLUSIVE_STATUS: u8 = 3;
 /// Each call needs a sandbox of its own, so a command that polls the tree would take too long.
@@ -40,6 +41,11 @@ Examples:
   # Fail only writes, with EIO, after a command that prepares the tree
   uo2cb fail-each --calls 'write:*' --errno EIO \\
     --setup-command './my-tool init' -- ./my-tool add-node")]
+// The VM options of `uo2cb run` are still parsed, so that the error can say that they do not apply.
+#[command(mut_args(|arg| match arg.get_help_heading() {
+    Some(VmOptions::HEADING) => arg.hide(true),
+    _ => arg,
+}))]
 pub(crate) struct FailEach {
     /// The error with which the calls fail
     #[arg(long, value_name = "ERRNO", default_value = "ENOMEM")]
