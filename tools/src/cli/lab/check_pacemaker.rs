@@ -11,7 +11,8 @@ use super::check_args::CheckArgs;
 /// Test a Pacemaker configuration by injecting faults
 ///
 /// Runs a copy of your cluster in labs, with mock resource agents and fence agents, and takes it through failure
-/// scenarios. A FAIL is a finding. A PASS covers only Pacemaker's fencing and failover decisions. Requires
+/// scenarios. FAIL means that the configuration violated a rule, for example by running a resource on two
+/// nodes. PASS covers only Pacemaker's fencing and failover decisions. Requires
 /// Pacemaker and Corosync. See `uo2cb help checking-pacemaker`.
 ///
 /// The exit status is 0 for PASS, 1 for FAIL (a violation was found), 2 for a usage error, and 3 for
