@@ -1,4 +1,4 @@
-//! Backward compatibility tests. Five commits count as releases: 541cf0a, 5d85687, 6a0bab8, 9f5bc3a and 40476f5.
+//! Backward compatibility tests. `RELEASED` lists the commits that count as releases.
 //!
 //! The output of each release is stored in a directory named after its commit, created by
 //! `tests/compat/record COMMIT`.
@@ -63,6 +63,9 @@ mod types {
     mod of_40476f5 {
         include!("40476f5/types.rs");
     }
+    mod of_b2185e8 {
+        include!("b2185e8/types.rs");
+    }
 }
 
 use std::collections::BTreeSet;
@@ -70,7 +73,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The commits that count as releases, oldest first.
-const RELEASED: [&str; 5] = ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5"];
+const RELEASED: [&str; 6] = ["541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8"];
 
 fn recorded(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compat").join(release).join(name)
