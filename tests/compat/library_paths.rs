@@ -1,5 +1,4 @@
-//! Imports the public Rust paths that are missing from the releases' `types.rs` files. The imports only have
-//! to compile.
+//! Imports the public Rust paths that are missing from `rust-api.txt`. The imports only have to compile.
 
 #![allow(unused_imports)]
 
