@@ -1,7 +1,7 @@
 //! Backward compatibility tests. `RELEASED` lists the commits that count as releases.
 //!
 //! The output of each release is stored in a directory named after its commit, created by
-//! `tests/compat/record COMMIT`. The same script updates `rust-api.txt`, which covers all
+//! `tests/compat/record COMMIT`. The same script updates `rust-api.txt` and `python-api.txt`, which cover all
 //! releases.
 //!
 //! | Interface | Checked by | Releases |
@@ -12,6 +12,7 @@
 //! | Documented JSON keys | `json_keys.rs`, from `documented.txt` | Since 5d85687, the first to document them |
 //! | Behavior of the Rust library | `library_541cf0a.rs`, `library_5d85687.rs` | 541cf0a and 5d85687 |
 //! | Rust types with their fields, variants, traits and functions | The compiler. `rust_api.rs` generates the code from `rust-api.txt` | All |
+//! | Python names and signatures, and pytest fixtures, markers and options | `python_api.rs` (host tier), from `python-api.txt` | Since b2185e8 |
 //! | Hidden old names of commands, options, variables and rules | `tools/tests/old_names.rs` | 40476f5 |
 //! | Rust paths in `core` and `uo2cb-fusefs` that `rust-api.txt` lacks | `library_paths.rs` | 9f5bc3a |
 //! | Nodes that are running or were killed when the command is upgraded | `upgrade.rs` | 541cf0a. Later nodes are discovered like current ones |
@@ -44,6 +45,7 @@ mod json_keys;
 mod library_541cf0a;
 mod library_5d85687;
 mod library_paths;
+mod python_api;
 mod rust_api;
 mod test_env;
 mod upgrade;
