@@ -61,3 +61,24 @@ fn varying_calls_are_limited_and_no_event_is_lost() {
         assert!(count(part) < CALLS / 3 && total == CALLS, "{part}: {total} in {log}");
     }
 }
+
+#[test]
+fn a_trace_has_every_rejected_call() {
+    let Some(env) = TestEnv::mountable() else { return };
+    env.ok("mount config --heartbeat-mode user --log log --trace");
+    env.create_cluster();
+    env.link("n2");
+    for attempt in 0..CALLS {
+        fs::create_dir(env.at(&format!("cluster/extra{attempt}"))).unwrap_err();
+    }
+    for attempt in 0..CALLS {
+        let temporary = env.at(&format!("cluster/c/heartbeat/R/Cu{attempt:06}"));
+        symlink(env.at("cluster/c/node/n2"), temporary).unwrap_err();
+    }
+    env.ok("umount config");
+
+    let log = env.read("log");
+    for call in ["mkdir cluster/extra", "symlink cluster/c/heartbeat/R/Cu"] {
+        assert_eq!(log.lines().filter(|line| line.contains(call)).count(), CALLS, "{call}");
+    }
+}

@@ -174,14 +174,28 @@ impl Log {
 
     /// Logs a record from the engine. `own` is the current state of the local node.
     pub(crate) fn engine_record(&self, note: &Note, own: OwnNode<'_>) {
+        self.record(note, own, Limit::of_record(note), repetition_tag);
+    }
+
+    /// Like [`Self::engine_record`], for a node that traces its calls. The record of a rejected or ignored call is
+    /// part of the trace, so it is neither rate-limited nor merged with a similar one.
+    pub(crate) fn traced_engine_record(&self, note: &Note, own: OwnNode<'_>) {
+        if matches!(note, Note::Refused { .. } | Note::Ignored { .. }) {
+            self.record(note, own, Limit::Exempt, |_| String::new());
+        } else {
+            self.engine_record(note, own);
+        }
+    }
+
+    fn record(&self, note: &Note, own: OwnNode<'_>, limit: Limit, tag: fn(&Note) -> String) {
         self.recent_errors.add(note, || unix_now(self.clock()));
         let Some(queues) = &self.queues else { return };
-        let tag = repetition_tag(note);
+        let tag = tag(note);
         for queue in &queues.all {
             if queue.format == LogFormat::Json {
                 queue.identity.update(own);
             }
-            queue.line(note.level(), Limit::of_record(note), &tag, note.to_string(), || details(note));
+            queue.line(note.level(), limit, &tag, note.to_string(), || details(note));
         }
     }
 

@@ -126,6 +126,9 @@ impl LockedState {
             // Ignore `method`. A self-fence can also start outside the engine, so the fence action always
             // reads the method from `NodeIdentity`.
             Action::Fence { method: _, reason } => monitor.fence(&reason),
+            Action::Note(note) if monitor.traces => {
+                monitor.log.traced_engine_record(&note, self.engine.own())
+            }
             Action::Note(note) => monitor.log.engine_record(&note, self.engine.own()),
             Action::Watched(topic, note) => {
                 for consumer in self.consumers.values() {
