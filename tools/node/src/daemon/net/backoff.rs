@@ -4,6 +4,10 @@
 //! fence a node. The kernel's timers run in real time, so they hardly back off while a fast clock skips the
 //! partition. A node on a fast clock therefore keeps data that would be lost out of its socket. It writes the
 //! data at the first time at which Linux would retransmit it over a working link.
+//!
+//! The timeout doubles after each retransmission, unless the sender's ARP entry for the peer has failed. That entry
+//! is probed between two retransmissions. A link that works only briefly can thus keep the entry alive, and
+//! lengthen the silence.
 
 use std::time::Duration;
 
@@ -14,8 +18,13 @@ use uo2cb_sys::fast_clock::{FastClock, Flow, since_boot};
 const INITIAL_TIMEOUT: Duration = Duration::from_millis(216);
 /// Linux's `TCP_RTO_MAX`.
 const MAX_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long an ARP entry typically lasts without confirmation: 15 to 45 s, and then 8 s of probing.
-const ARP_ENTRY_LIFETIME: Duration = Duration::from_secs(38);
+/// How long a confirmed ARP entry typically stays reachable. Linux chooses 15 to 45 s at random.
+const ARP_REACHABLE_TIME: Duration = Duration::from_secs(30);
+/// Linux's `delay_first_probe_time`.
+const ARP_PROBE_DELAY: Duration = Duration::from_secs(5);
+/// Linux's `retrans_time_ms` and `ucast_solicit`.
+const ARP_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const ARP_PROBES: u8 = 3;
 
 /// The time on the fast clock, and the directions in which the network carries a connection's frames.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +59,51 @@ pub(super) struct Backoff {
     timeout: Duration,
     /// Whether the oldest unacknowledged data has reached the peer, so that only its acknowledgement is lost.
     delivered: bool,
+    arp: ArpEntry,
+}
+
+/// The sender's ARP entry for the peer.
+#[derive(Clone, Copy, Debug)]
+enum ArpEntry {
+    /// Reachable until this time, and stale afterwards. Linux keeps using a stale entry.
+    Valid {
+        until: Duration,
+    },
+    Probing {
+        next: Duration,
+        remaining: u8,
+    },
+    Failed,
+}
+
+impl ArpEntry {
+    fn confirmed(at: Duration) -> Self {
+        Self::Valid { until: at + ARP_REACHABLE_TIME }
+    }
+
+    /// Schedules the probes if a packet is sent through an entry that is stale or about to expire.
+    fn record_use(&mut self, at: Duration) {
+        if let Self::Valid { until } = *self {
+            if at + ARP_PROBE_DELAY >= until {
+                *self = Self::Probing { next: at.max(until) + ARP_PROBE_DELAY, remaining: ARP_PROBES };
+            }
+        }
+    }
+
+    /// Sends the probes that are due by `time`. If the peer's frames arrive, its own ARP requests renew the entry
+    /// even if it does not receive the probes.
+    fn probe(&mut self, time: Duration, link: Link) {
+        while let Self::Probing { next, remaining } = *self {
+            if next > time {
+                return;
+            }
+            *self = match remaining {
+                _ if link.from_peer => Self::confirmed(next),
+                1 => Self::Failed,
+                _ => Self::Probing { next: next + ARP_PROBE_INTERVAL, remaining: remaining - 1 },
+            };
+        }
+    }
 }
 
 impl Backoff {
@@ -63,11 +117,16 @@ impl Backoff {
             next_retransmission: link.now + INITIAL_TIMEOUT,
             timeout: INITIAL_TIMEOUT,
             delivered: link.to_peer,
+            arp: ArpEntry::confirmed(link.now),
         })
     }
 
-    pub(super) fn next_retransmission(&self) -> Duration {
-        self.next_retransmission
+    /// When to call [`retransmit`](Self::retransmit), for the next retransmission or ARP probe.
+    pub(super) fn deadline(&self) -> Duration {
+        match self.arp {
+            ArpEntry::Probing { next, .. } => next.min(self.next_retransmission),
+            _ => self.next_retransmission,
+        }
     }
 
     /// Whether new data reaches the peer without waiting for a retransmission. TCP sends new data until its
@@ -76,8 +135,9 @@ impl Backoff {
         self.delivered && link.to_peer && link.now < self.first_loss + 2 * INITIAL_TIMEOUT
     }
 
-    /// Performs the next retransmission, if it is due.
+    /// Performs the ARP probes and retransmissions that are due.
     pub(super) fn retransmit(&mut self, link: Link) -> Retransmission {
+        self.arp.probe(link.now.min(self.next_retransmission), link);
         if link.now < self.next_retransmission {
             return Retransmission::NoEffect;
         }
@@ -99,9 +159,10 @@ impl Backoff {
     fn schedule_next(&mut self, link: Link) {
         let elapsed = self.next_retransmission - self.first_loss;
         let was_tail_loss_probe = elapsed == INITIAL_TIMEOUT;
-        // A failed ARP resolution undoes the doubling (RFC 6069). If the peer's frames still arrive, its own
-        // ARP requests renew the entry.
-        let arp_fails = elapsed > ARP_ENTRY_LIFETIME && !link.from_peer;
+        self.arp.probe(self.next_retransmission, link);
+        self.arp.record_use(self.next_retransmission);
+        // A failed ARP resolution undoes the doubling (RFC 6069).
+        let arp_fails = matches!(self.arp, ArpEntry::Failed) && !link.from_peer;
         if !was_tail_loss_probe && !arp_fails {
             self.timeout = MAX_TIMEOUT.min(2 * self.timeout);
         }
@@ -132,7 +193,11 @@ mod tests {
         let mut backoff = Backoff::start(link(0, false, from_peer)).unwrap();
         let mut times = Vec::new();
         for _ in 0..12 {
-            let time = backoff.next_retransmission().as_millis() as u64;
+            let time = backoff.next_retransmission.as_millis() as u64;
+            while backoff.deadline() < backoff.next_retransmission {
+                let probe = link(backoff.deadline().as_millis() as u64, false, from_peer);
+                assert_eq!(backoff.retransmit(probe), Retransmission::NoEffect);
+            }
             assert_eq!(backoff.retransmit(link(time - 1, true, true)), Retransmission::NoEffect);
             assert_eq!(backoff.retransmit(link(time, false, from_peer)), Retransmission::NoEffect);
             times.push(time / 1000);
@@ -145,6 +210,25 @@ mod tests {
     fn the_timeout_doubles_until_arp_fails() {
         assert_eq!(retransmissions(false), [0, 0, 0, 1, 3, 6, 13, 27, 55, 82, 110, 138]);
         assert_eq!(retransmissions(true), [0, 0, 0, 1, 3, 6, 13, 27, 55, 110, 221, 341]);
+    }
+
+    /// The second in which a connection resumes, if its link works during `up` and from 80 s on.
+    fn resumption(up: std::ops::Range<u64>) -> u64 {
+        let mut backoff = Backoff::start(link(0, false, false)).unwrap();
+        loop {
+            let ms = backoff.deadline().as_millis() as u64;
+            let works = up.contains(&(ms / 1000)) || ms >= 80_000;
+            if backoff.retransmit(link(ms, works, works)) == Retransmission::Acknowledged {
+                return ms / 1000;
+            }
+        }
+    }
+
+    #[test]
+    fn an_answered_arp_probe_keeps_the_timeout_doubling() {
+        assert_eq!(resumption(35..45), 110);
+        assert_eq!(resumption(40..50), 82, "the entry has already failed");
+        assert_eq!(resumption(25..35), 27);
     }
 
     #[test]

@@ -164,8 +164,8 @@ impl Connection {
     }
 
     /// When to call [`retransmit`](Self::retransmit), as time since boot on the fast clock.
-    pub(super) fn next_retransmission(&self) -> Option<Duration> {
-        self.backoff.as_ref().map(Backoff::next_retransmission)
+    pub(super) fn backoff_deadline(&self) -> Option<Duration> {
+        self.backoff.as_ref().map(Backoff::deadline)
     }
 
     /// Writes the held data, if a retransmission is due and reaches the peer.

@@ -133,7 +133,7 @@ impl NetThread {
     fn report_idle(&self, finished_jobs: usize) {
         if let Some(activity) = &self.activity {
             let flows: Vec<_> = self.connections.values().map(Connection::flow).collect();
-            let deadline = self.connections.values().filter_map(Connection::next_retransmission).min();
+            let deadline = self.connections.values().filter_map(Connection::backoff_deadline).min();
             activity.net_idle(finished_jobs, self.listener.as_ref().and(self.address), &flows, deadline);
         }
     }
@@ -143,7 +143,7 @@ impl NetThread {
         let Some(activity) = &self.activity else { return Ok(()) };
         let mut tokens = Vec::new();
         for (token, conn) in &mut self.connections {
-            if conn.next_retransmission().is_some() {
+            if conn.backoff_deadline().is_some() {
                 conn.retransmit(activity.clock());
                 tokens.push(*token);
             }
