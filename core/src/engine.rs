@@ -204,6 +204,11 @@ impl Engine {
         }
     }
 
+    /// Whether the cluster's `heartbeat/mode` is `global`.
+    pub fn has_global_heartbeat(&self) -> bool {
+        self.machines.heartbeat.get::<Disk>().is_some_and(Disk::is_global)
+    }
+
     /// Returns the local node's cluster, name and number, where configured, and the fence method.
     pub fn own(&self) -> OwnNode<'_> {
         let cluster = self.machines.nodes.cluster();

@@ -271,6 +271,8 @@ tables! {
     /// A cluster.
     Cluster {
         fence_method: String,
+        /// Whether `heartbeat/mode` is `global`. Nodes of earlier versions omit it.
+        global_heartbeat: Option<bool> | missing,
         idle_timeout_ms: u64,
         keepalive_delay_ms: u64,
         name: String,

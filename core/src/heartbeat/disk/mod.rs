@@ -134,6 +134,10 @@ impl Disk {
         Some(&self.regions.get(&id)?.device()?.name)
     }
 
+    pub(crate) fn is_global(&self) -> bool {
+        self.shared.global()
+    }
+
     pub(crate) fn stopping_regions(&self) -> impl Iterator<Item = StoppingStatus> {
         let status = |stopping: &Stopping| StoppingStatus {
             region: stopping.region.clone(),

@@ -88,6 +88,7 @@ fn cluster(engine: &Engine) -> Option<protocol::Cluster> {
 
     Some(make!(protocol::Cluster {
         fence_method: cluster.fence_method.word().to_owned(),
+        global_heartbeat: Some(engine.has_global_heartbeat()),
         idle_timeout_ms: cluster.idle_timeout_ms.into(),
         keepalive_delay_ms: cluster.keepalive_delay_ms.into(),
         name: cluster.name.to_string(),
