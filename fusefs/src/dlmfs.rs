@@ -41,14 +41,26 @@ const MAX_INODES: usize = 1 << 18;
 /// lock file never grows.
 const TTL: Duration = Duration::ZERO;
 
+/// The cluster stack, with which each lock domain registers.
+pub trait Registry: Send {
+    /// Registers a new domain.
+    ///
+    /// # Errors
+    /// If this fails, mkdir(2) fails with `EIO`.
+    fn register(&mut self, domain: &OsStr) -> io::Result<Registration>;
+}
+
+/// A value that lives as long as its domain. It is dropped before rmdir(2) returns.
+pub type Registration = Box<dyn Send>;
+
 /// Mounts an empty dlmfs on a directory, for all users. A thread serves it until this process exits.
 ///
 /// # Errors
 /// The errors of mount(2), which requires `CAP_SYS_ADMIN`.
-pub fn mount(dir: &Path) -> io::Result<()> {
+pub fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
     let fuse = syscall::attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
-    let dlmfs = Dlmfs(Mutex::new(Inodes::new()));
+    let dlmfs = Dlmfs(Mutex::new(Inodes::new(registry)));
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("dlmfs".into()).spawn(move || session.run())?;
     Ok(())
@@ -64,6 +76,8 @@ struct Inode {
     lvb: [u8; LVB_BYTES],
     /// Number of open file descriptions of a lock.
     holders: u64,
+    /// Set for a domain until it is removed.
+    registration: Option<Registration>,
 }
 
 impl Inode {
@@ -72,7 +86,14 @@ impl Inode {
         let (size, nlink) = if kind == FileType::Directory { (0, 2) } else { (LVB_BYTES as u64, 1) };
         let plain = default_attr(ino, kind, permissions(mode));
         let attr = FileAttr { size, nlink, uid, gid, atime: now, mtime: now, ctime: now, ..plain };
-        Self { attr, by_name: HashMap::new(), by_number: BTreeMap::new(), lvb: [0; LVB_BYTES], holders: 0 }
+        Self {
+            attr,
+            by_name: HashMap::new(),
+            by_number: BTreeMap::new(),
+            lvb: [0; LVB_BYTES],
+            holders: 0,
+            registration: None,
+        }
     }
 }
 
@@ -84,12 +105,13 @@ struct Inodes {
     all: HashMap<INodeNo, Inode>,
     /// The last assigned inode number. Numbers are never reused.
     last: u64,
+    registry: Box<dyn Registry>,
 }
 
 impl Inodes {
-    fn new() -> Self {
+    fn new(registry: Box<dyn Registry>) -> Self {
         let root = Inode::new(INodeNo::ROOT, FileType::Directory, 0o755, 0, 0);
-        Self { all: HashMap::from([(INodeNo::ROOT, root)]), last: INodeNo::ROOT.0 }
+        Self { all: HashMap::from([(INodeNo::ROOT, root)]), last: INodeNo::ROOT.0, registry }
     }
 
     fn get(&mut self, ino: INodeNo) -> Result<&mut Inode, Errno> {
@@ -128,6 +150,9 @@ impl Inodes {
             return Err(Errno::ENOMEM);
         }
 
+        let registration =
+            if is_domain { Some(self.registry.register(name).map_err(|_| Errno::EIO)?) } else { None };
+
         self.last += 1;
         let ino = INodeNo(self.last);
         let parent = self.get(dir)?;
@@ -138,7 +163,7 @@ impl Inodes {
         let inherits_group = u32::from(parent.attr.perm) & libc::S_ISGID != 0;
         let gid = if inherits_group { parent.attr.gid } else { caller.gid() };
         let mode = if inherits_group && is_domain { mode | libc::S_ISGID } else { mode };
-        let inode = Inode::new(ino, kind, mode, caller.uid(), gid);
+        let inode = Inode { registration, ..Inode::new(ino, kind, mode, caller.uid(), gid) };
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
 
@@ -154,6 +179,7 @@ impl Inodes {
         let FileAttr { ino, kind, .. } = inode.attr;
         // The inode stays until the kernel forgets it, because a removed domain may still be open.
         inode.attr.nlink = 0;
+        inode.registration = None;
         let parent = self.get(dir)?;
         parent.by_name.remove(name);
         parent.by_number.remove(&ino.0);

@@ -1,15 +1,19 @@
 //! The configuration of a sandbox.
 
 use std::ffi::OsString;
+use std::fs;
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
 
 use super::boot_id::BootIdentity;
 use super::disk_images::Device;
+use super::mount_helpers::with_path;
+use super::o2cb_defaults;
+use super::paths::{CLUSTER_CONF, in_root};
 use super::syslog::Log;
 
 /// The configuration of a sandbox.
@@ -41,6 +45,34 @@ pub struct Sandbox {
     pub environment: Environment,
 }
 
+/// The files in /etc from which ocfs2-tools and the o2cb init script learn about a cluster.
+#[derive(Debug)]
+pub struct ClusterFiles {
+    /// The content of /etc/ocfs2/cluster.conf.
+    pub conf: Vec<u8>,
+    /// The content of /etc/default/o2cb.
+    pub defaults: String,
+}
+
+impl ClusterFiles {
+    /// Replaces the copies of the host's files in the sandbox whose root directory is `root`.
+    pub(crate) fn write(&self, root: &Path) -> io::Result<()> {
+        let [red_hat, debian] = o2cb_defaults::PATHS.map(|path| root.join("etc").join(path));
+        let mut files =
+            vec![(in_root(root, CLUSTER_CONF), &self.conf[..]), (debian, self.defaults.as_bytes())];
+        if red_hat.exists() {
+            files.push((red_hat, self.defaults.as_bytes()));
+        }
+
+        for (path, content) in files {
+            // The copy of the host's file may be read-only.
+            let _ = fs::remove_file(&path);
+            fs::write(&path, content).map_err(with_path(&path))?;
+        }
+        Ok(())
+    }
+}
+
 /// Environment variables as pairs of name and value.
 pub type Environment = Vec<(&'static str, OsString)>;
 
@@ -52,8 +84,8 @@ pub enum TreeSource {
     Start {
         /// Options of `uo2cb mount`.
         options: Vec<OsString>,
-        /// The content of /etc/ocfs2/cluster.conf in the sandbox. `None` keeps the host's file.
-        cluster_conf: Option<Vec<u8>>,
+        /// The files that describe the cluster in `options`. `None` keeps the host's files.
+        cluster_conf: Option<ClusterFiles>,
         /// Whether the command starts with the emulated modules unloaded and configfs unmounted. If so,
         /// `options` must not define a cluster.
         modules_unloaded: bool,

@@ -13,6 +13,8 @@ use uo2cb_node::control::{Found, sockets_in};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::mountinfo::Mounts;
 
+use super::TreeSource;
+use super::dlm_pins::RegionPins;
 use super::module_files::{self, mounts_of};
 use super::paths::{CONFIG, DLM, RUNTIME_DIR, backup_mount, empty_mount, in_root};
 use crate::replacement_support::STATE;
@@ -224,10 +226,12 @@ pub(super) fn file_systems(host: &str) -> String {
 
 /// Mounts the emulated `ocfs2_dlmfs`, and binds it to /dlm if a cluster is online. Locks in this file system
 /// are local to the node and invisible to other nodes.
-pub(super) fn mount_dlmfs(root: &Path, online: bool) -> io::Result<()> {
+pub(super) fn mount_dlmfs(root: &Path, trees: &TreeSource) -> io::Result<()> {
+    let online = !matches!(trees, TreeSource::Start { cluster_conf: None, .. });
+    let tree = if let TreeSource::Mounted { config, .. } = trees { config.clone() } else { CONFIG.into() };
     let source = in_root(root, backup_mount(DLM));
     fs::create_dir_all(&source)?;
-    uo2cb_fusefs::dlmfs::mount(&source)?;
+    uo2cb_fusefs::dlmfs::mount(&source, Box::new(RegionPins::new(tree)))?;
     let target = in_root(root, DLM);
     fs::create_dir(&target)?;
     if online { Ok(mount_bind(source, target)?) } else { Ok(()) }

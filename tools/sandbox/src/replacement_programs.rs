@@ -81,11 +81,22 @@ exec mount --bind {source} "$2""#,
     mount_script(DLMFS, &commands)
 }
 
-/// Whether the host has sudo, and it can work here. It cannot in an ordinary user's sandbox, where its files do
-/// not belong to root and setgroups(2) is denied.
-fn has_usable_sudo() -> bool {
-    let is_denied = fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny");
-    !is_denied && which::find("sudo").is_some()
+/// Returns the umount helper for `ocfs2_dlmfs`. Removing the last mount removes all lock domains, which releases
+/// their regions. umount(8) selects the helper by the type in /proc/self/mountinfo.
+fn umount_dlmfs_script() -> String {
+    format!(
+        r#"#!/bin/sh
+umount -i "$@" || exit
+grep -q ' ocfs2_dlmfs ' /proc/mounts || rm -rf {source}/* 2>/dev/null
+exit 0
+"#,
+        source = backup_mount(DLM).display(),
+    )
+}
+
+/// Whether setgroups(2) is denied, as in an ordinary user's sandbox. The host's sudo and su cannot work there.
+fn is_setgroups_denied() -> bool {
+    fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny")
 }
 
 /// Installs the replacements in /sbin. They also cover any programs of the same names in /bin, /usr/bin and
@@ -109,8 +120,13 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         ("mount.configfs", mount_tree_script(CONFIGFS, CONFIG)),
         ("mount.debugfs", mount_tree_script("debugfs", DEBUGFS)),
         ("mount.ocfs2_dlmfs", mount_dlmfs_script()),
+        ("umount.fuse.dlmfs", umount_dlmfs_script()),
     ];
-    if !has_usable_sudo() {
+    let is_unprivileged = is_setgroups_denied();
+    if is_unprivileged {
+        scripts.push(("su", include_str!("su.sh").into()));
+    }
+    if is_unprivileged || which::find("sudo").is_none() {
         scripts.push(("sudo", include_str!("sudo.sh").into()));
     }
     for (name, _) in HELPERS {
@@ -167,7 +183,7 @@ pub(super) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         }
         None => fs::create_dir(STATE)?,
     }
-    services::set_up()
+    services::set_up(&sandbox.trees)
 }
 
 /// If a replacement script has started this process, emulates the replaced program and returns its exit

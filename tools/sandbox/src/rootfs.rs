@@ -19,9 +19,7 @@ use super::isolation::{dev, session_socket_masking, system_dir_overlay};
 use super::mount_helpers::{
     bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, with_path,
 };
-use super::paths::{
-    CLUSTER_CONF, CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root,
-};
+use super::paths::{CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root};
 use super::{
     Sandbox, TreeSource, configfs_passthrough, etc_overlay, host_identity, kernel_modules, proc_and_sys,
     proc_files,
@@ -85,8 +83,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
     }
-    let online = !matches!(&sandbox.trees, TreeSource::Start { cluster_conf: None, .. });
-    kernel_modules::mount_dlmfs(root, online).map_err(with_path(Path::new(DLM)))?;
+    kernel_modules::mount_dlmfs(root, &sandbox.trees).map_err(with_path(Path::new(DLM)))?;
 
     if let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = &sandbox.trees {
         bind(&data.0, &in_root(root, &data.1), true)?;
@@ -108,7 +105,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     etc_overlay::install(sandbox.persistent_etc.is_some())?;
     host_identity::install(sandbox)?;
     if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
-        fs::write(CLUSTER_CONF, conf).map_err(with_path(Path::new(CLUSTER_CONF)))?;
+        conf.write(Path::new("/"))?;
     }
     super::replacement_programs::install(program, sandbox).map_err(with_path(Path::new("/sbin")))?;
 

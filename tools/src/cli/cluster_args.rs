@@ -19,6 +19,7 @@ use uo2cb::{Node, Refusal, Starting};
 use uo2cb_blockio::DirectFile;
 use uo2cb_node::device::in_use::Slots;
 use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
+use uo2cb_sandbox::{ClusterFiles, o2cb_defaults};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::{FastClock, Waiter};
 
@@ -175,13 +176,27 @@ fn read_conf(path: &Path, daemon: bool) -> io::Result<Vec<u8>> {
 }
 
 impl ClusterSetup {
+    /// The files that make this cluster the boot cluster of a sandbox.
+    pub(crate) fn files(&self) -> Result<ClusterFiles, CommandError> {
+        let defaults = o2cb_defaults::generate(&self.cluster.name, &self.cluster.settings);
+        Ok(ClusterFiles { conf: self.conf()?, defaults })
+    }
+
     /// The cluster.conf for ocfs2-tools. A user-supplied file is returned unchanged, even if it is invalid.
     /// The tools then reject it, as they would on a real host.
-    pub(crate) fn conf(&self) -> Result<Vec<u8>, CommandError> {
+    fn conf(&self) -> Result<Vec<u8>, CommandError> {
         if let Some(file) = &self.file {
             return Ok(file.clone());
         }
-        let conf = self.cluster.to_conf();
+
+        let mut cluster = self.cluster.clone();
+        if cluster.settings.global == Some(true) {
+            // The init script restarts the listed regions. It finds each device by the UUID of its volume.
+            let is_uuid =
+                |name: &String| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+            cluster.regions.extend(self.regions.iter().map(|region| region.name.clone()).filter(is_uuid));
+        }
+        let conf = cluster.to_conf();
         Cluster::from_conf(&conf, None).map_err(|errors| {
             let all: Vec<_> = errors.iter().map(|one| one.what.as_str()).collect();
             CommandError::usage(format!("ocfs2-tools would reject this cluster: {}", all.join("; ")))

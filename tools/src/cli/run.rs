@@ -11,7 +11,7 @@ use uo2cb_sandbox::{BootIdentity, CLUSTER_CONF, Device, Log, Net, Sandbox, TreeS
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 
-use super::cluster_args::ClusterArgs;
+use super::cluster_args::{ClusterArgs, ClusterSetup};
 use super::mount::{LogFormatArg, NodeOptions, check_log};
 use super::vm;
 use crate::cli::common_args::ShareOption;
@@ -210,7 +210,7 @@ impl Run {
         let nodes = members().map(|member| (member.name.clone(), *member.address.ip())).collect();
         let local_member = members().find(|member| Some(&member.name) == local().as_ref());
         let local_address = local_member.map(|member| *member.address.ip());
-        let cluster_conf = setup.map(|setup| setup.conf()).transpose()?;
+        let cluster_conf = setup.as_ref().map(ClusterSetup::files).transpose()?;
         let sandbox = Sandbox {
             trees: TreeSource::Start { options, cluster_conf, modules_unloaded: self.modules_unloaded },
             hostname,

@@ -5,7 +5,8 @@
 //! --disk IMAGE -- sh -c 'sh online.sh && perl probe.pl >kernel.txt'`.
 
 use super::can_run;
-use crate::common::{User, for_each_user, ok};
+use crate::common::labs::Labs;
+use crate::common::{User, collapse_whitespace, for_each_user, ok, until};
 
 fn dlmfs_answers_like_the_kernel(user: User) {
     if !can_run(user) {
@@ -21,3 +22,42 @@ fn dlmfs_answers_like_the_kernel(user: User) {
     assert_eq!(sandbox.lines().count(), kernel.lines().count());
 }
 for_each_user!(dlmfs_answers_like_the_kernel);
+
+/// Defines `busy REGION`, which prints whether rmdir of the region fails. A region that is not pinned is removed.
+const BUSY: &str =
+    "busy() { rmdir /sys/kernel/config/cluster/c/heartbeat/$1 2>/dev/null && echo removed || echo busy; }";
+
+fn a_domain_pins_regions(user: User) {
+    if !can_run(user) {
+        return;
+    }
+    for (mode, script, expected) in [
+        ("local", "mkdir /dlm/R /dlm/pool; busy R; busy R2; rmdir /dlm/R; busy R", "busy removed removed"),
+        (
+            "global",
+            "mkdir /dlm/a /dlm/b; busy R; rmdir /dlm/a; busy R2; rmdir /dlm/b; busy R2",
+            "busy busy removed",
+        ),
+        ("global", "cd /dlm; mkdir $(seq 100); busy R; cd /; umount /dlm; busy R", "busy removed"),
+        // The sandbox exits while the domain exists.
+        ("global", "mkdir /dlm/a; busy R", "busy"),
+    ] {
+        let (env, mut command) = user.command(&["--fast-clock", "--nodes=n1=127.0.0.1", "--local=n1"]);
+        env.ok("format r");
+        env.ok("format s");
+        command.args(["--region=R=r", "--region=R2=s", &format!("--set=mode={mode}"), "--", "sh", "-ec"]);
+        assert_eq!(collapse_whitespace(&ok(command.arg(format!("{BUSY}; {script}")))), expected, "{script}");
+    }
+}
+for_each_user!(a_domain_pins_regions);
+
+#[test]
+fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
+    let Some(labs) = Labs::of(User::Current) else { return };
+    labs.ok("lab up --fast-clock");
+    labs.ok("lab wait agreed R");
+    let script = "mkdir /dlm/R; uo2cb lab kill 3 >&2; uo2cb wait down n3 >&2; busy R";
+    assert_eq!(labs.sh(2, &format!("{BUSY}; {script}")), "busy\n");
+
+    until("the region is released", || labs.sh(2, &format!("{BUSY}; busy R")) == "removed\n");
+}

@@ -2,7 +2,7 @@
 
 use super::{can_run, check_table};
 use crate::common::labs::Labs;
-use crate::common::{User, collapse_whitespace, for_each_user};
+use crate::common::{TestEnv, User, collapse_whitespace, for_each_user, has_file, is_root, ok};
 
 /// Installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
 const MOCK_SCRIPTS: &str = r#"
@@ -102,4 +102,56 @@ fn service_and_module_state_persists_on_a_lab_node() {
     labs.sh(1, "systemctl disable ocfs2 && systemctl start ocfs2 && rmmod ocfs2");
     assert_eq!(state(1), "active active disabled 0");
     assert_eq!(state(2), "active inactive enabled 1");
+}
+
+const START_WHILE_DISABLED: &str = r#"
+sh -ec "$MOCK_SCRIPTS"; echo O2CB_ENABLED=false >/etc/default/o2cb; DPKG_MAINTSCRIPT_PACKAGE=a invoke-rc.d --force o2cb start 2>/dev/null; echo $? => 0
+echo 'export O2CB_ENABLED="true"' >/etc/default/o2cb; systemctl start o2cb 2>&1 | grep -o 'use `restart`'; systemctl is-active o2cb => use `restart` active
+systemctl stop o2cb; systemctl start o2cb; systemctl stop o2cb; echo $? => 0
+echo >/etc/default/o2cb; service o2cb start 2>/dev/null; echo O2CB_ENABLED=true >/etc/default/o2cb; service o2cb restart; echo $? => 0
+"#;
+
+fn a_start_that_systemd_would_ignore_gets_a_warning(user: User) {
+    if can_run(user) {
+        let (_env, mut command) = user.command(&["--hostname", "n1"]);
+        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+        check_table(command, START_WHILE_DISABLED);
+    }
+}
+for_each_user!(a_start_that_systemd_would_ignore_gets_a_warning);
+
+const BOOT_CLUSTER: &str = r#"
+/etc/init.d/o2cb status | grep 'O2CB cluster'; systemctl is-active o2cb => Checking O2CB cluster "web": Online active
+systemctl restart o2cb >/dev/null; cat /sys/kernel/config/cluster/web/idle_timeout_ms => 7000
+systemctl stop o2cb >/dev/null; /etc/init.d/o2cb online-status; systemctl is-active o2cb => offline inactive
+systemctl start o2cb >/dev/null; /etc/init.d/o2cb online-status => online
+"#;
+
+fn the_cluster_of_the_command_line_is_the_boot_cluster(user: User) {
+    if can_run(user) && has_file("/etc/init.d/o2cb", "the o2cb init script") {
+        let cluster = ["--nodes=a=127.0.0.1", "--local=a", "--cluster=web", "--set=idle_timeout_ms=7000"];
+        let (_env, command) = user.command(&cluster);
+        check_table(command, BOOT_CLUSTER);
+    }
+}
+for_each_user!(the_cluster_of_the_command_line_is_the_boot_cluster, ignore = "host tier: needs ocfs2-tools");
+
+#[test]
+#[ignore = "host tier: needs root and ocfs2-tools"]
+fn a_restart_resumes_global_heartbeat() {
+    let what = "global heartbeat with the init script";
+    if !can_run(User::Current) || !is_root(what) || !has_file("/etc/init.d/o2cb", what) {
+        return;
+    }
+    let env = TestEnv::new();
+    let uuid = "7649D3371F674712BC73FC0C75374F79";
+    let run = "run --fast-clock --nodes a=127.0.0.1 --local a --device disk=sdx";
+    std::fs::File::create(env.path("disk")).unwrap().set_len(60 << 20).unwrap();
+    env.ok(&format!(
+        "{run} -- mkfs.ocfs2 -q -x -F -U {uuid} --cluster-stack=o2cb --cluster-name=c --global-heartbeat /dev/sdx"
+    ));
+
+    let mut command = env.command(&format!("{run} --set mode=global --region {uuid}=/dev/sdx -- sh -ec"));
+    let script = "mkdir /dlm/a; systemctl restart o2cb >&2; ls /sys/kernel/config/cluster/c/heartbeat";
+    assert!(ok(command.arg(script)).contains(uuid));
 }

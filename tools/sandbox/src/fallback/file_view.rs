@@ -10,7 +10,7 @@ use uo2cb_tracer::Trees;
 use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use crate::host_identity::FALLBACK_ADDRESS;
 use crate::mount_helpers::with_path;
-use crate::paths::{CLUSTER_CONF, CONFIG, DEBUGFS, dir_entries, in_root};
+use crate::paths::{CONFIG, DEBUGFS, dir_entries, in_root};
 use crate::{Sandbox, TreeSource, etc_hosts, kernel_modules, syslog};
 
 /// The parts of the host's /run that stay visible. Sessions keep their sockets there, and containers their secrets.
@@ -131,10 +131,7 @@ impl<'a> FileView<'a> {
             }
         }
         if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
-            let private = in_root(self.root, CLUSTER_CONF);
-            // The copy of the host's file may be read-only.
-            let _ = fs::remove_file(&private);
-            fs::write(private, conf)?;
+            conf.write(self.root)?;
         }
 
         let path = Path::new("/etc").join(HOSTS);

@@ -4,6 +4,7 @@
 //! with 0 after most failures, so [`o2cb_state`] checks the actual result of starting or stopping `o2cb` and `ocfs2`.
 
 mod definition;
+mod disabled_start;
 mod o2cb_state;
 mod service;
 mod spawn;
@@ -18,6 +19,7 @@ use std::path::Path;
 
 use rustix::mount::mount_bind;
 
+use super::TreeSource;
 use super::paths::INTERNAL_DIR;
 
 pub(super) use systemctl::systemctl;
@@ -29,7 +31,7 @@ pub(super) const NO_REDIRECT_ENV: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1"
 
 /// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
 /// been made private.
-pub(super) fn set_up() -> io::Result<()> {
+pub(super) fn set_up(trees: &TreeSource) -> io::Result<()> {
     // Ansible selects its service backend according to /proc/1/comm.
     let name = Path::new(INTERNAL_DIR).join("init-name");
     fs::write(&name, "systemd\n")?;
@@ -37,5 +39,9 @@ pub(super) fn set_up() -> io::Result<()> {
     // Without this directory, Salt assumes an image that is being built, and reports success for a service
     // that it has not started.
     fs::create_dir_all(unit::RUNTIME_UNITS)?;
+    // `--modules-unloaded` emulates a host on which nothing has started o2cb yet.
+    if !matches!(trees, TreeSource::Start { modules_unloaded: true, .. }) {
+        disabled_start::record_boot();
+    }
     unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))
 }

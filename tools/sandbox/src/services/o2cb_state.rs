@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::o2cb_defaults::{self, O2cbDefaults};
 use crate::paths::{CLUSTER_CONF, CONFIG, subdirectories};
 
 pub(super) const O2CB: &str = "o2cb.service";
@@ -21,10 +22,13 @@ pub(super) fn check_online() -> Result<(), String> {
         |path: PathBuf, value: &str| fs::read_to_string(path).is_ok_and(|text| text.trim() == value);
     let Some(cluster) = cluster() else {
         let file = settings_file();
+        let file = file.display();
         return Err(if is_disabled() {
             format!("the cluster is offline; set O2CB_ENABLED=true in {file}")
         } else {
-            format!("no cluster was registered; check O2CB_BOOTCLUSTER in {file}, and {CLUSTER_CONF}")
+            format!(
+                "no cluster was registered; check O2CB_ENABLED and O2CB_BOOTCLUSTER in {file}, and {CLUSTER_CONF}"
+            )
         });
     };
 
@@ -35,24 +39,22 @@ pub(super) fn check_online() -> Result<(), String> {
 
     let heartbeat = cluster.join("heartbeat");
     if contains(heartbeat.join("mode"), "global") && subdirectories(&heartbeat).next().is_none() {
-        return Err(
-            "global heartbeat did not start; it needs a block device, so run uo2cb as root with --device"
-                .into(),
-        );
+        return Err(format!(
+            "global heartbeat did not start; it needs a block device, so run uo2cb as root with --device, and list \
+             the volume's UUID in {CLUSTER_CONF}"
+        ));
     }
     Ok(())
 }
 
-fn settings_file() -> &'static str {
-    const RED_HAT: &str = "/etc/sysconfig/o2cb";
-    if Path::new(RED_HAT).is_file() { RED_HAT } else { "/etc/default/o2cb" }
+fn settings_file() -> PathBuf {
+    let [red_hat, debian] = o2cb_defaults::PATHS.map(|path| Path::new("/etc").join(path));
+    if red_hat.is_file() { red_hat } else { debian }
 }
 
-/// Whether the settings tell the init script to do nothing on `start`.
-fn is_disabled() -> bool {
-    let settings = fs::read_to_string(settings_file()).unwrap_or_default();
-    let value = settings.lines().rev().find_map(|line| line.trim().strip_prefix("O2CB_ENABLED="));
-    !value.is_some_and(|value| value.trim_start_matches(['"', '\'']).starts_with("true"))
+/// Whether the settings tell the init script to do nothing on `start`. Returns false if only a shell could tell.
+pub(super) fn is_disabled() -> bool {
+    O2cbDefaults::read(&fs::read(settings_file()).unwrap_or_default()).is_ok_and(|defaults| !defaults.enabled)
 }
 
 /// Reads the file `table`, which is in fstab(5) format. Returns the mount point and options of each entry

@@ -8,6 +8,7 @@ use std::time::Duration;
 use uo2cb_sys::error::CommandError;
 
 use super::definition::{CommandLine, Definition, REQUIREMENTS, init_script};
+use super::disabled_start;
 use super::o2cb_state::{self, O2CB, OCFS2, SERVICES};
 use super::spawn::{self, Outcome};
 use super::unit::Unit;
@@ -120,6 +121,18 @@ impl Service {
 
     /// Performs an action of systemctl, such as `start`. Returns `None` if the action is unknown.
     pub(super) fn perform(&mut self, action: &str) -> Option<Result<(), CommandError>> {
+        let systemd_would_ignore = self.unit.name == O2CB
+            && action == "start"
+            && disabled_start::is_active()
+            && self.state() != State::Active;
+        let result = self.dispatch(action)?;
+        if systemd_would_ignore && result.is_ok() {
+            warn_verbatim(disabled_start::WARNING);
+        }
+        Some(result)
+    }
+
+    fn dispatch(&mut self, action: &str) -> Option<Result<(), CommandError>> {
         let reload_or_restart: Action = if self.can_reload() { Self::reload } else { Self::restart };
         let (if_active, if_inactive): (Action, Action) = match action {
             "start" => (|_| Ok(()), Self::start),
@@ -155,7 +168,7 @@ impl Service {
 
     /// Performs an action on `other`, and appends its output to this service's output.
     fn delegate(&mut self, other: &mut Self, action: &str) -> Result<(), CommandError> {
-        let result = other.perform(action).unwrap_or(Ok(()));
+        let result = other.dispatch(action).unwrap_or(Ok(()));
         self.output += &std::mem::take(&mut other.output);
         result
     }
@@ -167,6 +180,9 @@ impl Service {
         // Record `Failed` first, so that a user who may not write the state file gets an error before any
         // command runs. A successful start overwrites this state.
         self.record(State::Failed)?;
+        if self.unit.name == O2CB {
+            disabled_start::record_start();
+        }
         let started = self.run(&definition.start, &definition, definition.start_timeout);
         let checked = match started {
             Ok(()) if self.unit.name == O2CB => o2cb_state::check_online(),
@@ -223,6 +239,10 @@ impl Service {
 
     fn stop(&mut self) -> Result<(), CommandError> {
         let is_o2cb = self.unit.name == O2CB;
+        if is_o2cb {
+            disabled_start::record_stop();
+        }
+
         // Stop `o2cb` whenever a cluster is registered, even if the service is not active. A failed start can
         // leave a cluster registered.
         let needed = self.state() == State::Active
