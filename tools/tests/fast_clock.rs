@@ -174,6 +174,29 @@ fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
     }
 }
 
+/// An ARP probe that is answered between two partitions keeps TCP's timeout doubling. The expected states are the
+/// usual ones in real time.
+#[test]
+fn a_flapping_link_fences_the_same_nodes_as_in_real_time() {
+    for (down, up, count, expected) in
+        [(35, 10, 3, "up fenced"), (30, 10, 3, "up fenced"), (25, 10, 4, "up up")]
+    {
+        let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+        labs.ok(&format!("lab up --fast-clock --net namespaces --nodes 2 {O2CB_TIMEOUTS}"));
+        labs.ok("lab wait connected 2");
+
+        let mut warned = Vec::new();
+        for _ in 0..count {
+            labs.ok("lab partition 2");
+            labs.ok(&format!("lab sleep {down}s"));
+            warned.push(labs.expect_exit("lab heal", 0).1.contains("without --fast-clock"));
+            labs.ok(&format!("lab sleep {up}s"));
+        }
+        assert_eq!(states(&labs).join(" "), expected, "{down} s down, {up} s up");
+        assert_eq!(warned[..2], [false, true], "only the first partition is certain to be harmless");
+    }
+}
+
 /// The commands must see the lab's time, although their sandbox has its own time namespace with a different
 /// time since boot.
 fn commands_on_a_node_also_skip_time(user: User) {

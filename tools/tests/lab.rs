@@ -1,6 +1,7 @@
 //! Tests of `uo2cb lab`: whole clusters on one host, with node failures and network partitions, as root and
 //! as an ordinary user.
 
+mod boot_files;
 mod environment;
 mod exit_status;
 mod file_safety;

@@ -141,24 +141,18 @@ impl LabLayout {
             self.explicit_settings.clone().or(Settings { dead_threshold, ..LAB_TIMEOUTS });
     }
 
-    /// Returns the `uo2cb mount` options that configure a node.
-    pub(crate) fn mount_options(&self, node: u8) -> Vec<OsString> {
-        let members: Vec<_> = self.cluster.members.iter().map(ToString::to_string).collect();
+    /// Returns the `uo2cb mount` options of a node that starts `cluster` at boot.
+    pub(crate) fn mount_options(&self, node: u8, cluster: Option<&Cluster>) -> Vec<OsString> {
         let mut options = Vec::new();
         for (name, value) in [
             ("--heartbeat-mode", self.mode),
-            ("--cluster", &self.cluster.name),
-            ("--nodes", &members.join(",")),
-            ("--local", &self.node_name(node)),
-            ("--set", &self.cluster.settings.to_string()),
             ("--kernel-version", &self.release.to_string()),
             ("--log-format", if self.log_format == LogFormat::Json { "json" } else { "text" }),
         ] {
-            // Pass name and value as one argument, because a cluster or node name may start with a dash.
             options.push(format!("{name}={value}").into());
         }
 
-        options.extend(["--own-disks".into(), "--report-log-errors".into()]);
+        options.push("--report-log-errors".into());
         if self.mode == "user" {
             options.push("--log-directories".into());
         }
@@ -171,12 +165,39 @@ impl LabLayout {
             options.extend([option, "--private-network".into()]);
         }
 
+        if let Some(cluster) = cluster {
+            options.extend(self.cluster_options(node, cluster));
+        }
+        options
+    }
+
+    fn cluster_options(&self, node: u8, cluster: &Cluster) -> Vec<OsString> {
+        let members: Vec<_> = cluster.members.iter().map(ToString::to_string).collect();
+        let mut options = vec!["--own-disks".into()];
+        for (name, value) in [
+            ("--cluster", &cluster.name),
+            ("--nodes", &members.join(",")),
+            ("--local", &self.node_name(node)),
+            ("--set", &cluster.settings.to_string()),
+        ] {
+            if !value.is_empty() {
+                // Pass name and value as one argument, because a cluster or node name may start with a dash.
+                options.push(format!("{name}={value}").into());
+            }
+        }
+
         if self.heartbeat_on_mount {
             return options;
         }
 
+        // With global heartbeat, a cluster.conf that lists regions selects among those of the lab.
+        let starts_all = cluster.settings.global != Some(true) || cluster.regions.is_empty();
         let vm = self.net == NetworkMode::Vms;
         for (index, (name, disk)) in self.regions.iter().enumerate() {
+            if !starts_all && !cluster.regions.contains(name) {
+                continue;
+            }
+
             let mut region = OsString::from(name);
             if self.mode == "disk" {
                 if let Some(disk) = disk {
@@ -189,7 +210,11 @@ impl LabLayout {
         options
     }
 
-    fn node_name(&self, node: u8) -> String {
+    pub(crate) fn region_names(&self) -> impl Iterator<Item = &str> {
+        self.regions.iter().map(|(name, _)| name.as_str())
+    }
+
+    pub(crate) fn node_name(&self, node: u8) -> String {
         let mut members = self.cluster.members.iter();
         members.find(|member| member.num == node).map(|member| member.name.clone()).unwrap_or_default()
     }
@@ -202,8 +227,7 @@ impl LabLayout {
     /// content.
     pub(crate) fn guest_files(&self, lab_dir: &LabDir) -> Vec<(PathBuf, String)> {
         let program = std::env::current_exe().unwrap_or_else(|_| "uo2cb".into());
-        let settings = self.cluster.settings.to_string();
-        let etc = etc_files::cluster_files(self.cluster.to_conf(), &settings, &self.hosts());
+        let etc = etc_files::cluster_files(self.cluster.to_conf(), &self.cluster.settings, &self.hosts());
         let etc = etc.into_iter().map(|(path, content)| (Path::new("/etc").join(path), content));
         // The printk level makes the kernel print the file systems' messages on the console.
         let system = [("/sys/fs/ocfs2/cluster_stack", "o2cb\n"), ("/proc/sys/kernel/printk", "7\n")];

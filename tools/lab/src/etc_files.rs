@@ -1,14 +1,17 @@
 //! Generates a node's own files in /etc. The files initially describe the lab's cluster. Commands on the node
-//! may edit these files.
+//! may edit these files, and the node applies them at its next boot.
 
 use std::path::PathBuf;
 use std::{fs, io};
 
-use uo2cb_node::setup::Conf;
-use uo2cb_sandbox::{HOSTNAME, HOSTS, MACHINE_ID, etc_hosts, machine_id};
+use uo2cb_node::setup::{Conf, Settings};
+use uo2cb_sandbox::{HOSTNAME, HOSTS, MACHINE_ID, etc_hosts, machine_id, o2cb_defaults};
 
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
+
+/// The path of cluster.conf below /etc.
+pub(crate) const CLUSTER_CONF: &str = "ocfs2/cluster.conf";
 
 /// Returns the directory with the node's /etc files, and creates it on first use.
 pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Result<PathBuf> {
@@ -27,8 +30,9 @@ pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Res
         }
 
         let conf = fs::read_to_string(lab_dir.cluster_conf())?;
+        let settings = node_entry.settings.parse().unwrap_or_default();
         let identity_files = identity(lab_dir, node).into_iter();
-        let files = identity_files.chain(cluster_files(conf, &node_entry.settings, &node_entry.hosts));
+        let files = identity_files.chain(cluster_files(conf, &settings, &node_entry.hosts));
         for (path, content) in files {
             fs::write(new.path().join(path), content)?;
         }
@@ -48,26 +52,16 @@ pub(crate) fn identity(lab_dir: &LabDir, node: u8) -> [(&'static str, String); 2
 
 /// Returns the cluster files that differ from the host's, as pairs of a path below /etc and the content.
 /// `conf` is the content of cluster.conf.
-pub(crate) fn cluster_files(conf: String, settings: &str, nodes: &str) -> [(&'static str, String); 3] {
+pub(crate) fn cluster_files(conf: String, settings: &Settings, nodes: &str) -> [(&'static str, String); 3] {
     let host_entries = fs::read("/etc/hosts").unwrap_or_default();
     let hosts = etc_hosts::merge(nodes, &String::from_utf8_lossy(&host_entries));
-    // The lab generated `conf` itself, so parsing is not expected to fail.
-    let cluster = Conf::read(conf.as_bytes(), None).map(|conf| conf.cluster.name).unwrap_or_default();
-    [("ocfs2/cluster.conf", conf), ("default/o2cb", o2cb_defaults(&cluster, settings)), (HOSTS, hosts)]
+    let defaults = defaults(&conf, settings);
+    [(CLUSTER_CONF, conf), ("default/o2cb", defaults), (HOSTS, hosts)]
 }
 
-/// Generates /etc/default/o2cb with the lab's timeouts, for the init script of ocfs2-tools.
-fn o2cb_defaults(cluster: &str, settings: &str) -> String {
-    let mut lines = format!("O2CB_ENABLED=true\nO2CB_BOOTCLUSTER={cluster}\n");
-    for (name, value) in settings.split(',').filter_map(|setting| setting.split_once('=')) {
-        let variable = match name {
-            "dead_threshold" => "O2CB_HEARTBEAT_THRESHOLD",
-            "idle_timeout_ms" => "O2CB_IDLE_TIMEOUT_MS",
-            "keepalive_delay_ms" => "O2CB_KEEPALIVE_DELAY_MS",
-            "reconnect_delay_ms" => "O2CB_RECONNECT_DELAY_MS",
-            _ => continue,
-        };
-        lines += &format!("{variable}={value}\n");
-    }
-    lines
+/// Generates /etc/default/o2cb for the cluster in `conf`, the lab's cluster.conf.
+pub(crate) fn defaults(conf: &str, settings: &Settings) -> String {
+    // The lab generated `conf` itself, so parsing is not expected to fail.
+    let cluster = Conf::read(conf.as_bytes(), None).map(|conf| conf.cluster.name).unwrap_or_default();
+    o2cb_defaults::generate(&cluster, settings)
 }

@@ -10,6 +10,7 @@
 //! - `lab run` uses [`node_namespaces`] and [`parallel_commands`]. `lab status` and `lab wait` use [`node_status`] and
 //!   [`conditions`].
 
+mod boot_config;
 pub mod client;
 mod cluster_layout;
 pub mod conditions;

@@ -292,11 +292,25 @@ pub enum LabAnswer {
     Lab(Lab),
     /// A description of the completed action or of the node's new state.
     Done(String),
+    /// The action is complete, but the user should see these warnings.
+    Warnings(Vec<String>),
     /// The answer to [`LabRequest::Membership`].
     Membership(Membership),
     /// The answer to [`LabRequest::Enter`].
     #[serde(untagged)]
     Entry(NodeEntry),
+}
+
+impl LabAnswer {
+    pub(crate) fn done(description: &str, warnings: Vec<String>) -> Self {
+        if warnings.is_empty() { Self::Done(description.into()) } else { Self::Warnings(warnings) }
+    }
+
+    /// The warnings for the user, if the answer has any.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        if let Self::Warnings(warnings) = self { warnings } else { &[] }
+    }
 }
 
 /// The information that a process needs to enter a node: its namespaces and its configuration.

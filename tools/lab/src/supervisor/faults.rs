@@ -1,5 +1,6 @@
 //! Injects and heals scheduled and manual faults.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use uo2cb_lan::{GATEWAY, Impairment};
@@ -7,10 +8,15 @@ use uo2cb_protocol::{Fault, FaultKind, LabNodeState, LinkSet, make};
 
 use super::active_faults::Links;
 use super::fault_schedule::Step;
-use super::network::is_impaired;
+use super::network::{is_between_nodes, is_impaired};
 use super::node::Incarnation;
+use super::outages::{Outage, silence_limit};
 use super::{Supervisor, find_node};
 use crate::rpc::{self, LabAnswer};
+
+const TOTAL_LOSS_PPM: u32 = 1_000_000;
+const UNCERTAIN_OUTCOME: &str = "whether this outage fences a node depends on TCP and ARP timers that vary in real \
+    time; the fast clock uses typical values, so confirm the outcome without --fast-clock";
 
 impl Supervisor {
     pub(super) fn run_schedule(&mut self) {
@@ -133,7 +139,7 @@ impl Supervisor {
         } else {
             self.journal.record_unscheduled_fault(fault, (0, 0));
         }
-        Ok(LabAnswer::Done("impaired".into()))
+        Ok(LabAnswer::done("impaired", self.track_outages()))
     }
 
     pub(super) fn heal(&mut self, cables: &LinkSet) -> Result<LabAnswer, String> {
@@ -141,7 +147,37 @@ impl Supervisor {
         self.network_faults.heal(&links);
         self.network.set_link_table(self.network_faults.link_table())?;
         self.journal.log_line(&format!("heal {cables}"));
-        Ok(LabAnswer::Done("healed".into()))
+        Ok(LabAnswer::done("healed", self.track_outages()))
+    }
+
+    /// Records a change of the network. Returns a warning if the fast clock cannot predict its outcome.
+    fn track_outages(&mut self) -> Vec<String> {
+        if self.clock.is_none() {
+            return Vec::new();
+        }
+
+        let mut partitioned = BTreeSet::new();
+        for ((from, to), wire) in self.network.link_table() {
+            if is_between_nodes(&(from, to)) && (wire.cut || wire.loss >= TOTAL_LOSS_PPM) {
+                partitioned.insert((from.min(to), from.max(to)));
+            }
+        }
+        let node_limit = |num, outage: &Outage| {
+            let node = self.nodes.iter().find(|node| node.num == num)?;
+            // In real time, a fenced node might have resumed its connection between two partitions.
+            let might_survive = !node.is_down() || node.state == LabNodeState::Fenced && outage.has_flapped();
+            let cluster = node.boot.cluster.as_ref()?;
+            might_survive.then(|| silence_limit(&cluster.settings))
+        };
+        let limit =
+            |(one, other), outage: &Outage| Some(node_limit(one, outage)?.min(node_limit(other, outage)?));
+        let now = self.now();
+        if self.outages.update(now, &partitioned, limit).is_empty() {
+            return Vec::new();
+        }
+
+        self.journal.log_line(UNCERTAIN_OUTCOME);
+        vec![UNCERTAIN_OUTCOME.into()]
     }
 
     /// Fails if `cables` names an unknown node.

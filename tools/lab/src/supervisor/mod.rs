@@ -12,6 +12,7 @@ mod network;
 mod node;
 mod node_processes;
 mod observer;
+mod outages;
 mod process_node;
 mod requests;
 mod startup;
@@ -40,8 +41,10 @@ use self::journal::Journal;
 use self::network::Network;
 use self::node::{Incarnation, Node, StateChange};
 use self::observer::{MAX_RECORDS, Observer};
+use self::outages::Outages;
 use self::process_node::ProcessNode;
 use self::vm_node::VmNode;
+use super::boot_config::BootConfig;
 use super::cluster_layout::LabLayout;
 use super::rpc::{LabRequest, LabSnapshot, NodeAction, unknown_node_message};
 use super::state_dir::{FileNames, LabDir};
@@ -90,6 +93,8 @@ pub struct Supervisor {
     clock: Option<LabClock>,
     network: Network,
     network_faults: ActiveFaults,
+    /// Tracked only on the fast clock.
+    outages: Outages,
     nodes: Vec<Node>,
     events: Receiver<Event>,
     sender: Sender<Event>,
@@ -209,9 +214,17 @@ impl Supervisor {
         let Some(node) = self.nodes.iter_mut().find(|node| node.incarnation() == incarnation) else {
             return false;
         };
+        let has_rejected_edits = state == LabNodeState::Failed && node.is_applying_edits();
         node.set_state(state, why);
         let is = if node.is_down() { "is down:" } else { "is" };
         self.journal.log_line(&format!("n{} {is} {}", incarnation.0, node.state));
+
+        if has_rejected_edits {
+            let why = format!("cannot apply /etc/ocfs2/cluster.conf and /etc/default/o2cb: {}", node.reason);
+            if let Err(error) = self.boot_node(incarnation.0, BootConfig::failed(why)) {
+                self.journal.log_line(&error.message);
+            }
+        }
         true
     }
 
@@ -251,10 +264,16 @@ impl Supervisor {
         self.nodes.iter().filter(|node| node.is_down()).map(|node| node.num).collect()
     }
 
+    /// Boots a node with the configuration in its /etc.
     fn start_node(&mut self, num: u8) -> Result<(), CommandError> {
+        self.boot_node(num, BootConfig::read(&self.lab_dir.node_path(num, "etc"), &self.layout, num))
+    }
+
+    fn boot_node(&mut self, num: u8, boot: BootConfig) -> Result<(), CommandError> {
         let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, fallback, .. } = self;
-        let options = layout.mount_options(num);
-        find_node(nodes, num).map_err(CommandError::new)?.start(|incarnation| {
+        let options = layout.mount_options(num, boot.cluster.as_ref());
+        let node = find_node(nodes, num).map_err(CommandError::new)?;
+        node.start(boot, |incarnation| {
             let events = sender.clone();
             let observer = observer.clone();
             let dir = lab_dir.clone();
@@ -302,7 +321,12 @@ impl Supervisor {
                 switch.plug(num, Box::new(net_socket));
             }
             Ok(Box::new(vm_node))
-        })
+        })?;
+
+        for message in node.boot_warnings().into_iter().chain(node.boot_error()) {
+            self.journal.log_line(&message);
+        }
+        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@ use uo2cb_protocol::{LabNode, LabNodeState, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 
+use crate::boot_config::BootConfig;
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
 
@@ -69,6 +70,8 @@ pub(super) struct Node {
     pub(super) reason: String,
     /// The node that requested the kill of this incarnation, if any.
     pub(super) fenced_by: Option<u8>,
+    /// The configuration with which this incarnation has booted.
+    pub(super) boot: BootConfig,
     backend: Option<Box<dyn NodeBackend>>,
     /// Whether the node has been sent SIGTERM. A second SIGTERM would make it exit immediately and uncleanly.
     stopping: bool,
@@ -104,6 +107,7 @@ impl Node {
             state: LabNodeState::Stopped,
             reason: String::new(),
             fenced_by: None,
+            boot: BootConfig::default(),
             backend: None,
             stopping: false,
         }
@@ -121,6 +125,24 @@ impl Node {
         !matches!(self.state, LabNodeState::Starting | LabNodeState::Up | LabNodeState::Paused)
     }
 
+    /// Whether the node is still setting up a cluster from edited files, and has not been told to stop.
+    pub(super) fn is_applying_edits(&self) -> bool {
+        self.state == LabNodeState::Starting && self.boot.is_edited && !self.stopping
+    }
+
+    /// The error for a node that has booted without its cluster because of a bad file.
+    pub(super) fn boot_error(&self) -> Option<String> {
+        let (num, error) = (self.num, self.boot.error.as_ref()?);
+        Some(format!(
+            "n{num} booted without a cluster: {error}; correct the file with `uo2cb lab run {num}`, then stop and \
+             start the node"
+        ))
+    }
+
+    pub(super) fn boot_warnings(&self) -> Vec<String> {
+        self.boot.warnings.iter().map(|warning| format!("n{}: {warning}", self.num)).collect()
+    }
+
     pub(super) fn running(&mut self) -> Result<&mut Self, String> {
         let num = self.num;
         match &self.state {
@@ -132,10 +154,12 @@ impl Node {
 
     pub(super) fn start(
         &mut self,
+        boot: BootConfig,
         start: impl FnOnce(Incarnation) -> Result<Box<dyn NodeBackend>, CommandError>,
     ) -> Result<(), CommandError> {
         let backend = start((self.num, self.starts + 1))?;
         self.starts += 1;
+        self.boot = boot;
         self.state = LabNodeState::Starting;
         self.reason = String::new();
         self.backend = Some(backend);

@@ -202,16 +202,20 @@ impl Supervisor {
                 (NodeAction::Start, state) if node.is_down() => {
                     Err(format!("n{num} was {state} during startup"))
                 }
+                (NodeAction::Start, state) => match node.boot_error() {
+                    Some(error) => Err(error),
+                    None => Ok(LabAnswer::done(&state.to_string(), node.boot_warnings())),
+                },
                 (NodeAction::Kill | NodeAction::Stop, _) if !node.is_down() => return true,
                 (NodeAction::Stop, state) if *state != LabNodeState::Stopped => {
                     Err(format!("n{num} did not shut down cleanly ({state}): {}", node.reason))
                 }
-                (NodeAction::Pause, _) => Ok("pause".into()),
-                (NodeAction::Resume, _) => Ok("resume".into()),
-                (_, state) => Ok(state.to_string()),
+                (NodeAction::Pause, _) => Ok(LabAnswer::Done("pause".into())),
+                (NodeAction::Resume, _) => Ok(LabAnswer::Done("resume".into())),
+                (_, state) => Ok(LabAnswer::Done(state.to_string())),
             };
 
-            reply(client, &to_response(done.map(LabAnswer::Done)));
+            reply(client, &to_response(done));
             false
         });
     }

@@ -27,6 +27,7 @@ use super::journal::Journal;
 use super::network::Network;
 use super::node::Node;
 use super::observer::Observer;
+use super::outages::Outages;
 use super::{Event, Supervisor, vm_node};
 use crate::client::query_status;
 use crate::config::{LabConfig, NetworkMode};
@@ -180,6 +181,7 @@ impl Supervisor {
             clock,
             network,
             network_faults: ActiveFaults::default(),
+            outages: Outages::default(),
             nodes: (1..=config.nodes).map(Node::new).collect(),
             events,
             sender,

@@ -93,6 +93,9 @@ Examples:
   uo2cb lab stop 1,2")]
     Stop(node_args::Nodes),
     /// Restart nodes that were stopped, killed or fenced
+    ///
+    /// Each node applies its own /etc/ocfs2/cluster.conf and /etc/default/o2cb. If a file is invalid, the node
+    /// boots without a cluster and the command fails. A VM discards changes to these files when it goes down.
     #[command(after_help = "\
 Examples:
   uo2cb lab kill 3

@@ -11,9 +11,9 @@ use uo2cb::mountpoint::parallel_map;
 use uo2cb::protocol::{Lab, LabNode, LabNodeState, LinkSet, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
-use uo2cb_lab::rpc::{LabRequest, NodeAction};
+use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeAction};
 use uo2cb_process::Progress;
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 
 use crate::cli::common_args;
 
@@ -126,6 +126,9 @@ impl Nodes {
         let send_action = move |node: u8| {
             uo2cb::fault_point(&format!("request-n{node}"));
             let response = send_request(&lab_dir, LabRequest::Node { request, node, after_ms });
+            for warning in response.iter().flat_map(LabAnswer::warnings) {
+                warn(warning);
+            }
             // Fencing must be idempotent, but the supervisor of uo2cb 0.1.0 refuses to kill a node that is
             // already down. Treat that failure as a success.
             let running_states = [LabNodeState::Starting, LabNodeState::Up, LabNodeState::Paused];
@@ -201,8 +204,14 @@ impl LinkSelector {
         }
 
         let lab_dir = LabDir::open(dir)?;
+        let mut warnings = BTreeSet::new();
         for [node, other] in self.endpoints(&query_status(&lab_dir)?)? {
-            send_request(&lab_dir, request(make!(LinkSet { node, other, one_way: self.one_way })))?;
+            let answer =
+                send_request(&lab_dir, request(make!(LinkSet { node, other, one_way: self.one_way })))?;
+            warnings.extend(answer.warnings().to_vec());
+        }
+        for warning in warnings {
+            warn(&warning);
         }
         Ok(())
     }
