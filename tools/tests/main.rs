@@ -8,6 +8,7 @@ mod check_stack;
 mod ci_examples;
 mod cli_basics;
 mod cluster_setup;
+mod command_contract;
 mod common;
 mod completions;
 mod consumers;

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -191,3 +192,33 @@ def test_node_stops_when_pytest_is_killed(pytester):
     )
     assert pytester.runpytest_subprocess().ret == -signal.SIGKILL
     uo2cb.wait_until(lambda: '"what":"stopped"' in (pytester.path / "log").read_text())
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "cat; exit 7",
+        "echo a >/dev/stderr; echo b >/dev/stderr; echo c | tee /dev/stdout",
+        "exec > >(sleep 0.2; cat); echo late",
+        "seq 200000; seq 200000 >&2",
+        "kill -USR1 $$",
+        "echo $PWD",
+    ],
+)
+def test_run_gives_the_result_of_subprocess(node, script):
+    direct = subprocess.run(["bash", "-c", script], input="text", capture_output=True, text=True)
+    done = node.run("bash", "-c", script, input="text")
+    assert (done.returncode, done.stdout, done.stderr) == (direct.returncode, direct.stdout, direct.stderr)
+
+
+@pytest.mark.parametrize("log", [False, True])
+def test_lab_command_gets_its_input(lab, log):
+    done = subprocess.run(lab.command(1, "sh", log=log), input="echo ran; exit 7", capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (7, "ran\n")
+
+
+def test_threads_get_their_own_input_and_output(node):
+    words = [f"word{number}" for number in range(40)]
+    with ThreadPoolExecutor(4) as pool:
+        assert list(pool.map(lambda word: node.run("cat", input=word).stdout, words)) == words
+    assert all(f"| {word}\n" in node.log() for word in words[::10])

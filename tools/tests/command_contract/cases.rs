@@ -1,0 +1,155 @@
+//! Each case runs a command and describes what its caller observes.
+
+use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread;
+use std::time::Instant;
+
+use rustix::process::{getpid, set_child_subreaper};
+use uo2cb_test_support::rng::Rng;
+
+use super::launcher::Launcher;
+use crate::common::{kill, ok, text, wait_for_exit};
+
+pub(super) const PERL: &str = "/usr/bin/perl";
+const SIGNAL_COUNTER: &str = include_str!("signal_counter.pl");
+/// The number of signals at random moments. `UO2CB_TEST_SIGNALS` overrides it.
+const RANDOM_SIGNALS: usize = 6;
+
+type Case = fn(&Launcher<'_>) -> String;
+
+pub(super) const ALL: [(&str, Case); 26] = [
+    ("script on standard input", |on| shell(on, r#"echo 'echo ran; exit 7' | "$@" sh"#)),
+    ("large input", |on| shell(on, r#"seq 100000 | "$@" cksum"#)),
+    ("input from a file", |on| shell(on, r#"seq 3 >in; { read first; "$@" cat; echo rest; cat; } <in"#)),
+    ("unread input", |on| shell(on, r#"seq 3 | while read line; do "$@" true; echo $line; done"#)),
+    ("unread file", |on| shell(on, r#"seq 3 >in; { "$@" true; cat; } <in"#)),
+    ("partly read input", |on| shell(on, r#"seq 3 | { "$@" sh -c 'read a; echo got $a'; cat; }"#)),
+    ("input that never ends", |on| shell(on, r#"rm -f fifo; mkfifo fifo; "$@" echo done 0<>fifo"#)),
+    ("separate output", |on| shell(on, r#""$@" sh -c 'echo a >/dev/stderr; echo b; echo c >/dev/stderr'"#)),
+    ("merged output", |on| {
+        shell(on, r#""$@" sh -c 'for i in $(seq 200); do echo $i; echo $i >&2; done' 2>&1"#)
+    }),
+    ("closed output", |on| shell(on, r#"{ "$@" yes; echo $? >status; } | head -n 1 >/dev/null; cat status"#)),
+    ("more descriptors", |on| shell(on, r#""$@" sh -c 'echo a >&3' 3>more 2>/dev/null; uniq more"#)),
+    ("exit statuses", |on| shell(on, r#"for n in 0 1 86 125 255; do "$@" sh -c "exit $n"; echo $?; done"#)),
+    ("unusable programs", |on| shell(on, r#"for p in nowhere /etc/passwd; do "$@" $p 2>/dev/null; echo $?; done"#)),
+    ("death by a signal", |on| shell(on, r#"exec "$@" sh -c 'kill -USR1 $$'"#)),
+    ("working directory", |on| {
+        shell(on, r#"mkdir -p 'a b'; cd 'a b'; "$@" sh -c 'echo "${PWD##*/}"; : >x'; ls; rm x"#)
+    }),
+    ("arguments and environment", |on| {
+        shell(on, r#"V="$(printf 'a\n \377')" "$@" sh -c 'echo "$V|$1|$2" | cksum' - '' '*'"#)
+    }),
+    ("signal to the process", |on| count_signals(on, &[], Target::Process, libc::SIGTERM, "")),
+    ("signal to the group", |on| count_signals(on, &[], Target::Group, libc::SIGINT, "")),
+    ("signal that children must get", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "child")),
+    ("signal that children must not get", |on| {
+        count_signals(on, &[], Target::Process, libc::SIGTERM, "child")
+    }),
+    ("signal to a group leader", |on| count_signals(on, &[], Target::Group, libc::SIGTERM, "leave-group")),
+    ("signal that the caller ignores", |on| count_signals(on, &["nohup"], Target::Process, libc::SIGHUP, "")),
+    ("SIGABRT", |on| count_signals(on, &[], Target::Process, libc::SIGABRT, "")),
+    ("real-time signal", |on| count_signals(on, &[], Target::Process, libc::SIGRTMIN() + 1, "")),
+    ("signals at random moments", signals_at_random_moments),
+    ("orphans", |on| orphans_of(on, "exit 3")),
+];
+
+fn describe(status: ExitStatus) -> String {
+    match status.signal() {
+        Some(signal) => format!("signal {signal}"),
+        None => format!("status {}", status.code().unwrap()),
+    }
+}
+
+/// In `script`, `"$@" COMMAND` runs a command through the launcher.
+fn shell(launcher: &Launcher<'_>, script: &str) -> String {
+    let output = launcher.command(&["sh", "-c", script, "sh"], &[]).output().unwrap();
+    let [out, err] = [&output.stdout, &output.stderr].map(|bytes| launcher.normalize(bytes));
+    format!("{}, stdout {out}, stderr {err}", describe(output.status))
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Target {
+    Process,
+    Group,
+}
+
+impl Target {
+    fn send(self, child: &Child, signal: i32) {
+        match self {
+            Self::Process => kill(child.id() as i32, signal),
+            Self::Group => kill(-(child.id() as i32), signal),
+        }
+    }
+}
+
+/// The command leads a process group, like a job of an interactive shell.
+fn signal_counter(launcher: &Launcher<'_>, outer: &[&str], signal: i32, mode: &str) -> Command {
+    let mut command = launcher.command(outer, &[PERL, "-e", SIGNAL_COUNTER, &signal.to_string(), mode]);
+    command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null());
+    command
+}
+
+fn count_signals(launcher: &Launcher<'_>, outer: &[&str], target: Target, signal: i32, mode: &str) -> String {
+    let mut child = signal_counter(launcher, outer, signal, mode).spawn().unwrap();
+    let mut reader = BufReader::new(child.stdout.take().unwrap());
+    let mut output = String::new();
+    let mut wait_for = |word: &str| {
+        let count = |output: &str| {
+            output.lines().filter(|line| line.ends_with(word) && !line.contains("child")).count()
+        };
+        while count(&output) < launcher.nodes && reader.read_line(&mut output).unwrap() > 0 {}
+    };
+
+    wait_for("ready");
+    target.send(&child, signal);
+    wait_for("got");
+    // This takes the same way as a forwarded duplicate, so it cannot overtake one.
+    Target::Process.send(&child, libc::SIGUSR2);
+
+    let status = wait_for_exit(&mut child);
+    reader.read_to_string(&mut output).unwrap();
+    let mut lines: Vec<_> = output.split_inclusive('\n').collect();
+    lines.sort_unstable();
+    format!("{}, {}", describe(status), launcher.normalize(lines.concat().as_bytes()))
+}
+
+/// Depending on the moment, the command must die of the signal or handle it once.
+fn signals_at_random_moments(launcher: &Launcher<'_>) -> String {
+    let started = Instant::now();
+    ok(&mut launcher.command(&[], &[PERL, "-MPOSIX", "-e1"]));
+    let start_time = started.elapsed();
+
+    let count = std::env::var("UO2CB_TEST_SIGNALS").map_or(RANDOM_SIGNALS, |count| count.parse().unwrap());
+    let mut rng = Rng::new(1);
+    let mut wrong = Vec::new();
+    for round in 0..count {
+        let target = [Target::Process, Target::Group][round % 2];
+        let signal = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP][round % 3];
+        let mut child = signal_counter(launcher, &[], signal, "linger").spawn().unwrap();
+        thread::sleep(start_time * rng.below(150) as u32 / 100);
+        target.send(&child, signal);
+
+        let status = wait_for_exit(&mut child);
+        let output = text(&child.wait_with_output().unwrap().stdout);
+        let is_right = status.signal() == Some(signal) || status.code() == Some(41);
+        if !is_right || output.matches("got").count() > launcher.nodes {
+            wrong.push(format!("signal {signal} to {target:?}: {}, {output}", describe(status)));
+        }
+    }
+    format!("{count} signals, wrong: {wrong:?}")
+}
+
+/// Runs a script below a process that adopts orphans and never reaps them, like PID 1 of some
+/// containers.
+pub(super) fn orphans_of(launcher: &Launcher<'_>, script: &str) -> String {
+    let parent = r#"system @ARGV; open my $list, "/proc/$$/task/$$/children" or die;
+        printf "%s, %d orphans", $? & 127 ? "signal " . ($? & 127) : "status " . ($? >> 8),
+            scalar(() = (<$list> // "") =~ /\d+/g)"#;
+    let mut command = launcher.command(&[PERL, "-e", parent], &["sh", "-c", script]);
+    // SAFETY: between fork and exec, the closure only makes system calls.
+    unsafe { command.pre_exec(|| Ok(set_child_subreaper(Some(getpid()))?)) };
+    ok(&mut command)
+}

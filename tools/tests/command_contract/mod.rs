@@ -1,0 +1,152 @@
+//! A command on a node must behave as if it ran directly (docs/commands-on-a-node.md). Each test runs all [`cases`]
+//! through one [`Launcher`], and compares the results with those of a direct run.
+
+mod cases;
+mod launcher;
+
+use uo2cb_test_support::restriction::Restriction;
+
+use self::launcher::Launcher;
+use crate::common::labs::{Labs, can_unshare};
+use crate::common::{TestEnv, User, has_file, kernel, nobody_can_mount, ok};
+
+/// Fails unless exactly the cases in `exceptions` differ. The manual must explain each of them.
+fn compare(launcher: &Launcher<'_>, exceptions: &[&str]) {
+    if !has_file(cases::PERL, "the contract of commands") {
+        return;
+    }
+    let env = TestEnv::new();
+    let direct = Launcher::direct(&env);
+
+    let mut differing = Vec::new();
+    for (name, case) in cases::ALL {
+        let (expected, found) = (case(&direct), case(launcher));
+        if expected == found {
+            println!("same     {name}: {expected:?}");
+        } else {
+            println!("DIFFERS  {name}: directly {expected:?}, but on a node {found:?}");
+            differing.push(name);
+        }
+    }
+    assert_eq!(differing, exceptions);
+}
+
+/// The statuses of several commands are combined into one number.
+const SEVERAL_NODES: &[&str] = &["death by a signal"];
+
+fn lab() -> Option<Labs> {
+    let labs = Labs::with_namespaces(User::Current)?;
+    labs.ok("lab up --mode user --nodes 2");
+    Some(labs)
+}
+
+fn compare_lab_run(arguments: &str, exceptions: &[&str]) {
+    let Some(labs) = lab() else { return };
+    compare(&Launcher::new(&labs, &format!("lab run {arguments}")), exceptions);
+}
+
+#[test]
+fn run() {
+    let Some(env) = TestEnv::mountable().filter(|_| can_unshare(User::Current)) else { return };
+    compare(&Launcher::new(&env, "run"), &[]);
+}
+
+#[test]
+fn lab_run() {
+    compare_lab_run("1", &[]);
+}
+
+#[test]
+fn lab_run_with_log() {
+    compare_lab_run("1 --log", &[]);
+}
+
+#[test]
+fn lab_run_with_shared_namespaces() {
+    compare_lab_run("1 --shared-namespaces", &[]);
+}
+
+#[test]
+fn lab_run_without_sandbox() {
+    compare_lab_run("1 --no-sandbox", &[]);
+}
+
+#[test]
+fn lab_run_on_several_nodes() {
+    compare_lab_run("all", SEVERAL_NODES);
+}
+
+#[test]
+fn rust_lab() {
+    if Labs::with_namespaces(User::Current).is_none() {
+        return;
+    }
+    let env = TestEnv::new();
+    let builder = uo2cb::lab::Lab::builder().program(env.program()).dir(env.path("lab"));
+    let lab = builder.up("--mode user --nodes 1").unwrap();
+
+    let command = lab.command(1, "env");
+    compare(&Launcher::like(&env, &command), &[]);
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "unsupported: the ptrace fallback supports only x86_64")]
+fn run_in_the_shadow_fallback() {
+    compare(&Launcher::new(&TestEnv::new(), "run").with_variable("UO2CB_FALLBACK", "force"), &[]);
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "unsupported: the ptrace fallback supports only x86_64")]
+fn lab_run_in_the_shadow_fallback() {
+    let labs = Labs { env: TestEnv::new() };
+    let mut up = labs.command("lab up --mode user --nodes 2");
+    ok(up.env("UO2CB_FALLBACK", "force"));
+
+    compare(&Launcher::new(&labs, "lab run 1 --shared-namespaces"), &[]);
+    compare(&Launcher::new(&labs, "lab run all"), SEVERAL_NODES);
+}
+
+#[test]
+#[ignore = "host tier: needs root, to imitate a host without user namespaces"]
+fn run_in_the_mounted_fallback() {
+    if nobody_can_mount("the mounted fallback") {
+        let env = TestEnv::owned_by_nobody();
+        compare(&Launcher::restricted(&env, "run", Restriction::NoUserNamespaces), &[]);
+    }
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
+fn lab_run_in_a_guest() {
+    let Some(kernel) = kernel() else { return };
+    let labs = Labs { env: TestEnv::new() };
+    labs.ok(&format!("lab up --vm --mode user --nodes 2 --kernel-image {}", kernel.display()));
+
+    let exceptions = [
+        "partly read input",
+        "merged output",
+        "more descriptors",
+        "signal that children must not get",
+        "real-time signal",
+    ];
+    compare(&Launcher::new(&labs, "lab run 1"), &exceptions);
+    compare(
+        &Launcher::new(&labs, "lab run all"),
+        &[&exceptions[..3], SEVERAL_NODES, &exceptions[3..]].concat(),
+    );
+}
+
+/// The supervisor, `lab run` and its helpers must not leave the killed processes to PID 1.
+#[test]
+fn a_killed_node_leaves_no_orphans() {
+    let Some(labs) = lab() else { return };
+    let kill_own_node = "uo2cb lab kill 1; exec sleep 1000";
+    assert_eq!(cases::orphans_of(&Launcher::new(&labs, "lab run 1"), kill_own_node), "signal 9, 0 orphans");
+
+    let traced = Labs { env: TestEnv::new() };
+    if cfg!(target_arch = "x86_64") {
+        ok(traced.command("lab up --mode user --nodes 1").env("UO2CB_FALLBACK", "force"));
+        let launcher = Launcher::new(&traced, "lab run 1 --shared-namespaces");
+        assert_eq!(cases::orphans_of(&launcher, kill_own_node), "signal 9, 0 orphans");
+    }
+}
