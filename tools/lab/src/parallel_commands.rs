@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use uo2cb_process::signals::reraise_signal;
 use uo2cb_process::{signals, spawn};
-use uo2cb_sandbox::{forwarded_signals, reraise_signal};
+use uo2cb_sandbox::forwarded_signals;
 use uo2cb_sys::error::CommandError;
 
 use crate::LabDir;

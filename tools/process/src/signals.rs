@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use signal_hook::iterator::Signals;
 use uo2cb_sys::error::CommandError;
 
@@ -169,4 +170,18 @@ pub fn ignore_stop_signals() {
         // SAFETY: `SIG_IGN` installs no handler function.
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
+}
+
+/// Kills this process with the signal that killed the command. Callers depend on this: a shell, for example,
+/// aborts a loop if its child died of SIGINT.
+pub fn reraise_signal(signal: libc::c_int) -> ! {
+    // Suppress the core dump of this process. Only the command's core dump is useful.
+    let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+    // SAFETY: the signal set is a temporary, and the default action is restored, so no handler can run.
+    unsafe {
+        libc::signal(signal, libc::SIG_DFL);
+        libc::sigprocmask(libc::SIG_UNBLOCK, &set([signal]), std::ptr::null_mut());
+        libc::kill(libc::getpid(), signal);
+    }
+    std::process::exit(128 + signal)
 }

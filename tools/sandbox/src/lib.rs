@@ -70,7 +70,7 @@ pub use boot_id::{BootIdentity, machine_id};
 pub use config::{ClusterFiles, Environment, Net, Sandbox, TreeSource};
 pub use disk_images::Device;
 pub use etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
-pub use parent_process::{forwarded_signals, reraise_signal};
+pub use parent_process::forwarded_signals;
 pub use paths::CLUSTER_CONF;
 pub use replacement_programs::run_helper;
 pub use services::{SystemctlOptions, SystemctlParser};

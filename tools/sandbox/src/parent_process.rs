@@ -7,11 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{
-    DumpableBehavior, Pid, PidfdFlags, Signal, WaitOptions, getppid, kill_process, pidfd_open,
-    set_dumpable_behavior, waitpid,
-};
-use uo2cb_process::signals::{self, COALESCE_WINDOW, is_ignored};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, getppid, kill_process, pidfd_open, waitpid};
+use uo2cb_process::signals::{self, COALESCE_WINDOW, is_ignored, reraise_signal};
 use uo2cb_sys::error::CommandError;
 
 use super::init::{ExitReason, Message};
@@ -240,18 +237,4 @@ impl InitStatus {
 fn terminated(why: &str) -> ExitReason {
     let fail = sandbox_error("the sandbox was terminated", why);
     ExitReason::Failed(fail.code, fail.message)
-}
-
-/// Kills this process with the signal that killed the command. Callers depend on this: a shell, for example,
-/// aborts a loop if its child died of SIGINT.
-pub fn reraise_signal(signal: libc::c_int) -> ! {
-    // Suppress the core dump of this process. Only the command's core dump is useful.
-    let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-    // SAFETY: the signal set is a temporary, and the default action is restored, so no handler can run.
-    unsafe {
-        libc::signal(signal, libc::SIG_DFL);
-        libc::sigprocmask(libc::SIG_UNBLOCK, &signals::set([signal]), std::ptr::null_mut());
-        libc::kill(libc::getpid(), signal);
-    }
-    std::process::exit(128 + signal)
 }

@@ -18,11 +18,10 @@ use uo2cb_lab::client::{self, query_status, send_request};
 use uo2cb_lab::parallel_commands::{OutputOptions, run_all};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, NodeEntry};
 use uo2cb_lab::{LabDir, env_vars, etc_files, node_namespaces};
+use uo2cb_process::signals::reraise_signal;
 use uo2cb_sandbox::fallback::{AttachToNode, Fallback, LabNode};
 use uo2cb_sandbox::isolation::shared_paths::{self, HostMounts};
-use uo2cb_sandbox::{
-    BootIdentity, Device, Environment, Log, Net, Sandbox, TreeSource, not_started, reraise_signal,
-};
+use uo2cb_sandbox::{BootIdentity, Device, Environment, Log, Net, Sandbox, TreeSource, not_started};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::shell_quote;
 use uo2cb_sys::mountinfo::{Id, Mounts};

@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
 use uo2cb::vm::{Agent, Booted, Control, Error, Exit, Identity, Task, own_streams};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
+use uo2cb_process::signals::reraise_signal;
 use uo2cb_process::{Progress, signals, spawn};
-use uo2cb_sandbox::{command_line, forwarded_signals, not_started, reraise_signal};
+use uo2cb_sandbox::{command_line, forwarded_signals, not_started};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::{exec_error, which};
 
