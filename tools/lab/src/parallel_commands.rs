@@ -1,21 +1,30 @@
-//! Runs one command per node in parallel, and represents them all to the caller: merges their output, forwards
-//! signals to them, and combines their exit statuses.
+//! Runs one command per node in parallel, and represents them all to the caller: shares the input among them, merges
+//! their output, forwards signals to them, and combines their exit statuses.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use parking_lot::Mutex;
+use rustix::fs::fstat;
+use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
-use uo2cb_process::signals::reraise_signal;
-use uo2cb_process::{signals, spawn};
-use uo2cb_sandbox::forwarded_signals;
+use rustix::stdio::{stderr, stdout};
+use uo2cb_process::group_witness::{GroupWitness, Scope};
+use uo2cb_process::signal_queue::{CallerMask, SignalQueue};
+use uo2cb_process::signals::{self, reraise_signal};
+use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 
 use crate::LabDir;
 use crate::output_log::LoggedOutput;
 use crate::prefixed_output::copy_with_prefix;
+use crate::shared_input::SharedInput;
 
 /// The exit status if `lab run` itself fails, as with env(1).
 const WRAPPER_FAILED: i32 = 125;
@@ -33,11 +42,8 @@ pub struct OutputOptions {
 
 enum Event {
     ChildExited,
-    /// This process has received a signal. If the terminal sent it, the commands have received it too.
-    Signal {
-        number: libc::c_int,
-        from_terminal: bool,
-    },
+    /// This process has received a signal.
+    Signal(i32, Scope),
     /// One output stream of the command on this node has ended.
     OutputEnded(u8, io::Result<()>),
 }
@@ -50,19 +56,37 @@ struct Running {
     write_error: Option<io::Error>,
 }
 
-/// Runs the commands until all have exited, and returns the first nonzero exit status, or 0. If that command
-/// died of a signal that this process received, this process dies of it too.
+/// Runs the commands until all have exited, and returns the first nonzero exit status, or 0. If that command died of
+/// a signal, and it was the only one or this process received that signal too, this process dies of it.
 ///
 /// Must be called before other threads exist, because each thread has its own signal mask.
 pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i32, CommandError> {
+    let failed = |error| CommandError::new(format!("cannot prepare the commands: {error}"));
+    let queue = SignalQueue::open(&[libc::SIGCHLD]).map_err(failed)?;
+    let caller_mask = queue.caller_mask();
+    let witness = GroupWitness::start(&queue).map_err(failed)?;
+    let mut input = SharedInput::new(commands.len());
     let (sender, events) = unbounded();
-    let original_mask = receive_signals(sender.clone())?;
 
+    let count = commands.len();
     let mut all = Vec::new();
-    for (node, command) in commands {
-        all.push(start(node, command, output, original_mask, &sender)?);
+    let mut last_signal = None;
+    for (node, mut command) in commands {
+        command.stdin(input.next_stream().map_err(failed)?);
+        all.push(start(node, command, output, caller_mask, &sender)?);
+        last_signal = forward_early_signals(&queue, &witness, &all);
+        if last_signal.is_some() {
+            break;
+        }
     }
-    let last_signal = wait_for_all(&mut all, &events);
+
+    let input = input.start().map_err(failed)?;
+    let witness = Arc::new(Mutex::new(Some(witness)));
+    receive_signals(queue, Arc::clone(&witness), sender)?;
+    let last_signal = wait_for_all(&mut all, &events, caller_mask, last_signal);
+    // The thread never exits, so reap the witness here.
+    witness.lock().take();
+    let input_result = input.finish();
 
     let mut first_failure = None;
     for running in &all {
@@ -79,93 +103,131 @@ pub fn run_all(commands: Vec<(u8, Command)>, output: &OutputOptions) -> Result<i
         }
     }
 
-    let status = first_failure.unwrap_or_default();
+    if let Err(error) = input_result {
+        CommandError::new(format!("cannot read standard input: {error}")).report();
+        first_failure.get_or_insert(ExitStatus::from_raw(WRAPPER_FAILED << 8));
+    }
+    // The signal counts as the end of the commands that it has kept from starting.
+    let not_started = last_signal.filter(|_| all.len() < count).map(ExitStatus::from_raw);
+
+    let status = first_failure.or(not_started).unwrap_or_default();
     match status.signal() {
-        Some(signal) if Some(signal) == last_signal => reraise_signal(signal),
+        Some(signal) if count == 1 || Some(signal) == last_signal => reraise_signal(signal),
         Some(signal) => Ok(128 + signal),
         None => Ok(status.code().unwrap_or(WRAPPER_FAILED)),
     }
 }
 
-/// Blocks the signals of interest, and starts a thread that turns them into events. Returns the previous signal
-/// mask.
-fn receive_signals(events: Sender<Event>) -> Result<libc::sigset_t, CommandError> {
-    let blocked = signals::set(forwarded_signals().chain([libc::SIGCHLD]));
-    let mut original = signals::set([]);
-    // SAFETY: both sets are local variables.
-    unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, &mut original) };
-
+/// Starts a thread that turns signals into events, until the witness is taken away.
+fn receive_signals(
+    queue: SignalQueue,
+    witness: Arc<Mutex<Option<GroupWitness>>>,
+    events: Sender<Event>,
+) -> Result<(), CommandError> {
     spawn("signals", move || {
         loop {
-            // SAFETY: an all-zero `siginfo_t` is valid, and both pointers refer to variables of this thread.
-            let (number, code) = unsafe {
-                let mut info: libc::siginfo_t = std::mem::zeroed();
-                (libc::sigwaitinfo(&blocked, &mut info), info.si_code)
+            let event = match (queue.wait(), &*witness.lock()) {
+                (_, None) => break,
+                (libc::SIGCHLD, _) => Event::ChildExited,
+                (signal, Some(witness)) => Event::Signal(signal, witness.scope_of(signal)),
             };
-            let from_terminal = code == libc::SI_KERNEL && matches!(number, libc::SIGINT | libc::SIGQUIT);
-            let _ = match number {
-                -1 => continue,
-                libc::SIGCHLD => events.send(Event::ChildExited),
-                _ => events.send(Event::Signal { number, from_terminal }),
-            };
+            let _ = events.send(event);
         }
-    })?;
-    Ok(original)
+    })
+}
+
+/// Forwards the signals that have arrived while the last of `started` was being started. Returns one that must keep
+/// further commands from starting.
+fn forward_early_signals(queue: &SignalQueue, witness: &GroupWitness, started: &[Running]) -> Option<i32> {
+    let mut fatal = None;
+    while let Some(signal) = queue.take() {
+        if signal == libc::SIGCHLD {
+            continue;
+        }
+        match witness.scope_of(signal) {
+            Scope::Process => forward(started, signal),
+            // The last child may have joined the group too late. It has not had the time to install a handler, so a
+            // second signal does no harm.
+            Scope::Group => forward(&started[started.len() - 1..], signal),
+        }
+        if queue.caller_mask().is_fatal_at_start(signal) {
+            fatal = Some(signal);
+        }
+    }
+    fatal
 }
 
 fn start(
     node: u8,
     mut command: Command,
     options: &OutputOptions,
-    signal_mask: libc::sigset_t,
+    caller_mask: CallerMask,
     events: &Sender<Event>,
 ) -> Result<Running, CommandError> {
-    let setup_child = move || {
-        // SAFETY: the closure owns the set.
-        unsafe { libc::sigprocmask(libc::SIG_SETMASK, &signal_mask, std::ptr::null_mut()) };
-        Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
-    };
-    // SAFETY: between fork and exec, the closure only makes system calls.
-    unsafe { command.pre_exec(setup_child) };
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child =
-        child.map_err(|error| CommandError::new(format!("cannot start the command on n{node}: {error}")))?;
+    let failed =
+        |error: io::Error| CommandError::new(format!("cannot start the command on n{node}: {error}"));
+    // SAFETY: between fork and exec, the closure only makes one system call.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+    caller_mask.restore_on_exec(&mut command);
 
-    let mut open_streams = 0;
-    if let Some(output) = child.stdout.take() {
-        start_copying(node, options, output, io::stdout(), events.clone())?;
-        open_streams += 1;
-    }
-    if let Some(errors) = child.stderr.take() {
-        start_copying(node, options, errors, io::stderr(), events.clone())?;
-        open_streams += 1;
-    }
-    Ok(Running { node, child, status: None, open_streams, write_error: None })
+    let copy_to = |destination: Box<dyn Write + Send>| {
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC).map_err(|errno| failed(errno.into()))?;
+        start_copying(node, options, reader.into(), destination, events.clone())?;
+        Ok::<_, CommandError>(writer)
+    };
+    // With `2>&1`, a single pipe keeps the order of the two streams.
+    let is_merged = is_same_file(stdout(), stderr());
+    let output = copy_to(Box::new(io::stdout()))?;
+    let errors =
+        if is_merged { output.try_clone().map_err(failed)? } else { copy_to(Box::new(io::stderr()))? };
+
+    let child = command.stdout(Stdio::from(output)).stderr(Stdio::from(errors)).spawn().map_err(failed)?;
+    Ok(Running { node, child, status: None, open_streams: if is_merged { 1 } else { 2 }, write_error: None })
+}
+
+fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
+    matches!((fstat(one), fstat(other)), (Ok(one), Ok(other)) if (one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
 }
 
 fn start_copying(
     node: u8,
     options: &OutputOptions,
-    from: impl Read + Send + 'static,
-    mut to: impl Write + Send + 'static,
+    from: File,
+    to: Box<dyn Write + Send>,
     events: Sender<Event>,
 ) -> Result<(), CommandError> {
-    let mut from: Box<dyn Read + Send> = match &options.log {
+    let from: Box<dyn Read + Send> = match &options.log {
         Some(lab_dir) => Box::new(LoggedOutput::new(from, lab_dir, node)?),
         None => Box::new(from),
     };
     let prefix = options.prefix;
     spawn("output", move || {
-        let result =
-            if prefix { copy_with_prefix(node, from, to) } else { io::copy(&mut from, &mut to).map(drop) };
-        let _ = events.send(Event::OutputEnded(node, result));
+        let result = if prefix { copy_with_prefix(node, from, to) } else { copy_unbuffered(from, to) };
+        // After EPIPE, the command gets SIGPIPE if it writes again.
+        let is_closed = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe);
+        let _ = events.send(Event::OutputEnded(node, if is_closed { Ok(()) } else { result }));
     })
 }
 
-/// Handles events until all commands have exited and their output has ended. Returns the last signal that this
+/// Unlike [`io::copy`], this does not hold back a prompt, which has no newline.
+fn copy_unbuffered(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
+    let mut buffer = vec![0; 1 << 16];
+    loop {
+        match from.read(&mut buffer)? {
+            0 => return Ok(()),
+            count => to.write_all(&buffer[..count]).and_then(|()| to.flush())?,
+        }
+    }
+}
+
+/// Handles events until all commands have exited and their output has ended. Returns the last terminating signal that this
 /// process received.
-fn wait_for_all(all: &mut [Running], events: &Receiver<Event>) -> Option<libc::c_int> {
-    let mut last_signal = None;
+fn wait_for_all(
+    all: &mut [Running],
+    events: &Receiver<Event>,
+    caller_mask: CallerMask,
+    mut last_signal: Option<i32>,
+) -> Option<i32> {
     let mut deadline = None;
     loop {
         for running in all.iter_mut().filter(|running| running.status.is_none()) {
@@ -188,9 +250,11 @@ fn wait_for_all(all: &mut [Running], events: &Receiver<Event>) -> Option<libc::c
         match event {
             None => return last_signal,
             Some(Event::ChildExited) => {}
-            Some(Event::Signal { number, from_terminal }) => {
-                last_signal = Some(number);
-                if !from_terminal {
+            Some(Event::Signal(number, scope)) => {
+                if caller_mask.is_fatal_at_start(number) {
+                    last_signal = Some(number);
+                }
+                if scope == Scope::Process {
                     forward(all, number);
                 }
             }
@@ -206,7 +270,7 @@ fn wait_for_all(all: &mut [Running], events: &Receiver<Event>) -> Option<libc::c
 }
 
 fn forward(all: &[Running], number: libc::c_int) {
-    let Some(signal) = Signal::from_named_raw(number) else { return };
+    let Some(signal) = signals::from_number(number) else { return };
     // A child without a status has not been reaped, so its PID cannot have been reused.
     for running in all.iter().filter(|running| running.status.is_none()) {
         let _ = kill_process(Pid::from_child(&running.child), signal);

@@ -126,6 +126,9 @@ fn launch_with(
     input: Stdio,
     command: &mut Command,
 ) -> Result<(Child, String), CommandError> {
+    // The starting process may have blocked its signals, in order to forward them.
+    // SAFETY: between fork and exec, the closure only makes one system call.
+    unsafe { command.pre_exec(|| Ok(nix::sys::signal::SigSet::empty().thread_set_mask()?)) };
     let mut child =
         close_inherited(command).stdin(input).stdout(Stdio::piped()).spawn().map_err(start_error)?;
     let pid = child.id();

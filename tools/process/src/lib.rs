@@ -5,15 +5,19 @@
 
 mod ancestor;
 pub mod daemonize;
+pub mod group_witness;
 pub mod json_server;
 pub mod log_file;
 mod output;
 pub mod parent_death;
 pub mod sd_notify;
+pub mod signal_queue;
 pub mod signals;
 mod terminal_progress;
 mod threads;
+mod title;
 
 pub use output::{check_stdout, json_line, plural, print_text, record_write};
 pub use terminal_progress::{Progress, set_progress_line};
 pub use threads::{exit_on_panic, spawn};
+pub use title::set_title;

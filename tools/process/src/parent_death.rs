@@ -196,8 +196,7 @@ impl Watched {
     }
 
     fn children(&self) -> Option<BTreeSet<u32>> {
-        let list = read_text(format!("/proc/{0}/task/{0}/children", self.pid)).ok()?;
-        Some(list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect())
+        procfs::children(self.pid).map(BTreeSet::from_iter)
     }
 
     /// The state alone is not enough: wait(2) sets it before it looks for children, and can be preempted then.

@@ -40,6 +40,15 @@ pub fn set(signals: impl IntoIterator<Item = libc::c_int>) -> libc::sigset_t {
     }
 }
 
+/// Converts a signal's number, which may be that of a real-time signal.
+pub fn from_number(number: i32) -> Option<rustix::process::Signal> {
+    if !(libc::SIGRTMIN()..=libc::SIGRTMAX()).contains(&number) {
+        return rustix::process::Signal::from_named_raw(number);
+    }
+    // SAFETY: the C library reserves only the real-time signals below `SIGRTMIN`.
+    Some(unsafe { rustix::process::Signal::from_raw_unchecked(number) })
+}
+
 /// Signals within this window count as one, because a signal may be sent both to the process and to its
 /// process group.
 pub const COALESCE_WINDOW: Duration = Duration::from_millis(100);

@@ -3,27 +3,24 @@
 
 use std::ffi::OsString;
 use std::fs::{DirEntry, File};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::fd::RawFd;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::fs::Mode;
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open, pidfd_send_signal,
-    set_parent_process_death_signal, setsid, umask, wait, waitpid,
+    Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open, umask, wait, waitpid,
 };
-use serde::{Deserialize, Serialize};
 use uo2cb_node::{CRASH_STATUS, HeartbeatProxies, mountpoint};
-use uo2cb_process::daemonize::is_peer_closed;
 use uo2cb_process::log_file::open_log;
-use uo2cb_process::{json_line, spawn};
+use uo2cb_process::{set_title, spawn};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::process_tree;
 
 use super::disk_images::{self, Disk};
 use super::isolation::capabilities;
+use super::parent_link::{ExitReason, Message, ParentLink};
 use super::{
     Net, Sandbox, TreeSource, daemon_process, host_identity, kernel_modules, module_files, namespaces,
     partition_devices, paths, rootfs, syslog, user_command,
@@ -33,48 +30,7 @@ use crate::config::sandbox_error;
 /// How long the daemon may take to leave its heartbeat regions. After that, all remaining processes are
 /// killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// A message from init to the parent process, sent as one line of JSON.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Message {
-    /// The command is about to start in the process group of the parent process. From now on, signals that
-    /// the parent receives are meant for the command.
-    Starting,
-    Ended(ExitReason),
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum ExitReason {
-    Exited(i32),
-    Killed(i32),
-    /// The sandbox itself failed. Holds the exit status and the error message.
-    Failed(u8, String),
-}
-
-impl ExitReason {
-    pub(super) fn of(status: WaitStatus) -> Self {
-        match (status.exit_status(), status.terminating_signal()) {
-            (Some(code), _) => Self::Exited(code),
-            (None, signal) => Self::Killed(signal.unwrap_or(libc::SIGKILL)),
-        }
-    }
-}
-
-pub(super) fn send(mut parent: &UnixStream, message: &Message) -> Result<(), CommandError> {
-    parent.write_all(json_line(message).as_bytes()).map_err(parent_error)
-}
-
-fn parent_error(error: std::io::Error) -> CommandError {
-    sandbox_error("cannot communicate with the sandbox's parent process", error)
-}
-
-/// Runs the command and exits. If this process is PID 1, the kernel then kills all other processes in the PID
-/// namespace.
-pub(super) fn run(sandbox: Sandbox, net: Option<File>, parent: UnixStream, command: &[OsString]) -> ! {
-    tune_allocator();
-
-    report_and_exit(&parent, supervise(sandbox, net, &parent, command))
-}
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Adapts glibc's allocator to a process that serves FUSE file systems, including its own /proc/sys.
 fn tune_allocator() {
@@ -91,27 +47,16 @@ fn tune_allocator() {
     }
 }
 
-pub(super) fn report_and_exit(parent: &UnixStream, result: Result<(), CommandError>) -> ! {
-    if let Err(fail) = result.map_err(CommandError::for_wrapper) {
-        let _ = send(parent, &Message::Ended(ExitReason::Failed(fail.code, fail.message)));
-    }
-    std::process::exit(0)
-}
-
-fn supervise(
+/// Runs the command. If this process is PID 1, the kernel kills all other processes in the PID namespace when it exits.
+pub(super) fn supervise(
     mut sandbox: Sandbox,
     net: Option<File>,
-    parent: &UnixStream,
+    parent: &ParentLink,
     argv: &[OsString],
 ) -> Result<(), CommandError> {
+    tune_allocator();
+    parent.die_with_parent()?;
     let joined = matches!(sandbox.trees, TreeSource::Joined);
-    // Die with the parent, except with `lab run --shared-namespaces`. There, only the command is killed when the parent
-    // exits. This process must survive to handle the intercepted system calls of the command's descendants.
-    let result = set_parent_process_death_signal((!joined).then_some(Signal::KILL));
-    result.map_err(|errno| sandbox_error("cannot set the parent-death signal", errno))?;
-    if is_peer_closed(parent) {
-        std::process::exit(0);
-    }
 
     // The loop devices stay attached as long as `disks` is alive.
     let Resources { disks, daemon, syslog, proxies: _proxies } =
@@ -126,13 +71,12 @@ fn supervise(
         host_identity::synchronize().map_err(|error| sandbox_error("cannot update the node's /etc", error))
     };
     synchronize()?;
-    send(parent, &Message::Starting)?;
 
     let environment = std::mem::take(&mut sandbox.environment);
     // If the command cannot be started, shut the daemon down cleanly, so that other nodes see this node
     // leave.
     let started = match capabilities::restrict(protect_network) {
-        Ok(()) => user_command::start(argv, environment, partition_devices::handler(&disks)),
+        Ok(()) => user_command::start(argv, environment, parent),
         Err(error) => Err(sandbox_error("cannot drop the command's capabilities", error)),
     };
     if started.is_err() {
@@ -140,14 +84,19 @@ fn supervise(
             stop(daemon);
         }
     }
-    let (child, syscall_thread) = started?;
+    let (child, calls) = started?;
+
+    let partitions = partition_devices::handler(&disks);
+    if joined {
+        serve_in_background(|| calls.serve(partitions))?;
+    } else {
+        spawn("statfs", || calls.serve(partitions))?;
+    }
 
     if sandbox.persistent_etc.is_some() {
         spawn("etc-sync", host_identity::synchronize_periodically)?;
     }
-    leave_callers_session();
-
-    forward_signals(parent, child, joined)?;
+    parent.forward_signals(child)?;
 
     let status = loop {
         match wait(WaitOptions::empty()) {
@@ -173,17 +122,9 @@ fn supervise(
         );
     }
 
-    if joined {
-        detach_from_caller();
-    }
     // Report the command's exit to the parent process now. From then on, a signal to the parent kills the
     // whole sandbox, so the user need not wait for the daemon's shutdown.
-    let _ = send(parent, &Message::Ended(reason));
-    if joined {
-        // Background processes of the command still need their intercepted system calls to be handled.
-        let _ = syscall_thread.join();
-        return Ok(());
-    }
+    parent.send(&Message::Ended(reason));
 
     if let Some(daemon) = daemon {
         if let Some(status) = stop(daemon) {
@@ -200,38 +141,27 @@ fn supervise(
     Ok(())
 }
 
-/// Makes terminal signals reach the command but not this process.
-///
-/// A new process group would not be enough. The command would then link the caller's group to another group of the
-/// session. If the caller's group has no other such link, as under setsid(1), the command's exit would orphan it, and
-/// the kernel would send SIGHUP if a member is stopped.
-pub(super) fn leave_callers_session() {
-    // This fails only for the leader of a process group, which a forked child is not.
-    let _ = setsid();
-}
+/// Calls `serve` in a process that the init of a joined sandbox adopts. That process handles the intercepted system
+/// calls for as long as the command's background processes run.
+fn serve_in_background(serve: impl FnOnce()) -> Result<(), CommandError> {
+    let failed = |error| sandbox_error("cannot start the process that handles statfs(2)", error);
+    if let Some(child) = process_tree::fork().map_err(failed)? {
+        let status = waitpid(Some(child), WaitOptions::empty()).map_err(|errno| failed(errno.into()))?;
+        return match status.and_then(|(_, status)| status.exit_status()) {
+            Some(0) => Ok(()),
+            errno => Err(failed(std::io::Error::from_raw_os_error(errno.unwrap_or(libc::EINTR)))),
+        };
+    }
 
-/// Starts a thread that passes on the signals that the parent process reports. With `dies_with_parent`, the thread
-/// also kills `child` when the parent exits.
-pub(super) fn forward_signals(
-    parent: &UnixStream,
-    child: Pid,
-    dies_with_parent: bool,
-) -> Result<(), CommandError> {
-    let mut signals = parent.try_clone().map_err(parent_error)?;
-    let command = pidfd_open(child, PidfdFlags::empty())
-        .map_err(|errno| sandbox_error("cannot open a pidfd for the command", errno))?;
-    let forward = move || {
-        let mut signal = [0];
-        while signals.read_exact(&mut signal).is_ok() {
-            if let Some(signal) = Signal::from_named_raw(signal[0].into()) {
-                let _ = pidfd_send_signal(&command, signal);
-            }
-        }
-        if dies_with_parent {
-            let _ = pidfd_send_signal(&command, Signal::KILL);
-        }
-    };
-    spawn("signals", forward)
+    let _ = rustix::process::setsid();
+    detach_from_caller();
+    set_title(c"statfs-server");
+    match process_tree::fork() {
+        Ok(None) => serve(),
+        Ok(Some(_)) => {}
+        Err(error) => process_tree::exit_forked(error.raw_os_error().unwrap_or(libc::EAGAIN)),
+    }
+    process_tree::exit_forked(0)
 }
 
 #[derive(Default)]
@@ -324,18 +254,15 @@ pub(super) fn detach_from_caller() {
 /// Shuts the daemon down cleanly, so that other nodes see it leave its regions. A paused daemon is resumed
 /// first. Returns its wait status, or `None` if it did not exit in time.
 pub(super) fn stop(daemon: Pid, syslog: Option<&syslog::Forwarder>) -> Option<WaitStatus> {
-    let mut deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+    let pidfd = pidfd_open(daemon, PidfdFlags::empty()).ok()?;
     let _ = kill_process(daemon, Signal::TERM);
     let _ = kill_process(daemon, Signal::CONT);
-    loop {
-        // Extend the deadline while the log is blocked, because the daemon may only be waiting for a slow
-        // reader of its `--trace` output.
-        if syslog.is_some_and(syslog::Forwarder::is_log_blocked) {
-            deadline = Instant::now() + SHUTDOWN_TIMEOUT;
-        }
-        match waitpid(Some(daemon), WaitOptions::NOHANG) {
-            Ok(None) if Instant::now() < deadline => thread::sleep(Duration::from_millis(1)),
-            result => return result.ok().flatten().map(|(_, status)| status),
-        }
+
+    let mut waited = Duration::ZERO;
+    while waited < SHUTDOWN_TIMEOUT && !process_tree::has_exited(&pidfd, LOG_POLL_INTERVAL) {
+        // The daemon may only be waiting for a slow reader of its `--trace` output.
+        let is_log_blocked = syslog.is_some_and(syslog::Forwarder::is_log_blocked);
+        waited = if is_log_blocked { Duration::ZERO } else { waited + LOG_POLL_INTERVAL };
     }
+    waitpid(Some(daemon), WaitOptions::NOHANG).ok()?.map(|(_, status)| status)
 }

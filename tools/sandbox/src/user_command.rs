@@ -1,10 +1,10 @@
 //! Starts the user's command inside the sandbox.
 
 use std::ffi::OsString;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::thread::{self, JoinHandle};
 use std::{env, io};
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
@@ -13,6 +13,7 @@ use uo2cb_sys::exec_error::{self, ExecError};
 use uo2cb_sys::which;
 
 use super::isolation::syscall_filter;
+use super::parent_link::ParentLink;
 use super::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
 use super::services::NO_REDIRECT_ENV;
 use super::statfs::{self, IoctlHandler, Magic, TypedTree};
@@ -42,13 +43,31 @@ pub fn not_started(program: ExecError) -> CommandError {
     CommandError::with_status(program.status, format!("run: {}", program.why))
 }
 
-/// Starts the command, or a shell if `argv` is empty. Returns the command's PID and the thread that handles
-/// its intercepted system calls. That thread exits once the command and all its descendants have exited.
+/// The system calls that the command's seccomp filter intercepts. They block until they are served.
+pub(super) struct InterceptedCalls {
+    listener: OwnedFd,
+    trees: Vec<TypedTree>,
+}
+
+impl InterceptedCalls {
+    /// Returns once the command and all its descendants have exited.
+    pub(super) fn serve(self, partitions: IoctlHandler) {
+        if let Err(error) = syscall_filter::serve(self.listener, self.trees, partitions) {
+            intercept_error(error).report();
+        }
+    }
+}
+
+fn intercept_error(error: io::Error) -> CommandError {
+    crate::config::sandbox_error("cannot intercept statfs(2)", error)
+}
+
+/// Starts the command, or a shell if `argv` is empty.
 pub(super) fn start(
     argv: &[OsString],
     environment: Environment,
-    partitions: IoctlHandler,
-) -> Result<(Pid, JoinHandle<io::Result<()>>), CommandError> {
+    parent: &ParentLink,
+) -> Result<(Pid, InterceptedCalls), CommandError> {
     let (program, arguments) = command_line(argv);
     exec_error::check(&program, &which::path()).map_err(not_started)?;
 
@@ -60,7 +79,6 @@ pub(super) fn start(
         .env("PATH", which::path());
     command.envs(environment);
 
-    let failed = |error: io::Error| crate::config::sandbox_error("cannot intercept statfs(2)", error);
     // Look up the device number of each tree before the command starts. The statfs handler recognizes the
     // trees by these numbers.
     let dlmfs = paths::backup_mount(DLM);
@@ -71,27 +89,26 @@ pub(super) fn start(
         (Path::new("/proc/sys"), Magic::Proc),
     ];
     let trees = trees.into_iter().map(|(path, magic)| TypedTree::at(path, magic));
-    let mut trees = trees.collect::<io::Result<Vec<_>>>().map_err(failed)?;
+    let mut trees = trees.collect::<io::Result<Vec<_>>>().map_err(intercept_error)?;
     for (path, magic) in [(CONFIG, Magic::Configfs), (DEBUGFS, Magic::Debugfs)] {
         // A joined sandbox has no backup mounts if an older uo2cb created it.
         let tree = TypedTree::at(&paths::backup_mount(path), magic)
             .or_else(|_| TypedTree::at(Path::new(path), magic));
-        trees.push(tree.map_err(failed)?);
+        trees.push(tree.map_err(intercept_error)?);
         if !module_files::is_lab_node() {
-            trees.push(TypedTree::at(&paths::empty_mount(path), magic).map_err(failed)?);
+            trees.push(TypedTree::at(&paths::empty_mount(path), magic).map_err(intercept_error)?);
         }
     }
 
     die_with_parent(&mut command);
-    let receiver = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(failed)?;
+    let receiver = statfs::on_spawn(&mut command, &syscall_filter::rules()).map_err(intercept_error)?;
+    // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
+    parent.wait_at_gate(&mut command)?;
     let child = command.spawn().map_err(|error| match receiver.install_error() {
         Some(errno) => CommandError::new(format!("run: {}", statfs::explain_error(errno))),
         None => not_started(exec_error::not_started(&program, &which::path(), &error)),
     })?;
 
-    let listener = receiver.listener().map_err(failed)?;
-    let started = thread::Builder::new()
-        .name("statfs".into())
-        .spawn(|| syscall_filter::serve(listener, trees, partitions));
-    Ok((Pid::from_child(&child), started.map_err(failed)?))
+    let listener = receiver.listener().map_err(intercept_error)?;
+    Ok((Pid::from_child(&child), InterceptedCalls { listener, trees }))
 }

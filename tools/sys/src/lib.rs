@@ -18,6 +18,7 @@ pub mod loop_device;
 pub mod magic_bytes;
 pub mod mountinfo;
 mod old_names;
+pub mod peek;
 pub mod process_tree;
 pub mod procfs;
 pub mod psi;

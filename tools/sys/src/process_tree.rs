@@ -1,5 +1,4 @@
-//! Pauses and kills whole process trees. When a lab node exits, a helper process kills the commands that run
-//! on that node. This works even if the lab supervisor has been killed.
+//! Forks processes, and pauses and kills whole process trees.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -7,13 +6,10 @@ use std::{fs, io, thread};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
-use rustix::io::{Errno, retry_on_intr};
+use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
-use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitOptions, getpid, kill_process, pidfd_open, pidfd_send_signal, setsid,
-    waitpid,
-};
-use rustix::stdio::{dup2_stdin, dup2_stdout, stdin, stdout};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 use crate::procfs::{field, read_text, stat_field, state_and_parent};
 
@@ -129,84 +125,42 @@ pub fn signal(processes: HashSet<Pid>, signal: Signal) {
     }
 }
 
-/// Starts a helper that kills this process and its descendants when the node's process exits, as a power loss
-/// would. The helper stays in effect across exec. Fails unless the calling process is single-threaded.
-///
-/// After an error there is no helper, so the caller must not start the command. `NotFound` means that the
-/// node has already exited.
-pub fn die_with_node(node: Option<Pid>) -> io::Result<()> {
-    let node = node.ok_or(Errno::SRCH).and_then(|node| pidfd_open(node, PidfdFlags::empty()));
-    let node = node.map_err(|errno| match errno {
-        Errno::SRCH => io::ErrorKind::NotFound.into(),
-        other => io::Error::from(other),
-    })?;
+/// Forks, and returns the child's PID in the parent and `None` in the child. Fails if this process has another
+/// thread, which might hold a lock that the child needs.
+pub fn fork() -> io::Result<Option<Pid>> {
     check_single_threaded()?;
-    let pid = getpid();
-    let own = pidfd_open(pid, PidfdFlags::empty())?;
-    // Fork twice, so that the helper is not a child of the command, which may wait for all its children.
-    // SAFETY: the process is single-threaded, so no other thread can hold a lock that the child needs.
+    // SAFETY: the process has only one thread.
     match unsafe { libc::fork() } {
-        -1 => return Err(io::Error::last_os_error()),
-        0 => {}
-        child => return reap_intermediate_child(child),
+        -1 => Err(io::Error::last_os_error()),
+        child => Ok(Pid::from_raw(child)),
     }
-    // SAFETY: this child is also single-threaded.
-    let status = match unsafe { libc::fork() } {
-        -1 => io::Error::last_os_error().raw_os_error().unwrap_or(libc::EAGAIN),
-        0 => {
-            run_helper(&node, pid, &own);
-            0
-        }
-        _ => 0,
-    };
-    // SAFETY: `_exit` terminates the process without running the parent's exit handlers.
+}
+
+/// Exits from a forked child without flushing the buffers that it has inherited.
+pub fn exit_forked(status: i32) -> ! {
+    // SAFETY: _exit(2) takes no pointers.
     unsafe { libc::_exit(status) }
 }
 
-/// Fails if this process has another thread. A thread stays in /proc briefly after it has been joined.
+/// Fails if this process has another thread. A thread still exists briefly after it has been joined.
 pub fn check_single_threaded() -> io::Result<()> {
     let deadline = Instant::now() + THREAD_EXIT_TIMEOUT;
-    loop {
-        let status = read_text("/proc/self/status").map_err(io::Error::other)?;
-        if field(&status, "Threads") == Some("1") {
-            return Ok(());
-        }
+    while !is_single_threaded()? {
         if Instant::now() >= deadline {
             return Err(io::Error::other("cannot fork, because this process has several threads"));
         }
         thread::sleep(Duration::from_millis(1));
     }
+    Ok(())
 }
 
-/// Reaps the intermediate child, whose exit status is the errno of the second fork, or 0.
-fn reap_intermediate_child(child: libc::pid_t) -> io::Result<()> {
-    let result = retry_on_intr(|| waitpid(Pid::from_raw(child), WaitOptions::empty()))?;
-    match result.and_then(|(_, status)| status.exit_status()) {
-        Some(0) => Ok(()),
-        Some(errno) => Err(io::Error::from_raw_os_error(errno)),
-        None => Err(io::Error::other("the helper process was killed")),
-    }
-}
-
-/// If the node exits before the command does, kills the command and its descendants.
-fn run_helper(node: &OwnedFd, pid: Pid, own: &OwnedFd) {
-    // The helper must not receive the terminal's signals, and must not keep the command's output pipes open.
-    let _ = setsid();
-    let _ = dup2_stdin(node).and_then(|()| dup2_stdout(own));
-    // SAFETY: from here on, this process uses only descriptors 0 and 1.
-    unsafe { libc::syscall(libc::SYS_close_range, 2, libc::c_int::MAX, 0) };
-    let (node, own) = (stdin(), stdout());
-    let mut fds = [PollFd::new(&node, PollFlags::IN), PollFd::new(&own, PollFlags::IN)];
-    while matches!(poll(&mut fds, None), Err(Errno::INTR)) {}
-    // Send SIGSTOP first. A stopped command cannot fork, and cannot exit and free its PID during the search
-    // for its descendants.
-    if fds[1].revents().is_empty() && pidfd_send_signal(own, Signal::STOP).is_ok() {
-        // Exclude the helper itself, because it is a descendant of the command until the intermediate child
-        // has exited.
-        let helper = HashSet::from([getpid()]);
-        let started = stop(|| &descendants(vec![pid]) - &helper);
-        let _ = pidfd_send_signal(own, Signal::KILL);
-        started.kill();
+/// A container may deny unshare(2), and /proc does not list a process that has joined a sandbox. So try both.
+fn is_single_threaded() -> io::Result<bool> {
+    // SAFETY: with `CLONE_THREAD`, the call changes nothing. It only fails if the process has other threads.
+    match unsafe { unshare_unsafe(UnshareFlags::from_bits_retain(libc::CLONE_THREAD as u32)) } {
+        Ok(()) => Ok(true),
+        Err(Errno::INVAL) => Ok(false),
+        Err(_) => Ok(field(&read_text("/proc/self/status")?, "Threads") == Some("1")),
     }
 }
 
@@ -221,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_process_with_several_threads_does_not_fork() {
-        let result = thread::spawn(|| die_with_node(Some(getpid()))).join().unwrap();
+        let result = thread::spawn(fork).join().unwrap();
         assert!(result.unwrap_err().to_string().contains("several threads"));
     }
 

@@ -53,11 +53,17 @@ pub fn state_and_parent(dir: impl AsRef<Path>) -> Option<(char, i32)> {
     Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))
 }
 
-/// Returns a numeric field of /proc/PID/stat. The fields are numbered as in proc(5).
+/// Returns a numeric field of /proc/PID/stat. The fields are numbered as in proc(5). `process` is a PID or "self".
 #[must_use]
-pub fn stat_field(pid: Pid, number: usize) -> Option<i64> {
-    let stat = read_text(format!("/proc/{pid}/stat")).ok()?;
+pub fn stat_field(process: impl Display, number: usize) -> Option<i64> {
+    let stat = read_text(format!("/proc/{process}/stat")).ok()?;
     stat.rsplit(')').next()?.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
+}
+
+/// Returns the children of a process's main thread.
+pub fn children(pid: impl Display) -> Option<Vec<u32>> {
+    let list = read_text(format!("/proc/{pid}/task/{pid}/children")).ok()?;
+    Some(list.split_whitespace().filter_map(|child| child.parse().ok()).collect())
 }
 
 /// Returns whether a process has not called execve(2) since it was forked.

@@ -1,42 +1,50 @@
 //! Processes started by `lab run` are killed with their node.
 
-use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+
+use uo2cb_test_support::create_executable;
 
 use crate::common::labs::Labs;
+use crate::common::random_kill::MarkedProcesses;
 use crate::common::{
-    AS_NOBODY, User, assert_contains_all, has_terminated, kill, kill_and_wait, ok, text, until,
+    User, assert_contains_all, has_terminated, kill, kill_and_wait, ok, text, until, wait_for_exit,
 };
 
-/// The watcher is the process that kills the command when the node stops. The test raises the process limit
-/// by one until the command starts. The last attempt that fails must do so because the watcher cannot start.
+/// The watcher is the process that kills the command when the node stops. The supervisor starts it from its own
+/// executable.
 #[test]
-#[ignore = "host tier: needs root, to switch to another user"]
 fn command_does_not_start_without_its_watcher() {
-    let Some(labs) = Labs::of(User::Nobody) else { return };
-    labs.ok("lab up --mode user --nodes 1");
-    let supervisor = labs.supervisor_pid();
-    let start = |processes: u32| -> Result<Child, String> {
-        // `RLIMIT_NPROC` does not apply to root, so run as the user `nobody`. Use a new user namespace, so
-        // that the limit does not count the processes that other tests run as `nobody`.
-        let mut limited = labs.external(AS_NOBODY[0]);
-        limited.args(&AS_NOBODY[1..]).args(["unshare", "--map-current-user", "prlimit"]);
-        limited.arg(format!("--nproc={processes}")).arg(labs.program());
-        limited.args("lab run 1 --no-sandbox -- sh -c".split(' '));
-        limited.arg("echo here; exec sleep 600").stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = limited.spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        if line.is_empty() { Err(text(&child.wait_with_output().unwrap().stderr)) } else { Ok(child) }
-    };
-    let mut last_error = String::new();
-    let mut running = (1..100)
-        .find_map(|processes| start(processes).map_err(|why| last_error = why).ok())
-        .expect("the command starts under a high enough limit");
-    assert_contains_all(&last_error, &["cannot tie the command to the lifetime of n1: "]);
-    kill(supervisor, libc::SIGKILL);
-    until("the command exits with its node", || running.try_wait().unwrap().is_some());
+    let Some(labs) = Labs::of(User::Current) else { return };
+    let copy = labs.path("copy");
+    create_executable::copy(&labs.program(), &copy);
+    ok(labs.external(&copy).args("lab up --mode user --nodes 1".split(' ')));
+
+    fs::set_permissions(&copy, Permissions::from_mode(0o600)).unwrap();
+    labs.fails("lab run 1 --no-sandbox -- touch ran", "cannot tie the command to the lifetime of n1: ");
+    assert!(!labs.path("ran").exists());
+}
+
+/// The supervisor cannot kill the commands if it is killed itself.
+#[test]
+fn a_sandboxed_command_does_not_outlive_the_supervisor() {
+    for fallback in ["never", "force"].into_iter().take(if cfg!(target_arch = "x86_64") { 2 } else { 1 }) {
+        let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+        let started = MarkedProcesses::new(&labs);
+        ok(labs.command("lab up --mode user --nodes 1").env("UO2CB_FALLBACK", fallback));
+        let mut daemon = labs.command("lab run 1 --shared-namespaces -- setsid --fork sleep 600");
+        assert!(started.spawn(&mut daemon).wait().unwrap().success());
+        let mut running =
+            started.spawn(labs.command("lab run 1 -- sh -c").arg("sleep 600 & : >started; wait"));
+        until("the command has started", || labs.path("started").exists());
+
+        labs.ok("lab pause 1");
+        kill(labs.supervisor_pid(), libc::SIGKILL);
+        assert_eq!(wait_for_exit(&mut running).signal(), Some(libc::SIGKILL), "{fallback}");
+        until("all processes have exited", || started.all().is_empty());
+    }
 }
 
 /// Killing a node also kills the children of its commands, even if the node is paused. A killed node or

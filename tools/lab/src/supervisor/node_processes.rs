@@ -10,7 +10,9 @@ use rustix::fd::OwnedFd;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use uo2cb_node::control::peer_pid;
 use uo2cb_sys::process_tree::{self, Stopped};
-use uo2cb_sys::procfs::state_and_parent;
+use uo2cb_sys::procfs::{self, state_and_parent};
+
+use crate::node_watcher;
 
 #[derive(Default)]
 pub(super) struct NodeProcesses {
@@ -35,11 +37,16 @@ impl NodeProcess {
 
 impl NodeProcesses {
     /// Attaches the client's process to the node. The process stays attached across execve(2). `plain` is
-    /// true if the process becomes the user's command itself (`lab run --no-sandbox`).
-    pub(super) fn attach(&mut self, client: &UnixStream, plain: bool) -> io::Result<()> {
+    /// true if the process becomes the user's command itself (`lab run --no-sandbox`). `node` is the pidfd of the
+    /// node's daemon.
+    pub(super) fn attach(&mut self, client: &UnixStream, plain: bool, node: &OwnedFd) -> io::Result<()> {
         self.all.retain(NodeProcess::is_running);
         let pid = peer_pid(client).and_then(process_tree::to_pid).ok_or(io::ErrorKind::NotFound)?;
-        self.all.push(NodeProcess { pidfd: pidfd_open(pid, PidfdFlags::empty())?, pid, plain });
+        let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
+        if plain {
+            node_watcher::start(node, &pidfd, pid)?;
+        }
+        self.all.push(NodeProcess { pidfd, pid, plain });
         Ok(())
     }
 
@@ -54,7 +61,10 @@ impl NodeProcesses {
         // Stop all processes first, so that none of them can fork while they are being killed.
         let stopped = process_tree::stop(|| self.all_pids());
         for process in self.all.drain(..) {
-            let _ = pidfd_send_signal(&process.pidfd, Signal::KILL);
+            // A waiting process reaps its killed children, and then kills itself.
+            if process.plain || procfs::children(process.pid).is_none_or(|children| children.is_empty()) {
+                let _ = pidfd_send_signal(&process.pidfd, Signal::KILL);
+            }
         }
         stopped.kill();
         self.resume();

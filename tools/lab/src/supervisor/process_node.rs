@@ -153,7 +153,7 @@ impl NodeBackend for ProcessNode {
     }
 
     fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry> {
-        self.processes.attach(client, plain)?;
+        self.processes.attach(client, plain, &self.pidfd)?;
         if !plain && self.shm.is_none() && self.fallback.is_none() {
             // If this user cannot create namespaces, `lab run` fails later with a better message.
             self.shm = isolation::shm::create().ok();

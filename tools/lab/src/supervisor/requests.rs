@@ -225,7 +225,9 @@ impl Supervisor {
         if node.state != LabNodeState::Up {
             return Err(format!("cannot run a command on n{num} while it is {}", node.state));
         }
-        let entry = node.attach_process(client, plain).map_err(|error| error.to_string())?;
+        let entry = node
+            .attach_process(client, plain)
+            .map_err(|error| format!("cannot tie the command to the lifetime of n{num}: {error}"))?;
         Ok(LabAnswer::Entry(NodeEntry {
             in_user_namespace: self.in_user_namespace,
             settings: self.layout.cluster.settings.to_string(),

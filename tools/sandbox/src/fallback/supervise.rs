@@ -2,21 +2,24 @@
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, symlink};
-use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, set_parent_process_death_signal, wait};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper,
+    set_parent_process_death_signal, wait, waitid,
+};
 use uo2cb_node::{CRASH_STATUS, mountpoint};
-use uo2cb_process::daemonize::{self, is_peer_closed};
 use uo2cb_process::log_file::open_log;
-use uo2cb_process::parent_death;
+use uo2cb_process::{daemonize, parent_death, spawn};
 use uo2cb_sys::error::{CommandError, ErrorKind};
-use uo2cb_sys::process_tree::check_single_threaded;
 use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
 
@@ -24,7 +27,8 @@ use super::file_view::FileView;
 use super::private_dir::{SEMAPHORE_DIR, remove_recursively};
 use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
 use crate::config::sandbox_error;
-use crate::init::{self, ExitReason, Message};
+use crate::init;
+use crate::parent_link::{ExitReason, Message, ParentLink};
 use crate::parent_process::Parent;
 use crate::paths::{CLUSTER_CONF, CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, in_root};
 use crate::{Net, Sandbox, TreeSource, command_line, daemon_process, disk_images, not_started, syslog};
@@ -56,24 +60,17 @@ impl Sandbox {
             });
         }
 
-        check_single_threaded().map_err(failed)?;
-        let is_shared = lab_node.as_ref().is_some_and(|node| node.shared.is_some());
-        let (ours, theirs) = UnixStream::pair().map_err(failed)?;
-        let parent = Parent::new(ours).map_err(failed)?;
+        let daemon = lab_node.as_ref().map(|node| node.daemon.try_clone()).transpose().map_err(failed)?;
+        // If the tracer is killed, this process must reap its children.
+        set_child_subreaper(Some(getpid())).map_err(|errno| failed(errno.into()))?;
 
-        // SAFETY: the process has only one thread, as checked above. No other thread can hold a lock that
-        // the child needs.
-        match unsafe { libc::fork() } {
-            -1 => Err(failed(io::Error::last_os_error())),
-            0 => {
-                parent.restore_in_child();
-                init::report_and_exit(&theirs, supervise(self, fallback, lab_node, &theirs, command))
-            }
-            tracer => {
-                drop(theirs);
-                parent.wait_and_exit(tracer, is_shared)
-            }
+        let end =
+            Parent::new(daemon)?.supervise(|link| supervise(self, fallback, lab_node, link, command))?;
+        if end.was_killed {
+            reap_children();
+            PrivateDir::remove_abandoned();
         }
+        end.reason.reproduce()
     }
 }
 
@@ -165,20 +162,20 @@ fn supervise(
     mut sandbox: Sandbox,
     fallback: Fallback,
     lab_node: Option<LabNode>,
-    parent: &UnixStream,
+    parent: &ParentLink,
     argv: &[OsString],
 ) -> Result<(), CommandError> {
     let failed = |error| sandbox_error("cannot create the private files", error);
-    let (lab_dir, attach) = lab_node.map_or((None, None), |node| (Some(node.dir), node.shared));
-    let is_shared = attach.is_some();
-    match attach {
-        Some(attach) => attach()?,
-        None => set_parent_process_death_signal(Some(Signal::KILL))
-            .map_err(|errno| sandbox_error("cannot set the parent-death signal", errno))?,
-    }
-    if is_peer_closed(parent) {
-        return Ok(());
-    }
+    let (lab_dir, shared_node) = match lab_node {
+        Some(LabNode { dir, daemon, shared: Some(attach) }) => {
+            attach()?;
+            (Some(dir), Some(daemon))
+        }
+        other => {
+            parent.die_with_parent()?;
+            (other.map(|node| node.dir), None)
+        }
+    };
 
     let node = match lab_dir {
         Some(dir) => Node::of_lab(&sandbox, fallback, dir),
@@ -192,7 +189,7 @@ fn supervise(
     }
 
     let root = tempfile::Builder::new().prefix("command-").tempdir_in(&node.dir).map_err(failed)?.keep();
-    let result = run_command(&sandbox, &node, &root, is_shared, parent, argv);
+    let result = run_command(&sandbox, &node, &root, shared_node, parent, argv);
     remove_recursively(&root);
     result
 }
@@ -201,11 +198,12 @@ fn run_command(
     sandbox: &Sandbox,
     node: &Node,
     root: &Path,
-    is_shared: bool,
-    parent: &UnixStream,
+    shared_node: Option<OwnedFd>,
+    parent: &ParentLink,
     argv: &[OsString],
 ) -> Result<(), CommandError> {
     let failed = |error| sandbox_error("cannot create the private files", error);
+    let is_shared = shared_node.is_some();
     let config = Config {
         redirections: FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?,
         trees: node.trees.clone(),
@@ -224,6 +222,9 @@ fn run_command(
     let result = session.start(config, command).and_then(|(mut tracer, child)| {
         // Start this thread only now, because the tracer had to fork first.
         session.syslog = Some(syslog::Forwarder::new(syslog_socket, log, sandbox.log.json).map_err(failed)?);
+        if let Some(daemon) = shared_node {
+            die_with(daemon)?;
+        }
         let result = session.serve(&mut tracer, child);
         tracer.kill_all();
         result
@@ -280,18 +281,17 @@ fn exec(mut command: Command) -> u8 {
 }
 
 struct Session<'a> {
-    parent: &'a UnixStream,
+    parent: &'a ParentLink,
     daemon: Option<Pid>,
     is_shared: bool,
     syslog: Option<syslog::Forwarder>,
 }
 
 impl Session<'_> {
-    fn start(&self, config: Config, command: Command) -> Result<(Tracer, Pid), CommandError> {
-        init::send(self.parent, &Message::Starting)?;
+    fn start(&self, config: Config, mut command: Command) -> Result<(Tracer, Pid), CommandError> {
+        self.parent.wait_at_gate(&mut command)?;
         let (tracer, child) = Tracer::spawn(config, || exec(command)).map_err(tracer_error)?;
-        init::leave_callers_session();
-        init::forward_signals(self.parent, child, self.is_shared)?;
+        self.parent.forward_signals(child)?;
         Ok((tracer, child))
     }
 
@@ -306,16 +306,29 @@ impl Session<'_> {
                 continue;
             }
 
-            if self.is_shared {
-                init::detach_from_caller();
-            }
-            let _ = init::send(self.parent, &Message::Ended(ExitReason::of(status)));
-            if !self.is_shared {
+            self.parent.send(&Message::Ended(ExitReason::of(status)));
+            if !self.is_shared || !has_children() {
                 break;
             }
+            init::detach_from_caller();
+            self.parent.send(&Message::Detached);
         }
         Ok(None)
     }
+}
+
+/// Whether the command has left processes behind, which this process has adopted.
+fn has_children() -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::All, options).is_ok()
+}
+
+/// Kills this process, and thus all traced processes, when the process behind the pidfd `daemon` exits.
+fn die_with(daemon: OwnedFd) -> Result<(), CommandError> {
+    spawn("node-exit", move || {
+        let _ = retry_on_intr(|| poll(&mut [PollFd::new(&daemon, PollFlags::IN)], None));
+        let _ = kill_process(getpid(), Signal::KILL);
+    })
 }
 
 fn tracer_error(error: uo2cb_tracer::Error) -> CommandError {
@@ -329,7 +342,7 @@ fn reap_children() {
         match wait(WaitOptions::NOHANG) {
             // The process was created after the others had been killed.
             Ok(Some((pid, status))) if status.stopped() => {
-                let _ = rustix::process::kill_process(pid, Signal::KILL);
+                let _ = kill_process(pid, Signal::KILL);
             }
             Ok(Some(_)) => {}
             Ok(None) => thread::sleep(Duration::from_millis(1)),

@@ -94,7 +94,7 @@ fn compile(rules: &[Rule]) -> Option<Vec<sock_filter>> {
 /// Installs the filter for the calling thread and its future descendants. Each intercepted call blocks until
 /// it is answered through the returned listener.
 ///
-/// Does not allocate, and must be the last step in the child before exec. No privileges are required. If the
+/// Does not allocate. No privileges are required. If the
 /// process lacks `CAP_SYS_ADMIN`, this function sets `no_new_privs`. Set-user-ID programs then cannot raise
 /// their privileges.
 ///
@@ -168,7 +168,7 @@ const fn ret(action: u32) -> sock_filter {
 pub struct ListenerReceiver(UnixStream);
 
 /// Makes `command` install the filter just before exec. The spawn fails if the filter cannot be installed.
-/// Add all other `pre_exec` hooks before calling this function.
+/// A `pre_exec` hook that is added later must not make an intercepted call.
 pub fn on_spawn(command: &mut Command, rules: &[Rule]) -> io::Result<ListenerReceiver> {
     let (theirs, ours) = UnixStream::pair()?;
     let program = compile(rules);

@@ -14,6 +14,7 @@ mod sleep;
 mod status;
 mod up;
 mod wait;
+mod watch_node;
 
 use std::path::{Path, PathBuf};
 
@@ -197,6 +198,8 @@ Examples:
     Down(down::Down),
     #[command(hide = true)]
     Hold(run_join::Holder),
+    #[command(hide = true)]
+    WatchNode(watch_node::WatchNode),
 }
 
 impl Lab {
@@ -232,6 +235,7 @@ impl Lab {
             Command::CheckPacemaker(check) => check.run(),
             Command::Down(down) => down.run(dir),
             Command::Hold(hold) => hold.run(),
+            Command::WatchNode(watch) => watch.run(),
         }
     }
 }

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
 use rustix::fs::{CWD, Mode, OFlags, openat};
+use rustix::io::Errno;
+use rustix::process::{PidfdFlags, pidfd_open};
 use uo2cb::protocol::LabNodeState;
 use uo2cb::vm::{Agent, KillScope};
 use uo2cb_lab::client::{self, query_status, send_request};
@@ -38,7 +40,7 @@ use crate::cli::vm::{self, SignalForwarder};
 /// uses the node's network and can reach the other nodes by name. The working directory stays the same.
 ///
 /// When the command exits, all processes that it started are killed. With --shared-namespaces, they keep running until the
-/// node goes down.
+/// node goes down. See `uo2cb help commands-on-a-node` for input, output and signals.
 #[derive(Args)]
 #[command(after_help = "\
 Exit status:
@@ -58,7 +60,8 @@ Examples:
 pub(crate) struct Run {
     /// The node (3 or n3), a list of nodes (1,3), or `all`
     ///
-    /// With several nodes, each output line is prefixed with the node's name.
+    /// With several nodes, each output line is prefixed with the node's name. Each node gets a copy of the
+    /// standard input, unless that is a terminal.
     #[arg(value_name = "NODES", value_parser = parse_nodes)]
     nodes: NodeList,
     /// The node on which this process runs the command.
@@ -157,13 +160,14 @@ impl Run {
         let cwd = std::env::current_dir();
         let cwd_fd = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let (num, daemon) = (self.node, entry.node_pid.unwrap_or_default());
-        die_with_node(num, daemon)?;
         let disks = lab.regions.iter().filter_map(|region| std::fs::canonicalize(region.disk.as_ref()?).ok());
         shared.extend(disks.filter(|disk| disk.is_file()).chain([lab_dir.path().into()]));
         if let Some((fallback, node_dir)) = &entry.fallback {
             return self.run_traced(&lab_dir, &entry, environment, shared, *fallback, node_dir.into());
         }
 
+        // Do this first, because PIDs may have another meaning in the node's namespaces.
+        let pidfd = self.open_daemon(&entry)?;
         let entered = if self.shared_namespaces {
             HostMounts::open_for_join(&shared).and_then(|mounts| {
                 node_namespaces::join(&lab_dir, num, daemon)?;
@@ -183,8 +187,23 @@ impl Run {
             self.exec_without_sandbox(&lab_dir, environment)
         } else {
             let is_joined = self.shared_namespaces;
-            self.sandbox(&lab_dir, &entry, environment, shared, shm, is_joined)?.run(&self.command)
+            self.sandbox(&lab_dir, &entry, environment, shared, shm, is_joined)?
+                .run_on_lab_node(pidfd, &self.command)
         }
+    }
+
+    /// Returns a pidfd of the node's daemon.
+    fn open_daemon(&self, entry: &NodeEntry) -> Result<OwnedFd, CommandError> {
+        let num = self.node;
+        let pid = entry.node_pid.and_then(process_tree::to_pid).ok_or(Errno::SRCH);
+        pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty())).map_err(|errno| match errno {
+            // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
+            Errno::SRCH => CommandError::with_status(
+                128 + libc::SIGKILL as u8,
+                format!("n{num} went down before the command started"),
+            ),
+            _ => CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {errno}")),
+        })
     }
 
     fn run_traced(
@@ -206,12 +225,11 @@ impl Run {
             }
         }
 
-        let (lab, node, daemon) = (lab_dir.clone(), self.node, entry.node_pid.unwrap_or_default());
-        let attach: AttachToNode = Box::new(move || {
-            send_request(&lab, LabRequest::Enter { node, plain: false })?;
-            die_with_node(node, daemon)
-        });
-        let lab_node = LabNode { dir, shared: self.shared_namespaces.then_some(attach) };
+        let daemon = self.open_daemon(entry)?;
+        let (lab, node) = (lab_dir.clone(), self.node);
+        let attach: AttachToNode =
+            Box::new(move || send_request(&lab, LabRequest::Enter { node, plain: false }).map(drop));
+        let lab_node = LabNode { dir, daemon, shared: self.shared_namespaces.then_some(attach) };
         let sandbox = self.sandbox(lab_dir, entry, environment, shared_paths, None, false)?;
         sandbox.run_traced(fallback, Some(lab_node), &self.command)
     }
@@ -363,18 +381,6 @@ impl Run {
         let error = command.env("UO2CB_RUNTIME_DIR", lab_dir.runtime_dir()).exec();
         Err(not_started(exec_error::not_started(program, &path, &error)))
     }
-}
-
-/// Makes this process and its descendants die when the daemon of node `num` exits.
-fn die_with_node(num: u8, daemon: u32) -> Result<(), CommandError> {
-    process_tree::die_with_node(process_tree::to_pid(daemon)).map_err(|error| match error.kind() {
-        // Exit with the status of SIGKILL, as if the node had gone down just after the command started.
-        io::ErrorKind::NotFound => CommandError::with_status(
-            128 + libc::SIGKILL as u8,
-            format!("n{num} went down before the command started"),
-        ),
-        _ => CommandError::new(format!("cannot tie the command to the lifetime of n{num}: {error}")),
-    })
 }
 
 /// Maximum time for the supervisor to detect that a VM has exited.

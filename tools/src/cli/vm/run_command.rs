@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, kill_process};
 use uo2cb::vm::{Agent, Booted, Control, Error, Exit, Identity, Task, own_streams};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
+use uo2cb_process::signal_queue::SignalQueue;
 use uo2cb_process::signals::reraise_signal;
-use uo2cb_process::{Progress, signals, spawn};
-use uo2cb_sandbox::{command_line, forwarded_signals, not_started};
+use uo2cb_process::{Progress, spawn};
+use uo2cb_sandbox::{command_line, not_started};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::{exec_error, which};
 
@@ -93,17 +94,16 @@ impl SignalForwarder {
     ///
     /// Must be called before other threads exist, because each thread has its own signal mask.
     pub(crate) fn start() -> Result<Self, CommandError> {
-        let blocked = signals::set(forwarded_signals().chain([libc::SIGWINCH, libc::SIGTSTP]));
-        // SAFETY: the set is a local variable.
-        unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, std::ptr::null_mut()) };
+        let queue = SignalQueue::open(&[libc::SIGTSTP])
+            .map_err(|error| CommandError::new(format!("cannot receive signals: {error}")))?;
         let command = Arc::new(Mutex::new(None));
         let forwarder = Self(command.clone());
         spawn("signals", move || {
             loop {
-                let mut signal = 0;
-                // SAFETY: both pointers refer to variables that this thread owns.
-                if unsafe { libc::sigwait(&blocked, &mut signal) } == 0 {
-                    forward(signal, command.lock().as_ref());
+                let signal = queue.wait();
+                let command = command.lock();
+                if command.is_some() || queue.caller_mask().is_fatal_at_start(signal) {
+                    forward(signal, command.as_ref());
                 }
             }
         })?;
@@ -147,7 +147,6 @@ fn forward(signal: libc::c_int, command: Option<&Control>) {
                 command.resize(rows, columns);
             }
         }
-        (None, libc::SIGWINCH) => {}
         (command, libc::SIGTSTP) => {
             // Pause the command for as long as this process is stopped.
             let send = |signal| command.iter().for_each(|command| command.signal(signal));

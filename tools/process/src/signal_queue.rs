@@ -1,0 +1,94 @@
+//! Receives the signals of a process that represents a command to its caller, such as `uo2cb run`.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use rustix::event::{PollFd, PollFlags, poll};
+
+use super::signals;
+
+/// These signals concern this process itself: its children, its faults, its writes, and job control.
+const OWN_SIGNALS: [Signal; 13] = [
+    Signal::SIGCHLD,
+    Signal::SIGBUS,
+    Signal::SIGFPE,
+    Signal::SIGILL,
+    Signal::SIGSEGV,
+    Signal::SIGSYS,
+    Signal::SIGTRAP,
+    Signal::SIGPIPE,
+    Signal::SIGXFSZ,
+    Signal::SIGCONT,
+    Signal::SIGTSTP,
+    Signal::SIGTTIN,
+    Signal::SIGTTOU,
+];
+
+/// The blocked signals that are meant for a command. Its descriptor is readable while one is pending.
+pub struct SignalQueue {
+    fd: SignalFd,
+    caller_mask: CallerMask,
+}
+
+/// The signal mask that this process has inherited.
+#[derive(Clone, Copy)]
+pub struct CallerMask(SigSet);
+
+impl SignalQueue {
+    /// Blocks all signals that are meant for a command, and the signals in `also`. Must be called before other
+    /// threads exist, because each thread has its own mask.
+    pub fn open(also: &[i32]) -> io::Result<Self> {
+        let mut set = SigSet::all();
+        for signal in OWN_SIGNALS.into_iter().filter(|signal| !also.contains(&(*signal as i32))) {
+            set.remove(signal);
+        }
+
+        let fd = SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+        Ok(Self { fd, caller_mask: CallerMask(set.thread_swap_mask(SigmaskHow::SIG_BLOCK)?) })
+    }
+
+    /// Removes a pending signal from the queue.
+    pub fn take(&self) -> Option<i32> {
+        self.fd.read_signal().ok()??.ssi_signo.try_into().ok()
+    }
+
+    /// Like [`take`](Self::take), but waits for a signal.
+    pub fn wait(&self) -> i32 {
+        loop {
+            if let Some(signal) = self.take() {
+                return signal;
+            }
+            // After an error, such as EINTR, the loop polls again.
+            let _ = poll(&mut [PollFd::new(self, PollFlags::IN)], None);
+        }
+    }
+
+    /// The mask from before [`open`](Self::open).
+    pub fn caller_mask(&self) -> CallerMask {
+        self.caller_mask
+    }
+}
+
+impl AsFd for SignalQueue {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+}
+
+impl CallerMask {
+    /// Makes `command` start with this mask. A signal that is pending in the child is delivered at that point.
+    pub fn restore_on_exec(self, command: &mut Command) {
+        // SAFETY: between fork and exec, the closure only makes one system call.
+        unsafe { command.pre_exec(move || Ok(self.0.thread_set_mask()?)) };
+    }
+
+    /// Whether `signal` would terminate a command that has not installed a handler yet.
+    pub fn is_fatal_at_start(self, signal: i32) -> bool {
+        let is_blocked = Signal::try_from(signal).is_ok_and(|signal| self.0.contains(signal));
+        !(is_blocked || signals::is_ignored(signal) || matches!(signal, libc::SIGWINCH | libc::SIGURG))
+    }
+}
