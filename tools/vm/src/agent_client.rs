@@ -145,8 +145,12 @@ impl Agent {
         let id = self.next_id();
         let mut streams = Streams::new(&self.port, id);
         let outputs = vec![streams.receive(1, output)?, streams.receive(2, errors)?];
-        let exit = self.start(id, kind::START, &task.encode()?, streams, input)?;
-        Ok(Running { control: Control { port: self.port.clone(), id }, exit, outputs })
+        let mut input_decided = None;
+        let exit = self.start(id, kind::START, &task.encode()?, streams, |streams, stop| {
+            input_decided = Some(streams.send_input(input, stop)?);
+            Ok(())
+        })?;
+        Ok(Running { control: Control { port: self.port.clone(), id }, exit, outputs, input_decided })
     }
 
     /// Shares a host directory read-write with the guest, unless the guest has another file system at that
@@ -192,7 +196,8 @@ impl Agent {
         let mut streams = Streams::new(&self.port, id);
         streams.receive_to_socket(1, socket)?;
         let path = path.as_os_str().as_bytes();
-        self.start(id, kind::CONNECT, path, streams, socket.try_clone()?.into()).map(drop)
+        let send = |streams: &mut Streams, stop| streams.send(0, socket.try_clone()?.into(), stop).map(drop);
+        self.start(id, kind::CONNECT, path, streams, send).map(drop)
     }
 
     pub(super) fn expose_sockets(&self, sockets: Vec<PathBuf>) {
@@ -243,13 +248,14 @@ impl Agent {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    /// `send_input` gets a descriptor that becomes readable when the session has ended.
     fn start(
         &self,
         id: u32,
         frame: u8,
         data: &[u8],
         streams: Streams,
-        input: OwnedFd,
+        send_input: impl FnOnce(&mut Streams, OwnedFd) -> io::Result<()>,
     ) -> io::Result<Receiver<Exit>> {
         let (sender, exit) = channel();
         let (stop, input_guard) = UnixStream::pair()?;
@@ -260,7 +266,7 @@ impl Agent {
         if let Some(Session::Local { streams, .. }) =
             self.sessions.lock().as_mut().and_then(|all| all.get_mut(&id))
         {
-            streams.send(0, input, stop.into())?;
+            send_input(streams, stop.into())?;
         }
         Ok(exit)
     }
@@ -295,6 +301,8 @@ pub struct Running {
     control: Control,
     exit: Receiver<Exit>,
     outputs: Vec<JoinHandle<Result<(), Errno>>>,
+    /// See [`Streams::send_input`].
+    input_decided: Option<Receiver<()>>,
 }
 
 impl Running {
@@ -313,6 +321,10 @@ impl Running {
     /// closed its pipe is not an error.
     pub fn finish(self) -> Option<(Exit, io::Result<()>)> {
         let exit = self.exit.recv().ok()?;
+        if let Some(decided) = self.input_decided {
+            let _ = decided.recv();
+        }
+
         let mut written = Ok(());
         for output in self.outputs {
             match output.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {

@@ -11,12 +11,14 @@ use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
 use parking_lot::{Condvar, Mutex};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::Errno;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{Errno, ioctl_fionread, retry_on_intr};
+use uo2cb_sys::peek::Peekable;
 
 pub(super) mod kind {
     /// From the guest, repeatedly: the guest has booted and is waiting for its [`Identity`](crate::Identity).
@@ -55,9 +57,14 @@ pub(super) mod kind {
 
 const WINDOW_BYTES: usize = 256 << 10;
 const CHUNK_BYTES: usize = 32 << 10;
+/// The first data of a command's input. It fits into any pipe.
+const OFFER_BYTES: usize = 4096;
+const READ_POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 /// The size limit of a frame. Any command fits, because the kernel's limit for arguments and environment is
 /// lower.
 const MAX_FRAME_BYTES: usize = 16 << 20;
+
+type Delivery = Result<(), Errno>;
 
 #[derive(Debug)]
 pub(super) struct Port {
@@ -109,13 +116,15 @@ impl Port {
 struct Window {
     in_flight: Mutex<Option<usize>>,
     changed: Condvar,
+    /// Whether the reader has acknowledged any bytes.
+    is_acknowledged: AtomicBool,
 }
 
 impl Window {
-    /// Waits until the window has space. Returns false if the reader has closed the stream.
-    fn wait(&self) -> bool {
+    /// Waits until fewer than `limit` bytes are unacknowledged. Returns false if the reader has closed the stream.
+    fn wait(&self, limit: usize) -> bool {
         let mut in_flight = self.in_flight.lock();
-        while in_flight.is_some_and(|count| count >= WINDOW_BYTES) {
+        while in_flight.is_some_and(|count| count >= limit) {
             self.changed.wait(&mut in_flight);
         }
         in_flight.is_some()
@@ -125,6 +134,83 @@ impl Window {
         let mut in_flight = self.in_flight.lock();
         *in_flight = in_flight.and_then(change);
         self.changed.notify_all();
+    }
+}
+
+/// The sending end of a stream.
+struct Outgoing {
+    port: Arc<Port>,
+    id: u32,
+    stream: u8,
+    window: Arc<Window>,
+    from: OwnedFd,
+    stop: OwnedFd,
+}
+
+impl Outgoing {
+    /// Returns false if `stop` is readable and `from` has no data pending.
+    fn wait_for_data(&self) -> bool {
+        let mut fds = [PollFd::new(&self.from, PollFlags::IN), PollFd::new(&self.stop, PollFlags::IN)];
+        poll(&mut fds, None).is_err() || !fds[0].revents().is_empty()
+    }
+
+    fn send(&self, data: &[u8]) -> io::Result<()> {
+        self.window.change(|in_flight| Some(in_flight + data.len()));
+        self.port.send(self.id, kind::DATA, &[&[self.stream], data].concat())
+    }
+
+    /// Sends the start of the data, but consumes it only when the peer has acknowledged it.
+    fn offer(&self) -> io::Result<()> {
+        let Some(from) = Peekable::new(self.from.as_fd()) else { return Ok(()) };
+        let mut data = [0; OFFER_BYTES];
+        let count = loop {
+            if !self.wait_for_data() {
+                return Err(Errno::PIPE.into());
+            }
+            match from.peek(&mut data) {
+                Ok(count @ 1..) => break count,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                // `send_all` finds the same, and ends the stream.
+                Ok(0) | Err(_) => return Ok(()),
+            }
+        };
+
+        self.send(&data[..count])?;
+        self.window.wait(1);
+        if self.window.is_acknowledged.load(Ordering::SeqCst) {
+            from.consume(count)
+        } else {
+            Err(Errno::PIPE.into())
+        }
+    }
+
+    fn send_all(&self) {
+        let mut data = vec![0; CHUNK_BYTES];
+        while self.window.wait(WINDOW_BYTES) && self.wait_for_data() {
+            match rustix::io::read(&self.from, &mut data[..]) {
+                Ok(count @ 1..) if self.send(&data[..count]).is_ok() => {}
+                Err(Errno::INTR | Errno::AGAIN) => {}
+                // A pty master returns an error once the last slave descriptor has been closed.
+                Ok(_) | Err(_) => break,
+            }
+        }
+        // This fails only if the peer is gone.
+        let _ = self.send(&[]);
+    }
+}
+
+/// Waits until a process has read some of the `written` bytes from the pipe. Fails if the pipe has no reader any more,
+/// or if `finished` is readable.
+fn wait_until_read(pipe: &OwnedFd, written: usize, finished: &OwnedFd) -> Result<(), Errno> {
+    loop {
+        let mut fds = [PollFd::new(pipe, PollFlags::empty()), PollFd::new(finished, PollFlags::IN)];
+        let is_over = retry_on_intr(|| poll(&mut fds, Some(&READ_POLL_INTERVAL)))? > 0;
+        if ioctl_fionread(pipe)? < written as u64 {
+            return Ok(());
+        }
+        if is_over {
+            return Err(Errno::PIPE);
+        }
     }
 }
 
@@ -145,50 +231,74 @@ impl Streams {
     /// Starts a thread that reads `from` and sends the data to the peer as stream number `stream`. The thread
     /// stops at EOF, or when `stop` is readable and `from` has no data pending.
     pub(super) fn send(&mut self, stream: u8, from: OwnedFd, stop: OwnedFd) -> io::Result<JoinHandle<()>> {
-        let window = Arc::new(Window { in_flight: Mutex::new(Some(0)), changed: Condvar::new() });
-        self.outgoing.push((stream, window.clone()));
-        let (port, id) = (self.port.clone(), self.id);
+        let outgoing = self.add_outgoing(stream, from, stop);
+        thread::Builder::new().name("stream".into()).spawn(move || outgoing.send_all())
+    }
+
+    /// Like [`send`](Self::send), for a command's standard input. If possible, `from` is consumed only after the
+    /// command has begun to read. The returned channel is closed when that is decided.
+    pub(super) fn send_input(&mut self, from: OwnedFd, stop: OwnedFd) -> io::Result<Receiver<()>> {
+        let outgoing = self.add_outgoing(0, from, stop);
+        let (undecided, decided) = channel();
         let send = move || {
-            let mut data = vec![0; 1 + CHUNK_BYTES];
-            data[0] = stream;
-            while window.wait() {
-                let mut fds = [PollFd::new(&from, PollFlags::IN), PollFd::new(&stop, PollFlags::IN)];
-                let polled = poll(&mut fds, None);
-                if polled.is_ok() && fds[0].revents().is_empty() {
-                    break;
-                }
-                match rustix::io::read(&from, &mut data[1..]) {
-                    Ok(count @ 1..) => {
-                        window.change(|in_flight| Some(in_flight + count));
-                        if port.send(id, kind::DATA, &data[..=count]).is_err() {
-                            break;
-                        }
-                    }
-                    Err(Errno::INTR | Errno::AGAIN) => {}
-                    // A pty master returns an error once the last slave descriptor has been closed.
-                    Ok(0) | Err(_) => break,
-                }
+            let offered = outgoing.offer();
+            drop(undecided);
+            if offered.is_ok() {
+                outgoing.send_all();
             }
-            // This fails only if the peer is gone.
-            let _ = port.send(id, kind::DATA, &[stream]);
         };
-        thread::Builder::new().name("stream".into()).spawn(send)
+        thread::Builder::new().name("stream".into()).spawn(send).map(|_| decided)
+    }
+
+    fn add_outgoing(&mut self, stream: u8, from: OwnedFd, stop: OwnedFd) -> Outgoing {
+        let in_flight = Mutex::new(Some(0));
+        let window =
+            Arc::new(Window { in_flight, changed: Condvar::new(), is_acknowledged: AtomicBool::new(false) });
+        self.outgoing.push((stream, window.clone()));
+        Outgoing { port: self.port.clone(), id: self.id, stream, window, from, stop }
     }
 
     /// Starts a thread that writes the data of stream number `stream` to `to`. When the stream ends or `self`
     /// is dropped, the thread writes the remaining data and exits. It exits early on a write error, and
     /// returns that error.
     pub(super) fn receive(&mut self, stream: u8, to: OwnedFd) -> io::Result<JoinHandle<Result<(), Errno>>> {
+        self.receive_with(stream, move |data, acknowledge| acknowledge(write_all(&to, data)))
+    }
+
+    /// The counterpart of [`send_input`](Self::send_input). It acknowledges the first data only when the command has
+    /// read from the pipe `to`, or has `finished`. The returned lock is held while that acknowledgement is due.
+    pub(super) fn receive_input(&mut self, to: OwnedFd, finished: OwnedFd) -> io::Result<Arc<Mutex<()>>> {
+        let lock = Arc::new(Mutex::new(()));
+        let mut first = Some((Arc::clone(&lock), finished));
+        self.receive_with(0, move |data, acknowledge| match first.take() {
+            Some((lock, finished)) => {
+                let _due = lock.lock();
+                acknowledge(write_all(&to, data).and_then(|()| wait_until_read(&to, data.len(), &finished)))
+            }
+            None => acknowledge(write_all(&to, data)),
+        })?;
+        Ok(lock)
+    }
+
+    /// Calls `deliver` for each piece of data. It must pass its result through its second argument, which tells the peer.
+    fn receive_with(
+        &mut self,
+        stream: u8,
+        mut deliver: impl FnMut(&[u8], &dyn Fn(Delivery) -> Delivery) -> Delivery + Send + 'static,
+    ) -> io::Result<JoinHandle<Delivery>> {
         let (sender, queue) = channel::<Vec<u8>>();
         self.incoming.push((stream, sender));
         let (port, id) = (self.port.clone(), self.id);
         let receive = move || {
             for data in queue {
-                let written = write_all(&to, &data[1..]);
-                let consumed = if written.is_ok() { data.len() - 1 } else { 0 };
-                // This fails only if the peer is gone.
-                let _ = port.send(id, kind::ACK, &[&[stream], &(consumed as u32).to_le_bytes()[..]].concat());
-                written?;
+                let acknowledge = |written: Delivery| {
+                    let consumed = if written.is_ok() { data.len() - 1 } else { 0 };
+                    // This fails only if the peer is gone.
+                    let _ =
+                        port.send(id, kind::ACK, &[&[stream], &(consumed as u32).to_le_bytes()[..]].concat());
+                    written
+                };
+                deliver(&data[1..], &acknowledge)?;
             }
             Ok(())
         };
@@ -213,6 +323,7 @@ impl Streams {
         if frame == kind::ACK {
             let count = rest.try_into().map_or(0, |bytes| u32::from_le_bytes(bytes) as usize);
             if let Some((_, window)) = self.outgoing.iter().find(|(number, _)| *number == stream) {
+                window.is_acknowledged.fetch_or(count > 0, Ordering::SeqCst);
                 window.change(|in_flight| (count > 0).then(|| in_flight.saturating_sub(count)));
             }
         } else if rest.is_empty() {

@@ -211,7 +211,7 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
     // wait for EOF, because background processes could keep the output open forever.
     let (finished, running) = pipe_with(PipeFlags::CLOEXEC)?;
     let mut streams = Streams::new(port, id);
-    let (stdio, outputs) = connect(terminal.as_ref(), &finished, &mut streams)?;
+    let Connected { stdio, outputs, input_lock } = connect(terminal.as_ref(), &finished, &mut streams)?;
     let terminal = terminal.map(|(master, _)| master);
     let mut child =
         spawn(command, stdio.each_ref().map(|fd| fd.as_fd()), cgroup.as_ref(), terminal.is_some())?;
@@ -232,6 +232,8 @@ fn run(port: &Arc<Port>, id: u32, data: &[u8], sessions: &Sessions, shares: &Sha
         status = if status == 0 { SYNC_FAILED } else { status };
     }
     drop(running);
+    // The host must learn before the exit status whether the command has read its input.
+    drop(input_lock.lock());
     for output in outputs {
         output.join().map_err(|_| Errno::IO)?;
     }
@@ -300,25 +302,34 @@ impl Drop for Cgroup {
     }
 }
 
-/// Returns the command's standard input, output and error, and the threads that forward its output.
+struct Connected {
+    /// The command's standard input, output and error.
+    stdio: [OwnedFd; 3],
+    /// The threads that forward its output.
+    outputs: Vec<thread::JoinHandle<()>>,
+    /// See [`Streams::receive_input`].
+    input_lock: Arc<Mutex<()>>,
+}
+
 fn connect(
     terminal: Option<&(OwnedFd, OwnedFd)>,
     finished: &OwnedFd,
     streams: &mut Streams,
-) -> io::Result<([OwnedFd; 3], Vec<thread::JoinHandle<()>>)> {
+) -> io::Result<Connected> {
     if let Some((master, slave)) = terminal {
         streams.receive(0, master.try_clone()?)?;
         let output = streams.send(1, master.try_clone()?, finished.try_clone()?)?;
-        return Ok(([slave.try_clone()?, slave.try_clone()?, slave.try_clone()?], vec![output]));
+        let stdio = [slave.try_clone()?, slave.try_clone()?, slave.try_clone()?];
+        return Ok(Connected { stdio, outputs: vec![output], input_lock: Arc::default() });
     }
     let pipe = || pipe_with(PipeFlags::CLOEXEC);
     let (input, output, errors) = (pipe()?, pipe()?, pipe()?);
-    streams.receive(0, input.1)?;
+    let input_lock = streams.receive_input(input.1, finished.try_clone()?)?;
     let outputs = vec![
         streams.send(1, output.0, finished.try_clone()?)?,
         streams.send(2, errors.0, finished.try_clone()?)?,
     ];
-    Ok(([input.0, output.1, errors.1], outputs))
+    Ok(Connected { stdio: [input.0, output.1, errors.1], outputs, input_lock })
 }
 
 fn open_pty(size: (u16, u16)) -> io::Result<(OwnedFd, OwnedFd)> {
@@ -363,6 +374,25 @@ mod tests {
         let task = Task { stay: KillScope::System, ..Task::new(program, [""; 0]) };
         let null = || File::options().write(true).open("/dev/null").unwrap().into();
         agent.run(&task, [input, null(), null()]).unwrap()
+    }
+
+    #[test]
+    fn input_is_consumed_only_if_the_command_reads() {
+        if !can_unshare_descriptors("the guest agent") {
+            return;
+        }
+        let agent = agent();
+        for (program, rest) in [("true", "text"), ("cat", "")] {
+            let (mut writer, reader) = UnixStream::pair().unwrap();
+            writer.write_all(b"text").unwrap();
+            drop(writer);
+
+            assert_eq!(
+                start(&agent, program, reader.try_clone().unwrap().into()).wait(),
+                Some(Exit::Exited(0))
+            );
+            assert_eq!(io::read_to_string(reader).unwrap(), rest, "{program}");
+        }
     }
 
     #[test]
