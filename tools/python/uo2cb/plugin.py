@@ -15,6 +15,7 @@ import contextlib
 import functools
 import importlib.metadata
 import inspect
+import itertools
 import json
 import os
 import select
@@ -24,6 +25,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
@@ -42,6 +44,8 @@ NAMES = {
 # The default limit for a command or a wait on a `Node`, in seconds.
 DEFAULT_TIMEOUT = 60.0
 POLL_INTERVAL = 0.005
+# How long a command's other processes may keep its output open after it has exited, before `Process.wait` returns.
+OUTPUT_GRACE_PERIOD = 5.0
 # How many lines of a log the report of a failed test shows.
 MAX_REPORTED_LINES = 200
 # Makes a failing uo2cb command describe its error in a line of JSON.
@@ -347,14 +351,18 @@ def _agent() -> None:
         process = subprocess.Popen(
             argv, stdin=stdin, stdout=stdout, stderr=stderr, cwd=cwd, env=env, start_new_session=True
         )
+        # Keep no copy of the pipes, so that the test sees when the command's processes have closed them.
+        while streams:
+            os.close(streams.pop())
         send(channel, {"result": process.pid})
         return process.wait()
 
-    def serve(channel_fd: int, *streams: int) -> None:
+    def serve(channel_fd: int, *fds: int) -> None:
+        streams = list(fds)
         with socket.socket(fileno=channel_fd) as channel, channel.makefile("rb") as lines:
             try:
                 name, *args = json.loads(lines.readline())
-                result = spawn(channel, list(streams), *args) if name == "spawn" else functions[name](*args)
+                result = spawn(channel, streams, *args) if name == "spawn" else functions[name](*args)
                 send(channel, {"result": result})
             except OSError as error:
                 send(channel, {"os_error": [error.errno, error.strerror, error.filename]})
@@ -489,6 +497,43 @@ class TreePath:
         self._node._request("unlink", str(self))
 
 
+class _Output:
+    """A pipe for a command's output, which a thread copies to a file.
+
+    The command must not get the file itself, because writing to /dev/stderr would truncate it.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._file = path.open("wb", buffering=0)
+        self._lock = threading.Lock()
+        self._reader, writer = os.pipe()
+        self.writer = open(writer, "wb")
+        os.set_blocking(self._reader, False)
+        threading.Thread(target=self._copy_until_closed, daemon=True).start()
+
+    def _copy_until_closed(self) -> None:
+        poll = select.poll()
+        poll.register(self._reader, select.POLLIN)
+        while self._copy():
+            poll.poll()
+        os.close(self._reader)
+
+    def _copy(self) -> bool:
+        """Copy what the pipe holds. Return False once all writers have closed it."""
+        with self._lock, contextlib.suppress(BlockingIOError):
+            if not self._file.closed and not self._file.write(os.read(self._reader, 1 << 20)):
+                self._file.close()
+        return not self._file.closed
+
+    def is_closed(self) -> bool:
+        return not self._copy()
+
+    def text(self) -> str:
+        self._copy()
+        return self._path.read_text(encoding="utf-8", errors="replace")
+
+
 class Process:
     """A command that `Node.start` has started. It is killed when the node stops."""
 
@@ -497,15 +542,13 @@ class Process:
         self.args = args
         self.returncode: int | None = None
         self._node = node
-        self._number = len(node._processes) + 1
-        # Unlike a pipe, a file never blocks the command, and a daemon that inherits it blocks nobody.
-        stdin_path, self._stdout, self._stderr = (
-            node.folder / f"{self._number}.{stream}" for stream in ("stdin", "stdout", "stderr")
-        )
+        self._number = next(node._process_numbers)
+        stdin_path = node.folder / f"{self._number}.stdin"
         stdin_path.write_text(input, encoding="utf-8")
 
         node._mark_log(f"[{self._number}] $ {shlex.join(args)}")
-        with stdin_path.open("rb") as stdin, self._stdout.open("wb") as stdout, self._stderr.open("wb") as stderr:
+        self._stdout, self._stderr = (_Output(node.folder / f"{self._number}.{name}") for name in ("stdout", "stderr"))
+        with stdin_path.open("rb") as stdin, self._stdout.writer as stdout, self._stderr.writer as stderr:
             self._channel = _Channel(node, ["spawn", args, cwd, dict(env)], [stdin, stdout, stderr])
         try:
             self.pid: int = self._channel.receive()
@@ -516,12 +559,12 @@ class Process:
     @property
     def stdout(self) -> str:
         """The standard output so far."""
-        return self._stdout.read_text(encoding="utf-8", errors="replace")
+        return self._stdout.text()
 
     @property
     def stderr(self) -> str:
         """The standard error so far."""
-        return self._stderr.read_text(encoding="utf-8", errors="replace")
+        return self._stderr.text()
 
     def poll(self) -> int | None:
         """Return the exit status, or None if the command still runs. Death by signal N is reported as -N."""
@@ -532,6 +575,7 @@ class Process:
     def wait(self, timeout: float = DEFAULT_TIMEOUT) -> int:
         """Wait for the command to exit, and return its status. After a timeout, the command keeps running."""
         __tracebackhide__ = True
+        deadline = time.monotonic() + timeout
         if self.returncode is None:
             if self._node._requests.fileno() < 0:
                 raise self._node._exit_error()
@@ -539,8 +583,16 @@ class Process:
                 raise WaitTimeoutError(f"{shlex.join(self.args)}: still running after {timeout:g} s")
             self.returncode = int(self._channel.receive())
             self._channel.close()
+            self._wait_for_output(min(deadline, time.monotonic() + OUTPUT_GRACE_PERIOD))
             self._node._mark_log(self._describe(f"exit status {self.returncode}"))
         return self.returncode
+
+    def _wait_for_output(self, deadline: float) -> None:
+        """Wait for a process such as the `tee` of `exec > >(tee log)`, but not for a daemon, which leaves the group."""
+        with contextlib.suppress(ProcessLookupError, NodeExitedError):
+            while time.monotonic() < deadline and not (self._stdout.is_closed() and self._stderr.is_closed()):
+                self._node._request("signal_group", self.pid, 0)
+                time.sleep(POLL_INTERVAL)
 
     def send_signal(self, number: int) -> None:
         """Send a signal to the command's process group, as a terminal would."""
@@ -574,7 +626,9 @@ class Node:
         self.tree = TreePath(self, "/sys/kernel/config")
         self._processes: list[Process] = []
         self._removed_faults: list[CallFault] = []
+        self._process_numbers = itertools.count(1)
         self._marks: list[str] = []
+        self._marks_lock = threading.Lock()
         self._log = self.folder / "node.log"
         self._stderr = self.folder / "run.stderr"
         self.folder.mkdir(parents=True)
@@ -798,8 +852,9 @@ class Node:
 
         `log` shows `text` in its place. Timestamps could not give this order, because the node's clock may be fast.
         """
-        name = f"{self._MARK_PREFIX}{len(self._marks)}"
-        self._marks.append(text)
+        with self._marks_lock:
+            name = f"{self._MARK_PREFIX}{len(self._marks)}"
+            self._marks.append(text)
         with contextlib.suppress(NodeExitedError):
             self._request("exists", f"{self._sysfs}/{name}")
         return name
