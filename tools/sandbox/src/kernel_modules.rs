@@ -231,7 +231,7 @@ pub(super) fn mount_dlmfs(root: &Path, trees: &TreeSource) -> io::Result<()> {
     let tree = if let TreeSource::Mounted { config, .. } = trees { config.clone() } else { CONFIG.into() };
     let source = in_root(root, backup_mount(DLM));
     fs::create_dir_all(&source)?;
-    uo2cb_fusefs::dlmfs::mount(&source, Box::new(RegionPins::new(tree)))?;
+    uo2cb_fusefs::dlmfs::mount_with_registry(&source, Box::new(RegionPins::new(tree)))?;
     let target = in_root(root, DLM);
     fs::create_dir(&target)?;
     if online { Ok(mount_bind(source, target)?) } else { Ok(()) }
