@@ -660,7 +660,7 @@ for_each_user!(
 );
 
 /// A nested sandbox makes init parse long mount tables, and then free them. If glibc shrinks the heap, it reads
-/// /proc/sys, which init itself serves. With two arenas, the serving thread often needs the one that is locked.
+/// /proc/sys with the arena locked. With two arenas, a serving thread in init would often need that one.
 #[test]
 #[ignore = "host tier: needs root, whose mount calls init examines"]
 fn init_does_not_deadlock_when_it_frees_memory() {
@@ -674,6 +674,21 @@ fn init_does_not_deadlock_when_it_frees_memory() {
         assert_eq!(wait_for_exit(&mut sandbox.0).code(), Some(125));
     }
 }
+
+/// The server would deadlock if it waited for itself. It must also not match a pattern for the user's command.
+fn the_file_server_cannot_reach_its_own_file_systems(user: User) {
+    if !can_run(user) {
+        return;
+    }
+    let script = "server=$(grep -slzx 'file-serve[r]' /proc/[0-9]*/cmdline | cut -d/ -f3); \
+                  grep -c -e ' fuse' -e ' /sys' /proc/$server/mountinfo; \
+                  ls -l /proc/1/fd /proc/1/task/*/fd | grep -c /dev/fuse; kill -KILL $server; sleep 1000";
+    let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
+    let (out, err) = expect_exit(&mut command, 125);
+    assert_eq!(out, "0\n0\n", "{user:?}: {err}");
+    assert!(err.contains("its file server was killed"), "{user:?}: {err}");
+}
+for_each_user!(the_file_server_cannot_reach_its_own_file_systems);
 
 fn sandboxes_can_share_a_network(user: User) {
     if !can_run(user) {

@@ -32,21 +32,6 @@ use crate::config::sandbox_error;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Adapts glibc's allocator to a process that serves FUSE file systems, including its own /proc/sys.
-fn tune_allocator() {
-    for (parameter, value) in [
-        // Each FUSE session allocates zeroed buffers of 16 MiB. When the first one is freed, glibc would raise
-        // this threshold, take the next ones from the heap, and clear them with memset(3).
-        (libc::M_MMAP_THRESHOLD, 128 << 10),
-        // Never shrink a heap. free(3) would read /proc/sys/vm/overcommit_memory with the arena locked, and
-        // deadlock with the thread that serves that file.
-        (libc::M_TRIM_THRESHOLD, libc::c_int::MAX),
-    ] {
-        // SAFETY: mallopt(3) takes no pointers, and no other thread exists yet.
-        unsafe { libc::mallopt(parameter, value) };
-    }
-}
-
 /// Runs the command. If this process is PID 1, the kernel kills all other processes in the PID namespace when it exits.
 pub(super) fn supervise(
     mut sandbox: Sandbox,
@@ -54,12 +39,11 @@ pub(super) fn supervise(
     parent: &ParentLink,
     argv: &[OsString],
 ) -> Result<(), CommandError> {
-    tune_allocator();
     parent.die_with_parent()?;
     let joined = matches!(sandbox.trees, TreeSource::Joined);
 
     // The loop devices stay attached as long as `disks` is alive.
-    let Resources { disks, daemon, syslog, proxies: _proxies } =
+    let Resources { disks, file_server, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
     // A lab node uses the host's network by default, and its commands must not reconfigure that network.
@@ -103,6 +87,9 @@ pub(super) fn supervise(
             Ok(Some((pid, status))) if pid == child => break status,
             Ok(Some((pid, status))) if Some(pid) == daemon => {
                 return Err(daemon_process::exit_error(pid, status, Path::new(paths::RUNTIME_DIR)));
+            }
+            Ok(Some((pid, _))) if Some(pid) == file_server => {
+                return Err(sandbox_error("the sandbox was terminated", "its file server was killed"));
             }
             // An orphan was reaped, or the call was interrupted.
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -167,6 +154,7 @@ fn serve_in_background(serve: impl FnOnce()) -> Result<(), CommandError> {
 #[derive(Default)]
 struct Resources {
     disks: Vec<Disk>,
+    file_server: Option<Pid>,
     daemon: Option<Pid>,
     syslog: Option<syslog::Forwarder>,
     proxies: Option<HeartbeatProxies>,
@@ -191,7 +179,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(&device.path).ok());
     sandbox.shared_paths.extend(images.filter(|image| image.is_file()));
 
-    with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
+    let file_server = with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
         .map_err(|error| sandbox_error("cannot set up the sandbox's file systems", error))?;
 
     let log = open_log(&sandbox.log.path)?;
@@ -209,7 +197,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
         let failed = |error| sandbox_error("cannot create the socket for heartbeat threads", error);
         (None, Some(HeartbeatProxies::serve(Path::new(paths::RUNTIME_DIR)).map_err(failed)?))
     };
-    Ok(Resources { disks, daemon, syslog: Some(syslog), proxies })
+    Ok(Resources { disks, file_server: Some(file_server), daemon, syslog: Some(syslog), proxies })
 }
 
 /// Runs `create`, whose new files must be accessible to all users, regardless of the caller's umask.

@@ -11,10 +11,10 @@ use rustix::process::geteuid;
 use uo2cb_fusefs::sysctl_overlay::SysctlOverlay;
 use uo2cb_node::control::{Found, sockets_in};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::mountinfo::Mounts;
 
 use super::TreeSource;
 use super::dlm_pins::RegionPins;
+use super::file_server::{FileSystem, sandbox_mounts};
 use super::module_files::{self, mounts_of};
 use super::paths::{CONFIG, DLM, RUNTIME_DIR, backup_mount, empty_mount, in_root};
 use crate::replacement_support::STATE;
@@ -184,7 +184,7 @@ fn has_cluster() -> Option<bool> {
 }
 
 fn is_mounted(backup: &Path) -> bool {
-    Mounts::read().map_or(true, |mounts| !mounts_of(&mounts, backup).is_empty())
+    sandbox_mounts().map_or(true, |mounts| !mounts_of(&mounts, backup).is_empty())
 }
 
 /// Unmounts configfs and removes all modules, before the command starts.
@@ -224,17 +224,23 @@ pub(super) fn file_systems(host: &str) -> String {
     text
 }
 
-/// Mounts the emulated `ocfs2_dlmfs`, and binds it to /dlm if a cluster is online. Locks in this file system
-/// are local to the node and invisible to other nodes.
-pub(super) fn mount_dlmfs(root: &Path, trees: &TreeSource) -> io::Result<()> {
-    let online = !matches!(trees, TreeSource::Start { cluster_conf: None, .. });
+/// The emulated `ocfs2_dlmfs`. Locks in this file system are local to the node and invisible to other nodes.
+pub(super) fn dlmfs(root: &Path, trees: &TreeSource) -> io::Result<FileSystem<'static>> {
+    fs::create_dir_all(in_root(root, backup_mount(DLM)))?;
     let tree = if let TreeSource::Mounted { config, .. } = trees { config.clone() } else { CONFIG.into() };
-    let source = in_root(root, backup_mount(DLM));
-    fs::create_dir_all(&source)?;
-    uo2cb_fusefs::dlmfs::mount_with_registry(&source, Box::new(RegionPins::new(tree)))?;
+    Ok(FileSystem::directory(backup_mount(DLM), |point| {
+        uo2cb_fusefs::dlmfs::mount_with_registry(point, Box::new(RegionPins::new(tree)))
+    }))
+}
+
+/// Creates /dlm, and binds the [`dlmfs`] to it if a cluster is online.
+pub(super) fn mount_dlmfs(root: &Path, trees: &TreeSource) -> io::Result<()> {
     let target = in_root(root, DLM);
     fs::create_dir(&target)?;
-    if online { Ok(mount_bind(source, target)?) } else { Ok(()) }
+    if !matches!(trees, TreeSource::Start { cluster_conf: None, .. }) {
+        mount_bind(in_root(root, backup_mount(DLM)), target)?;
+    }
+    Ok(())
 }
 
 pub(super) fn add_to_sysfs(sys: &mut SysctlOverlay) {

@@ -11,8 +11,9 @@
 //! caller, as a shell
 //! └ parent   this process; stays outside the namespaces, in the caller's process group; forwards signals,
 //!   │        restores the terminal, and exits with the command's status
-//!   └ init   PID 1 of a new PID namespace; creates the other namespaces; serves the requests that must
-//!     │      never wait for the daemon (statfs, /proc/mounts, /proc/sys, /sys, /dev/log)
+//!   ├ signal witness   tells the parent which signals went to the whole group
+//!   └ init   PID 1 of a new PID namespace; creates the other namespaces; serves statfs(2) and /dev/log
+//!     ├ file server   serves /sys, /proc/sys, /dlm and the lists in /proc, which it cannot see itself
 //!     ├ daemon   `uo2cb mount`, in its own session; absent if the sandbox uses a running daemon
 //!     └ command  in the parent's process group, so that terminal signals reach it directly
 //! ```
@@ -42,6 +43,7 @@ mod dlm_pins;
 pub mod etc_hosts;
 mod etc_overlay;
 pub mod fallback;
+mod file_server;
 mod host_identity;
 mod init;
 pub mod isolation;

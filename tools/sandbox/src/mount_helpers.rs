@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use rustix::fs::{Access, CWD, OFlags, access, statvfs};
 use rustix::io::Errno;
 use rustix::mount::{
-    MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags, mount, mount_bind_recursive,
-    mount_change, mount_remount, move_mount,
+    MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags, UnmountFlags, mount,
+    mount_bind_recursive, mount_change, mount_remount, move_mount, unmount,
 };
-use rustix::process::{chdir, chroot};
+use rustix::process::{chdir, chroot, pivot_root};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::statx::open;
@@ -31,6 +31,15 @@ pub(super) fn bind(from: &Path, to: &Path, directory: bool) -> io::Result<()> {
 pub(super) fn bind_read_only(from: &Path, to: &Path, directory: bool) -> io::Result<()> {
     bind(from, to, directory)?;
     restrict(to, MountAttrFlags::MOUNT_ATTR_RDONLY)
+}
+
+/// Makes the mount at `root` the root of this mount namespace, and detaches all other mounts.
+pub(super) fn switch_root(root: &Path) -> io::Result<()> {
+    chdir(root)?;
+    pivot_root(".", ".")?;
+    // pivot_root(2) has stacked the old root on top of the new one.
+    unmount(".", UnmountFlags::DETACH)?;
+    Ok(chdir("/")?)
 }
 
 /// Attaches a detached mount at `point`.

@@ -16,10 +16,11 @@ use uo2cb_fusefs::sysctl_overlay::{self, SysctlOverlay};
 use uo2cb_sys::mountinfo::Mounts;
 
 use super::disk_images::Disk;
+use super::file_server::FileSystem;
 use super::isolation::locked_mounts;
 use super::isolation::shared_paths::CLONE_TREE;
 use super::mount_helpers::{attach, bind_entries, ignore_missing, mount_tmpfs, with_path};
-use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, in_root};
+use super::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, in_root};
 use super::{Net, Sandbox, kernel_modules};
 
 /// The sysctls that belong to the sandbox's own IPC, UTS and PID namespaces. Writes to them go to the kernel.
@@ -45,18 +46,14 @@ const NAMESPACED_SYSCTLS: [&str; 16] = [
 /// This mount stays writable, because uo2cb's commands use it to abort hung FUSE connections.
 const FUSE_CONNECTIONS: &str = "/sys/fs/fuse/connections";
 
-/// Creates /sys in the new root. `has_legacy_link` adds /sys/o2cb, which current kernels lack. `mounts` are
-/// the host's mounts.
-pub(super) fn set_up_sys(
+/// Mounts the kernel's sysfs in the new root, and returns the overlay that covers it.
+pub(super) fn sysfs_overlay(
     root: &Path,
-    has_legacy_link: bool,
     disks: &[Disk],
     sandbox: &Sandbox,
-    mounts: &Mounts,
-) -> io::Result<()> {
+) -> io::Result<FileSystem<'static>> {
     let host_sys = Path::new("/sys");
     let kernel = in_root(root, KERNEL_SYSFS);
-    let new_sys = root.join("sys");
     fs::create_dir_all(&kernel)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     // A new sysfs instance shows the devices of this network namespace. If mounting one is refused, use the
@@ -75,8 +72,17 @@ pub(super) fn set_up_sys(
             overlay.texts.get_mut().insert(PRODUCT_UUID.into(), (uuid + "\n").into());
         }
     }
-    sysctl_overlay::mount_with_generator(&kernel, overlay, kernel_modules::generate_sysfs_file)
-        .map_err(with_path(host_sys))?;
+    Ok(FileSystem::directory(KERNEL_SYSFS, move |point| {
+        mount_bind_recursive(kernel, point)?;
+        sysctl_overlay::mount_with_generator(point, overlay, kernel_modules::generate_sysfs_file)
+    }))
+}
+
+/// Creates /sys in the new root, from the entries of the [`sysfs_overlay`]. `has_legacy_link` adds /sys/o2cb, which
+/// current kernels lack. `mounts` are the host's mounts.
+pub(super) fn set_up_sys(root: &Path, has_legacy_link: bool, mounts: &Mounts) -> io::Result<()> {
+    let kernel = in_root(root, KERNEL_SYSFS);
+    let new_sys = root.join("sys");
 
     mount_tmpfs(&new_sys, "0755")?;
     for (dir, excluded) in
@@ -96,7 +102,7 @@ pub(super) fn set_up_sys(
     }
     fs::create_dir(new_sys.join("kernel/config"))?;
     fs::create_dir(new_sys.join("kernel/debug"))?;
-    bind_host_submounts(mounts, host_sys, &new_sys)
+    bind_host_submounts(mounts, Path::new("/sys"), &new_sys)
 }
 
 /// The DMI UUID by which programs identify a host. Not every host has one.
@@ -147,7 +153,7 @@ fn remount_read_only(path: &Path) -> io::Result<()> {
 const INITIAL_USER_NAMESPACE: u64 = 0xefff_fffd;
 
 /// Makes all entries of the proc mount at `proc` read-only through which root controls the kernel, such as
-/// sys and sysrq-trigger. Returns a detached, writable mount of sys for [`emulate_sysctls`].
+/// sys and sysrq-trigger. Returns a detached, writable mount of sys for [`sysctl_overlay()`].
 pub(super) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
     let sysctls = open_tree(CWD, proc.join("sys"), CLONE_TREE)?;
 
@@ -173,8 +179,8 @@ pub(super) fn protect_proc(proc: &Path) -> io::Result<OwnedFd> {
     Ok(sysctls)
 }
 
-/// Makes the settings in /proc/sys private to the sandbox. `sysctls` comes from [`protect_proc`].
-pub(super) fn emulate_sysctls(sandbox: &Sandbox, sysctls: &OwnedFd) -> io::Result<()> {
+/// The overlay that makes the settings in /proc/sys private to the sandbox. `sysctls` comes from [`protect_proc`].
+pub(super) fn sysctl_overlay(sandbox: &Sandbox, sysctls: OwnedFd) -> FileSystem<'static> {
     let mut own: Vec<PathBuf> = NAMESPACED_SYSCTLS.map(Into::into).into();
     if sandbox.net != Net::Host {
         own.push("net".into());
@@ -189,10 +195,8 @@ pub(super) fn emulate_sysctls(sandbox: &Sandbox, sysctls: &OwnedFd) -> io::Resul
     overlay.hidden_if.push(("fs/ocfs2".into(), kernel_modules::removed_marker(kernel_modules::STACK_GLUE)));
 
     // The real /proc/sys is read-only, so it stays protected even if `umount -a` removes the emulated one.
-    let proc_sys = Path::new("/proc/sys");
-    let emulated = Path::new(INTERNAL_DIR).join("sysctl");
-    fs::create_dir(&emulated)?;
-    attach(sysctls, &emulated)?;
-    sysctl_overlay::mount(&emulated, overlay).map_err(with_path(proc_sys))?;
-    mount_bind(&emulated, proc_sys).map_err(with_path(proc_sys))
+    FileSystem::directory("/proc/sys", move |point| {
+        attach(&sysctls, point)?;
+        sysctl_overlay::mount(point, overlay)
+    })
 }

@@ -12,51 +12,57 @@ use uo2cb_sys::mountinfo::{Mounts, unescape};
 use uo2cb_sys::statx;
 
 use super::disk_images::{self, Disk};
+use super::file_server::{FileSystem, INIT, sandbox_mounts};
 use super::kernel_modules;
 use super::mount_helpers::{bind, create_mount_point};
-use super::paths::{CONFIG, DEBUGFS, INTERNAL_DIR, MODULE_LIST, backup_mount};
+use super::paths::{CONFIG, DEBUGFS, MODULE_LIST, backup_mount, in_root};
 
-pub(super) fn install(disks: &[Disk]) -> io::Result<()> {
+const FILE_SYSTEMS: &str = "/proc/filesystems";
+const KERNEL_MODULE_LIST: &str = "/proc/modules";
+
+/// The generated files. `host` has the host's mounts.
+pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Vec<FileSystem<'static>>> {
     let names: Vec<_> =
         disks.iter().filter_map(|disk| Some((disk.loop_name()?.to_owned(), disk.name.clone()))).collect();
-    for (name, added) in [("partitions", disk_images::unlisted(disks)), ("diskstats", String::new())] {
-        if !(names.is_empty() && added.is_empty()) {
+    let mut lists = Vec::new();
+    for (path, added) in
+        [("/proc/partitions", disk_images::unlisted(disks)), ("/proc/diskstats", String::new())]
+    {
+        // No file can be added to /proc.
+        if !(names.is_empty() && added.is_empty()) && in_root(root, path).exists() {
             let names = names.clone();
-            filter_list(name, move |text| disk_images::rename(text, &names) + &added)?;
+            lists.push(filtered(path, path, move |text| disk_images::rename(text, &names) + &added));
         }
     }
-    filter_list("filesystems", kernel_modules::file_systems)?;
-    install_module_list()?;
-    let link = statx::open(CWD, "/proc/mounts", OFlags::NOFOLLOW)?;
-    let inherited_trees = inherited_trees()?;
-    generated_file::mount(link.as_fd(), Box::new(move |thread| mounts(thread, &inherited_trees)))
+    lists.push(filtered(FILE_SYSTEMS, FILE_SYSTEMS, kernel_modules::file_systems));
+
+    create_mount_point(&in_root(root, MODULE_LIST), false)?;
+    lists.push(filtered(MODULE_LIST, KERNEL_MODULE_LIST, kernel_modules::proc_modules));
+
+    let inherited_trees = inherited_trees(host);
+    lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees))));
+    Ok(lists)
 }
 
-/// Provides the list of modules at `MODULE_LIST`, and at /proc/modules if the kernel has that file.
-fn install_module_list() -> io::Result<()> {
-    let kernel_list = Path::new("/proc/modules");
-    let list = Path::new(MODULE_LIST);
-    if kernel_list.exists() {
-        filter_list("modules", kernel_modules::proc_modules)?;
-        return bind(kernel_list, list, false);
-    }
-
-    create_mount_point(list, false)?;
-    let text = |_| kernel_modules::proc_modules("").into();
-    generated_file::mount(statx::open(CWD, list, OFlags::NOFOLLOW)?.as_fd(), Box::new(text))
+/// Shows the list at `MODULE_LIST` as /proc/modules too, if the kernel has that file.
+pub(super) fn cover_module_list() -> io::Result<()> {
+    let kernel_list = Path::new(KERNEL_MODULE_LIST);
+    if kernel_list.exists() { bind(Path::new(MODULE_LIST), kernel_list, false) } else { Ok(()) }
 }
 
-/// Passes the text of a file in /proc through `filter` each time the file is opened. Does nothing if the kernel lacks
-/// the file, because no file can be added to /proc.
-fn filter_list(name: &str, filter: impl Fn(&str) -> String + Send + Sync + 'static) -> io::Result<()> {
-    let list = Path::new("/proc").join(name);
-    let original = Path::new(INTERNAL_DIR).join(name);
-    if !list.exists() {
-        return Ok(());
-    }
-    bind(&list, &original, false)?;
-    let text = move |_| filter(&fs::read_to_string(&original).unwrap_or_default()).into();
-    generated_file::mount(statx::open(CWD, &list, OFlags::NOFOLLOW)?.as_fd(), Box::new(text))
+/// A file at `point` that passes the kernel's file `original` through `filter` each time it is opened.
+fn filtered(
+    point: &str,
+    original: &'static str,
+    filter: impl Fn(&str) -> String + Send + Sync + 'static,
+) -> FileSystem<'static> {
+    generated(point, Box::new(move |_| filter(&fs::read_to_string(original).unwrap_or_default()).into()))
+}
+
+fn generated(point: &str, generate: generated_file::Make) -> FileSystem<'static> {
+    FileSystem::file(point, |file| {
+        generated_file::mount(statx::open(CWD, file, OFlags::empty())?.as_fd(), generate)
+    })
 }
 
 /// Unmounts the trees of other nodes, which a real host would not have. A program that stats all mounts would
@@ -73,11 +79,10 @@ pub(super) fn unmount_other_nodes(own: [&PathBuf; 3]) -> io::Result<()> {
     Ok(())
 }
 
-/// The uo2cb mounts that are not at `CONFIG` or `DEBUGFS`. Before the command starts, these come from the host.
-fn inherited_trees() -> io::Result<Vec<PathBuf>> {
-    let mounts = Mounts::read()?;
-    let points = mounts.iter().filter(|mount| mount.ours).map(|mount| mount.point.clone());
-    Ok(points.filter(|point| point != Path::new(CONFIG) && point != Path::new(DEBUGFS)).collect())
+/// The host's uo2cb mounts, except for those that the sandbox covers with its own.
+fn inherited_trees(host: &Mounts) -> Vec<PathBuf> {
+    let points = host.iter().filter(|mount| mount.ours).map(|mount| mount.point.clone());
+    points.filter(|point| point != Path::new(CONFIG) && point != Path::new(DEBUGFS)).collect()
 }
 
 /// Where `thread` sees the trees of this node, except for the `inherited` mounts.
@@ -85,7 +90,7 @@ fn inherited_trees() -> io::Result<Vec<PathBuf>> {
 /// The trees of other nodes cannot be recognized by their paths. They can move with a parent directory, and they
 /// can propagate from the host at any time.
 fn own_trees(thread: u32, inherited: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
-    let sandbox = Mounts::read()?;
+    let sandbox = sandbox_mounts()?;
     let mut own_devices = Vec::new();
     for path in [CONFIG, DEBUGFS] {
         own_devices.extend(sandbox.top(&backup_mount(path)).map(|mount| mount.device));
@@ -108,8 +113,8 @@ const INTERNAL_MOUNTS: [&[u8]; 3] = [b" /proc/", b" /run/world/", b" fuse.apart 
 /// Generates /proc/mounts for the reading thread. The uo2cb trees appear with the types of the kernel's file
 /// systems.
 fn mounts(thread: u32, inherited_trees: &[PathBuf]) -> Vec<u8> {
-    let table = |pid: &str| fs::read(format!("/proc/{pid}/mounts")).ok();
-    let table = table(&thread.to_string()).or_else(|| table("self")).unwrap_or_default();
+    let table = |pid: u32| fs::read(format!("/proc/{pid}/mounts")).ok();
+    let table = table(thread).or_else(|| table(INIT)).unwrap_or_default();
 
     let visible_trees = own_trees(thread, inherited_trees).unwrap_or_default();
     let is_hidden = |line: &&[u8]| {

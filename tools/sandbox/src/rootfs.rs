@@ -6,18 +6,19 @@ use std::{env, fs, io};
 
 use rustix::fs::{CWD, OFlags};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, unmount};
-use rustix::process::{fchdir, pivot_root};
+use rustix::mount::{MountFlags, mount, mount_bind, mount_bind_recursive};
+use rustix::process::{Pid, fchdir};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
 use super::disk_images::Disk;
+use super::file_server::FileServer;
 use super::isolation::disks_in_use::DisksInUse;
 use super::isolation::host_mount_table::HostMountTable;
 use super::isolation::shared_paths::{self, HostMounts};
 use super::isolation::{dev, session_socket_masking, system_dir_overlay};
 use super::mount_helpers::{
-    bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, with_path,
+    bind, copy_file, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root, with_path,
 };
 use super::paths::{CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root};
 use super::{
@@ -25,8 +26,9 @@ use super::{
     proc_files,
 };
 
-/// Builds the new root directory and switches to it. This process must be alone in its mount namespace.
-pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<()> {
+/// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
+/// have only one thread. Returns the PID of the file server.
+pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<Pid> {
     let cwd = env::current_dir();
     let cwd_fd = statx::open(CWD, ".", OFlags::empty());
     stop_mount_propagation().map_err(|errno| match errno {
@@ -62,6 +64,23 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     mount_proc(&root.join("proc"))?;
     let sysctls = proc_and_sys::protect_proc(&root.join("proc")).map_err(with_path(Path::new("/proc")))?;
     create_run_dir(root).map_err(with_path(Path::new("/run")))?;
+
+    // The file server needs these two mounts.
+    if let TreeSource::Mounted { runtime, .. } = &sandbox.trees {
+        bind(runtime, &in_root(root, RUNTIME_DIR), true)?;
+    }
+    if let Some(etc) = &sandbox.persistent_etc {
+        bind(etc, &in_root(root, PERSISTENT_ETC), true)?;
+    }
+    let mut file_systems = vec![
+        proc_and_sys::sysfs_overlay(root, disks, sandbox).map_err(with_path(Path::new("/sys")))?,
+        proc_and_sys::sysctl_overlay(sandbox, sysctls),
+        kernel_modules::dlmfs(root, &sandbox.trees)?,
+    ];
+    file_systems.extend(proc_files::lists(root, disks, &mounts)?);
+    let mut file_server = FileServer::start(root, file_systems)?;
+    file_server.attach_in(root, "/run")?;
+
     session_socket_masking::share_run_user(root, &mounts, &shared).map_err(with_path(Path::new("/run")))?;
 
     system_dir_overlay::populate(root, &["proc", "sys", "dev", "run", &DLM[1..]], &mounts, &shared)?;
@@ -73,8 +92,7 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
 
     let mainline = |options: &[OsString]| options.iter().any(|option| option == "--mainline");
     let has_legacy_link = !matches!(&sandbox.trees, TreeSource::Start { options, .. } if mainline(options));
-    proc_and_sys::set_up_sys(root, has_legacy_link, disks, sandbox, &mounts)
-        .map_err(with_path(Path::new("/sys")))?;
+    proc_and_sys::set_up_sys(root, has_legacy_link, &mounts).map_err(with_path(Path::new("/sys")))?;
 
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
     let in_use = DisksInUse::find(Path::new("/"), &mounts);
@@ -87,20 +105,14 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
 
     if let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = &sandbox.trees {
         bind(&data.0, &in_root(root, &data.1), true)?;
-        for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS), (runtime, RUNTIME_DIR)] {
+        bind(runtime, &in_root(root, backup_mount(RUNTIME_DIR)), true)?;
+        for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS)] {
             mount_bind_recursive(from, in_root(root, to)).map_err(with_path(from))?;
             bind(from, &in_root(root, backup_mount(to)), true)?;
         }
     }
-    if let Some(etc) = &sandbox.persistent_etc {
-        bind(etc, &in_root(root, PERSISTENT_ETC), true)?;
-    }
 
-    env::set_current_dir(root)?;
-    pivot_root(".", ".")?;
-    // Detach the old root, which pivot_root(2) has stacked on top of the new one.
-    unmount(".", UnmountFlags::DETACH)?;
-    env::set_current_dir("/")?;
+    switch_root(root)?;
 
     etc_overlay::install(sandbox.persistent_etc.is_some())?;
     host_identity::install(sandbox)?;
@@ -133,8 +145,9 @@ pub(super) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     super::partition_devices::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    proc_and_sys::emulate_sysctls(sandbox, &sysctls).map_err(with_path(Path::new("/proc")))?;
-    proc_files::install(disks).map_err(with_path(Path::new("/proc")))
+    file_server.attach_in(Path::new("/"), "/proc")?;
+    proc_files::cover_module_list()?;
+    Ok(file_server.pid)
 }
 
 fn mount_proc(path: &Path) -> io::Result<()> {

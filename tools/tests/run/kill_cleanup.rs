@@ -13,8 +13,8 @@ use crate::common::{User, for_each_user, until};
 const KILLS: usize = 6;
 /// The longest delay before a kill, which is well above a sandbox's normal startup time.
 const MAX_DELAY_MS: u64 = 500;
-/// The processes of a sandbox: parent, signal witness, init, daemon and command.
-const SANDBOX_PROCESSES: usize = 5;
+/// The processes of a sandbox: parent, signal witness, init, file server, daemon and command.
+const SANDBOX_PROCESSES: usize = 6;
 /// An unusual mode that identifies this test's semaphore.
 const SEMAPHORE_MODE: &str = "421";
 
