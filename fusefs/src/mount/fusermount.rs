@@ -156,7 +156,7 @@ fn with_hint(message: &str) -> String {
     } else if message.contains("mounting over filesystem type") {
         "choose a directory on a disk file system or under /tmp"
     } else if message.contains("mount failed: Operation not permitted") {
-        "start the container with CAP_SYS_ADMIN to allow mounting, or use `uo2cb run`"
+        "start the container with --cap-add SYS_ADMIN --security-opt apparmor=unconfined, or use `uo2cb run`"
     } else if message.contains("mount failed: Permission denied") {
         "AppArmor may restrict where fusermount3 mounts, so choose a directory below your home directory or /tmp"
     } else {

@@ -68,11 +68,12 @@ pub enum Error {
     SameMountPoint(PathBuf),
     /// There is no /dev/fuse.
     #[error(
-        "/dev/fuse does not exist; load the fuse module (modprobe fuse) or pass the device to the container"
+        "/dev/fuse does not exist; load the fuse module (modprobe fuse) or start the container with \
+         --device /dev/fuse"
     )]
     NoFuse,
     /// /dev/fuse cannot be opened.
-    #[error("cannot open /dev/fuse: {}; run as root or set its mode to 0666", strip_errno(.0))]
+    #[error(fmt = describe_fuse_denial)]
     FuseDenied(#[source] io::Error),
     /// fusermount3, which non-root users need for mounting, is not installed.
     #[error(
@@ -80,10 +81,7 @@ pub enum Error {
     )]
     NoFusermount,
     /// This process is not permitted to mount, and cannot use fusermount3 either.
-    #[error(
-        "this process is not permitted to mount (no_new_privs is set, or it is root without CAP_SYS_ADMIN); \
-         use `uo2cb run` or `uo2cb lab up`, which create their own namespaces"
-    )]
+    #[error(fmt = describe_missing_mount_right)]
     NoMountRight,
     /// An ordinary user may use `allow_other` only if /etc/fuse.conf allows it.
     #[error("--allow-other requires root, or the line user_allow_other in /etc/fuse.conf")]
@@ -127,6 +125,29 @@ fn describe_setup(step: &str, refusal: &Refusal, f: &mut fmt::Formatter<'_>) -> 
         return write!(f, "{step} ({errno:?})");
     }
     write!(f, "{step}: {refusal}")
+}
+
+fn describe_fuse_denial(error: &io::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    // The file's mode causes EACCES. EPERM comes from the device cgroup, which also restricts root.
+    let remedy = match error.raw_os_error() {
+        Some(libc::EPERM) => "start the container with --device /dev/fuse",
+        _ => "run as root or set its mode to 0666",
+    };
+    write!(f, "cannot open /dev/fuse: {}; {remedy}", strip_errno(error))
+}
+
+fn describe_missing_mount_right(f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let is_root = rustix::process::geteuid().is_root();
+    let (cause, remedy) = if !is_root && rustix::thread::no_new_privs().unwrap_or(false) {
+        ("no_new_privs disables fusermount3", "run as root in a container")
+    } else {
+        ("CAP_SYS_ADMIN is not available", "start the container")
+    };
+    write!(
+        f,
+        "this process is not permitted to mount, because {cause}; use `uo2cb run` or `uo2cb lab up`, or {remedy} \
+         with --cap-add SYS_ADMIN --security-opt apparmor=unconfined"
+    )
 }
 
 fn describe_mounted(dir: &Path, _: &Device, pid: &Option<u32>, f: &mut fmt::Formatter<'_>) -> fmt::Result {

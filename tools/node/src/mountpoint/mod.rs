@@ -12,7 +12,7 @@ use std::{io, thread};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::geteuid;
-use rustix::thread::{CapabilitySet, capabilities, no_new_privs};
+use rustix::thread::{CapabilitySet, capabilities, capability_is_in_bounding_set, no_new_privs};
 pub(crate) use uo2cb_fusefs::fusermount;
 pub use uo2cb_sys::hang_detection::parallel_map;
 pub(crate) use uo2cb_sys::hang_detection::run_with_timeout;
@@ -47,27 +47,32 @@ pub fn may_unmount() -> bool {
     has_mount_right() || Path::new("/etc/mtab").exists()
 }
 
+/// Opens /dev/fuse, which every mount needs.
+#[doc(hidden)]
+pub fn open_fuse() -> Result<File, Error> {
+    OpenOptions::new().read(true).write(true).open("/dev/fuse").map_err(|error| match error.raw_os_error() {
+        Some(libc::EACCES | libc::EPERM) => Error::FuseDenied(error),
+        _ => Error::NoFuse,
+    })
+}
+
 /// Checks whether this process can mount at all, by itself or through fusermount3.
 pub fn may_mount(allow_other: bool) -> Result<(), Error> {
-    if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/fuse") {
-        return Err(match error.raw_os_error() {
-            Some(libc::EACCES | libc::EPERM) => Error::FuseDenied(error),
-            _ => Error::NoFuse,
-        });
-    }
-
+    open_fuse()?;
     if has_mount_right() {
         return Ok(());
+    }
+
+    // The setuid bit of fusermount3 grants no privileges if this process is already root or has
+    // `no_new_privs` set. It never grants a capability that a container has removed from the bounding set.
+    let is_obtainable = capability_is_in_bounding_set(CapabilitySet::SYS_ADMIN).unwrap_or(true);
+    if geteuid().is_root() || no_new_privs().unwrap_or(false) || !is_obtainable {
+        return Err(Error::NoMountRight);
     }
     if fusermount().is_none() {
         return Err(Error::NoFusermount);
     }
 
-    // The setuid bit of fusermount3 grants no privileges if this process is already root or has
-    // `no_new_privs` set.
-    if geteuid().is_root() || no_new_privs().unwrap_or(false) {
-        return Err(Error::NoMountRight);
-    }
     let conf = fs::read_to_string("/etc/fuse.conf").unwrap_or_default();
     if allow_other && !conf.lines().any(|line| line.trim() == "user_allow_other") {
         return Err(Error::AllowOther);
