@@ -234,6 +234,18 @@ pub fn mount_and_notify(
     result
 }
 
+/// Creates a mount on `dir` and removes it again, to find out whether the host permits both.
+///
+/// # Errors
+/// The errors of [`mount_on`] and [`unmount`].
+pub fn mount_and_unmount(dir: &Path) -> io::Result<()> {
+    let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
+    let (fuse, id, _) = attach(dir.as_fd(), mount_spec(View::Config), &Options::default())?;
+    // Close the connection first, so that no request waits for a server.
+    drop(fuse);
+    unmount(id)
+}
+
 /// The source, subtype and `noexec` flag that a mount shows in the mount table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MountSpec {
