@@ -7,6 +7,7 @@ use std::{env, fs, io};
 use uo2cb_sys::shadow_socket::Tree;
 use uo2cb_tracer::Trees;
 
+use super::private_dir::files_dir;
 use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use crate::host_identity::FALLBACK_ADDRESS;
 use crate::mount_helpers::with_path;
@@ -34,7 +35,7 @@ impl<'a> FileView<'a> {
         shares_run: bool,
     ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
         let mut view = Self { root, redirections: Vec::new() };
-        view.add_run(sandbox, &if shares_run { node_dir } else { root }.join("run"))?;
+        view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() }.join("run"))?;
         view.add_dev(sandbox, &node_dir.join("shm"))?;
         match &sandbox.persistent_etc {
             Some(etc) => view.add_lab_etc(etc),

@@ -5,10 +5,10 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, StatVfsMountFlags, flock, statvfs};
 use rustix::process::geteuid;
 use uo2cb_node::mountpoint;
 use uo2cb_sys::escape::escape_path;
@@ -18,19 +18,43 @@ use uo2cb_tracer::semaphores;
 /// The subdirectory that records a node's semaphores.
 pub(super) const SEMAPHORE_DIR: &str = "semaphores";
 
+/// The symlink from a node's directory to a second one for the private files, if the first cannot hold them.
+const FILES_LINK: &str = "files";
+/// The size of a container's /dev/shm.
+const SMALL_FILE_SYSTEM_BYTES: u64 = 64 << 20;
+
 /// A locked directory that only this user can enter. Dropping it removes the directory.
 #[derive(Debug)]
 pub struct PrivateDir {
     path: PathBuf,
     _lock: File,
+    /// The target of [`FILES_LINK`].
+    files: Option<Box<Self>>,
 }
 
-/// The directories that contain this user's private directories. The first is preferred, because a shadow is many
-/// times faster on tmpfs.
-fn parents() -> [PathBuf; 2] {
-    let name = format!("uo2cb-fallback-{}", geteuid().as_raw());
-    ["/dev/shm".into(), std::env::temp_dir()]
-        .map(|dir: PathBuf| dir.canonicalize().unwrap_or(dir).join(&name))
+/// The directory in `base` that contains this user's private directories.
+fn parent_in(base: &Path) -> PathBuf {
+    let base = base.canonicalize().unwrap_or_else(|_| base.to_owned());
+    base.join(format!("uo2cb-fallback-{}", geteuid().as_raw()))
+}
+
+/// The places for private directories. /dev/shm is preferred, because a shadow is many times faster on tmpfs.
+/// $TMPDIR is last, because it can be too long for the paths of sockets.
+fn bases() -> [PathBuf; 4] {
+    ["/dev/shm".into(), "/var/tmp".into(), "/tmp".into(), std::env::temp_dir()]
+}
+
+/// Whether `dir` can stand in for /run, where commands execute scripts and store large files.
+fn can_hold_files(dir: &Path) -> bool {
+    statvfs(dir).is_ok_and(|found| {
+        let is_small = (1..=SMALL_FILE_SYSTEM_BYTES).contains(&found.f_blocks.saturating_mul(found.f_frsize));
+        !is_small && !found.f_flag.contains(StatVfsMountFlags::NOEXEC)
+    })
+}
+
+/// The directory for /run and the other private files of the node whose [`PrivateDir`] is `node_dir`.
+pub(super) fn files_dir(node_dir: &Path) -> PathBuf {
+    fs::read_link(node_dir.join(FILES_LINK)).unwrap_or_else(|_| node_dir.to_owned())
 }
 
 /// Locks a parent directory, so that it is not removed, and a new private directory is not mistaken for an
@@ -67,15 +91,23 @@ impl PrivateDir {
     /// Creates a directory for a node, and removes the abandoned ones.
     pub fn create() -> io::Result<Self> {
         Self::remove_abandoned();
-        let [shm, temp] = parents();
-        Self::create_in(&shm).or_else(|_| Self::create_in(&temp))
+        let [shm, .., temp] = bases();
+        let mut dir = Self::create_in(&shm).or_else(|_| Self::create_in(&temp))?;
+
+        if !can_hold_files(&dir.path) {
+            let mut suitable = bases().into_iter().filter(|base| can_hold_files(base));
+            if let Some(files) = suitable.find_map(|base| Self::create_in(&base).ok()) {
+                symlink(&files.path, dir.path.join(FILES_LINK))?;
+                dir.files = Some(Box::new(files));
+            }
+        }
+        Ok(dir)
     }
 
     /// Creates a directory with a mount point for each tree. It is never in /dev/shm, where Ubuntu's AppArmor
     /// policy for fusermount3 allows no mounts.
     pub(super) fn with_mount_points() -> io::Result<(Self, [PathBuf; 3])> {
-        let [_, temp] = parents();
-        let dir = Self::create_in(&temp)?;
+        let dir = Self::create_in(&std::env::temp_dir())?;
         let points = Tree::ALL.map(|tree| dir.path.join(tree.name()));
         for point in &points {
             fs::create_dir(point)?;
@@ -83,26 +115,27 @@ impl PrivateDir {
         Ok((dir, points))
     }
 
-    fn create_in(parent: &Path) -> io::Result<Self> {
+    fn create_in(base: &Path) -> io::Result<Self> {
+        let parent = &parent_in(base);
         let create = || {
             let _parent_lock = create_and_lock_parent(parent)?;
             let path = tempfile::Builder::new().prefix("").tempdir_in(parent)?.keep();
             let lock = File::open(&path)?;
             flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
-            Ok(Self { path, _lock: lock })
+            Ok(Self { path, _lock: lock, files: None })
         };
         create().map_err(|error: io::Error| io::Error::other(format!("{}: {error}", escape_path(parent))))
     }
 
     /// Removes the directories whose owners have been killed.
     pub fn remove_abandoned() {
-        for parent in parents() {
+        for parent in bases().map(|base| parent_in(&base)) {
             let mut abandoned = Vec::new();
             let Ok(parent_lock) = lock_parent(&parent) else { continue };
             for entry in crate::paths::dir_entries(&parent) {
                 let Ok(lock) = File::open(entry.path()) else { continue };
                 if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok() {
-                    abandoned.push(Self { path: entry.path(), _lock: lock });
+                    abandoned.push(Self { path: entry.path(), _lock: lock, files: None });
                 }
             }
 

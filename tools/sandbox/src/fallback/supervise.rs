@@ -24,7 +24,7 @@ use uo2cb_sys::{exec_error, which};
 use uo2cb_tracer::{Config, Tracer, Trees};
 
 use super::file_view::FileView;
-use super::private_dir::{SEMAPHORE_DIR, remove_recursively};
+use super::private_dir::{SEMAPHORE_DIR, files_dir, remove_recursively};
 use super::{Fallback, LabNode, PrivateDir, SHADOW_DIR};
 use crate::config::sandbox_error;
 use crate::init;
@@ -188,7 +188,8 @@ fn supervise(
         }
     }
 
-    let root = tempfile::Builder::new().prefix("command-").tempdir_in(&node.dir).map_err(failed)?.keep();
+    let root =
+        tempfile::Builder::new().prefix("command-").tempdir_in(files_dir(&node.dir)).map_err(failed)?.keep();
     let result = run_command(&sandbox, &node, &root, shared_node, parent, argv);
     remove_recursively(&root);
     result
