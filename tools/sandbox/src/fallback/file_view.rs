@@ -44,6 +44,12 @@ impl<'a> FileView<'a> {
         view.redirections.retain(|(visible, _)| !sandbox.shared_paths.contains(visible));
         view.add_proc(sandbox)?;
 
+        // A container may have no /sys, but realpath(3) examines each directory above the trees.
+        if !Path::new("/sys/kernel").exists() {
+            let sys = view.make_private("/sys")?;
+            fs::create_dir_all(sys.join("kernel"))?;
+            fs::create_dir_all(sys.join("fs"))?;
+        }
         view.redirect(CONFIG, trees.root(Tree::Config));
         view.redirect(DEBUGFS, trees.root(Tree::Debugfs));
         for path in ["fs/o2cb", "fs/ocfs2", "o2cb"] {
