@@ -155,7 +155,7 @@ fn mount_proc(path: &Path) -> io::Result<()> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("proc", path, "proc", flags, None).map_err(|errno| {
         io::Error::other(format!(
-            "cannot mount a new /proc ({errno}); in a container that masks parts of /proc, only root can do this"
+            "cannot mount a new /proc ({errno}); if a container masks parts of /proc, this needs CAP_SYS_ADMIN"
         ))
     })
 }
