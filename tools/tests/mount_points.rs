@@ -436,8 +436,11 @@ fn mount_that_apparmor_denies_suggests_another_directory() {
     let mock = env.path("mock");
     let script = "#!/bin/sh\necho 'fusermount3: mount failed: Permission denied' >&2; exit 1\n";
     create_executable::script(&mock, script);
-    for args in ["mount config", "lab up --nodes 1 --mode user"] {
-        fails(env.command(args).env("FUSERMOUNT_PATH", &mock), 1, "AppArmor may restrict");
+    fails(env.command("mount config").env("FUSERMOUNT_PATH", &mock), 1, "AppArmor may restrict");
+
+    // A lab works without fusermount3, so it must also work with one that fails.
+    for args in ["lab up --nodes 1 --mode user --die-with-parent", "lab run 1 -- true", "lab down"] {
+        ok(env.command(args).env("FUSERMOUNT_PATH", &mock));
     }
 }
 

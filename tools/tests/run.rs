@@ -379,7 +379,7 @@ fn root_without_capabilities_gets_useful_advice() {
         return;
     }
     let (env, _) = User::Current.command(&[]);
-    for args in ["demo", "run -- true", "lab up --nodes 1"] {
+    for args in ["demo --partition", "run -- true", "lab up --nodes 1"] {
         let script = "exec setpriv --bounding-set -all --inh-caps -all \"$@\"";
         let output = wrap_in_shell(script, &env.command(args)).output().unwrap();
         // Search both streams, because `uo2cb demo` does not separate errors from other output.

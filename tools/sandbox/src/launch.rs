@@ -53,7 +53,7 @@ impl Sandbox {
 
         let parent = Parent::new(lab_node)?;
         let joined = matches!(self.trees, TreeSource::Joined);
-        let net = if joined { None } else { namespaces::prepare(&self.net, &self.boot)? };
+        let net = if joined { None } else { namespaces::prepare(&self)? };
         parent.supervise(|link| init::supervise(self, net, link, command))?.reason.reproduce()
     }
 }

@@ -8,14 +8,16 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
+use rustix::system::sethostname;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree::to_pid;
 use uo2cb_sys::procfs;
 
-use super::boot_id::BootIdentity;
+use super::probe::{self, Denial, Needs, Step};
 use super::{Net, Sandbox, network};
 
 /// How long to wait for another sandbox that is still creating its namespaces.
@@ -24,7 +26,7 @@ const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Whether root started this process. `enter_user` caches the result before it creates the user namespace. If
 /// writing the UID map then fails, geteuid(2) no longer returns the original UID.
-fn started_by_root() -> bool {
+pub(crate) fn started_by_root() -> bool {
     static ROOT: OnceLock<bool> = OnceLock::new();
     *ROOT.get_or_init(|| geteuid().is_root())
 }
@@ -39,13 +41,36 @@ pub(crate) fn unshare(flags: UnshareFlags) -> Result<(), Errno> {
 /// Enters a new user namespace, in which this process is root. The same unshare(2) call also creates the
 /// namespaces in `others`. Must be called while the process is single-threaded.
 pub fn enter_user(others: UnshareFlags) -> io::Result<()> {
-    let user = geteuid().as_raw();
-    let group = getegid().as_raw();
+    let id_maps = IdMaps::of_this_process();
     started_by_root();
     unshare(UnshareFlags::NEWUSER | others)?;
-    fs::write("/proc/self/setgroups", "deny")?;
-    fs::write("/proc/self/uid_map", format!("0 {user} 1"))?;
-    fs::write("/proc/self/gid_map", format!("0 {group} 1"))
+    Ok(id_maps.write()?)
+}
+
+/// The contents of uid_map and gid_map that make this process root in a new user namespace.
+pub(crate) struct IdMaps {
+    user: String,
+    group: String,
+}
+
+impl IdMaps {
+    /// Must be called before the user namespace is entered.
+    pub(crate) fn of_this_process() -> Self {
+        Self { user: format!("0 {} 1", geteuid().as_raw()), group: format!("0 {} 1", getegid().as_raw()) }
+    }
+
+    /// Only makes system calls, so it is safe after fork(2).
+    pub(crate) fn write(&self) -> Result<(), Errno> {
+        for (path, text) in [
+            (c"/proc/self/setgroups", "deny"),
+            (c"/proc/self/uid_map", &self.user),
+            (c"/proc/self/gid_map", &self.group),
+        ] {
+            let file = rustix::fs::open(path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?;
+            rustix::io::write(file, text.as_bytes())?;
+        }
+        Ok(())
+    }
 }
 
 /// Creates an IPC namespace. It exists as long as the returned descriptor is open or a process is inside it.
@@ -61,25 +86,23 @@ pub fn create_ipc() -> io::Result<File> {
 
 /// Creates PID and time namespaces for this process's children, entering a user namespace first if necessary.
 /// Returns the network namespace that the children must join, if any.
-pub(super) fn prepare(net: &Net, boot: &BootIdentity) -> Result<Option<File>, CommandError> {
-    let other = match net {
+pub(super) fn prepare(sandbox: &Sandbox) -> Result<Option<File>, CommandError> {
+    let other = match &sandbox.net {
         Net::OfProcess(pid) => Some(open_namespaces(*pid)?),
         Net::Private | Net::Host | Net::Entered => None,
     };
 
-    let result = match unshare(UnshareFlags::NEWPID) {
-        Err(Errno::PERM) => match &other {
-            // A network namespace can be joined only from the user namespace that owns it.
-            Some((user, _)) => move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))
-                .and_then(|()| unshare(UnshareFlags::NEWPID))
-                .map_err(io::Error::from),
-            None => enter_user(UnshareFlags::NEWPID),
-        },
-        other => other.map_err(io::Error::from),
+    let result = match &other {
+        _ if !Needs::of(sandbox).user_namespace() => unshare(UnshareFlags::NEWPID).map_err(io::Error::from),
+        // A network namespace can be joined only from the user namespace that owns it.
+        Some((user, _)) => move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))
+            .and_then(|()| unshare(UnshareFlags::NEWPID))
+            .map_err(io::Error::from),
+        None => enter_user(UnshareFlags::NEWPID),
     };
     result.map_err(|error| creation_error(&error))?;
 
-    boot.unshare_time_namespace();
+    sandbox.boot.unshare_time_namespace();
     Ok(other.map(|(_, net)| net))
 }
 
@@ -158,22 +181,12 @@ pub(super) fn enter(sandbox: &Sandbox, net: Option<&File>, ipc: bool) -> io::Res
     flags.set(UnshareFlags::NEWIPC, ipc);
     unshare(flags)?;
     if let Some(name) = &sandbox.hostname {
-        rustix::system::sethostname(name.as_bytes())?;
+        sethostname(name.as_bytes()).map_err(|errno| io::Error::other(Step::Hostname.denied(errno)))?;
     }
-    Ok(())
-}
 
-/// Each entry has the path of a sysctl, the value that forbids user namespaces, and the command that allows
-/// them again.
-const USERNS_SYSCTLS: [(&str, &str, &str); 3] = [
-    ("/proc/sys/user/max_user_namespaces", "0", "sysctl user.max_user_namespaces=10000"),
-    ("/proc/sys/kernel/unprivileged_userns_clone", "0", "sysctl kernel.unprivileged_userns_clone=1"),
-    (
-        "/proc/sys/kernel/apparmor_restrict_unprivileged_userns",
-        "1",
-        "sysctl kernel.apparmor_restrict_unprivileged_userns=0",
-    ),
-];
+    // A lab may have been started although its commands can have no sandbox. Name the call that they lack.
+    probe::check_mount_calls().map_err(io::Error::other)
+}
 
 pub(super) fn creation_error(error: &io::Error) -> CommandError {
     CommandError::new(format!("run: {}", explain_error(error)))
@@ -181,18 +194,8 @@ pub(super) fn creation_error(error: &io::Error) -> CommandError {
 
 /// Explains why this user cannot create namespaces, and how to fix that.
 pub fn explain_error(error: &io::Error) -> String {
-    let forbids = |(file, value, _): &&(&str, &str, &str)| {
-        fs::read_to_string(file).is_ok_and(|found| found.trim() == *value)
-    };
-    let why = match USERNS_SYSCTLS.iter().find(forbids) {
-        Some((file, value, fix)) => format!("{file} is {value}; as root, run: {fix}"),
-        None => {
-            let root = if started_by_root() { "" } else { "run as root, or " };
-            format!(
-                "{root}allow the container to create namespaces (docker run --privileged, or --cap-add SYS_ADMIN \
-                 with seccomp and AppArmor profiles that allow unshare and mount)"
-            )
-        }
-    };
-    format!("cannot create namespaces ({error}); {why}")
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Denial>()) {
+        Some(denial) => denial.explain(),
+        None => format!("cannot create namespaces ({error}); {}", probe::user_namespace_remedy()),
+    }
 }

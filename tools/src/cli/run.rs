@@ -191,7 +191,8 @@ impl Run {
             *disk = std::fs::canonicalize(&*disk).unwrap_or_else(|_| std::mem::take(disk));
             shared_paths.push(disk.clone());
         }
-        let selection = Selection::for_run()?;
+        let name = self.hostname.as_deref().or(setup.as_ref().map(|setup| setup.local.as_str()));
+        let selection = Selection::for_run(uo2cb_sandbox::Needs::of_run(&self.net, name))?;
         let mut options = self.node_options.to_args();
         if self.node_options.fast_clock.is_some() && self.net != Net::Host && selection.is_none() {
             options.push("--private-network".into());

@@ -9,12 +9,12 @@ use crossbeam_channel::{TryRecvError, bounded, unbounded};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::thread::UnshareFlags;
 use uo2cb_node::control::Client;
-use uo2cb_node::{Error, mountpoint};
+use uo2cb_node::mountpoint;
 use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
 use uo2cb_protocol::{LabNodeState, Violation};
-use uo2cb_sandbox::fallback::Fallback;
-use uo2cb_sandbox::namespaces;
+use uo2cb_sandbox::fallback::{Fallback, try_mount};
+use uo2cb_sandbox::{Needs, namespaces};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_vm as vm;
@@ -315,13 +315,12 @@ impl Supervisor {
 fn needs_user_namespace(net: NetworkMode) -> Result<bool, CommandError> {
     match net {
         NetworkMode::Vms => Ok(false),
-        NetworkMode::Namespaces => Ok(!mountpoint::has_mount_right()),
-        NetworkMode::Loopback => match mountpoint::may_mount(false) {
-            Err(Error::NoFusermount | Error::NoMountRight) => Ok(true),
-            Ok(()) if !mountpoint::may_unmount() => Ok(true),
-            Ok(()) => Ok(false),
-            Err(error) => Err(error.into()),
-        },
+        NetworkMode::Namespaces => Ok(Needs::LAB_WITH_NETWORK.user_namespace()),
+        NetworkMode::Loopback => {
+            mountpoint::open_fuse()?;
+            // If the mount cannot be tried, the nodes report any error themselves.
+            Ok(!try_mount().unwrap_or(true))
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use uo2cb_sys::error::CommandError;
 
 pub use private_dir::PrivateDir;
-pub use selection::{FALLBACK_VAR, Fallback, Selection};
+pub use selection::{FALLBACK_VAR, Fallback, Selection, try_mount};
 
 /// The subdirectory of a node's [`PrivateDir`] that holds its shadow.
 pub const SHADOW_DIR: &str = "shadow";

@@ -1,17 +1,17 @@
 //! Decides whether a command uses the ptrace fallback.
+//!
+//! The sandbox is preferred to the mounted fallback, and that to the shadow. Each is chosen only after its needs
+//! have been tried, so that giving a container more rights never selects a mode that fails.
 
 use std::io::{self, Write};
 
-use rustix::io::Errno;
-use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::process::geteuid;
-use rustix::thread::UnshareFlags;
 use serde::{Deserialize, Serialize};
 use uo2cb_node::{Error, mountpoint};
 use uo2cb_sys::error::CommandError;
 
-use crate::isolation::run_in_child;
-use crate::namespaces;
+use super::PrivateDir;
+use crate::probe::{self, Needs};
 
 /// The environment variable that allows, forces or forbids the fallback.
 pub const FALLBACK_VAR: &str = "UO2CB_FALLBACK";
@@ -60,74 +60,43 @@ fn policy() -> Result<Policy, CommandError> {
 
 impl Selection {
     /// Returns `None` if the command can have a sandbox. Fails if it can have neither that nor the fallback.
-    pub fn for_run() -> Result<Option<Self>, CommandError> {
-        Self::select(false)
+    pub fn for_run(needs: Needs) -> Result<Option<Self>, CommandError> {
+        let policy = policy()?;
+        let Some(problem) = Problem::find(&policy, needs) else { return Ok(None) };
+        problem.check_fallback(&policy)?;
+        Ok(Some(problem.select()))
     }
 
     /// Like [`for_run`](Self::for_run), for a lab on the host's network. A lab that can mount its trees is useful
     /// without any sandbox, so only a lack of FUSE is an error.
     pub fn for_lab() -> Result<Option<Self>, CommandError> {
-        Self::select(true)
+        let policy = policy()?;
+        if policy == Policy::Never {
+            return Ok(None);
+        }
+        let Some(problem) = Problem::find(&policy, Needs::LAB) else { return Ok(None) };
+
+        let selection = problem.select();
+        match problem.check_fallback(&policy) {
+            Ok(()) => Ok(Some(selection)),
+            Err(_) if selection.fallback == Fallback::Mounted => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
-    /// Fails if a lab cannot have network namespaces, for which the fallback has no replacement.
+    /// Fails if a lab cannot have network namespaces and sandboxes in them. The fallback replaces neither.
     pub fn check_network_namespaces() -> Result<(), CommandError> {
         let problem = match policy()? {
             Policy::Never => return Ok(()),
             Policy::Force => format!("{FORCED}, and the ptrace fallback has no network namespaces"),
-            Policy::Allow | Policy::Unasked => match Self::missing_facility() {
+            policy => match Problem::find(&policy, Needs::LAB_WITH_NETWORK) {
                 None => return Ok(()),
-                Some((_, problem)) => problem,
+                Some(problem) => problem.description,
             },
         };
         Err(CommandError::new(format!(
             "{problem}; network faults also work in a lab with --vm, which needs QEMU"
         )))
-    }
-
-    fn select(needs_only_mounts: bool) -> Result<Option<Self>, CommandError> {
-        let policy = policy()?;
-        let (selection, problem) = match policy {
-            Policy::Never => return Ok(None),
-            Policy::Force => (Self { fallback: Fallback::Shadow, cause: FORCED }, FORCED.into()),
-            Policy::Allow | Policy::Unasked => match Self::missing_facility() {
-                None => return Ok(None),
-                Some(missing) => missing,
-            },
-        };
-
-        let obstacle = match uo2cb_tracer::check_support() {
-            Err(error) => error.to_string(),
-            Ok(()) if policy == Policy::Unasked => {
-                format!(
-                    "or set {FALLBACK_VAR}=allow to use the ptrace fallback, which does not isolate the host"
-                )
-            }
-            Ok(()) => return Ok(Some(selection)),
-        };
-        if needs_only_mounts && selection.fallback == Fallback::Mounted {
-            return Ok(None);
-        }
-        Err(CommandError::new(format!("{problem}; {obstacle}")))
-    }
-
-    /// Also returns a description of the problem with its remedy.
-    fn missing_facility() -> Option<(Self, String)> {
-        let mounting = mountpoint::may_mount(false);
-        if let Err(error @ (Error::NoFuse | Error::FuseDenied(_))) = &mounting {
-            return Some((
-                Self { fallback: Fallback::Shadow, cause: "/dev/fuse is not available" },
-                error.to_string(),
-            ));
-        }
-
-        let errno = probe_namespaces().err()?;
-        let can_mount = mounting.is_ok() && mountpoint::may_unmount() && !mountpoint::has_mount_right();
-        let fallback = if can_mount { Fallback::Mounted } else { Fallback::Shadow };
-        Some((
-            Self { fallback, cause: "namespaces are not available" },
-            namespaces::explain_error(&errno.into()),
-        ))
     }
 
     /// Prints the line by which the fallback announces itself.
@@ -140,21 +109,69 @@ impl Selection {
     }
 }
 
-/// Tries in a child to create a mount namespace and to change it. Under Ubuntu's AppArmor policy, only the change
-/// fails. Errors that do not mean a refusal are left for the sandbox to report.
-fn probe_namespaces() -> Result<(), Errno> {
-    let probe = || {
-        namespaces::unshare(UnshareFlags::NEWNS)
-            .or_else(|_| namespaces::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS))?;
-        match mount_change(c"/", MountPropagationFlags::DOWNSTREAM) {
-            Err(errno @ (Errno::PERM | Errno::ACCESS)) => Err(errno),
-            _ => Ok(()),
-        }
-    };
+/// The reason why a command gets no sandbox.
+struct Problem {
+    /// A few words for the announcement of the fallback.
+    cause: &'static str,
+    /// The full text for an error, with the remedy.
+    description: String,
+    has_fuse: bool,
+}
 
-    // SAFETY: the closure only makes system calls.
-    match unsafe { run_in_child::run(probe) } {
-        Err(Errno::AGAIN | Errno::NOMEM | Errno::INTR) => Ok(()),
-        other => other,
+impl Problem {
+    fn find(policy: &Policy, needs: Needs) -> Option<Self> {
+        if *policy == Policy::Force {
+            return Some(Self { cause: FORCED, description: FORCED.into(), has_fuse: false });
+        }
+
+        let description = match (mountpoint::open_fuse(), probe::try_sandbox(needs)) {
+            (Ok(_), Ok(())) => return None,
+            (Ok(_), Err(denial)) => {
+                let cause = "namespaces are restricted";
+                return Some(Self { cause, description: denial.explain(), has_fuse: true });
+            }
+            // The device alone would not help, so do not suggest it separately.
+            (Err(Error::NoFuse), Err(denial)) if denial.explain().contains(probe::CONTAINER_OPTIONS) => {
+                format!("/dev/fuse does not exist, and uo2cb {}", denial.explain())
+            }
+            (Err(error), Err(denial)) => format!("{error}; uo2cb also {}", denial.explain()),
+            (Err(error), Ok(())) => error.to_string(),
+        };
+        Some(Self { cause: "/dev/fuse is not available", description, has_fuse: false })
     }
+
+    /// Fails if the fallback is not allowed, or does not work on this host.
+    fn check_fallback(&self, policy: &Policy) -> Result<(), CommandError> {
+        if *policy == Policy::Never {
+            return Err(CommandError::new(self.description.clone()));
+        }
+        let obstacle = match uo2cb_tracer::check_support() {
+            Err(error) => error.to_string(),
+            Ok(()) if *policy == Policy::Unasked => {
+                format!(
+                    "or set {FALLBACK_VAR}=allow to use the ptrace fallback, which does not isolate the host"
+                )
+            }
+            Ok(()) => return Ok(()),
+        };
+        Err(CommandError::new(format!("{}; {obstacle}", self.description)))
+    }
+
+    fn select(&self) -> Selection {
+        let can_mount = self.has_fuse && try_mount().unwrap_or(false);
+        Selection {
+            fallback: if can_mount { Fallback::Mounted } else { Fallback::Shadow },
+            cause: self.cause,
+        }
+    }
+}
+
+/// Whether this process can mount and unmount a tree without a new namespace, by itself or through fusermount3.
+/// Fails if there is no temporary directory in which to try it.
+pub fn try_mount() -> io::Result<bool> {
+    if mountpoint::may_mount(false).is_err() || !mountpoint::may_unmount() {
+        return Ok(false);
+    }
+    let (_dir, [point, ..]) = PrivateDir::with_mount_points()?;
+    Ok(uo2cb_fusefs::mount_and_unmount(&point).is_ok())
 }

@@ -49,10 +49,14 @@ const RETAINED: [CapabilitySet; 28] = [
 
 const NETWORK_TOOLS: [&str; 8] = ["ifconfig", "ip", "ip6tables", "ipset", "iptables", "nft", "route", "tc"];
 
+pub(crate) fn retained() -> CapabilitySet {
+    RETAINED.into_iter().collect()
+}
+
 /// Limits the capabilities of the programs that this thread starts from now on. The thread itself keeps its
 /// effective capabilities.
 pub(crate) fn restrict(protect_network: bool) -> io::Result<()> {
-    let mut kept: CapabilitySet = RETAINED.into_iter().collect();
+    let mut kept = retained();
     // Drop `CAP_NET_ADMIN` only if the command could use it to change the host's network. The command cannot
     // do so if an outer user namespace owns that network. The capability is then kept, because `unshare
     // --net` needs it.

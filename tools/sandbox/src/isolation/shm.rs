@@ -3,34 +3,30 @@
 //! It is a tmpfs at the root of an otherwise empty mount namespace. The lab supervisor holds a descriptor of
 //! that namespace until the node exits. The host never sees the files, and nothing needs to be cleaned up.
 
-use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::fs::{CWD, Mode, OFlags, open};
-use rustix::io::{Errno, write};
+use rustix::io::Errno;
 use rustix::mount::{
     MountFlags, MountPropagationFlags, OpenTreeFlags, UnmountFlags, mount, mount_change, open_tree, unmount,
 };
-use rustix::process::{chdir, getegid, geteuid, pivot_root};
+use rustix::process::{chdir, pivot_root};
 use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
 use super::capabilities::owning_user_namespace;
 use super::run_in_child;
-use crate::namespaces::unshare;
+use crate::namespaces::{IdMaps, unshare};
 
 /// Creates the tmpfs. Returns its mount namespace, which keeps it alive.
 pub fn create() -> io::Result<OwnedFd> {
-    let [uid_map, gid_map] = [geteuid().as_raw(), getegid().as_raw()].map(|id| format!("0 {id} 1"));
-    let set = |file: &CStr, text: &str| write(open(file, OFlags::WRONLY, Mode::empty())?, text.as_bytes());
+    let id_maps = IdMaps::of_this_process();
 
     let job = || {
         if unshare(UnshareFlags::NEWNS).is_err() {
             unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
-            set(c"/proc/self/setgroups", "deny")?;
-            set(c"/proc/self/uid_map", &uid_map)?;
-            set(c"/proc/self/gid_map", &gid_map)?;
+            id_maps.write()?;
         }
 
         let namespace = open(c"/proc/self/ns/mnt", OFlags::RDONLY, Mode::empty())?;

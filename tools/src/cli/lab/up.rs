@@ -30,9 +30,9 @@ const VM_BOOT_TIMEOUT: Duration = Duration::from_secs(900);
 /// A lab does not use o2cb's default timeouts. It uses shorter ones, so that failures are detected within
 /// seconds; see the table below. Use --set to change them.
 ///
-/// The nodes run in a user namespace if fusermount3 is not installed, or if an unprivileged user passes --net
-/// namespaces. Their trees are then accessible only through `uo2cb lab run`. For hosts without
-/// namespaces or /dev/fuse, see `uo2cb help without-privileges`.
+/// The nodes run in a user namespace if they cannot mount otherwise, as without fusermount3, or if an
+/// unprivileged user passes --net namespaces. Their trees are then accessible only through `uo2cb lab run`. For
+/// hosts without namespaces or /dev/fuse, see `uo2cb help without-privileges`.
 #[derive(Args)]
 #[command(after_help = "\
 Timeouts (shorter than o2cb's defaults):
