@@ -84,7 +84,12 @@ impl Demo {
         signals::on_termination(move || flag.store(true, Ordering::SeqCst))?;
         let failed = |error: io::Error| CommandError::new(format!("demo: {error}"));
         // Do not remove the directory on drop, because the lab in it must be stopped first.
-        let dir = tempfile::Builder::new().prefix("uo2cb-demo-").tempdir().map_err(failed)?.keep();
+        let dir = tempfile::Builder::new().prefix("uo2cb-demo-").tempdir().map_err(|error| {
+            let why =
+                format!("cannot create a directory: {}; set TMPDIR to a writable directory", error.kind());
+            CommandError::at(&env::temp_dir(), why)
+        })?;
+        let dir = dir.keep();
         let result = run_script(&dir, &commands, &interrupted);
         clean_up(&dir).map_err(|error| CommandError::at(&dir, format!("cannot remove: {error}")))?;
         match result.map_err(failed)?.code() {
