@@ -12,6 +12,7 @@ mod command_contract;
 mod common;
 mod completions;
 mod consumers;
+mod containers;
 mod corosync;
 mod custom_logger;
 mod disk;
