@@ -37,3 +37,4 @@ pub mod volume;
 pub use config::{LabConfig, NetworkMode};
 pub use state_dir::LabDir;
 pub use supervisor::Supervisor;
+pub use uo2cb_sandbox::fallback::Selection;

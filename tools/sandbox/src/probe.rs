@@ -154,11 +154,15 @@ impl fmt::Display for Denial {
 }
 
 impl Denial {
+    /// Whether no namespace can be created or used at all.
+    pub(crate) fn is_early(&self) -> bool {
+        matches!(self.step, Step::Unshare | Step::MapIds | Step::Mount)
+    }
+
     /// Describes the denial and its remedy.
     pub(crate) fn explain(&self) -> String {
         // The sysctls act on the first steps in a user namespace.
-        let is_early = matches!(self.step, Step::Unshare | Step::MapIds | Step::Mount);
-        let remedy = if is_early && self.missing.contains(CapabilitySet::SYS_ADMIN) {
+        let remedy = if self.is_early() && self.missing.contains(CapabilitySet::SYS_ADMIN) {
             user_namespace_remedy()
         } else if self.missing.contains(CapabilitySet::SETPCAP) {
             format!("{} --cap-add SETPCAP", container_remedy())

@@ -34,7 +34,9 @@ pub(super) const ALL: [(&str, Case); 26] = [
     ("closed output", |on| shell(on, r#"{ "$@" yes; echo $? >status; } | head -n 1 >/dev/null; cat status"#)),
     ("more descriptors", |on| shell(on, r#""$@" sh -c 'echo a >&3' 3>more 2>/dev/null; uniq more"#)),
     ("exit statuses", |on| shell(on, r#"for n in 0 1 86 125 255; do "$@" sh -c "exit $n"; echo $?; done"#)),
-    ("unusable programs", |on| shell(on, r#"for p in nowhere /etc/passwd; do "$@" $p 2>/dev/null; echo $?; done"#)),
+    ("unusable programs", |on| {
+        shell(on, r#"for p in nowhere /etc/passwd; do "$@" $p 2>/dev/null; echo $?; done"#)
+    }),
     ("death by a signal", |on| shell(on, r#"exec "$@" sh -c 'kill -USR1 $$'"#)),
     ("working directory", |on| {
         shell(on, r#"mkdir -p 'a b'; cd 'a b'; "$@" sh -c 'echo "${PWD##*/}"; : >x'; ls; rm x"#)

@@ -2,7 +2,7 @@
 
 use super::ALLOW_FALLBACK;
 use super::runc::{Container, Engine};
-use crate::common::{assert_contains_all, collapse_whitespace, expect_error, ok};
+use crate::common::{assert_contains_all, collapse_whitespace, expect_error, ok, stderr_of};
 
 const INSTALL: &str = include_str!("../../../docs/install.md");
 const CONTAINERFILE: &str = include_str!("../../packages/Containerfile");
@@ -83,7 +83,8 @@ fn the_remedy_for_network_faults_works() {
         else {
             return;
         };
-        let message = expect_error(&mut container.shell("uo2cb lab up --net namespaces"), 1, "cannot create");
+        let message = stderr_of(&mut container.shell("uo2cb lab up --mode user --net namespaces"));
+        assert_contains_all(&message, &["cannot create"]);
         assert_eq!(message.contains("run as root"), options.contains("--user"), "{message}");
 
         let options = format!("{options} --user 0 {}", options_in(&message));
@@ -156,4 +157,18 @@ fn root_is_refused_only_what_the_container_denies() {
     let container = Container::start(Engine::Docker, admin).unwrap();
     ok(&mut container.shell("uo2cb lab up --nodes 1 --mode user; uo2cb lab run 1 --no-sandbox -- true"));
     expect_error(&mut container.shell("uo2cb lab run 1 -- true"), 125, "pivot_root(2) fails");
+}
+
+/// Podman lets an ordinary user create the lab's namespaces, but not a sandbox.
+#[test]
+#[ignore = "host tier: needs root and runc"]
+fn a_lab_without_sandboxes_still_starts() {
+    for (options, net) in [("--user 2000", "namespaces"), ("", "loopback")] {
+        let Some(container) = Container::start(Engine::Podman, &format!("--device /dev/fuse {options}"))
+        else {
+            return;
+        };
+        let script = format!("uo2cb lab up --mode user --net {net}; uo2cb lab kill 2; uo2cb lab down");
+        expect_error(&mut container.shell(&script), 0, "`lab run` will need --no-sandbox");
+    }
 }

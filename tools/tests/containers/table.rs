@@ -33,7 +33,7 @@ enum Mode {
 struct Expected {
     run: Mode,
     lab: Mode,
-    /// What `lab up --net namespaces` names as denied, or `None` if that command works.
+    /// What `lab up --net namespaces` names as denied, or `None` if such a lab has sandboxes.
     network_denial: Option<&'static str>,
 }
 
@@ -70,12 +70,21 @@ fn check_commands(shell: Shell<'_>, expected: Expected) {
     let down = "uo2cb lab run 2 --shared-namespaces -- true; uo2cb lab down";
     assert_eq!(mode_of(shell, &format!("{up};"), "uo2cb lab run 1", down), expected.lab, "lab");
 
-    let up = format!("{up} --net namespaces;");
+    let up = format!("{up} --net namespaces");
     match expected.network_denial {
-        Some(denial) => drop(expect_error(&mut shell(&up), 1, denial)),
+        Some(denial) => {
+            let script = format!(
+                "{up} && uo2cb lab run 1 --shared-namespaces -- true || {{ uo2cb lab down || :; exit 1; }}"
+            );
+            expect_error(&mut shell(&script), 1, denial);
+        }
         None => {
             let down = format!("uo2cb lab partition 2; {down}");
-            assert_eq!(mode_of(shell, &up, "uo2cb lab run 1", &down), Sandbox, "lab with a network");
+            assert_eq!(
+                mode_of(shell, &format!("{up};"), "uo2cb lab run 1", &down),
+                Sandbox,
+                "lab with a network"
+            );
         }
     }
 }

@@ -234,7 +234,10 @@ impl Campaign<'_> {
     /// Falls back to loopback if nodes cannot have their own network namespaces. Network faults cannot be
     /// injected on loopback.
     fn choose_network(&mut self) -> Result<(), CommandError> {
-        let Err(error) = probe_lab(&self.check.common.output, "namespaces") else { return Ok(()) };
+        let supported = uo2cb_lab::Selection::check_network_namespaces();
+        let Err(error) = supported.and_then(|()| probe_lab(&self.check.common.output, "namespaces")) else {
+            return Ok(());
+        };
         // If a loopback lab fails as well, the problem is unrelated to network namespaces.
         probe_lab(&self.check.common.output, "loopback")?;
         self.check.loopback = true;

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use uo2cb_node::{Error, mountpoint};
-use uo2cb_sys::error::CommandError;
+use uo2cb_sys::error::{CommandError, warn};
 
 use super::PrivateDir;
 use crate::probe::{self, Needs};
@@ -80,23 +80,36 @@ impl Selection {
         match problem.check_fallback(&policy) {
             Ok(()) => Ok(Some(selection)),
             Err(_) if selection.fallback == Fallback::Mounted => Ok(None),
-            Err(error) => Err(error),
+            Err(error) => problem.excuse_for_lab(error).map(|()| None),
         }
     }
 
-    /// Fails if a lab cannot have network namespaces and sandboxes in them. The fallback replaces neither.
+    /// Fails if a lab cannot have network namespaces, which the fallback does not replace. Only warns if the lab
+    /// can have them, but its commands can have no sandbox.
+    pub fn for_lab_with_network() -> Result<(), CommandError> {
+        let Some((problem, error)) = Self::network_problem()? else { return Ok(()) };
+        problem.excuse_for_lab(error)
+    }
+
+    /// Fails unless a lab can have network namespaces and sandboxes in them.
     pub fn check_network_namespaces() -> Result<(), CommandError> {
-        let problem = match policy()? {
-            Policy::Never => return Ok(()),
-            Policy::Force => format!("{FORCED}, and the ptrace fallback has no network namespaces"),
-            policy => match Problem::find(&policy, Needs::LAB_WITH_NETWORK) {
-                None => return Ok(()),
-                Some(problem) => problem.description,
-            },
-        };
-        Err(CommandError::new(format!(
-            "{problem}; network faults also work in a lab with --vm, which needs QEMU"
-        )))
+        Self::network_problem()?.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    fn network_problem() -> Result<Option<(Problem, CommandError)>, CommandError> {
+        let policy = policy()?;
+        if policy == Policy::Never {
+            return Ok(None);
+        }
+        let Some(problem) = Problem::find(&policy, Needs::LAB_WITH_NETWORK) else { return Ok(None) };
+
+        let forced =
+            if policy == Policy::Force { ", and the ptrace fallback has no network namespaces" } else { "" };
+        let error = CommandError::new(format!(
+            "{}{forced}; network faults also work in a lab with --vm, which needs QEMU",
+            problem.description
+        ));
+        Ok(Some((problem, error)))
     }
 
     /// Prints the line by which the fallback announces itself.
@@ -116,19 +129,31 @@ struct Problem {
     /// The full text for an error, with the remedy.
     description: String,
     has_fuse: bool,
+    /// Whether a lab can create its own namespaces and mounts, and only its commands are affected.
+    spares_lab: bool,
 }
 
 impl Problem {
     fn find(policy: &Policy, needs: Needs) -> Option<Self> {
         if *policy == Policy::Force {
-            return Some(Self { cause: FORCED, description: FORCED.into(), has_fuse: false });
+            return Some(Self {
+                cause: FORCED,
+                description: FORCED.into(),
+                has_fuse: false,
+                spares_lab: false,
+            });
         }
 
         let description = match (mountpoint::open_fuse(), probe::try_sandbox(needs)) {
             (Ok(_), Ok(())) => return None,
             (Ok(_), Err(denial)) => {
                 let cause = "namespaces are restricted";
-                return Some(Self { cause, description: denial.explain(), has_fuse: true });
+                return Some(Self {
+                    cause,
+                    description: denial.explain(),
+                    has_fuse: true,
+                    spares_lab: !denial.is_early(),
+                });
             }
             // The device alone would not help, so do not suggest it separately.
             (Err(Error::NoFuse), Err(denial)) if denial.explain().contains(probe::CONTAINER_OPTIONS) => {
@@ -137,7 +162,7 @@ impl Problem {
             (Err(error), Err(denial)) => format!("{error}; uo2cb also {}", denial.explain()),
             (Err(error), Ok(())) => error.to_string(),
         };
-        Some(Self { cause: "/dev/fuse is not available", description, has_fuse: false })
+        Some(Self { cause: "/dev/fuse is not available", description, has_fuse: false, spares_lab: false })
     }
 
     /// Fails if the fallback is not allowed, or does not work on this host.
@@ -155,6 +180,15 @@ impl Problem {
             Ok(()) => return Ok(()),
         };
         Err(CommandError::new(format!("{}; {obstacle}", self.description)))
+    }
+
+    /// Turns `error` into a warning if the lab still works with `lab run --no-sandbox`.
+    fn excuse_for_lab(&self, error: CommandError) -> Result<(), CommandError> {
+        if !self.spares_lab {
+            return Err(error);
+        }
+        warn(&format!("`lab run` will need --no-sandbox: {}", error.message));
+        Ok(())
     }
 
     fn select(&self) -> Selection {
