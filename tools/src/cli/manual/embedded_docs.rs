@@ -62,6 +62,7 @@ pub(super) const PARTS: [(&str, &[Page]); 4] = [
             "network-and-quorum" "network" "NETWORK",
             "fencing" "fence" "FENCE",
             "control-socket-and-json" "protocol" "PROTOCOL",
+            "commands-on-a-node",
             "environment-and-exit-status",
             "renamed",
             "kernel-differences",
