@@ -32,6 +32,62 @@ pub fn set(text: &str, name: &str) -> Option<u64> {
     u64::from_str_radix(field(text, name)?, 16).ok()
 }
 
+/// The signal sets in /proc/TID/status. [`signal_bit`] gives a signal's bit in them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SignalSets {
+    /// The pending signals that were sent to the thread itself.
+    pub thread_pending: u64,
+    /// The pending signals that any thread of the process may take.
+    pub process_pending: u64,
+    /// The thread's signal mask.
+    pub blocked: u64,
+    /// The signals that have a handler.
+    pub caught: u64,
+    /// The signals whose delivery does nothing, because of `SIG_IGN` or by default.
+    pub ignored: u64,
+}
+
+/// Returns the set that contains only `signal`.
+#[must_use]
+pub const fn signal_bit(signal: i32) -> u64 {
+    1 << (signal - 1)
+}
+
+/// The signals that stop a process by default.
+pub const STOP_SIGNALS: u64 = signal_bit(libc::SIGSTOP)
+    | signal_bit(libc::SIGTSTP)
+    | signal_bit(libc::SIGTTIN)
+    | signal_bit(libc::SIGTTOU);
+const IGNORED_BY_DEFAULT: u64 = signal_bit(libc::SIGCHLD)
+    | signal_bit(libc::SIGCONT)
+    | signal_bit(libc::SIGURG)
+    | signal_bit(libc::SIGWINCH);
+
+impl SignalSets {
+    /// A set that `status` lacks is empty.
+    #[must_use]
+    pub fn parse(status: &str) -> Self {
+        let [thread_pending, process_pending, blocked, ignored, caught] =
+            ["SigPnd", "ShdPnd", "SigBlk", "SigIgn", "SigCgt"]
+                .map(|name| set(status, name).unwrap_or_default());
+        Self {
+            thread_pending,
+            process_pending,
+            blocked,
+            caught,
+            ignored: ignored | (IGNORED_BY_DEFAULT & !caught),
+        }
+    }
+
+    /// Whether a pending signal will terminate the thread as soon as it leaves the kernel. Linux turns such a signal
+    /// into SIGKILL when it is sent, but not for a traced process.
+    #[must_use]
+    pub fn is_dying(&self) -> bool {
+        let harmless = self.blocked | self.ignored | self.caught | STOP_SIGNALS;
+        (self.thread_pending | self.process_pending) & !harmless != 0
+    }
+}
+
 /// Returns whether a process or thread has this effective capability in its own user namespace. `process` is
 /// a PID, a thread ID or "self".
 pub fn is_capable(process: impl Display, capability: u32) -> bool {
