@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use uo2cb_core::RequestId;
-use uo2cb_sys::procfs::{field, is_gone, proc_is_own, read_text, set};
+use uo2cb_sys::procfs::{SignalSets, field, is_gone, proc_is_own, read_text};
 
 use super::failpoint;
 
@@ -16,11 +16,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before a caller is rechecked if its process has a pending signal. Another thread of the process
 /// may handle the signal in the meantime.
 const RECHECK_DELAY: Duration = Duration::from_millis(20);
-
-const SIGKILL_BIT: u64 = 1 << (libc::SIGKILL - 1);
-/// Signals that do nothing unless they are caught.
-const IGNORED_BY_DEFAULT: u64 =
-    1 << (libc::SIGCHLD - 1) | 1 << (libc::SIGCONT - 1) | 1 << (libc::SIGURG - 1) | 1 << (libc::SIGWINCH - 1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum InterruptOn {
@@ -140,7 +135,7 @@ impl Caller {
         };
         let Some(signals) = Signals::parse(&status) else { return CallerState::Interrupted };
         match self.interrupt_on {
-            InterruptOn::Death if signals.of_thread & SIGKILL_BIT != 0 => CallerState::Interrupted,
+            InterruptOn::Death if signals.is_dying => CallerState::Interrupted,
             InterruptOn::Death => CallerState::Waiting,
             InterruptOn::AnySignal if signals.of_thread != 0 => CallerState::Interrupted,
             InterruptOn::AnySignal if signals.of_process == 0 => CallerState::Waiting,
@@ -166,6 +161,7 @@ impl Caller {
 struct Signals {
     of_thread: u64,
     of_process: u64,
+    is_dying: bool,
     single_threaded: bool,
 }
 
@@ -176,10 +172,14 @@ impl Signals {
             return None;
         }
         let single_threaded = field(status, "Threads") == Some("1");
-        let [pending, shared, blocked, ignored, caught] = ["SigPnd", "ShdPnd", "SigBlk", "SigIgn", "SigCgt"]
-            .map(|name| set(status, name).unwrap_or_default());
-        let ineffective = blocked | ignored | (IGNORED_BY_DEFAULT & !caught);
-        Some(Self { of_thread: pending & !ineffective, of_process: shared & !ineffective, single_threaded })
+        let sets = SignalSets::parse(status);
+        let effective = !(sets.blocked | sets.ignored);
+        Some(Self {
+            of_thread: sets.thread_pending & effective,
+            of_process: sets.process_pending & effective,
+            is_dying: sets.is_dying(),
+            single_threaded,
+        })
     }
 }
 
