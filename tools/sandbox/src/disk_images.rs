@@ -145,6 +145,20 @@ enum Backing {
 const FAKE_MAJOR: u32 = 511;
 
 impl Disk {
+    /// Describes a disk that gets no loop device.
+    pub(super) fn without_loop_device(device: &Device) -> io::Result<Self> {
+        let source = fs::canonicalize(&device.path)?;
+        let found = fs::metadata(&source)?;
+        Ok(Self {
+            name: device.name.clone(),
+            link: device.link.clone(),
+            source,
+            backing: if found.is_file() { Backing::File(found.len() / 1024) } else { Backing::HostDevice },
+            _loop_device: None,
+            unpartitioned: None,
+        })
+    }
+
     fn warn_of_partitions(&self) {
         warn_verbatim(&format!(
             "/dev/{} has a partition table, but partitions such as /dev/{} need a loop device; run uo2cb as root",
@@ -243,17 +257,8 @@ pub(super) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
 }
 
 fn open_disk(device: &Device) -> io::Result<Disk> {
-    let source = fs::canonicalize(&device.path)?;
-    let found = fs::metadata(&source)?;
-    let mut disk = Disk {
-        name: device.name.clone(),
-        link: device.link.clone(),
-        source,
-        backing: Backing::HostDevice,
-        _loop_device: None,
-        unpartitioned: None,
-    };
-
+    let mut disk = Disk::without_loop_device(device)?;
+    let found = fs::metadata(&disk.source)?;
     if found.file_type().is_block_device() {
         return Ok(disk);
     }
@@ -274,7 +279,6 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         }
         // This user may not create loop devices.
         Err(_) => {
-            disk.backing = Backing::File(found.len() / 1024);
             if has_typed_mbr_entry(&image) {
                 disk.warn_of_partitions();
             } else {
