@@ -197,6 +197,11 @@ impl Monitor {
         self.enter(|state, now| state.engine.add_other(name, now))
     }
 
+    /// Returns the text of an attribute. This is no call on the tree, so it is not traced and no call fault applies.
+    pub(crate) fn attribute_text(&self, view: View, item: ItemId, attribute: u8) -> Option<Vec<u8>> {
+        self.enter(|state, _| state.engine.show(view, item, attribute))
+    }
+
     /// Submits a call on a tree. `through` is the view of the mount that the call came through, if any.
     pub(crate) fn request(
         &self,
