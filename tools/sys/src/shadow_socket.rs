@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
+use std::time::SystemTime;
 
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
@@ -145,6 +146,7 @@ pub struct Changes {
 pub struct Request {
     pub id: u64,
     pub thread: u32,
+    pub sent: SystemTime,
     pub target: Target,
     pub call: Call,
 }
@@ -220,6 +222,11 @@ impl Connection {
 
     fn new(socket: OwnedFd) -> Self {
         Self { socket, unsent: VecDeque::new(), buffer: vec![0; MAX_PACKET_BYTES] }
+    }
+
+    /// The PID of the process at the other end.
+    pub fn peer_pid(&self) -> io::Result<u32> {
+        Ok(net::sockopt::socket_peercred(&self.socket)?.pid.as_raw_pid().unsigned_abs())
     }
 
     /// When poll(2) reports this entry, call [`flush`](Self::flush) and [`receive`](Self::receive).

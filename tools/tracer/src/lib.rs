@@ -28,6 +28,12 @@ pub use unsupported::{Tracer, check_support};
 #[cfg(target_arch = "x86_64")]
 pub use x86_64::{Tracer, check_support};
 
+/// If this path is redirected, uname(2) reads the host name from its file, and sethostname(2) writes it there.
+pub const HOSTNAME_FILE: &str = "/proc/sys/kernel/hostname";
+/// If one of these names in /proc/self is redirected, so is that name of every process and thread. The tracer writes
+/// the mount table to the file whenever the command opens it.
+pub const MOUNT_TABLES: [&str; 3] = ["mounts", "mountinfo", "mountstats"];
+
 /// What the command sees. All paths are absolute and canonical.
 #[derive(Debug)]
 pub struct Config {
@@ -36,8 +42,6 @@ pub struct Config {
     pub redirections: Vec<(PathBuf, PathBuf)>,
     /// Where the node's trees really are.
     pub trees: Trees,
-    /// The host name that uname(2) reports. `None` keeps the host's name.
-    pub hostname: Option<String>,
     /// The directory that records the node's [`semaphores`].
     pub semaphores: PathBuf,
 }
@@ -76,8 +80,8 @@ pub enum Error {
     Denied(io::Error),
     /// The kernel denies access to the memory or the descriptors of this thread.
     #[error(
-        "cannot inspect process {0}; the ptrace fallback does not support a program that changes its user or whose \
-         file is unreadable"
+        "cannot inspect process {0}; the ptrace fallback does not support a program that changes its user, such as \
+         sudo or su, or whose file is unreadable; run the command directly, or give the container CAP_SYS_PTRACE"
     )]
     Unreadable(i32),
     /// A system call of the tracer has failed.

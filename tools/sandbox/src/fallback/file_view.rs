@@ -4,10 +4,12 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use uo2cb_fusefs::sysctl_overlay::SysctlOverlay;
 use uo2cb_sys::shadow_socket::Tree;
-use uo2cb_tracer::Trees;
+use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
 use super::private_dir::files_dir;
+use crate::disk_images::{self, Disk};
 use crate::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use crate::host_identity::FALLBACK_ADDRESS;
 use crate::mount_helpers::with_path;
@@ -36,7 +38,8 @@ impl<'a> FileView<'a> {
     ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
         let mut view = Self { root, redirections: Vec::new() };
         view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() }.join("run"))?;
-        view.add_dev(sandbox, &node_dir.join("shm"))?;
+        view.add_dev(&node_dir.join("shm"))?;
+        view.add_disks(sandbox)?;
         match &sandbox.persistent_etc {
             Some(etc) => view.add_lab_etc(etc),
             None => view.add_etc(sandbox)?,
@@ -107,17 +110,46 @@ impl<'a> FileView<'a> {
         Ok(())
     }
 
-    fn add_dev(&mut self, sandbox: &Sandbox, shm: &Path) -> io::Result<()> {
+    fn add_dev(&mut self, shm: &Path) -> io::Result<()> {
         fs::create_dir_all(shm)?;
         self.redirect("/dev/shm", shm.into());
-        self.make_private(syslog::SOCKET_PATH)?;
+        self.make_private(syslog::SOCKET_PATH).map(drop)
+    }
 
-        // A disk is a symlink, so that `rm /dev/NAME` does not remove the user's image.
-        for device in &sandbox.devices {
-            let image = fs::canonicalize(&device.path).map_err(with_path(&device.path))?;
+    fn add_disks(&mut self, sandbox: &Sandbox) -> io::Result<()> {
+        let mut disks = Vec::new();
+        let mut sys = SysctlOverlay::default();
+        for (device, number) in sandbox.devices.iter().zip(0..) {
+            let disk = Disk::without_loop_device(device).map_err(with_path(&device.path))?;
+            // A disk is a symlink, so that `rm /dev/NAME` does not remove the user's image.
             for path in device.visible_paths() {
-                symlink(&image, self.make_private(path)?)?;
+                symlink(&disk.source, self.make_private(path)?)?;
             }
+            disk.add_to_sysfs(number, &mut sys);
+            disks.push(disk);
+        }
+
+        for (link, target) in sys.links {
+            symlink(target, self.make_private(Path::new("/sys").join(link))?)?;
+        }
+        for (file, text) in sys.texts.into_inner() {
+            let real = in_root(self.root, Path::new("/sys").join(file));
+            fs::create_dir_all(real.parent().unwrap_or(self.root))?;
+            fs::write(real, text)?;
+        }
+        for disk in &disks {
+            let dir = Path::new("/sys/devices/virtual/block").join(&disk.name);
+            if in_root(self.root, &dir).exists() {
+                self.make_private(dir)?;
+            }
+        }
+
+        let added = disk_images::unlisted(&disks);
+        if !added.is_empty() {
+            let host = fs::read_to_string("/proc/partitions").unwrap_or_default();
+            // The kernel omits the heading if it has no disk.
+            let host = if host.is_empty() { "major minor  #blocks  name\n\n" } else { &host };
+            fs::write(self.make_private("/proc/partitions")?, format!("{host}{added}"))?;
         }
         Ok(())
     }
@@ -141,6 +173,12 @@ impl<'a> FileView<'a> {
             conf.write(self.root)?;
         }
 
+        let path = Path::new("/etc").join(HOSTNAME);
+        let private = self.make_private(&path)?;
+        if let Ok(name) = fs::read(path) {
+            fs::write(private, name)?;
+        }
+
         let path = Path::new("/etc").join(HOSTS);
         let existing = fs::read(&path).unwrap_or_default();
         let existing = String::from_utf8_lossy(&existing);
@@ -154,16 +192,14 @@ impl<'a> FileView<'a> {
     }
 
     fn add_proc(&mut self, sandbox: &Sandbox) -> io::Result<()> {
-        let mut mounts = Vec::new();
-        for line in fs::read("/proc/self/mounts")?.split_inclusive(|byte| *byte == b'\n') {
-            let kind = line.split(|byte| *byte == b' ').nth(2).unwrap_or_default();
-            if !matches!(kind, b"configfs" | b"debugfs" | b"fuse.uo2cb") {
-                mounts.extend(line);
-            }
+        // The tracer fills these files.
+        for table in MOUNT_TABLES {
+            fs::write(self.make_private(Path::new("/proc/self").join(table))?, "")?;
         }
-        mounts.extend(format!("configfs {CONFIG} configfs rw,relatime 0 0\n").bytes());
-        mounts.extend(format!("debugfs {DEBUGFS} debugfs rw,relatime 0 0\n").bytes());
-        fs::write(self.make_private("/proc/mounts")?, mounts)?;
+
+        let host = rustix::system::uname();
+        let name = sandbox.hostname.as_ref().map_or(host.nodename().to_bytes(), String::as_bytes);
+        fs::write(self.make_private(HOSTNAME_FILE)?, [name, b"\n"].concat())?;
 
         let file_systems =
             kernel_modules::file_systems(&fs::read_to_string("/proc/filesystems").unwrap_or_default());

@@ -208,7 +208,6 @@ fn run_command(
     let config = Config {
         redirections: FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?,
         trees: node.trees.clone(),
-        hostname: sandbox.hostname.clone(),
         semaphores: node.dir.join(SEMAPHORE_DIR),
     };
     let command = prepare_command(sandbox, node, root, argv).map_err(failed)?;

@@ -11,6 +11,8 @@ pub(super) enum Action {
     /// The call is skipped and returns this value.
     Return(u64),
     Rewrite(Rewrite),
+    /// The kernel executes the call unchanged, while the thread's ignored signals are blocked.
+    BlockIgnoredSignals,
     /// The node provides the result.
     Ask(Target, Call, Completion),
 }
@@ -24,8 +26,18 @@ pub(super) struct Rewrite {
     pub(super) values: Vec<(usize, u64)>,
     /// Pairs of the index of an argument and the data that it must point to.
     pub(super) buffers: Vec<(usize, Vec<u8>)>,
-    /// After a successful statfs(2), the address of its result and the file system type to store there.
-    pub(super) file_system_type: Option<(u64, i64)>,
+    pub(super) on_success: Option<Correction>,
+}
+
+/// A change to the result of a [`Rewrite`].
+#[derive(Clone, Copy)]
+pub(super) enum Correction {
+    /// Stores `magic` in the result of statfs(2).
+    FileSystemType {
+        buffer: u64,
+        magic: i64,
+    },
+    Return(u64),
 }
 
 impl Rewrite {
@@ -35,8 +47,7 @@ impl Rewrite {
     }
 
     pub(super) fn into_action(self) -> Action {
-        let is_unchanged =
-            self.values.is_empty() && self.buffers.is_empty() && self.file_system_type.is_none();
+        let is_unchanged = self.values.is_empty() && self.buffers.is_empty() && self.on_success.is_none();
         if is_unchanged { Action::Continue } else { Action::Rewrite(self) }
     }
 }
@@ -45,6 +56,8 @@ impl Rewrite {
 #[derive(Clone, Copy)]
 pub(super) enum Completion {
     Return,
+    /// Moves the offset of the descriptor by the result of a write.
+    AdvanceOffset,
     /// Stores a `struct stat` or a `struct statx`. `text_bytes` is set for an open attribute, and replaces its
     /// size, because cp(1) would pad a copy to that size. After a removal, the kernel answers for such a file.
     Stat {

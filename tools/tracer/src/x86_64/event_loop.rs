@@ -2,26 +2,33 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::io;
-use std::os::fd::{FromRawFd, OwnedFd};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions, WaitStatus, getpid, set_child_subreaper, wait};
+use uo2cb_sys::mountinfo::Mounts;
+use uo2cb_sys::procfs::{STOP_SIGNALS, signal_bit};
 use uo2cb_sys::shadow_socket::{Call, Connection, Reply, Request, Success, Target};
 
-use super::action::{Action, Completion, Failure, Rewrite};
+use super::action::{Action, Args, Completion, Correction, Failure, Rewrite};
 use super::intercept::Intercepted;
 use super::lookup::Lookup;
+use super::mount_table::MountTable;
 use super::path_map::PathMap;
-use super::tracee::{self, Registers, STOP_SIGNALS, Tracee};
+use super::signals::{self, SignalState};
+use super::syscall_table::Syscall;
+use super::tracee::{self, Registers, Resume, Status, Tracee};
 use super::{filter, shadow_calls, spawn, syscall_table};
 use crate::{Config, Error, Trees};
 
 /// How often the threads that wait for the node are checked for fatal signals.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the threads are checked for fatal signals if the trees are mounted.
+const MOUNT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the node may take to cancel the call of a dying thread. It checks for signals every 50 ms.
 const CANCEL_TIMEOUT: Duration = Duration::from_millis(250);
 /// A scratch area holds two paths.
@@ -40,14 +47,15 @@ struct Thread {
     scratch: Option<u64>,
     /// A call that is in the kernel with changed registers, and the registers to restore.
     injected: Option<(Injected, Registers)>,
+    signals: SignalState,
+    /// Whether the last poll found the thread blocked in a mount, with a fatal signal pending.
+    is_stuck: bool,
 }
 
 enum Injected {
     /// An mmap(2) for a scratch area. The thread's own call is restarted afterwards.
     Scratch,
-    Rewritten {
-        file_system_type: Option<(u64, i64)>,
-    },
+    Rewritten(Option<Correction>),
 }
 
 impl Thread {
@@ -67,14 +75,14 @@ struct Waiting {
 pub struct Tracer {
     config: Config,
     map: PathMap,
+    mount_table: MountTable,
     threads: HashMap<Tracee, Thread>,
     /// `None` if the trees are mounted, or if the node has exited.
     node: Option<Connection>,
     waiting: HashMap<u64, Waiting>,
     next_request: u64,
     last_signal_poll: Instant,
-    /// A signalfd for SIGCHLD.
-    child_events: OwnedFd,
+    child_events: SignalFd,
 }
 
 impl Tracer {
@@ -87,19 +95,24 @@ impl Tracer {
                 Some(Connection::connect(dir).map_err(|error| Error::System("connect to the node", error))?)
             }
         };
+        let node_pid = node.as_ref().map(Connection::peer_pid).transpose();
+        let node_pid = node_pid.map_err(|error| Error::System("identify the node", error))?;
+        let mounts = Mounts::read().map_err(|error| Error::System("read the mount table", error))?;
+        let map = PathMap::new(&config, &mounts);
         set_child_subreaper(Some(getpid()))
             .map_err(|errno| Error::System("become a subreaper", errno.into()))?;
 
         let child = spawn::start(&filter::compile(node.is_some()), exec)?;
         let tracer = Self {
-            map: PathMap::new(&config),
+            mount_table: MountTable::new(&config.trees, &map, &mounts, node_pid),
+            map,
             config,
             threads: HashMap::from([(Tracee(child.as_raw_pid()), Thread::default())]),
             node,
             waiting: HashMap::new(),
             next_request: 0,
             last_signal_poll: Instant::now(),
-            child_events: child_events().map_err(|error| Error::System("create a signalfd", error))?,
+            child_events: child_events().map_err(|errno| Error::System("create a signalfd", errno.into()))?,
         };
         Ok((tracer, child))
     }
@@ -113,10 +126,16 @@ impl Tracer {
                 self.interrupt_dying_threads()?;
             }
 
+            let mut timeout = (!self.waiting.is_empty()).then_some(SIGNAL_POLL_INTERVAL);
+            if !self.map.has_shadow() {
+                self.kill_stuck_threads();
+                timeout = Some(MOUNT_POLL_INTERVAL);
+            }
+
             let mut options = WaitOptions::from_bits_retain(libc::__WALL as u32);
-            options.set(WaitOptions::NOHANG, !self.waiting.is_empty());
+            options.set(WaitOptions::NOHANG, timeout.is_some());
             match wait(options) {
-                Ok(None) => self.sleep(),
+                Ok(None) => self.sleep(timeout.unwrap_or_default()),
                 Ok(Some((pid, status))) if status.stopped() => {
                     self.handle_stop(Tracee(pid.as_raw_pid()), status.as_raw())?;
                 }
@@ -136,16 +155,16 @@ impl Tracer {
     /// Sends SIGKILL to all traced processes. The caller has to reap them.
     pub fn kill_all(self) {
         for tracee in self.threads.into_keys() {
-            tracee.kill();
+            tracee.send(libc::SIGKILL);
         }
     }
 
-    fn sleep(&mut self) {
+    fn sleep(&mut self, timeout: Duration) {
         let mut fds = vec![PollFd::new(&self.child_events, PollFlags::IN)];
         fds.extend(self.node.as_ref().map(Connection::poll_fd));
-        let _ = poll(&mut fds, Timespec::try_from(SIGNAL_POLL_INTERVAL).ok().as_ref());
+        let _ = poll(&mut fds, Timespec::try_from(timeout).ok().as_ref());
         if !fds[0].revents().is_empty() {
-            let _ = rustix::io::read(&self.child_events, &mut [0; size_of::<libc::signalfd_siginfo>()]);
+            let _ = self.child_events.read_signal();
         }
     }
 
@@ -160,31 +179,120 @@ impl Tracer {
         self.threads.entry(tracee).or_default()
     }
 
+    fn resume(&mut self, tracee: Tracee, signal: libc::c_int) {
+        let thread = self.thread(tracee);
+        let is_watched = thread.injected.is_some() || thread.signals.needs_syscall_stop();
+        tracee.resume(if is_watched { Resume::UntilSyscall } else { Resume::Continue }, signal);
+    }
+
+    fn intercepted(&self, tracee: Tracee, args: Args) -> Intercepted<'_> {
+        let lookup = Lookup { map: &self.map, tracee };
+        Intercepted { config: &self.config, mount_table: &self.mount_table, lookup, args }
+    }
+
     fn handle_stop(&mut self, tracee: Tracee, status: libc::c_int) -> Result<(), Error> {
         let signal = libc::WSTOPSIG(status);
-        self.thread(tracee);
+        let mut delivered = 0;
         match status >> 16 {
             libc::PTRACE_EVENT_SECCOMP => return self.handle_call(tracee),
-            0 if signal == libc::SIGTRAP | 0x80 => self.restore_registers(tracee),
-            0 => tracee.resume(libc::PTRACE_CONT, signal),
-            // With `PTRACE_CONT`, SIGSTOP would not pause the process.
-            libc::PTRACE_EVENT_STOP if STOP_SIGNALS.contains(&signal) => {
-                tracee.resume(libc::PTRACE_LISTEN, 0)
+            0 if signal == libc::SIGTRAP | 0x80 => {
+                self.restore_registers(tracee);
+                self.thread(tracee).signals.handle_syscall_stop(tracee);
             }
+            0 => delivered = self.handle_signal(tracee, signal),
+            // With `PTRACE_CONT`, SIGSTOP would not pause the process.
+            libc::PTRACE_EVENT_STOP if STOP_SIGNALS & signal_bit(signal) != 0 => {
+                self.thread(tracee).signals.keep_interruption(tracee);
+                tracee.resume(Resume::Listen, 0);
+                return Ok(());
+            }
+            // SIGCONT wakes every thread of a traced process, even if it is blocked.
+            libc::PTRACE_EVENT_STOP if self.thread(tracee).signals.is_socket_call_interrupted_again() => {
+                self.thread(tracee).signals.keep_interruption(tracee);
+            }
+            libc::PTRACE_EVENT_STOP => self.undo_interruption(tracee),
             libc::PTRACE_EVENT_EXEC => {
                 // The thread has a new address space, and has taken over the ID of its process.
                 self.forget(tracee.event_thread().unwrap_or(tracee));
                 self.forget(tracee);
-                self.thread(tracee);
-                tracee.resume(libc::PTRACE_CONT, 0);
             }
-            libc::PTRACE_EVENT_VFORK | libc::PTRACE_EVENT_CLONE => {
-                self.share_scratch_pool(tracee);
-                tracee.resume(libc::PTRACE_CONT, 0);
-            }
-            _ => tracee.resume(libc::PTRACE_CONT, 0),
+            libc::PTRACE_EVENT_VFORK | libc::PTRACE_EVENT_CLONE => self.share_scratch_pool(tracee),
+            _ => {}
         }
+        self.resume(tracee, delivered);
         Ok(())
+    }
+
+    /// Returns the signal to deliver to the thread, or 0.
+    fn handle_signal(&mut self, tracee: Tracee, signal: libc::c_int) -> libc::c_int {
+        let status = tracee.status();
+        self.thread(tracee).signals.restore_info(tracee, signal);
+        if status.signals.ignored & signal_bit(signal) != 0 {
+            self.undo_interruption(tracee);
+            return signal;
+        }
+
+        if let Some(main) = self.skipped_main_thread(tracee, &status, signal) {
+            if let Some(info) =
+                tracee.signal_info().filter(|info| signals::is_for_main_thread(info, tracee, main))
+            {
+                self.thread(main).signals.send(main, info);
+                self.undo_interruption(tracee);
+                return 0;
+            }
+        }
+        self.thread(tracee).signals.keep_interruption(tracee);
+        signal
+    }
+
+    /// Returns the main thread of `tracee` if the kernel may have passed it over for a signal only because of the
+    /// tracer: it is stopped for the node, or an ignored signal is pending while it waits in a mount.
+    fn skipped_main_thread(&self, tracee: Tracee, status: &Status, signal: libc::c_int) -> Option<Tracee> {
+        let main = status.main_thread.filter(|main| *main != tracee)?;
+        // The main thread must be in a call, because otherwise it could block the signal or exit before receiving it.
+        let is_in_call = if self.map.has_shadow() {
+            !self.calls_of(&[main]).is_empty()
+        } else {
+            self.threads.get(&main).is_some_and(|thread| thread.injected.is_some())
+                || self.sleeps_in_mount(main)
+        };
+        let accepted = || status.signals.caught & !main.status().signals.blocked;
+        (is_in_call && accepted() & signal_bit(signal) != 0).then_some(main)
+    }
+
+    fn sleeps_in_mount(&self, tracee: Tracee) -> bool {
+        let Some((number, args)) = tracee.sleeping_call() else { return false };
+        tracee.status().is_uninterruptible && self.intercepted(tracee, args).is_on_mount(number)
+    }
+
+    /// Restarts the thread's call if it has been interrupted, because only the tracing has woken the thread.
+    fn undo_interruption(&mut self, tracee: Tracee) {
+        let Some(registers) =
+            tracee.registers().filter(|registers| signals::is_interrupted(tracee, registers))
+        else {
+            return;
+        };
+        // In a mount, EINTR and a short count come from the node.
+        if !self.intercepted(tracee, tracee::args(&registers)).is_on_mount(registers.orig_rax as libc::c_long)
+        {
+            self.thread(tracee).signals.restart(tracee, registers);
+        }
+    }
+
+    /// The node cancels the calls of a dying thread, but not if it is paused, or if the thread waits for the lock of a
+    /// directory. For a traced thread, only SIGKILL ends such a wait. It changes the exit status, so it comes late.
+    fn kill_stuck_threads(&mut self) {
+        if self.last_signal_poll.elapsed() < MOUNT_POLL_INTERVAL {
+            return;
+        }
+        self.last_signal_poll = Instant::now();
+
+        for tracee in self.threads.keys().copied().collect::<Vec<_>>() {
+            let is_stuck = tracee.status().signals.is_dying() && self.sleeps_in_mount(tracee);
+            if std::mem::replace(&mut self.thread(tracee).is_stuck, is_stuck) && is_stuck {
+                tracee.send(libc::SIGKILL);
+            }
+        }
     }
 
     /// Lets a new thread reuse the scratch areas of its creator, if the two share their memory.
@@ -197,9 +305,7 @@ impl Tracer {
             _ => 0,
         };
         // A child that has already been seen may have called execve(2) or exited since then.
-        // SAFETY: signal 0 only tests whether the thread exists.
-        let exists = || unsafe { libc::syscall(libc::SYS_tkill, child.0, 0) } == 0;
-        if flags & libc::CLONE_VM as u64 == 0 || !exists() {
+        if flags & libc::CLONE_VM as u64 == 0 || !child.send(0) {
             return;
         }
         if flags & libc::CLONE_THREAD as u64 != 0 || !self.threads.contains_key(&child) {
@@ -213,13 +319,13 @@ impl Tracer {
         let Some(registers) = tracee.registers() else { return Ok(()) };
         // The command's own seccomp filter can cause a stop at any call.
         let Some(call) = syscall_table::describe(registers.orig_rax as libc::c_long) else {
-            tracee.resume(libc::PTRACE_CONT, 0);
+            self.resume(tracee, 0);
             return Ok(());
         };
-
-        let lookup = Lookup { map: &self.map, tracee };
-        let action =
-            Intercepted { config: &self.config, lookup, args: tracee::args(&registers) }.decide(call);
+        if let Syscall::Wait(_) = call {
+            self.thread(tracee).signals.start_wait();
+        }
+        let action = self.intercepted(tracee, tracee::args(&registers)).decide(call);
 
         // Reserve the scratch area before asking the node, because a restarted call would ask twice.
         let needs_scratch = match &action {
@@ -247,7 +353,7 @@ impl Tracer {
         tracee::set_args(&mut registers, [0, SCRATCH_BYTES, protection, flags, u64::MAX, 0]);
         thread.injected = Some((Injected::Scratch, *saved));
         tracee.set_registers(&registers);
-        tracee.resume(libc::PTRACE_SYSCALL, 0);
+        self.resume(tracee, 0);
         false
     }
 
@@ -259,6 +365,10 @@ impl Tracer {
     ) -> Result<(), Error> {
         let result = match action {
             Ok(Action::Continue) => None,
+            Ok(Action::BlockIgnoredSignals) => {
+                self.thread(tracee).signals.block_ignored(tracee);
+                None
+            }
             Ok(Action::Return(value)) => Some(value),
             Ok(Action::Rewrite(rewrite)) => match self.start_rewritten(tracee, &registers, rewrite) {
                 Ok(()) => return Ok(()),
@@ -278,7 +388,7 @@ impl Tracer {
             // The call number -1 makes the kernel skip the call.
             tracee.set_registers(&Registers { orig_rax: u64::MAX, rax: result, ..registers });
         }
-        tracee.resume(libc::PTRACE_CONT, 0);
+        self.resume(tracee, 0);
         Ok(())
     }
 
@@ -304,9 +414,9 @@ impl Tracer {
         let mut registers = *saved;
         registers.orig_rax = rewrite.number.map_or(saved.orig_rax, |number| number as u64);
         tracee::set_args(&mut registers, args);
-        thread.injected = Some((Injected::Rewritten { file_system_type: rewrite.file_system_type }, *saved));
+        thread.injected = Some((Injected::Rewritten(rewrite.on_success), *saved));
         tracee.set_registers(&registers);
-        tracee.resume(libc::PTRACE_SYSCALL, 0);
+        self.resume(tracee, 0);
         Ok(())
     }
 
@@ -324,20 +434,20 @@ impl Tracer {
                     registers.rax = registers.orig_rax;
                     registers.rip -= SYSCALL_BYTES;
                 }
-                Injected::Rewritten { file_system_type: Some((address, magic)) } => {
+                Injected::Rewritten(Some(Correction::FileSystemType { buffer, magic })) => {
                     // The kernel has just written to this address.
-                    let _ = tracee.write(address, &magic.to_ne_bytes());
+                    let _ = tracee.write(buffer, &magic.to_ne_bytes());
                 }
-                Injected::Rewritten { file_system_type: None } => {}
+                Injected::Rewritten(Some(Correction::Return(value))) => registers.rax = value,
+                Injected::Rewritten(None) => {}
             }
             tracee.set_registers(&registers);
         }
-        tracee.resume(libc::PTRACE_CONT, 0);
     }
 
     fn ask(&mut self, waiting: Waiting, target: Target, call: Call) -> Result<(), Error> {
-        let request =
-            Request { id: self.next_request, thread: waiting.tracee.0.unsigned_abs(), target, call };
+        let thread = waiting.tracee.0.unsigned_abs();
+        let request = Request { id: self.next_request, thread, sent: SystemTime::now(), target, call };
         self.next_request += 1;
         if self.waiting.is_empty() {
             self.last_signal_poll = Instant::now();
@@ -379,7 +489,7 @@ impl Tracer {
         self.last_signal_poll = Instant::now();
 
         let threads = self.waiting.values().map(|call| call.tracee);
-        let dying: Vec<_> = threads.filter(|tracee| tracee.has_fatal_signal()).collect();
+        let dying: Vec<_> = threads.filter(|tracee| tracee.status().signals.is_dying()).collect();
         self.wait_for_cancellation(&dying)?;
         for id in self.calls_of(&dying) {
             self.complete(id, Err(libc::EINTR))?;
@@ -392,7 +502,7 @@ impl Tracer {
     fn wait_for_cancellation(&mut self, dying: &[Tracee]) -> Result<(), Error> {
         let deadline = Instant::now() + CANCEL_TIMEOUT;
         while !self.calls_of(dying).is_empty() && Instant::now() < deadline {
-            self.sleep();
+            self.sleep(SIGNAL_POLL_INTERVAL);
             self.receive_replies()?;
         }
         Ok(())
@@ -408,6 +518,12 @@ impl Tracer {
             (Err(_), Completion::Stat { text_bytes: Some(_), .. }) => Ok(Action::Continue),
             (Err(errno), _) => Err(Errno::from_raw_os_error(errno).into()),
             (Ok(Success::Value(value)), Completion::Return) => Ok(Action::Return(value)),
+            (Ok(Success::Value(length)), Completion::AdvanceOffset) => Ok(Action::Rewrite(Rewrite {
+                number: Some(libc::SYS_lseek),
+                values: vec![(1, length), (2, libc::SEEK_CUR as u64)],
+                on_success: Some(Correction::Return(length)),
+                ..Rewrite::default()
+            })),
             (Ok(Success::Metadata(mut metadata)), Completion::Stat { buffer, is_statx, text_bytes }) => {
                 metadata.size = text_bytes.unwrap_or(metadata.size);
                 tracee.write(buffer, &shadow_calls::encode(&metadata, is_statx)).map(|()| Action::Return(0))
@@ -429,16 +545,8 @@ impl Tracer {
 }
 
 /// Blocks SIGCHLD, and returns a descriptor that is readable while the signal is pending.
-fn child_events() -> io::Result<OwnedFd> {
-    // SAFETY: the signal set is a local variable, and nothing else owns the new descriptor.
-    unsafe {
-        let mut set = std::mem::zeroed();
-        libc::sigemptyset(&mut set);
-        libc::sigaddset(&mut set, libc::SIGCHLD);
-        libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut());
-        match libc::signalfd(-1, &set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) {
-            -1 => Err(io::Error::last_os_error()),
-            fd => Ok(OwnedFd::from_raw_fd(fd)),
-        }
-    }
+fn child_events() -> nix::Result<SignalFd> {
+    let set = SigSet::from(Signal::SIGCHLD);
+    set.thread_block()?;
+    SignalFd::with_flags(&set, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
 }

@@ -19,6 +19,7 @@ fn condition(number: c_long) -> Option<(u32, u32, &'static [u32])> {
         libc::SYS_mmap => Some((3, BPF_JSET, &[libc::MAP_SHARED as u32])),
         libc::SYS_ioctl => Some((1, BPF_JEQ, &[libc::FICLONE as u32, libc::FICLONERANGE as u32])),
         libc::SYS_prctl => Some((0, BPF_JEQ, &[libc::PR_SET_DUMPABLE as u32])),
+        libc::SYS_epoll_wait | libc::SYS_epoll_pwait => Some((3, BPF_JSET, &[u32::MAX])),
         libc::SYS_sendto => Some((5, BPF_JSET, &[u32::MAX])),
         _ => None,
     }

@@ -1,13 +1,18 @@
 //! Decides what happens to an intercepted system call.
 
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::ffi::OsStringExt;
+
 use rustix::io::Errno;
 use uo2cb_sys::shadow_socket::Tree;
 
-use super::action::{Action, Args, Failure, Rewrite};
-use super::lookup::{Found, Lookup, Place, is_in_process_dir};
+use super::action::{Action, Args, Correction, Failure, Rewrite};
+use super::lookup::{Entry, Found, Lookup, Place, is_in_process_dir};
+use super::mount_table::MountTable;
 use super::shadow_calls::{self, ShadowCall};
-use super::syscall_table::{Follow, Operand, Operation, Syscall};
-use crate::{Config, semaphores};
+use super::syscall_table::{Follow, Operand, Operation, Syscall, Wait, describe};
+use crate::{Config, HOSTNAME_FILE, semaphores};
 
 /// The size of each of the six fields of `struct utsname`.
 const UTSNAME_FIELD_BYTES: usize = 65;
@@ -21,6 +26,7 @@ const MAX_AIO_REQUESTS: u64 = 65536;
 /// A call at which a thread has stopped.
 pub(super) struct Intercepted<'a> {
     pub(super) config: &'a Config,
+    pub(super) mount_table: &'a MountTable,
     pub(super) lookup: Lookup<'a>,
     pub(super) args: Args,
 }
@@ -47,6 +53,11 @@ impl Intercepted<'_> {
             Syscall::SocketAddress(index) => self.socket_call(index),
             Syscall::Getcwd => self.getcwd(),
             Syscall::Uname => self.uname(),
+            Syscall::SetHostname => self.set_hostname(),
+            Syscall::Mount(point) => self.mount(point),
+            Syscall::Unmount(point) if self.find(point)?.is_redirected => Err(Errno::PERM.into()),
+            Syscall::Unmount(_) => Ok(Action::Continue),
+            Syscall::Wait(wait) => self.wait(wait),
             Syscall::Semget => self.semget(),
             // The tracer could not inspect a process that is not dumpable.
             Syscall::SetDumpable if self.args[..2] == [libc::PR_SET_DUMPABLE as u64, 0] => {
@@ -56,6 +67,21 @@ impl Intercepted<'_> {
             Syscall::IoSubmit => self.io_submit(),
             Syscall::Denied(errno) => Err(Errno::from_raw_os_error(errno).into()),
         }
+    }
+
+    /// Whether the call with this number is about a tree that is mounted.
+    pub(super) fn is_on_mount(&self, number: libc::c_long) -> bool {
+        use libc::{SYS_getdents, SYS_getdents64, SYS_pread64, SYS_preadv, SYS_preadv2, SYS_read, SYS_readv};
+        let reads = [SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2, SYS_getdents, SYS_getdents64];
+
+        let found = match describe(number) {
+            Some(Syscall::File(_, file) | Syscall::Link(_, file) | Syscall::Rename(_, file, _)) => {
+                self.find(file)
+            }
+            _ if reads.contains(&number) => self.lookup.descriptor(self.args[0] as i32),
+            _ => return false,
+        };
+        matches!(found, Ok(Found { place: Place::Mounted(_), .. }))
     }
 
     fn find(&self, operand: Operand) -> Result<Found, Failure> {
@@ -96,11 +122,9 @@ impl Intercepted<'_> {
 
         let mut rewrite = Rewrite::default();
         match (operation, &found.place) {
-            (Operation::Statfs, Place::Mounted(tree)) => {
-                rewrite.file_system_type = Some((self.args[1], magic(*tree)))
-            }
-            (Operation::Statfs, Place::Shadow(entry)) => {
-                rewrite.file_system_type = Some((self.args[1], magic(entry.tree)));
+            (Operation::Statfs, Place::Mounted(tree) | Place::Shadow(Entry { tree, .. })) => {
+                rewrite.on_success =
+                    Some(Correction::FileSystemType { buffer: self.args[1], magic: magic(*tree) });
             }
             (_, Place::Shadow(entry)) => {
                 let is_descriptor = operand.path.is_none_or(|index| self.args[index] == 0);
@@ -111,6 +135,9 @@ impl Intercepted<'_> {
             }
             (Operation::Open { flags }, Place::Removed) if self.args[flags] as i32 & libc::O_PATH == 0 => {
                 return Err(Errno::NOENT.into());
+            }
+            (Operation::Open { .. }, Place::Outside) if found.is_redirected => {
+                self.mount_table.update(&self.lookup, &found.real).map_err(errno_of)?;
             }
             // configfs looks up a new link's target immediately, from the caller's working directory.
             (Operation::Symlink, Place::Mounted(_)) => match self.symlink_target() {
@@ -189,13 +216,55 @@ impl Intercepted<'_> {
         self.return_bytes(self.args[0], &path)
     }
 
+    /// A tree is always mounted at its usual place. A mount on another redirected path would be the host's.
+    fn mount(&self, point: Operand) -> Result<Action, Failure> {
+        let found = self.find(point)?;
+        if !found.is_redirected {
+            return Ok(Action::Continue);
+        }
+
+        let kind = self.lookup.tracee.read_path(self.args[2]).unwrap_or_default();
+        match (self.lookup.map.tree_of(&found.real), &kind[..]) {
+            (Some((Tree::Config, b"" | b"/")), b"configfs")
+            | (Some((Tree::Debugfs, b"" | b"/")), b"debugfs") => Ok(Action::Return(0)),
+            _ => Err(Errno::PERM.into()),
+        }
+    }
+
+    fn wait(&self, wait: Wait) -> Result<Action, Failure> {
+        let Some(index) = wait.mask.filter(|index| self.args[*index] != 0) else {
+            return Ok(Action::BlockIgnoredSignals);
+        };
+        let tracee = self.lookup.tracee;
+        let mask = tracee.read_words(self.args[index], 1)?[0] | tracee.status().signals.ignored;
+        Ok(Action::Rewrite(Rewrite {
+            buffers: vec![(index, mask.to_ne_bytes().into())],
+            ..Rewrite::default()
+        }))
+    }
+
+    fn hostname_file(&self) -> Option<OsString> {
+        self.lookup.map.to_real(HOSTNAME_FILE.as_bytes()).map(OsString::from_vec)
+    }
+
+    fn set_hostname(&self) -> Result<Action, Failure> {
+        let length = self.args[1] as u32 as usize;
+        if length >= UTSNAME_FIELD_BYTES {
+            return Err(Errno::INVAL.into());
+        }
+        let mut line = self.lookup.tracee.read(self.args[0], length)?;
+        line.push(b'\n');
+        fs::write(self.hostname_file().ok_or(Errno::PERM)?, line).map_err(errno_of)?;
+        Ok(Action::Return(0))
+    }
+
     fn uname(&self) -> Result<Action, Failure> {
-        let Some(hostname) = &self.config.hostname else { return Ok(Action::Continue) };
+        let Some(Ok(line)) = self.hostname_file().map(fs::read) else { return Ok(Action::Continue) };
         let host = rustix::system::uname();
         let mut fields =
             [host.sysname(), c"", host.release(), host.version(), host.machine(), host.domainname()]
                 .map(std::ffi::CStr::to_bytes);
-        fields[1] = hostname.as_bytes();
+        fields[1] = line.split(|byte| *byte == b'\n').next().unwrap_or_default();
 
         let mut result = Vec::new();
         for (count, field) in (1..).zip(fields) {
@@ -227,6 +296,10 @@ impl Intercepted<'_> {
         }
         Ok(Action::Continue)
     }
+}
+
+fn errno_of(error: std::io::Error) -> Errno {
+    Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }
 
 /// Replaces the redirected paths with the real ones. The kernel ignores the descriptor of an absolute path.

@@ -3,7 +3,7 @@
 
 use std::os::fd::AsRawFd;
 
-use rustix::fs::{CWD, FileType, Mode, OFlags, lstat, open, readlinkat, stat};
+use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, lstat, open, openat2, readlinkat, stat};
 use rustix::io::Errno;
 use uo2cb_sys::shadow_socket::{AttributeId, Target, Tree};
 
@@ -77,10 +77,21 @@ struct Walk<'a> {
     has_trailing_slash: bool,
     file_type: Option<FileType>,
     ending: Ending,
+    /// A real path that leads through mounts and back to the root. The kernel checks its components.
+    detour: Vec<u8>,
+}
+
+fn pop_name(path: &mut Vec<u8>) {
+    path.truncate(path.iter().rposition(|byte| *byte == b'/').unwrap_or(0));
 }
 
 fn read_link(path: &[u8]) -> Result<Vec<u8>, Errno> {
     Ok(readlinkat(CWD, path, Vec::new())?.into_bytes())
+}
+
+fn is_region(tree: Tree, path: &[u8]) -> bool {
+    let names: Vec<_> = path.split(|byte| *byte == b'/').collect();
+    tree == Tree::Config && matches!(names[..], [b"", b"cluster", _, b"heartbeat", _])
 }
 
 /// Whether `path` is in the directory of a process in /proc, whose symlinks lead directly to open files.
@@ -88,14 +99,20 @@ pub(super) fn is_in_process_dir(path: &[u8]) -> bool {
     path.strip_prefix(b"/proc/").is_some_and(|rest| rest.first().is_some_and(u8::is_ascii_digit))
 }
 
-/// Whether the file behind a link in /proc has been removed. A file's own name can end with the suffix too.
-fn is_deleted(link: &[u8], text: &[u8]) -> bool {
-    let identity = |found: rustix::fs::Stat| (found.st_dev, found.st_ino);
-    text.ends_with(DELETED_SUFFIX)
-        && lstat(text).map(identity).ok().is_none_or(|id| stat(link).map(identity) != Ok(id))
-}
-
 impl Lookup<'_> {
+    /// Whether the file behind a link in /proc has been removed. A file's own name can end with the suffix too.
+    fn is_deleted(&self, link: &[u8], text: &[u8]) -> bool {
+        if !text.ends_with(DELETED_SUFFIX) {
+            return false;
+        }
+        if self.map.is_in_mount(text) {
+            return openat2(CWD, text, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::CACHED)
+                .is_err();
+        }
+        let identity = |found: rustix::fs::Stat| (found.st_dev, found.st_ino);
+        lstat(text).map(identity).ok().is_none_or(|id| stat(link).map(identity) != Ok(id))
+    }
+
     /// Reads a link of the traced thread in /proc.
     fn read_own_link(&self, link: &[u8]) -> Result<Vec<u8>, Failure> {
         read_link(link).map_err(|errno| match errno {
@@ -112,7 +129,7 @@ impl Lookup<'_> {
         if !text.starts_with(b"/") {
             return OpenFile::Unnamed;
         }
-        if is_deleted(link, &text) {
+        if self.is_deleted(link, &text) {
             let was_in_shadow = self.map.has_shadow() && self.map.tree_of(&text).is_some();
             return if was_in_shadow { OpenFile::Removed } else { OpenFile::Unnamed };
         }
@@ -127,7 +144,7 @@ impl Lookup<'_> {
     /// The text that the thread should get for a link in /proc/PID, if it differs from the kernel's.
     pub(super) fn visible_target(&self, link: &[u8]) -> Option<Vec<u8>> {
         let text = read_link(link).ok()?;
-        self.map.to_visible(&text).filter(|_| !is_deleted(link, &text))
+        self.map.to_visible(&text).filter(|_| !self.is_deleted(link, &text))
     }
 
     /// Finds the file of a descriptor, or the working directory. The result's `real` is the link in /proc.
@@ -141,7 +158,7 @@ impl Lookup<'_> {
         let place = match (self.map.attribute_of(&text), self.map.tree_of(&text)) {
             (Some(id), _) => Place::Shadow(Entry::of_attribute(id, false)),
             (None, Some((tree, _))) if !self.map.has_shadow() => Place::Mounted(tree),
-            (None, Some((tree, path))) if !is_deleted(&link, &text) => Place::Shadow(Entry {
+            (None, Some((tree, path))) if !self.is_deleted(&link, &text) => Place::Shadow(Entry {
                 tree,
                 target: Target::Path(tree, path.into()),
                 file_type: Some(FileType::from_raw_mode(lstat(&text[..])?.st_mode)),
@@ -163,6 +180,7 @@ impl Lookup<'_> {
             has_trailing_slash: false,
             file_type: Some(FileType::Directory),
             ending: Ending::Dot,
+            detour: Vec::new(),
         };
         walk.push(path);
 
@@ -204,11 +222,6 @@ impl Walk<'_> {
         self.file_type = Some(FileType::Directory);
     }
 
-    fn pop_current(&mut self) {
-        let parent = self.current.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
-        self.current.truncate(parent);
-    }
-
     fn real(&mut self) -> Vec<u8> {
         let real = self.lookup.map.to_real(&self.current);
         self.is_redirected |= real.is_some();
@@ -233,12 +246,14 @@ impl Walk<'_> {
                 continue;
             }
             let real = self.real();
-            let tree = map.tree_of(&real).map(|(tree, _)| tree);
-            // A paused node would block lstat(2), so the kernel does the rest of the lookup in a mount.
-            if tree.is_some() && !map.has_shadow() && !self.remaining.iter().any(|name| name == b"..") {
+            if map.is_in_mount(&real) {
+                if self.pass_through_mount(&real) {
+                    continue;
+                }
                 return Ok(self.leave_to_kernel(real));
             }
 
+            let tree = map.tree_of(&real).map(|(tree, _)| tree);
             let is_followed = !is_last
                 || follow == Follow::Always
                 || follow == Follow::OnlyWithSlash && self.has_trailing_slash;
@@ -262,13 +277,46 @@ impl Walk<'_> {
                 other => return self.fail(other.err().unwrap_or(Errno::LOOP)),
             };
             if !is_in_process_dir(&real) {
-                self.pop_current();
+                pop_name(&mut self.current);
                 self.push(&target);
             } else if let Some(found) = self.enter_open_file(&real, target)? {
                 return Ok(found);
             }
         }
         self.finish()
+    }
+
+    /// If `..` leads the rest of the path out of the mount that contains `real`, skips the components up to there.
+    fn pass_through_mount(&mut self, real: &[u8]) -> bool {
+        let map = self.lookup.map;
+        let real_of = |visible: &[u8]| map.to_real(visible).unwrap_or_else(|| visible.into());
+        let mut visible = self.current.clone();
+        let mut detour = real.to_vec();
+
+        for (index, name) in self.remaining.iter().enumerate().rev() {
+            detour.extend([b"/", &name[..]].concat());
+            match &name[..] {
+                b"." => {}
+                b".." => {
+                    pop_name(&mut visible);
+                    // Only a node's symlink leads below a region, and its target is one level higher.
+                    if map.tree_of(&real_of(&visible)).is_some_and(|(tree, path)| is_region(tree, path)) {
+                        pop_name(&mut visible);
+                    }
+                }
+                _ => visible.extend([b"/", &name[..]].concat()),
+            }
+
+            if !map.is_in_mount(&real_of(&visible)) {
+                let depth = real.iter().filter(|byte| **byte == b'/').count();
+                self.detour.extend(detour.into_iter().chain(b"/..".repeat(depth)));
+                self.remaining.truncate(index);
+                self.current = visible;
+                self.ending = Ending::DotDot;
+                return true;
+            }
+        }
+        false
     }
 
     /// Applies one component to the visible path. Returns whether the file has to be examined.
@@ -281,7 +329,7 @@ impl Walk<'_> {
         match self.ending {
             Ending::Dot => return false,
             Ending::DotDot => {
-                self.pop_current();
+                pop_name(&mut self.current);
                 return false;
             }
             Ending::Name => {}
@@ -290,9 +338,7 @@ impl Walk<'_> {
         // /proc/self would lead to the tracer.
         if self.current == b"/proc" && matches!(name, b"self" | b"thread-self") && !self.remaining.is_empty()
         {
-            if self.remaining != [b"mounts"] {
-                self.current.extend(format!("/{}", self.lookup.tracee.0).as_bytes());
-            }
+            self.current.extend(format!("/{}", self.lookup.tracee.0).as_bytes());
             return false;
         }
         self.current.push(b'/');
@@ -324,8 +370,11 @@ impl Walk<'_> {
                 self.current = visible;
                 // The kernel rejects a descriptor that is not a directory, but only if it sees the descriptor.
                 let real = self.real();
-                let map = self.lookup.map;
-                let is_mounted = !map.has_shadow() && map.tree_of(&real).is_some();
+                let is_mounted = self.lookup.map.is_in_mount(&real);
+                // The name of a removed attribute may belong to a new one by now.
+                if is_mounted && self.remaining.is_empty() {
+                    return Ok(Some(Found { real: link.into(), ..self.leave_to_kernel(real) }));
+                }
                 self.file_type = Some(FileType::Directory);
                 if self.is_redirected && !is_mounted {
                     self.file_type = Some(FileType::from_raw_mode(lstat(&real[..])?.st_mode));
@@ -356,6 +405,7 @@ impl Walk<'_> {
         if self.has_trailing_slash || real.is_empty() {
             real.push(b'/');
         }
+        real.splice(..0, self.detour.drain(..));
         Found { real, is_redirected: self.is_redirected, place }
     }
 

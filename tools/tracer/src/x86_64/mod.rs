@@ -3,15 +3,18 @@
 //! - `event_loop` waits for stops and for the node's replies, and changes the registers through `tracee`.
 //! - `syscall_table` says what the arguments of a call mean. `filter` is generated from it.
 //! - `intercept` decides what happens to the call. It finds the call's file with `lookup` and `path_map`, and leaves
-//!   the calls on a shadow to `shadow_calls`.
+//!   the calls on a shadow to `shadow_calls`. `mount_table` generates /proc/mounts and its relatives.
+//! - `signals` hides the effects that tracing has on signals.
 
 mod action;
 mod event_loop;
 mod filter;
 mod intercept;
 mod lookup;
+mod mount_table;
 mod path_map;
 mod shadow_calls;
+mod signals;
 mod spawn;
 mod syscall_table;
 mod tracee;

@@ -4,14 +4,17 @@
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, Tree};
 
-use crate::{Config, Trees};
+use crate::{Config, MOUNT_TABLES, Trees};
 
 pub(super) struct PathMap {
     /// Pairs of a visible and a real path, with the longest visible path first.
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
     roots: [(Tree, Vec<u8>); 3],
+    /// The FUSE mount points of this node and of all others.
+    mount_points: Vec<Vec<u8>>,
     /// The shadow's directory of open attributes. `None` if the trees are mounted.
     pub(super) open_dir: Option<Vec<u8>>,
 }
@@ -25,8 +28,16 @@ fn below<'a>(path: &'a [u8], top: &[u8]) -> Option<&'a [u8]> {
     path.strip_prefix(top).filter(|rest| matches!(rest.first(), None | Some(b'/')))
 }
 
+/// If `visible` is a mount table of a process or thread in /proc, returns its name.
+pub(super) fn mount_table_name(visible: &[u8]) -> Option<&'static str> {
+    let names: Vec<_> = visible.strip_prefix(b"/proc/")?.split(|byte| *byte == b'/').collect();
+    let ([process, name] | [process, b"task", _, name]) = names[..] else { return None };
+    let is_process = process == b"self" || process.iter().all(u8::is_ascii_digit);
+    MOUNT_TABLES.into_iter().find(|table| is_process && table.as_bytes() == name)
+}
+
 impl PathMap {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config, mounts: &Mounts) -> Self {
         let pairs = config.redirections.iter().cloned();
         let mut pairs: Vec<_> = pairs.map(|(visible, real)| (bytes(visible), bytes(real))).collect();
         pairs.sort_by_key(|(visible, _)| std::cmp::Reverse(visible.len()));
@@ -35,7 +46,14 @@ impl PathMap {
             Trees::Shadow(dir) => Some(bytes(dir.join(OPEN_DIR))),
             Trees::Mounted(_) => None,
         };
-        Self { pairs, roots: Tree::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))), open_dir }
+        let mount_points =
+            mounts.iter().filter(|mount| mount.ours).map(|mount| bytes(mount.point.clone())).collect();
+        Self {
+            pairs,
+            mount_points,
+            roots: Tree::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))),
+            open_dir,
+        }
     }
 
     pub(super) fn has_shadow(&self) -> bool {
@@ -44,6 +62,8 @@ impl PathMap {
 
     /// Returns `None` if the path is not redirected.
     pub(super) fn to_real(&self, visible: &[u8]) -> Option<Vec<u8>> {
+        let table = mount_table_name(visible).map(|name| format!("/proc/self/{name}"));
+        let visible = table.as_ref().map_or(visible, String::as_bytes);
         let ((from, to), rest) = self.pairs.iter().find_map(|pair| Some((pair, below(visible, &pair.0)?)))?;
         (from != to).then(|| [to, rest].concat())
     }
@@ -64,6 +84,13 @@ impl PathMap {
         self.roots.iter().find_map(|(tree, root)| Some((*tree, below(real, root)?)))
     }
 
+    /// Whether a node serves a real path with FUSE. The tracer must not examine such a path, because a paused node or
+    /// a blocked call in the same directory would block it, and with it every traced thread.
+    pub(super) fn is_in_mount(&self, real: &[u8]) -> bool {
+        !self.has_shadow() && self.tree_of(real).is_some()
+            || self.mount_points.iter().any(|point| below(real, point).is_some())
+    }
+
     /// Recognizes the file of an open attribute.
     pub(super) fn attribute_of(&self, real: &[u8]) -> Option<AttributeId> {
         AttributeId::from_file_name(below(real, self.open_dir.as_ref()?)?.get(1..)?)
@@ -77,12 +104,12 @@ mod tests {
     #[test]
     fn the_longest_match_of_whole_components_applies() {
         let pairs = [("/run", "/p/run"), ("/run/user", "/run/user"), ("/sys/kernel/config", "/s/config")];
-        let map = PathMap::new(&Config {
+        let config = Config {
             redirections: pairs.map(|(visible, real)| (visible.into(), real.into())).into(),
             trees: Trees::Shadow("/s".into()),
-            hostname: None,
             semaphores: PathBuf::new(),
-        });
+        };
+        let map = PathMap::new(&config, &Mounts::default());
 
         assert_eq!(map.to_real(b"/run/x").unwrap(), b"/p/run/x");
         assert_eq!(map.to_real(b"/run/users").unwrap(), b"/p/run/users");

@@ -8,7 +8,7 @@ use uo2cb_sys::shadow_socket::{Call, Changes, MAX_WRITE_BYTES, Metadata, Target,
 use super::action::{Action, Completion, Failure};
 use super::intercept::Intercepted;
 use super::lookup::{Ending, Entry, Found, Place};
-use super::syscall_table::Operation;
+use super::syscall_table::{Offset, Operation};
 
 pub(super) struct ShadowCall<'a> {
     pub(super) call: &'a Intercepted<'a>,
@@ -74,7 +74,7 @@ impl ShadowCall<'_> {
             Operation::Creat => return self.open(libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC),
             Operation::Stat { buffer } => return self.stat(args[buffer], false),
             Operation::Statx => return self.stat(args[4], true),
-            Operation::Write { is_vector, has_offset } => return self.write(is_vector, has_offset),
+            Operation::Write { is_vector, offset } => return self.write(is_vector, offset),
 
             Operation::Mkdir if entry.file_type.is_some() => return Err(Errno::EXIST.into()),
             Operation::Mkdir => Call::Mkdir,
@@ -174,12 +174,18 @@ impl ShadowCall<'_> {
         Ok(Some(Action::Ask(entry.target.clone(), Call::Stat, completion)))
     }
 
-    fn write(&self, is_vector: bool, has_offset: bool) -> Result<Option<Action>, Failure> {
+    fn write(&self, is_vector: bool, start: Offset) -> Result<Option<Action>, Failure> {
         let [_, address, count, offset, ..] = self.call.args;
+        let has_offset = match start {
+            Offset::Current => false,
+            Offset::Given => true,
+            Offset::GivenOrCurrent => offset != u64::MAX,
+        };
         if has_offset && (offset as i64) < 0 {
             return Err(Errno::INVAL.into());
         }
-        if self.access()? & libc::S_IWUSR == 0 {
+        let access = self.access()?;
+        if access & libc::S_IWUSR == 0 {
             return Err(Errno::BADF.into());
         }
         if is_vector && count > libc::UIO_MAXIOV as u64 {
@@ -196,7 +202,15 @@ impl ShadowCall<'_> {
         if has_offset && (offset as i64).checked_add(data.len() as i64).is_none() {
             return Err(Errno::INVAL.into());
         }
-        Ok(Some(if data.is_empty() { Action::Return(0) } else { self.entry.ask(Call::Write(data)) }))
+        if data.is_empty() {
+            return Ok(Some(Action::Return(0)));
+        }
+
+        // Moving the offset costs another stop, and only reads depend on it.
+        let is_readable = access & libc::S_IRUSR != 0;
+        let completion =
+            if is_readable && !has_offset { Completion::AdvanceOffset } else { Completion::Return };
+        Ok(Some(Action::Ask(self.entry.target.clone(), Call::Write(data), completion)))
     }
 
     fn symlink(&self) -> Result<Call, Failure> {

@@ -4,6 +4,10 @@ use libc::c_long;
 
 /// The newest call that this table knows, mseal(2). A newer call may take a path, so it fails with ENOSYS.
 pub(super) const LAST_KNOWN: c_long = 462;
+/// The libc crate lacks these numbers.
+const SYS_IO_PGETEVENTS: c_long = 333;
+const SYS_STATMOUNT: c_long = 457;
+const SYS_LISTMOUNT: c_long = 458;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Follow {
@@ -61,10 +65,35 @@ pub(super) enum Operation {
     Sync,
     Write {
         is_vector: bool,
-        has_offset: bool,
+        offset: Offset,
     },
     /// On a shadow, the call fails with this errno.
     Refused(i32),
+}
+
+/// Where a write starts.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Offset {
+    Current,
+    Given,
+    /// The offset -1 stands for the current one.
+    GivenOrCurrent,
+}
+
+/// A call that waits, and that the kernel does not restart after a signal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    pub(super) timeout: Timeout,
+    /// What the call returns when the timeout expires.
+    pub(super) timeout_result: i64,
+    /// A pointer to a signal mask that applies during the call.
+    pub(super) mask: Option<usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Timeout {
+    Milliseconds(usize),
+    Timespec(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +105,11 @@ pub(super) enum Syscall {
     SocketAddress(usize),
     Getcwd,
     Uname,
+    SetHostname,
+    /// mount(2), with its mount point.
+    Mount(Operand),
+    Unmount(Operand),
+    Wait(Wait),
     Semget,
     SetDumpable,
     IoSubmit,
@@ -98,11 +132,15 @@ impl Syscall {
 pub(super) fn describe(number: c_long) -> Option<Syscall> {
     use Follow::{Always, Never, OnlyWithSlash};
     use Operation::*;
+    use Timeout::{Milliseconds, Timespec};
 
     let path = |index, follow| Operand { fd: None, path: Some(index), follow, flags: None };
     let at = |index, follow| Operand { fd: Some(index), ..path(index + 1, follow) };
     let at_with_flags = |flags| Operand { flags: Some(flags), ..at(0, Always) };
     let fd = |index| Operand { fd: Some(index), path: None, follow: Always, flags: None };
+    let wait = |timeout, errno: i32, mask| {
+        Some(Syscall::Wait(Wait { timeout, timeout_result: (-errno).into(), mask }))
+    };
 
     let (operation, operand) = match number {
         libc::SYS_open => (Open { flags: 1 }, path(0, Always)),
@@ -150,10 +188,11 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
         libc::SYS_ftruncate => (Truncate, fd(0)),
         libc::SYS_utimensat => (Utimens, at_with_flags(3)),
 
-        libc::SYS_write => (Write { is_vector: false, has_offset: false }, fd(0)),
-        libc::SYS_pwrite64 => (Write { is_vector: false, has_offset: true }, fd(0)),
-        libc::SYS_writev | libc::SYS_pwritev2 => (Write { is_vector: true, has_offset: false }, fd(0)),
-        libc::SYS_pwritev => (Write { is_vector: true, has_offset: true }, fd(0)),
+        libc::SYS_write => (Write { is_vector: false, offset: Offset::Current }, fd(0)),
+        libc::SYS_pwrite64 => (Write { is_vector: false, offset: Offset::Given }, fd(0)),
+        libc::SYS_writev => (Write { is_vector: true, offset: Offset::Current }, fd(0)),
+        libc::SYS_pwritev => (Write { is_vector: true, offset: Offset::Given }, fd(0)),
+        libc::SYS_pwritev2 => (Write { is_vector: true, offset: Offset::GivenOrCurrent }, fd(0)),
 
         libc::SYS_fsync | libc::SYS_fdatasync => (Sync, fd(0)),
 
@@ -184,14 +223,29 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
         libc::SYS_renameat => return Some(Syscall::Rename(at(0, Never), at(2, Never), None)),
         libc::SYS_renameat2 => return Some(Syscall::Rename(at(0, Never), at(2, Never), Some(4))),
 
+        libc::SYS_epoll_wait => return wait(Milliseconds(3), 0, None),
+        libc::SYS_epoll_pwait => return wait(Milliseconds(3), 0, Some(4)),
+        libc::SYS_epoll_pwait2 => return wait(Timespec(3), 0, Some(4)),
+        libc::SYS_io_getevents => return wait(Timespec(4), 0, None),
+        libc::SYS_rt_sigtimedwait => return wait(Timespec(2), libc::EAGAIN, None),
+        libc::SYS_semtimedop => return wait(Timespec(3), libc::EAGAIN, None),
+
+        libc::SYS_mount => return Some(Syscall::Mount(path(1, Always))),
+        libc::SYS_umount2 => return Some(Syscall::Unmount(path(0, Always))),
+        // libmount then uses mount(2) and /proc/self/mountinfo.
+        libc::SYS_fsopen | SYS_STATMOUNT | SYS_LISTMOUNT => return Some(Syscall::Denied(libc::ENOSYS)),
+
         libc::SYS_bind | libc::SYS_connect => return Some(Syscall::SocketAddress(1)),
         libc::SYS_sendto => return Some(Syscall::SocketAddress(4)),
         libc::SYS_getcwd => return Some(Syscall::Getcwd),
         libc::SYS_uname => return Some(Syscall::Uname),
+        libc::SYS_sethostname => return Some(Syscall::SetHostname),
         libc::SYS_semget => return Some(Syscall::Semget),
         libc::SYS_prctl => return Some(Syscall::SetDumpable),
         libc::SYS_io_submit => return Some(Syscall::IoSubmit),
-        libc::SYS_openat2 | libc::SYS_io_uring_setup => return Some(Syscall::Denied(libc::ENOSYS)),
+        libc::SYS_openat2 | libc::SYS_io_uring_setup | SYS_IO_PGETEVENTS => {
+            return Some(Syscall::Denied(libc::ENOSYS));
+        }
         libc::SYS_chroot | libc::SYS_pivot_root => return Some(Syscall::Denied(libc::EPERM)),
         _ => return None,
     };

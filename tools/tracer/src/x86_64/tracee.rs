@@ -2,18 +2,37 @@
 
 use std::fs::File;
 use std::io;
-use std::mem::MaybeUninit;
 use std::os::unix::fs::FileExt;
 
-use libc::{c_int, c_uint, user_regs_struct};
+use libc::{c_int, c_long, siginfo_t, user_regs_struct};
+use nix::sys::ptrace;
+use nix::unistd::Pid;
 use rustix::io::Errno;
-use uo2cb_sys::procfs;
+use uo2cb_sys::procfs::{self, SignalSets};
 
 use super::action::{Args, Failure};
 
 const PAGE_BYTES: u64 = 4096;
 /// Most paths are shorter than this, and reading less is faster.
 const FIRST_READ_BYTES: u64 = 256;
+
+/// The ways to end a stop. nix has no `PTRACE_LISTEN`, and cannot pass on a real-time signal.
+#[derive(Clone, Copy)]
+pub(super) enum Resume {
+    Continue = libc::PTRACE_CONT as isize,
+    /// Stops again at the next entry to or exit from a system call.
+    UntilSyscall = libc::PTRACE_SYSCALL as isize,
+    /// Leaves the thread paused until SIGCONT.
+    Listen = libc::PTRACE_LISTEN as isize,
+}
+
+/// The contents of /proc/TID/status.
+pub(super) struct Status {
+    pub(super) signals: SignalSets,
+    pub(super) main_thread: Option<Tracee>,
+    /// Whether the thread is in a sleep that SIGKILL at most can end.
+    pub(super) is_uninterruptible: bool,
+}
 
 pub(super) type Registers = user_regs_struct;
 
@@ -31,37 +50,49 @@ pub(super) fn set_args(registers: &mut Registers, args: Args) {
 pub(super) struct Tracee(pub(super) libc::pid_t);
 
 impl Tracee {
+    fn pid(self) -> Pid {
+        Pid::from_raw(self.0)
+    }
+
     pub(super) fn registers(self) -> Option<Registers> {
-        let mut registers = MaybeUninit::<Registers>::uninit();
-        // SAFETY: the kernel fills in the whole structure if the call succeeds.
-        unsafe {
-            let result = libc::ptrace(libc::PTRACE_GETREGS, self.0, 0usize, registers.as_mut_ptr());
-            if result == 0 { Some(registers.assume_init()) } else { None }
-        }
+        ptrace::getregs(self.pid()).ok()
     }
 
     pub(super) fn set_registers(self, registers: &Registers) {
-        // SAFETY: the kernel only reads the structure.
-        unsafe { libc::ptrace(libc::PTRACE_SETREGS, self.0, 0usize, std::ptr::from_ref(registers)) };
+        let _ = ptrace::setregs(self.pid(), *registers);
     }
 
-    /// Ends the stop with `PTRACE_CONT`, `PTRACE_SYSCALL` or `PTRACE_LISTEN`.
-    pub(super) fn resume(self, request: c_uint, signal: c_int) {
+    /// Describes the signal that the thread is about to receive.
+    pub(super) fn signal_info(self) -> Option<siginfo_t> {
+        ptrace::getsiginfo(self.pid()).ok()
+    }
+
+    pub(super) fn set_signal_info(self, info: &siginfo_t) {
+        let _ = ptrace::setsiginfo(self.pid(), info);
+    }
+
+    pub(super) fn set_signal_mask(self, mask: u64) {
+        const PTRACE_SETSIGMASK: c_long = 0x420b;
+        // SAFETY: the kernel only reads `mask`, whose size it is given.
+        unsafe {
+            libc::syscall(libc::SYS_ptrace, PTRACE_SETSIGMASK, self.0, size_of::<u64>(), &raw const mask)
+        };
+    }
+
+    pub(super) fn resume(self, how: Resume, signal: c_int) {
         // SAFETY: these requests take no pointers.
-        unsafe { libc::ptrace(request, self.0, 0usize, signal as usize) };
+        unsafe { libc::syscall(libc::SYS_ptrace, how as c_long, self.0, 0usize, signal as usize) };
     }
 
     /// The new thread of a fork event, or the former ID of the thread in an exec event.
     pub(super) fn event_thread(self) -> Option<Self> {
-        let mut message: libc::c_ulong = 0;
-        // SAFETY: the kernel writes one `unsigned long`.
-        let result = unsafe { libc::ptrace(libc::PTRACE_GETEVENTMSG, self.0, 0usize, &raw mut message) };
-        (result == 0).then_some(Self(message as libc::pid_t))
+        ptrace::getevent(self.pid()).ok().map(|id| Self(id as libc::pid_t))
     }
 
-    pub(super) fn kill(self) {
+    /// Sends a signal to this very thread. Returns whether the thread exists.
+    pub(super) fn send(self, signal: c_int) -> bool {
         // SAFETY: the call takes no pointers. The ID cannot have been reused, because the thread is not reaped yet.
-        unsafe { libc::syscall(libc::SYS_tkill, self.0, libc::SIGKILL) };
+        unsafe { libc::syscall(libc::SYS_tkill, self.0, signal) == 0 }
     }
 
     pub(super) fn read(self, address: u64, length: usize) -> Result<Vec<u8>, Failure> {
@@ -134,18 +165,29 @@ impl Tracee {
         }
     }
 
-    /// Whether a pending signal will terminate the thread as soon as it continues.
-    pub(super) fn has_fatal_signal(self) -> bool {
-        let status = procfs::read_text(format!("/proc/{}/status", self.0)).unwrap_or_default();
-        let set = |name| procfs::set(&status, name).unwrap_or_default();
+    /// Reads a file in the thread's directory in /proc. The text is empty if the thread has exited.
+    pub(super) fn proc_text(self, name: &str) -> String {
+        procfs::read_text(format!("/proc/{0}/task/{0}/{name}", self.0)).unwrap_or_default()
+    }
 
-        let mut fatal = (set("SigPnd") | set("ShdPnd")) & !(set("SigBlk") | set("SigIgn") | set("SigCgt"));
-        let ignored = [libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH];
-        for signal in ignored.into_iter().chain(STOP_SIGNALS) {
-            fatal &= !(1 << (signal - 1));
+    pub(super) fn status(self) -> Status {
+        let text = self.proc_text("status");
+        Status {
+            signals: SignalSets::parse(&text),
+            main_thread: procfs::field(&text, "Tgid").and_then(|id| id.parse().ok()).map(Self),
+            is_uninterruptible: procfs::field(&text, "State").is_some_and(|state| state.starts_with('D')),
         }
-        fatal != 0
+    }
+
+    /// The number and the arguments of the call in which the thread sleeps. The thread need not be stopped.
+    pub(super) fn sleeping_call(self) -> Option<(c_long, Args)> {
+        let text = self.proc_text("syscall");
+        let mut words = text.split_whitespace();
+        let number = words.next()?.parse().ok()?;
+        let mut args = Args::default();
+        for arg in &mut args {
+            *arg = u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok()?;
+        }
+        Some((number, args))
     }
 }
-
-pub(super) const STOP_SIGNALS: [c_int; 4] = [libc::SIGSTOP, libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];

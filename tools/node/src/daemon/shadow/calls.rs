@@ -1,5 +1,7 @@
 //! Translates a tracer's request into an operation of the engine, and the engine's answer into the reply.
 
+use std::time::Duration;
+
 use rustix::process::{getegid, geteuid};
 use uo2cb_core::tree::{Answer, Attr, FileType, Forbidden, NoTarget, Object, Op, SetAttr, SetTime};
 use uo2cb_core::{Caller, Errno, ItemId, Refusal, Stamp};
@@ -10,7 +12,11 @@ use uo2cb_sys::shadow_socket::{
 
 use super::files::ShadowFiles;
 use super::view_of;
+use crate::daemon::caller_signals::{InterruptOn, is_interrupted};
 use crate::daemon::monitor::Monitor;
+
+/// The caller of an older request may have been killed while the node was paused.
+const FRESH_REQUEST_AGE: Duration = Duration::from_millis(10);
 
 /// A request that the engine has yet to answer.
 pub(super) struct PendingCall {
@@ -21,8 +27,9 @@ pub(super) struct PendingCall {
 
 enum Kind {
     Stat,
-    Open(AttributeId),
-    Write,
+    /// Holds the access mode.
+    Open(AttributeId, i32),
+    Write(AttributeId),
     Change,
 }
 
@@ -32,6 +39,11 @@ pub(super) fn submit(
     request: &Request,
     done: impl FnOnce(PendingCall, Result<Answer, Refusal>) + Send + 'static,
 ) -> Result<(), Errno> {
+    let is_fresh = request.sent.elapsed().is_ok_and(|age| age < FRESH_REQUEST_AGE);
+    if !is_fresh && is_interrupted(request.thread, InterruptOn::Death) {
+        return Err(Errno::EINTR);
+    }
+
     let (tree, op, kind) = translate(monitor, request)?;
     let call = PendingCall { id: request.id, tree, kind };
     // As with FUSE, stat(2) is neither traced nor an input of the engine.
@@ -76,12 +88,13 @@ fn translate<'a>(monitor: &Monitor, request: &'a Request) -> Result<(Tree, Op<'a
         Call::Open { flags } => {
             let Object::Attribute(item, index) = object()? else { return Err(Errno::EISDIR) };
             let id = AttributeId { tree, item: item.0, index };
-            return Ok((tree, open(monitor, id, *flags)?, Kind::Open(id)));
+            return Ok((tree, open(monitor, id, *flags)?, Kind::Open(id, flags & libc::O_ACCMODE)));
         }
         Call::Write(_) if tree == Tree::Debugfs => return Err(Errno::EINVAL),
         Call::Write(data) => {
             let Object::Attribute(item, attribute) = object()? else { return Err(Errno::EISDIR) };
-            return Ok((tree, Op::Store { item, attribute, data }, Kind::Write));
+            let id = AttributeId { tree, item: item.0, index: attribute };
+            return Ok((tree, Op::Store { item, attribute, data }, Kind::Write(id)));
         }
         Call::Mkdir => Op::Mkdir { dir: dir()?, name },
         Call::Rmdir => Op::Rmdir { dir: dir()?, name },
@@ -166,18 +179,34 @@ fn set_attr(changes: &Changes) -> SetAttr {
 impl PendingCall {
     pub(super) fn reply(self, answer: Result<Answer, Refusal>, files: &mut ShadowFiles) -> Reply {
         let result = match (self.kind, answer) {
-            // As through FUSE: libo2cb would retry forever after EAGAIN.
-            (Kind::Write, Err(refusal)) if refusal.errno().0 == libc::EAGAIN => Err(libc::ENOMEM),
+            (Kind::Write(id), answer) => {
+                if answer.is_ok() {
+                    files.notify_write(id);
+                }
+                files.reread(id).map_err(|errno| errno.raw_os_error()).and(write_result(answer))
+            }
             (_, Err(refusal)) => Err(refusal.errno().0),
             (Kind::Stat, Ok(Answer::Attr(attr))) => Ok(Success::Metadata(metadata(self.tree, &attr))),
-            (Kind::Open(id), Ok(answer)) => {
-                let text = if let Answer::Text(text) = answer { Some(text) } else { None };
-                files.open(id, text).map(Success::Open).map_err(|errno| errno.raw_os_error())
+            (Kind::Open(id, access), Ok(answer)) => {
+                let (access, text) = match answer {
+                    Answer::Text(text) => (access, text),
+                    _ => (libc::O_WRONLY, Vec::new()),
+                };
+                files.open(id, access, text).map(Success::Open).map_err(|errno| errno.raw_os_error())
             }
-            (_, Ok(Answer::Stored(length))) => Ok(Success::Value(length as u64)),
             (_, Ok(_)) => Ok(Success::Value(0)),
         };
         Reply { id: self.id, result }
+    }
+}
+
+fn write_result(answer: Result<Answer, Refusal>) -> Result<Success, i32> {
+    match answer.map_err(|refusal| refusal.errno().0) {
+        Ok(Answer::Stored(length)) => Ok(Success::Value(length as u64)),
+        Ok(_) => Err(libc::EIO),
+        // As through FUSE: libo2cb would retry forever after EAGAIN.
+        Err(libc::EAGAIN) => Err(libc::ENOMEM),
+        Err(errno) => Err(errno),
     }
 }
 

@@ -3,14 +3,16 @@
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, fchmod, mkdirat, mknodat, openat, renameat, symlinkat, unlinkat,
+    AtFlags, FileType, Mode, OFlags, fchmod, ftruncate, mkdirat, mknodat, openat, renameat, symlinkat,
+    unlinkat,
 };
 use rustix::io::Errno;
 use uo2cb_core::tree::{Change, Object, Tree as EngineTree};
@@ -26,6 +28,7 @@ use crate::daemon::monitor::Monitor;
 const NEW_TEXT: &str = "new";
 /// The tracer asks the engine for an object's mode, so the shadow's own modes only have to let this user in.
 const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
+const WRITE_FLAGS: OFlags = OFlags::WRONLY.union(OFlags::CLOEXEC);
 
 /// A directory or symlink in the shadow.
 struct Item {
@@ -35,10 +38,17 @@ struct Item {
 }
 
 enum Content {
-    /// The names of the attributes.
-    Dir(Vec<PathBuf>),
+    /// The indexes and paths of the attributes.
+    Dir(Vec<(u8, PathBuf)>),
     /// The target.
     Link(Vec<u8>),
+}
+
+struct OpenFile {
+    text: Vec<u8>,
+    /// Set by the first open(2) with `O_RDWR`. The file is then changed in place, so that a descriptor reads what it
+    /// has written. Until then it is replaced, so that earlier readers keep their text.
+    follows_writes: bool,
 }
 
 pub(super) struct ShadowFiles {
@@ -47,8 +57,8 @@ pub(super) struct ShadowFiles {
     root: OwnedFd,
     open_dir: OwnedFd,
     items: HashMap<(View, ItemId), Item>,
-    /// For each directory, the names and contents of its files in `open_dir`.
-    opened: HashMap<(View, ItemId), HashMap<String, Vec<u8>>>,
+    /// For each directory, its files in `open_dir`, by name.
+    opened: HashMap<(View, ItemId), HashMap<String, OpenFile>>,
 }
 
 impl ShadowFiles {
@@ -112,7 +122,7 @@ impl ShadowFiles {
                 other => other?,
             }
             if let Content::Dir(attributes) = &item.content {
-                for attribute in attributes {
+                for (_, attribute) in attributes {
                     mknodat(&self.root, attribute, FileType::RegularFile, FILE_MODE, 0)?;
                 }
             }
@@ -135,7 +145,7 @@ impl ShadowFiles {
                 unlinkat(&self.root, &item.path, AtFlags::empty())?;
                 continue;
             };
-            for attribute in attributes {
+            for (_, attribute) in attributes {
                 unlinkat(&self.root, attribute, AtFlags::empty())?;
             }
             unlinkat(&self.root, &item.path, AtFlags::REMOVEDIR)?;
@@ -143,27 +153,51 @@ impl ShadowFiles {
         Ok(())
     }
 
-    /// Provides the file for an open(2) of an attribute, and returns its name. `text` is `None` if the caller
-    /// cannot read. A file is replaced and never changed, so that earlier readers keep their text.
-    pub(super) fn open(&mut self, id: AttributeId, text: Option<Vec<u8>>) -> Result<String, Errno> {
+    /// Provides the file for an open(2) of an attribute with the access mode `access`, and returns its name.
+    pub(super) fn open(&mut self, id: AttributeId, access: i32, text: Vec<u8>) -> Result<String, Errno> {
         let dir = (view_of(id.tree), ItemId(id.item));
         if !self.items.contains_key(&dir) {
             return Err(Errno::NOENT);
         }
-        let name = id.file_name(text.is_some());
-        let text = text.unwrap_or_default();
+        let name = id.file_name(access != libc::O_WRONLY);
         let opened = self.opened.entry(dir).or_default();
-        if opened.get(&name) == Some(&text) {
+        let is_in_place = opened.get(&name).is_some_and(|file| file.follows_writes);
+        let follows_writes = is_in_place || access == libc::O_RDWR;
+        if let Some(file) = opened.get_mut(&name).filter(|file| file.text == text) {
+            file.follows_writes = follows_writes;
             return Ok(name);
         }
 
-        let flags = OFlags::CREATE | OFlags::TRUNC | OFlags::WRONLY | OFlags::CLOEXEC;
-        let mut file = File::from(openat(&self.open_dir, NEW_TEXT, flags, FILE_MODE)?);
+        let path = if is_in_place { &name } else { NEW_TEXT };
+        let file = File::from(openat(&self.open_dir, path, OFlags::CREATE | WRITE_FLAGS, FILE_MODE)?);
         fchmod(&file, FILE_MODE)?;
-        file.write_all(&text).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-        renameat(&self.open_dir, NEW_TEXT, &self.open_dir, &name)?;
-        opened.insert(name.clone(), text);
+        file.write_all_at(&text, 0).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+        ftruncate(&file, text.len() as u64)?;
+        renameat(&self.open_dir, path, &self.open_dir, &name)?;
+        opened.insert(name.clone(), OpenFile { text, follows_writes });
         Ok(name)
+    }
+
+    /// Gives the attribute's `O_RDWR` descriptors its present text.
+    pub(super) fn reread(&mut self, id: AttributeId) -> Result<(), Errno> {
+        let (view, item) = (view_of(id.tree), ItemId(id.item));
+        let file = self.opened.get(&(view, item)).and_then(|opened| opened.get(&id.file_name(true)));
+        if file.is_some_and(|file| file.follows_writes) {
+            if let Some(text) = self.monitor.attribute_text(view, item, id.index) {
+                self.open(id, libc::O_RDWR, text)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes inotify report a write to the attribute, by truncating its empty file.
+    pub(super) fn notify_write(&self, id: AttributeId) {
+        let item = self.items.get(&(view_of(id.tree), ItemId(id.item)));
+        let Some(Item { content: Content::Dir(attributes), .. }) = item else { return };
+        if let Some((_, path)) = attributes.iter().find(|(index, _)| *index == id.index) {
+            // The write has taken effect, so it must not fail now.
+            let _ = openat(&self.root, path, OFlags::TRUNC | WRITE_FLAGS, Mode::empty());
+        }
     }
 }
 
@@ -183,7 +217,7 @@ fn list(tree: &EngineTree, object: Object, path: PathBuf, all: &mut Vec<(ItemId,
     for (child, name) in tree.entries(dir, None).into_iter().flatten() {
         let path = path.join(OsStr::from_bytes(name));
         match child {
-            Object::Attribute(..) => attributes.push(path),
+            Object::Attribute(_, index) => attributes.push((index, path)),
             Object::Dir(_) | Object::Link(_) => children.push((child, path)),
         }
     }

@@ -1,0 +1,226 @@
+//! Hides two effects that tracing has on signals.
+//!
+//! The kernel discards an ignored signal when it is sent, unless the process is traced. The signal then wakes a
+//! thread, and some calls fail with EINTR or return a short count. The tracer therefore blocks the ignored signals
+//! during each [`Wait`]. The other calls are too frequent for that. They are restarted after the first interruption,
+//! and only then are the ignored signals blocked, so that a timeout starts again at most once.
+//!
+//! The kernel also prefers the main thread for a signal to the process, but not while that thread is stopped for the
+//! tracer. The tracer moves such a signal to the main thread, where it can end a blocked call.
+
+use std::time::{Duration, Instant};
+
+use libc::{c_int, c_long, siginfo_t};
+
+use super::syscall_table::{Syscall, Timeout, Wait, describe};
+use super::tracee::{self, Registers, Tracee};
+
+const EINTR: i64 = -libc::EINTR as i64;
+/// The kernel's internal results. After the first, `SA_RESTART` decides whether a call is restarted. After the second,
+/// it is restarted if no handler runs.
+const ERESTARTSYS: i64 = -512;
+const ERESTARTNOHAND: i64 = -514;
+/// With this call number, neither the kernel nor the tracer restarts the call.
+const NO_CALL: u64 = u64::MAX;
+
+/// The tracer's changes to the signals of one thread.
+#[derive(Default)]
+pub(super) struct SignalState {
+    restart: Restart,
+    /// The thread's own mask, while the ignored signals are blocked.
+    saved_mask: Option<u64>,
+    /// When the current [`Wait`] began, before any restart.
+    wait_start: Option<Instant>,
+    /// The signals that have been moved to this thread, and that it has yet to receive.
+    moved: Vec<siginfo_t>,
+}
+
+/// The registers are those of the interrupted call, with its result.
+#[derive(Default)]
+enum Restart {
+    #[default]
+    None,
+    /// The thread will enter the call again, unless another signal arrives first.
+    Pending(Registers),
+    Running(Registers),
+    /// A restarted call on a socket has just failed with EINTR.
+    InterruptedAgain,
+}
+
+fn wait_of(registers: &Registers) -> Option<Wait> {
+    match describe(registers.orig_rax as c_long)? {
+        Syscall::Wait(wait) => Some(wait),
+        _ => None,
+    }
+}
+
+/// Whether a signal may have ended the thread's last call early, and the kernel would not correct that.
+pub(super) fn is_interrupted(tracee: Tracee, registers: &Registers) -> bool {
+    let [fd, _, count, flags, address, _] = tracee::args(registers);
+    let result = registers.rax as i64;
+    let is_short = result > 0 && registers.rax < count;
+    match registers.orig_rax as c_long {
+        // close(2) has released the descriptor in any case.
+        ..0 | libc::SYS_close => false,
+        _ if result == EINTR => true,
+        // The kernel's own restart would reset the timeout of a terminal each time.
+        libc::SYS_read => result == ERESTARTSYS,
+        libc::SYS_write => is_short,
+        libc::SYS_sendto => is_short && address == 0,
+        libc::SYS_recvfrom if flags as c_int & (libc::MSG_WAITALL | libc::MSG_PEEK) == libc::MSG_WAITALL => {
+            is_short && is_stream_socket(&tracee.link(fd as i32))
+        }
+        _ => false,
+    }
+}
+
+fn is_stream_socket(link: &[u8]) -> bool {
+    let mut protocol = [0; 32];
+    rustix::fs::getxattr(link, "system.sockprotoname", &mut protocol[..]).is_ok()
+        && (protocol.starts_with(b"TCP") || protocol.starts_with(b"UNIX-STREAM"))
+}
+
+/// Whether the kernel would have given this signal to the thread `main` instead of `receiver`, had it been able to.
+pub(super) fn is_for_main_thread(info: &siginfo_t, receiver: Tracee, main: Tracee) -> bool {
+    use libc::{SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTSTP, SIGWINCH};
+    match info.si_code {
+        // The kernel sends these two to the thread that has caused them.
+        libc::SI_USER => ![libc::SIGPIPE, libc::SIGXFSZ].contains(&info.si_signo),
+        // SAFETY: the field is set for this code. A process may have sent the signal to one of its own threads.
+        libc::SI_QUEUE => (unsafe { info.si_pid() }) != main.0,
+        libc::SI_KERNEL => {
+            [SIGALRM, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTSTP, SIGWINCH].contains(&info.si_signo)
+        }
+        libc::SI_TIMER => {
+            let timers = uo2cb_sys::procfs::read_text(format!("/proc/{}/timers", main.0)).unwrap_or_default();
+            !timers.contains(&format!("/tid.{}\n", receiver.0))
+        }
+        // SIGCHLD goes to the thread that has created the child.
+        1.. => info.si_signo == libc::SIGCHLD && receiver.proc_text("children").is_empty(),
+        _ => false,
+    }
+}
+
+impl SignalState {
+    pub(super) fn needs_syscall_stop(&self) -> bool {
+        self.saved_mask.is_some() || matches!(self.restart, Restart::Pending(_) | Restart::Running(_))
+    }
+
+    /// Blocks the ignored signals until the end of the call that the thread is entering.
+    pub(super) fn block_ignored(&mut self, tracee: Tracee) {
+        let signals = tracee.status().signals;
+        self.saved_mask.get_or_insert(signals.blocked);
+        tracee.set_signal_mask(signals.blocked | signals.ignored);
+    }
+
+    pub(super) fn start_wait(&mut self) {
+        if !matches!(self.restart, Restart::Running(_)) {
+            self.restart = Restart::None;
+            self.wait_start = Some(Instant::now());
+        }
+    }
+
+    /// Makes the thread repeat an [interrupted](is_interrupted) call, unless its timeout has expired.
+    pub(super) fn restart(&mut self, tracee: Tracee, registers: Registers) {
+        if let Some(wait) = wait_of(&registers).filter(|wait| self.has_expired(*wait, tracee, &registers)) {
+            return tracee.set_registers(&Registers { rax: wait.timeout_result as u64, ..registers });
+        }
+        self.restart = Restart::Pending(registers);
+        tracee.set_registers(&Registers { rax: ERESTARTNOHAND as u64, ..registers });
+    }
+
+    fn has_expired(&self, wait: Wait, tracee: Tracee, registers: &Registers) -> bool {
+        let args = tracee::args(registers);
+        let timeout = match wait.timeout {
+            Timeout::Milliseconds(index) => u64::try_from(args[index] as i32).ok().map(Duration::from_millis),
+            Timeout::Timespec(index) => {
+                let words = tracee.read_words(args[index], 2).ok();
+                words
+                    .map(|words| Duration::from_secs(words[0]).saturating_add(Duration::from_nanos(words[1])))
+            }
+        };
+        self.wait_start.zip(timeout).is_some_and(|(start, timeout)| start.elapsed() >= timeout)
+    }
+
+    /// Blocking does not keep SIGCONT from waking a thread, and the tracer does not know a socket's timeout. If each
+    /// SIGCONT restarted such a call, the timeout might never expire.
+    pub(super) fn is_socket_call_interrupted_again(&self) -> bool {
+        matches!(self.restart, Restart::InterruptedAgain)
+    }
+
+    /// Makes the result of an interrupted call final, because a signal has arrived that is not ignored.
+    pub(super) fn keep_interruption(&mut self, tracee: Tracee) {
+        let registers = match std::mem::take(&mut self.restart) {
+            Restart::Pending(registers) => Some(registers),
+            _ => tracee.registers().filter(|registers| is_interrupted(tracee, registers)),
+        };
+        let Some(mut registers) = registers else { return };
+        if registers.rax as i64 != ERESTARTSYS {
+            registers.orig_rax = NO_CALL;
+        }
+        tracee.set_registers(&registers);
+    }
+
+    /// Handles the entry to a restarted call, or the exit from any call.
+    pub(super) fn handle_syscall_stop(&mut self, tracee: Tracee) {
+        if let Some(mask) = self.saved_mask.take() {
+            tracee.set_signal_mask(mask);
+        }
+        match std::mem::take(&mut self.restart) {
+            Restart::Pending(first) => self.enter_again(tracee, first),
+            Restart::Running(first) => self.exit_again(tracee, first),
+            Restart::None | Restart::InterruptedAgain => {}
+        }
+    }
+
+    fn enter_again(&mut self, tracee: Tracee, first: Registers) {
+        self.restart = Restart::Running(first);
+        if wait_of(&first).is_none() {
+            self.block_ignored(tracee);
+        }
+        if let (1.., Some(registers)) = (first.rax as i64, tracee.registers()) {
+            // Skip the bytes that have been transferred.
+            tracee.set_registers(&Registers {
+                rsi: first.rsi + first.rax,
+                rdx: first.rdx - first.rax,
+                ..registers
+            });
+        }
+    }
+
+    fn exit_again(&mut self, tracee: Tracee, first: Registers) {
+        let Some(mut registers) = tracee.registers() else { return };
+        let result = registers.rax as i64;
+        if result == EINTR && wait_of(&first).is_none() && first.orig_rax != libc::SYS_semop as u64 {
+            self.restart = Restart::InterruptedAgain;
+        }
+
+        if first.rax as i64 > 0 {
+            registers = Registers { rax: first.rax + result.max(0) as u64, ..first };
+            if result <= 0 && result != EINTR && result != ERESTARTSYS {
+                registers.orig_rax = NO_CALL;
+            }
+        } else if first.orig_rax == libc::SYS_connect as u64 && result == -i64::from(libc::EALREADY) {
+            // The timeout has expired, and the first call would have reported it in this way.
+            registers.rax = -libc::EINPROGRESS as u64;
+        }
+        tracee.set_registers(&registers);
+    }
+
+    /// Moves a signal to this thread.
+    pub(super) fn send(&mut self, tracee: Tracee, info: siginfo_t) {
+        let is_pending = self.moved.iter().any(|moved| moved.si_signo == info.si_signo);
+        // The kernel queues only real-time signals.
+        if !is_pending || info.si_signo >= libc::SIGRTMIN() {
+            self.moved.push(info);
+        }
+        tracee.send(info.si_signo);
+    }
+
+    /// If the signal that the thread is about to receive has been moved, gives it back its sender and its cause.
+    pub(super) fn restore_info(&mut self, tracee: Tracee, signal: c_int) {
+        if let Some(index) = self.moved.iter().position(|moved| moved.si_signo == signal) {
+            tracee.set_signal_info(&self.moved.remove(index));
+        }
+    }
+}
