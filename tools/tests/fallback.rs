@@ -1,7 +1,8 @@
 //! Tests of the ptrace fallback. These force it, so they run on any host. `restricted` has the tests in which uo2cb
-//! chooses the fallback by itself.
+//! chooses the fallback by itself, and `comparison` those that compare it with the sandbox.
 #![cfg(target_arch = "x86_64")]
 
+mod comparison;
 mod restricted;
 
 use std::fs;
@@ -15,11 +16,11 @@ use std::time::Duration;
 use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::deny_call;
 
-use crate::common::labs::{Labs, can_unshare};
+use crate::common::labs::Labs;
 use crate::common::random_kill::{MarkedProcesses, kill_count_and_rng};
 use crate::common::{
-    KillOnDrop, PYTHON, TestEnv, User, assert_contains_all, expect_error, expect_exit, has_file, kill, ok,
-    processes, stdout_lines, until, wait_for_exit, wait_for_termination,
+    KillOnDrop, TestEnv, expect_error, expect_exit, kill, ok, processes, stdout_lines, until, wait_for_exit,
+    wait_for_termination,
 };
 
 const NOTICE: &str = "using the ptrace fallback, which does not isolate the host";
@@ -198,24 +199,10 @@ fn shared_commands_follow_their_node() {
 }
 
 #[test]
-#[ignore = "host tier: needs python3"]
-fn signals_and_stale_descriptors_behave_as_in_a_sandbox() {
-    let env =
-        TestEnv::mountable().filter(|_| has_file(PYTHON, "calls from Python") && can_unshare(User::Current));
-    let Some(env) = env else { return };
-    env.write("calls.py", include_str!("fallback/signals_and_descriptors.py"));
-
-    let [sandboxed, traced] = ["never", "force"].map(|policy| {
-        let faults = "--call-fault mkdir:node/hung=hang --call-fault mkdir:node/slow=delay:600s";
-        let mut run =
-            env.command(&format!("run --heartbeat-mode user --log {policy} {faults} -- {PYTHON} calls.py"));
-        ok(run.arg(env.path(policy)).env("UO2CB_FALLBACK", policy))
-    });
-    assert_eq!(traced, sandboxed);
-    assert_contains_all(
-        &traced,
-        &["stale write: 'ENOENT'", "failures: []", "leaks memory: False", "\ndone\n"],
-    );
+#[ignore = "host tier: needs root"]
+fn a_command_can_change_its_user_if_the_tracer_has_cap_sys_ptrace() {
+    let Some(env) = TestEnv::for_root("changing the user") else { return };
+    assert_eq!(ok(&mut script(&env, "", "setpriv --reuid=65534 id -u")), "65534\n");
 }
 
 /// An unusual mode that identifies this test's semaphores. The tracer adds 0600.

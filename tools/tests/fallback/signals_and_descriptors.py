@@ -1,12 +1,13 @@
 """Prints the results of calls that involve signals and stale descriptors. They must be the same in a sandbox and in the
-ptrace fallback. The node needs the user heartbeat and the call faults that its test names. The argument is the
-path of the log.
+ptrace fallback. The node needs the user heartbeat and the call faults that its test names. It must log to the file
+"log". The arguments name the cases to run.
 """
 
 import ctypes
 import errno
 import mmap
 import os
+import select
 import shutil
 import signal
 import socket
@@ -20,6 +21,7 @@ NODES = f"{CLUSTER}/node"
 NODE = f"{NODES}/n"
 PORT = f"{NODE}/ipv4_port"
 DELAY = f"{CLUSTER}/reconnect_delay_ms"
+LOG = os.path.abspath("log")
 
 
 def show(name, call, *args, **options):
@@ -107,15 +109,33 @@ def other_ways_to_write():
     show("passed descriptor", read, DELAY)
 
 
+def read_after_write():
+    libc = ctypes.CDLL(None)
+    events = libc.inotify_init()
+    libc.inotify_add_watch(events, CLUSTER.encode(), 2)
+    fd = os.open(f"{CLUSTER}/idle_timeout_ms", os.O_RDWR)
+    show("before a write", os.read, fd, 99)
+    for text in b"33000", b"1000000", b"9000", b"invalid":
+        os.lseek(fd, 0, os.SEEK_SET)
+        show("write", os.write, fd, text)
+        show("offset", os.lseek, fd, 0, os.SEEK_CUR)
+        show("the rest", os.read, os.dup(fd), 99)
+        show("after a write", os.pread, fd, 99, 0)
+    show("pwritev", os.pwritev, fd, [b"8", b"000"], 0)
+    show("offset", os.lseek, fd, 0, os.SEEK_CUR)
+    show("after pwritev", os.pread, fd, 99, 0)
+    show("inotify", lambda: bool(select.select([events], [], [], 0)[0]))
+
+
 def blocked_mkdir(name, prepare=lambda: None):
     """Forks a child that calls mkdir, and returns its PID once the node has blocked the call."""
-    before = read(sys.argv[1]).count("injected fault")
+    before = read(LOG).count("injected fault")
     pid = os.fork()
     if pid == 0:
         prepare()
         libc = ctypes.CDLL(None, use_errno=True)
         os._exit(ctypes.get_errno() if libc.mkdir(f"{NODES}/{name}".encode(), 0o755) else 0)
-    while read(sys.argv[1]).count("injected fault") == before:
+    while read(LOG).count("injected fault") == before:
         time.sleep(0.01)
     return pid
 
@@ -136,6 +156,50 @@ def signals_during_a_call():
     os.kill(pid, signal.SIGUSR1)
     show("handled signal", status_of, pid)
     show("no call took effect", sorted, os.listdir(NODES))
+
+
+def signals_with_threads():
+    def prepare():
+        for number in signal.SIGUSR1, signal.SIGALRM, signal.SIGRTMIN:
+            signal.signal(number, lambda *_: None)
+        threading.Thread(target=time.sleep, args=(1000,), daemon=True).start()
+
+    for number in signal.SIGUSR1, signal.SIGALRM, signal.SIGRTMIN, signal.SIGTERM:
+        pid = blocked_mkdir("hung", prepare)
+        os.kill(pid, signal.SIGWINCH)
+        os.kill(pid, number)
+        show(f"threads, {number.name}", status_of, pid)
+
+
+def blocked_directory():
+    """With FUSE, the hung call holds the lock of its directory."""
+    hung = blocked_mkdir("hung")
+    others = [
+        subprocess.Popen([program, path], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        for program, path in [("stat", f"{NODES}/x/.."), ("stat", f"{NODES}/y{'/..' * 7}"), ("ls", NODES)]
+    ]
+    for other in others:
+        while other.poll() is None and "(disk sleep)" not in read(f"/proc/{other.pid}/status"):
+            time.sleep(0.01)
+    show("others run", os.path.exists, "/etc/passwd")
+
+    others[-1].terminate()
+    others[-1].wait()
+    os.kill(hung, signal.SIGKILL)
+    show("hung", status_of, hung)
+    show("lookups", lambda: [other.wait() for other in others[:-1]])
+
+
+def paths_that_leave_a_tree():
+    for name, value in ("ipv4_address", "192.0.2.1"), ("ipv4_port", "7777"), ("num", "1"):
+        with open(f"{NODE}/{name}", "w") as file:
+            file.write(value)
+    os.mkdir(f"{CLUSTER}/heartbeat/R")
+    os.symlink(NODE, f"{CLUSTER}/heartbeat/R/n")
+    for start in NODE, f"{CLUSTER}/heartbeat/R/n", f"{NODES}/missing":
+        show("to a sibling", read, f"{start}/../n/num")
+        show("to sysfs", read, f"{start}{'/..' * 6}/fs/o2cb/interface_revision")
+        show("and back", read, f"{start}{'/..' * 5}/config/cluster/c/node/n/num")
 
 
 def job_control():
@@ -190,7 +254,5 @@ def short_lived_threads():
 
 
 os.makedirs(NODE)
-for case in stale_attribute, stale_directory, other_ways_to_write, signals_during_a_call, job_control, signal_storm:
-    case()
-short_lived_threads()
-print("done")
+for case in sys.argv[1:]:
+    globals()[case]()
