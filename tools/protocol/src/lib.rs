@@ -17,6 +17,7 @@ mod messages;
 mod old_names;
 mod string_enums;
 mod time;
+pub mod verdict;
 #[doc(hidden)]
 pub mod violation_names;
 
